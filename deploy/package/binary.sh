@@ -20,12 +20,29 @@ x86_64-*) processor='-C target-cpu=x86-64-v2' ;;
 esac
 flags=CARGO_TARGET_$(printf '%s' "$machine" | tr 'a-z-' 'A-Z_')_RUSTFLAGS
 
+binary=$target/package-build/$machine/release/chancery
+
 # With --target, build scripts and procedural macros are compiled without these flags.
+# Both builds have the same profile. Cargo hashes its settings into the name of every function, and
+# LLVM silently ignores the counts of names that it does not find.
 build() {
-    profile=$1
-    shift
     env "$flags=$processor $*" deploy/cargo-build.sh build --locked --workspace --bin chancery \
-        --target-dir "$target/package-build" --target "$machine" --profile "$profile" >&2
+        --target-dir "$target/package-build" --target "$machine" --release >&2
+}
+
+our_functions() { grep -oE '_ZN[0-9]+chancery_\w+h[0-9a-f]{16}E|_R\w+chancery_\w+' | sort -u; }
+
+# Fails unless most of Chancery's functions in the binary were counted under the same name.
+check_counts() {
+    nm "$binary" | grep -i ' t ' | our_functions >"$counts/built"
+    "$merge" show --all-functions "$counts/merged" | our_functions >"$counts/counted"
+    built=$(wc -l <"$counts/built")
+    both=$(comm -12 "$counts/built" "$counts/counted" | wc -l)
+    say "the training run has counts for $both of $built functions"
+    [ $((2 * both)) -gt "$built" ] || {
+        say "the counts do not fit the binary: both builds need the same settings, and their symbols"
+        exit 1
+    }
 }
 
 merger() {
@@ -43,12 +60,13 @@ if merge=$(merger); then
     counts=$target/package-build/counts
     rm -rf "$counts"
     mkdir -p "$counts"
-    build training "-C profile-generate=$counts"
-    deploy/package/training.sh "$target/package-build/$machine/training/chancery" "$counts"
+    build "-C profile-generate=$counts"
+    deploy/package/training.sh "$binary" "$counts"
     "$merge" merge -o "$counts/merged" "$counts"/*.profraw
-    build release "-C profile-use=$counts/merged"
+    build "-C profile-use=$counts/merged"
+    check_counts
 else
     say "there is no llvm-profdata of LLVM $llvm, so the binary is not laid out by its load"
-    build release
+    build
 fi
-printf '%s\n' "$target/package-build/$machine/release/chancery"
+printf '%s\n' "$binary"

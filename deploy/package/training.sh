@@ -25,11 +25,15 @@ until grep -q 'Three nodes serve' "$work/log"; do
     sleep 0.2
 done
 
-export LLVM_PROFILE_FILE=/dev/null CHANCERY_PROFILE="$work/cluster/profile"
+# The load generator counts too: agents and the local endpoint run the SDK of this binary.
+export LLVM_PROFILE_FILE="$counts/client-%m.profraw" CHANCERY_PROFILE="$work/cluster/profile"
 bench() { "$chancery" bench "$@" --warm-up 1s --output json >/dev/null; }
 bench mint --for 15s
 bench mint --stream --in-flight 64 --for 10s
+bench fleet --agents 500 --for 3s
+bench nothing --for 3s
 bench check --for 10s
+bench check --new --for 3s
 bench verify --for 5s
 bench check --batch 1 --facts --in-flight 64 --for 5s
 bench register --for 10s
@@ -40,7 +44,7 @@ bench suspend --for 5s
 kill "$nodes"
 wait "$nodes" || true
 nodes=
-[ "$(find "$counts" -name '*.profraw' -size +100k | wc -l)" -ge 3 ] || {
+[ "$(find "$counts" -name '[0-9]*.profraw' -size +100k | wc -l)" -ge 3 ] || {
     echo "training: the nodes left no counts in $counts" >&2
     exit 1
 }
