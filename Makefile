@@ -74,23 +74,23 @@ powercut: setup ## ROUNDS=100 cuts of the power of real processes; FROM= goes on
 	@CHANCERY_POWERCUT_OUT="$${CHANCERY_POWERCUT_OUT:-$$CARGO_TARGET_DIR/powercut}" \
 		ROUNDS="$(or $(ROUNDS),100)" FROM="$(or $(FROM),0)" "$$CARGO_TARGET_DIR/debug/powercut"
 
-# As quick as a release, with the C and C++ libraries that are built already.
-MEASURED := $(CARGO) --config benches/measured.toml
+# Measured builds are optimised in full. BINARY=… measures another chancery, such as a package's.
+MEASURED := $(if $(BINARY),CHANCERY_MEASURED="$(abspath $(BINARY))") "$$CARGO_TARGET_DIR/release"
 bench: setup ## What everything costs beside what it cannot do without: docs/benchmarks.md (15 minutes); PART=calls, https, signatures, cluster, idle or agents
-	@$(MEASURED) build --workspace --bin chancery --bin bench-report
-	@"$$CARGO_TARGET_DIR/debug/bench-report" "$$CARGO_TARGET_DIR/bench" $(PART)
+	@$(CARGO) build --release --workspace --bin chancery --bin bench-report
+	@$(MEASURED)/bench-report "$$CARGO_TARGET_DIR/bench" $(PART)
 
 bench-growth: setup ## What a mint, a check and a write cost as the cluster grows (an hour)
-	@$(MEASURED) build --workspace --bin chancery --bin bench-growth
-	@"$$CARGO_TARGET_DIR/debug/bench-growth" "$$CARGO_TARGET_DIR/bench"
+	@$(CARGO) build --release --workspace --bin chancery --bin bench-growth
+	@$(MEASURED)/bench-growth "$$CARGO_TARGET_DIR/bench"
 
 bench-peers: setup ## etcd, Redis, SPIRE and OpenBao beside it, where they are installed
-	@$(MEASURED) build --workspace --bin chancery --bin bench-peers
-	@"$$CARGO_TARGET_DIR/debug/bench-peers" "$$CARGO_TARGET_DIR/bench"
+	@$(CARGO) build --release --workspace --bin chancery --bin bench-peers
+	@$(MEASURED)/bench-peers "$$CARGO_TARGET_DIR/bench"
 
 bench-steps: setup ## Each step of a mint, a check and a write by itself; STEPS=judge those of that name
-	@$(MEASURED) build --workspace --bin chancery
-	@$(MEASURED) bench --workspace --bench micro --profile dev -- "$(STEPS)"
+	@$(CARGO) build --release --workspace --bin chancery
+	@$(CARGO) bench --workspace --bench micro -- "$(STEPS)"
 
 bench-guard: setup ## Instructions of the hot paths, held against benches/budgets.toml (needs valgrind)
 	@if command -v valgrind >/dev/null 2>&1; then \

@@ -11,6 +11,9 @@ use serde_json::Value;
 /// The path of the first released build, for tests that run it beside this one.
 const RELEASED: &str = "CHANCERY_RELEASED";
 
+/// The path of a build that benchmarks measure in place of their own.
+const MEASURED: &str = "CHANCERY_MEASURED";
+
 /// A build of `chancery`, run as an operator runs it.
 #[derive(Debug, Clone)]
 pub struct Build {
@@ -86,9 +89,12 @@ impl Build {
     }
 }
 
-/// The binary that was built with the tests.
+/// The binary that was built with the tests, unless `CHANCERY_MEASURED` names another.
 #[must_use]
 pub fn binary() -> PathBuf {
+    if let Some(path) = std::env::var_os(MEASURED).filter(|path| !path.is_empty()) {
+        return path.into();
+    }
     let mut path = std::env::current_exe().unwrap();
     path.pop();
     if path.ends_with("deps") {
