@@ -1,6 +1,7 @@
 //! Base64url without padding (RFC 4648 §5, RFC 7515 §2), canonical only: one text for each sequence
 //! of bytes, so that no token has a second spelling.
 
+use std::fmt;
 use std::sync::LazyLock;
 
 use base64::Engine as _;
@@ -22,6 +23,14 @@ pub struct EncodingError {
 
 pub(crate) fn encode(bytes: &[u8]) -> String {
     ENCODER.encode(bytes)
+}
+
+/// Displays the encoding of `N` bytes, at most 48, without an allocation.
+pub(crate) fn display<const N: usize>(bytes: &[u8; N], f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let mut buffer = [0; 64];
+    let text = buffer.get_mut(..encoded_len(N)).ok_or(fmt::Error)?;
+    encode_into(bytes, text);
+    f.pad(str::from_utf8(text).map_err(|_| fmt::Error)?)
 }
 
 /// Appends the encoding of `bytes`.

@@ -73,7 +73,7 @@ impl ConsistencyToken {
 
 impl fmt::Display for ConsistencyToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&base64url::encode(&self.to_bytes()))
+        base64url::display(&self.to_bytes(), f)
     }
 }
 

@@ -46,7 +46,7 @@ impl TokenId {
 
 impl fmt::Display for TokenId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&base64url::encode(&self.0))
+        base64url::display(&self.0, f)
     }
 }
 

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use chancery_authority::{Evidence, NoStanding};
 use chancery_credential::SecretHash;
@@ -101,16 +102,10 @@ where
             span.record("trace", field::display(traced.trace_id()));
         }
         let began = SystemClock::boot();
-        let serving = serve(
-            self.shared.clone(),
-            self.inner.clone(),
-            (route, came),
-            request,
-            id.clone(),
-            span.clone(),
-        );
+        let (shared, inner, within) = (self.shared.clone(), self.inner.clone(), span.clone());
         let answer = async move {
-            let mut response = serving.await;
+            let mut response =
+                serve(shared, inner, (route, came), request, id.clone(), within).await;
             // The requests of a stream are timed by its service.
             if let Some(route) = known.filter(|route| !route.shape.is_stream()) {
                 record_duration(
@@ -119,7 +114,10 @@ where
                     1,
                 );
             }
-            if let Ok(id) = HeaderValue::from_str(&id) {
+            if let Ok(mut id) = HeaderValue::from_str(&id) {
+                // Keeps it out of the connection's table of headers (RFC 7541 §6.2.3), where each
+                // new id would displace the headers that all answers share.
+                id.set_sensitive(true);
                 response.headers_mut().insert(REQUEST_ID, id);
             }
             Ok(response)
@@ -159,12 +157,12 @@ where
     let request = oauth::rooted(route, request);
     let connection = request.extensions().get::<Connection>().cloned();
     let limit = deadline::time_limit(request.headers());
-    let admitted = match admit(shared.clone(), route, request, id, &span).await {
+    let admitted = match admit(shared.clone(), route, request, id, limit, &span).await {
         Ok(admitted) => admitted,
         Err(mut refusal) => {
             if let Some(quota_key) = connection.map(|connection| shared.quota_key(&connection)) {
                 let rejections = &shared.rejections;
-                refusal = rejections.delay(&quota_key, limit, refusal).await;
+                refusal = Box::pin(rejections.delay(&quota_key, limit, refusal)).await;
             }
             return answer(route.shape, refusal);
         }
@@ -176,19 +174,25 @@ where
     } = admitted;
     let for_body = authorization.clone();
     let outcome = match route.shape {
-        Shape::Streaming | Shape::Batches => stream(inner, request, for_body).await,
+        Shape::Streaming | Shape::Batches => Box::pin(stream(inner, request, for_body)).await,
         Shape::Unary
         | Shape::Urgent
         | Shape::Pages
         | Shape::Http
         | Shape::HttpPages
-        | Shape::Form => single(inner, request, for_body).await,
+        | Shape::Form => single(inner, request, for_body, limit).await,
     };
     match outcome {
         Ok((response, revalidator)) => {
             if route.shape != Shape::Form {
                 authorization.count(code_of(&response));
             }
+            // Only the body of a stream still does work that could be logged.
+            let span = if route.shape.is_stream() {
+                span
+            } else {
+                Span::none()
+            };
             response.map(|body| CheckedResponseBody::wrap(body, revalidator, slots, span))
         }
         Err(refusal) => answer(route.shape, refusal),
@@ -262,9 +266,10 @@ async fn admit(
     route: &'static Route,
     mut request: Request<Body>,
     id: Arc<str>,
+    limit: Duration,
     span: &Span,
 ) -> Result<AdmittedRequest, Refusal> {
-    let answer_by = SystemClock::boot().plus(deadline::time_limit(request.headers()));
+    let answer_by = SystemClock::boot().plus(limit);
     let connection = request.extensions().get::<Connection>().cloned();
     let connection = connection.ok_or_else(not_from_the_listener)?;
     // Read before the look-up: the caller is authorized at this revision or a later one.
@@ -330,11 +335,15 @@ fn counted(shared: &Shared, route: &Route, connection: &Connection, refusal: Ref
 
 type Outcome = Result<(Response<Body>, Option<Revalidator>), Refusal>;
 
-async fn single<S>(inner: S, request: Request<Body>, authorization: Arc<Authorization>) -> Outcome
+async fn single<S>(
+    inner: S,
+    request: Request<Body>,
+    authorization: Arc<Authorization>,
+    limit: Duration,
+) -> Outcome
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
 {
-    let limit = deadline::time_limit(request.headers());
     let request = request.map(|body| CheckedRequestBody::single(body, authorization));
     match tokio::time::timeout(limit, inner.oneshot(request)).await {
         Ok(Ok(response)) => Ok((response, None)),

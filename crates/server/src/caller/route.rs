@@ -2,6 +2,8 @@
 //! call it follows from [`chancery_authority::TABLE`]. A path that is not listed here is served
 //! to no caller.
 
+use std::sync::LazyLock;
+
 use chancery_authority::{EvidenceKind, Operation, Who};
 use http::Method;
 
@@ -443,7 +445,9 @@ pub fn route_of(path: &str) -> Option<&'static Route> {
 
 /// The position in [`ROUTES`] of the route with a path.
 pub(super) fn position_of(path: &str) -> Option<usize> {
-    ROUTES.binary_search_by(|route| route.path.cmp(path)).ok()
+    static POSITIONS: LazyLock<foldhash::HashMap<&str, usize>> =
+        LazyLock::new(|| ROUTES.iter().map(|route| route.path).zip(0..).collect());
+    POSITIONS.get(path).copied()
 }
 
 impl Route {

@@ -10,7 +10,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{HttpService, service_fn};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use thiserror::Error;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -22,10 +22,12 @@ use tonic::body::Body;
 use tower::{Service, ServiceExt};
 use tracing::debug;
 
+use super::brief_requests::{BriefRequests, Driven};
 use super::coalesced_writes::CoalescedWrites;
 use super::handshakes::Handshake;
 use super::idle::{Activity, Sending};
 use super::limits::Limits;
+use crate::caller::route::{Shape, route_of};
 use crate::caller::{Callers, CertifiedCaller, Connection};
 use crate::tls::{ALPN_H2, CallerKey};
 
@@ -187,26 +189,26 @@ async fn serve_http<S>(
     let service = {
         let activity = activity.clone();
         let connection = connection.clone();
-        service_fn(move |request| {
-            answer(inner.clone(), activity.clone(), connection.clone(), request)
-        })
+        move |request| answer(inner.clone(), activity.clone(), connection.clone(), request)
     };
     let ended = if is_h2 {
         let io = TokioIo::new(CoalescedWrites::new(tls));
-        run(
-            context,
-            &activity,
-            ends,
-            http2_of(&context.limits).serve_connection(io, service),
-        )
-        .await
+        let requests = BriefRequests::default();
+        let announcer = requests.clone();
+        let service = service_fn(move |request: Request<Incoming>| {
+            let route = route_of(request.uri().path());
+            announcer.announce(route.is_some_and(|route| route.shape == Shape::Unary));
+            service(request)
+        });
+        let serving = http2_of(&context.limits, requests.clone()).serve_connection(io, service);
+        run(context, &activity, ends, requests.drive(serving)).await
     } else {
         let io = TokioIo::new(tls);
         run(
             context,
             &activity,
             ends,
-            http1_of(&context.limits).serve_connection(io, service),
+            http1_of(&context.limits).serve_connection(io, service_fn(service)),
         )
         .await
     };
@@ -271,13 +273,13 @@ trait Closable: Future<Output = Result<(), hyper::Error>> {
 }
 
 impl<S> Closable
-    for http2::Connection<TokioIo<CoalescedWrites<TlsStream<TcpStream>>>, S, TokioExecutor>
+    for Driven<http2::Connection<TokioIo<CoalescedWrites<TlsStream<TcpStream>>>, S, BriefRequests>>
 where
     S: HttpService<Incoming, ResBody = Sending, Error = Infallible>,
     S::Future: Send + 'static,
 {
     fn close(self: Pin<&mut Self>) {
-        self.graceful_shutdown();
+        self.get_mut().connection().graceful_shutdown();
     }
 }
 
@@ -290,8 +292,8 @@ where
     }
 }
 
-fn http2_of(limits: &Limits) -> http2::Builder<TokioExecutor> {
-    let mut builder = http2::Builder::new(TokioExecutor::new());
+fn http2_of(limits: &Limits, executor: BriefRequests) -> http2::Builder<BriefRequests> {
+    let mut builder = http2::Builder::new(executor);
     builder
         .timer(TokioTimer::new())
         .max_concurrent_streams(limits.streams)

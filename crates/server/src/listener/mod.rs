@@ -13,6 +13,7 @@
 //! last; it holds one of its caller's few slots.
 
 mod accept;
+mod brief_requests;
 mod coalesced_writes;
 mod connection;
 mod handshakes;

@@ -92,16 +92,20 @@ impl NodeContext {
         if revision <= self.consensus.view().revision() {
             return Ok(());
         }
-        tokio::select! {
-            true = self.consensus.wait_revision(revision, PROOF_WAIT) => Ok(()),
-            proved = self.next_proof() => proved,
-            else => Err(stale()),
-        }
+        // Boxed: few calls wait, and the future of every call would have room for the timers.
+        Box::pin(async {
+            tokio::select! {
+                true = self.consensus.wait_revision(revision, PROOF_WAIT) => Ok(()),
+                proved = self.next_proof() => proved,
+                else => Err(stale()),
+            }
+        })
+        .await
     }
 
     /// Waits for the node's next proof of freshness that begins after this call.
     pub(super) async fn next_proof(&self) -> Result<(), Status> {
-        let proof = self.consensus.next_proof(PROOF_WAIT);
+        let proof = Box::pin(self.consensus.next_proof(PROOF_WAIT));
         proof.await.map_err(|_| stale())
     }
 

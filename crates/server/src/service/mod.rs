@@ -57,7 +57,7 @@ mod refusals;
 mod request_batch;
 mod restrictions;
 mod revocation;
-pub(crate) mod session;
+mod session;
 mod settings;
 mod sign_ins;
 mod spawn_abort_on_drop;

@@ -3,6 +3,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod bundle;
+mod dispatch;
 pub(crate) mod health;
 pub(crate) mod jwks;
 pub(crate) mod openapi;

@@ -26,11 +26,13 @@ use crate::{
     service::{
         Activities, Agents, Approvals, Audiences, Backups, Certificates, Clusters, Findings,
         GrantSets, Histories, Instances, Keys, NodeContext, Platforms, Principals, Proofs,
-        Revocations, SettingsHandler, Tokens, TrustDomains, oauth, session,
+        Revocations, SettingsHandler, Tokens, TrustDomains, oauth,
     },
     web::{
         admin::{self, Admin},
-        bundle, health, jwks, openapi, polling, revocation_list,
+        bundle,
+        dispatch::{Dispatcher, GrpcServices},
+        health, jwks, openapi, polling, revocation_list,
     },
 };
 
@@ -56,7 +58,7 @@ macro_rules! bounded {
 pub(crate) fn all(
     context: Arc<NodeContext>,
     admin: Admin,
-) -> Result<(Routes, HealthReporter), ReflectionError> {
+) -> Result<(Dispatcher, HealthReporter), ReflectionError> {
     let failed = |error: tonic_reflection::server::Error| ReflectionError(error.to_string());
     let describe = || {
         tonic_reflection::server::Builder::configure()
@@ -64,9 +66,8 @@ pub(crate) fn all(
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
     let (reporter, health) = health::server();
-    let mut routes = Routes::builder();
-    routes
-        .add_service(bounded!(ActivityServiceServer, Activities(context.clone())))
+    let mut grpc = GrpcServices::default();
+    grpc.add_service(bounded!(ActivityServiceServer, Activities(context.clone())))
         .add_service(bounded!(ApprovalServiceServer, Approvals(context.clone())))
         .add_service(bounded!(FindingServiceServer, Findings(context.clone())))
         .add_service(bounded!(AgentServiceServer, Agents(context.clone())))
@@ -122,20 +123,15 @@ pub(crate) fn all(
     // Batches of checks are larger than the service's other messages.
     let batches = RevocationServiceServer::new(Revocations(context.clone()))
         .max_decoding_message_size(Limits::BATCH_BYTES);
-    let router = routes
-        .routes()
+    grpc.add_at(CHECK_STREAM, batches);
+    let http = Routes::default()
         .into_axum_router()
-        .route_service(CHECK_STREAM, batches)
         .merge(oauth::routes(context.clone()))
         .merge(jwks::routes(context.consensus.clone()))
         .merge(polling::routes(context.clone()))
         .merge(revocation_list::routes(context.clone()))
         .merge(bundle::routes(context.clone()))
         .merge(openapi::routes(context.consensus.clone()))
-        .merge(admin::routes(admin))
-        .layer(axum::middleware::from_fn_with_state(
-            context,
-            session::enforce_consistency,
-        ));
-    Ok((Routes::from(router), reporter))
+        .merge(admin::routes(admin));
+    Ok((Dispatcher::new(context, grpc, http), reporter))
 }
