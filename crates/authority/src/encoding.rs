@@ -17,7 +17,7 @@ use crate::stamped::Actor;
 
 /// The canonical bytes of a row, its table and key included.
 pub(crate) fn canonical(row: &Row) -> Vec<u8> {
-    let mut out = Canonical(Vec::with_capacity(128));
+    let mut out = Canonical(Vec::with_capacity(512));
     out.u8(row.key().table() as u8);
     match row {
         Row::Clock(clock) => {

@@ -1,5 +1,6 @@
 //! SHA-256 of keys, certificates and enrolment secrets.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
@@ -9,8 +10,25 @@ use crate::base64url::{self, EncodingError};
 
 /// SHA-256 of a key's SubjectPublicKeyInfo (RFC 5280 §4.1.2.7, DER), by which a caller is looked
 /// up. Text: 64 hexadecimal digits, lower case.
-#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Copy, Clone, PartialEq, Eq, Hash)]
 pub struct KeyThumbprint([u8; 32]);
+
+/// The order of the bytes. The first eight nearly always decide, and are compared as one number: a
+/// search among millions of keys makes dozens of comparisons.
+impl Ord for KeyThumbprint {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let first = |key: &Self| key.0.first_chunk().copied().map(u64::from_be_bytes);
+        (first(self).cmp(&first(other))).then_with(|| self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for KeyThumbprint {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl KeyThumbprint {
     /// Hashes `spki` as it is, without checking that it is a key.
@@ -150,6 +168,15 @@ mod tests {
 
     /// FIPS 180-4: SHA-256 of `abc`.
     const ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+
+    proptest::proptest! {
+        #[test]
+        fn keys_are_in_the_order_of_their_bytes((one, other) in proptest::prelude::any::<([u8; 32], [u8; 32])>(), same in 0..=32_usize) {
+            let mut other = other;
+            other[..same].copy_from_slice(&one[..same]);
+            assert_eq!(KeyThumbprint(one).cmp(&KeyThumbprint(other)), one.cmp(&other));
+        }
+    }
 
     #[test]
     fn a_key_in_hexadecimal() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use chancery_credential::{KeyThumbprint, OwnerName, Revision, SpiffeId, Subject};
 
-use super::Transition;
+use super::{TargetState, Transition};
 use crate::agent::{AgentRecord, AgentSpec};
 use crate::bounds::MAX_AGENTS_AT_ONCE;
 use crate::event::{Answer, Event};
@@ -44,8 +44,11 @@ impl Transition<'_> {
                 }
             }
         }
-        for spec in specs {
-            self.put_registration(spec);
+        // A dry run has its answer by now.
+        if matches!(self.state, TargetState::Live(_)) {
+            for spec in specs {
+                self.put_registration(spec);
+            }
         }
         Ok(Answer::Nothing)
     }

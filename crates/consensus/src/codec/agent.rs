@@ -42,15 +42,42 @@ pub(super) fn agent_spec(spec: &AgentSpec) -> pb::AgentSpec {
 }
 
 pub(super) fn read_agent_spec(spec: &pb::AgentSpec) -> Result<AgentSpec, Undecodable> {
+    read_with_terms(spec, read_terms(spec)?)
+}
+
+/// The agents of a fleet mostly have the same terms, which are then read once.
+pub(super) fn read_agent_specs(specs: &[pb::AgentSpec]) -> Result<Vec<AgentSpec>, Undecodable> {
+    let mut read = Vec::with_capacity(specs.len());
+    for alike in specs.chunk_by(|one, next| terms_of(one) == terms_of(next)) {
+        let Some(first) = alike.first() else { continue };
+        let terms = read_terms(first)?;
+        for spec in alike {
+            read.push(read_with_terms(spec, terms.clone())?);
+        }
+    }
+    Ok(read)
+}
+
+/// All that [`read_terms`] reads.
+fn terms_of(spec: &pb::AgentSpec) -> (&[String], &[pb::Grant], &[String], Option<pb::Limits>) {
+    (&spec.owners, &spec.grants, &spec.grant_sets, spec.limits)
+}
+
+fn read_terms(spec: &pb::AgentSpec) -> Result<Arc<AgentTerms>, Undecodable> {
+    let (owners, grants, grant_sets, limits) = terms_of(spec);
+    Ok(Arc::new(AgentTerms {
+        owners: parse_all("an owner's name", owners)?.into(),
+        grants: read_grants(grants)?.into(),
+        grant_sets: parse_all("a grant set's name", grant_sets)?.into(),
+        limits: read_limits(limits)?,
+    }))
+}
+
+fn read_with_terms(spec: &pb::AgentSpec, terms: Arc<AgentTerms>) -> Result<AgentSpec, Undecodable> {
     Ok(AgentSpec {
         id: parse("an agent's id", &spec.id)?,
         keys: read_thumbprints(&spec.keys)?.into(),
-        terms: Arc::new(AgentTerms {
-            owners: parse_all("an owner's name", &spec.owners)?.into(),
-            grants: read_grants(&spec.grants)?.into(),
-            grant_sets: parse_all("a grant set's name", &spec.grant_sets)?.into(),
-            limits: read_limits(spec.limits)?,
-        }),
+        terms,
         expires_at: spec.expires_at,
         description: spec.description.as_str().into(),
     })

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use super::{
     Undecodable,
-    agent::{agent_spec, read_agent_spec},
+    agent::{agent_spec, read_agent_spec, read_agent_specs},
     audience::{algorithm, read_algorithm},
     check_version, finding,
     grant::{grants, read_grants, read_subject, subject},
@@ -218,10 +218,7 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             Kind::Bootstrap(it) => Command::Bootstrap(read_bootstrap(it)?),
             Kind::Tick(_) => Command::Tick,
             Kind::RegisterAgent(spec) => Command::RegisterAgent(read_agent_spec(spec)?),
-            Kind::RegisterAgents(all) => {
-                let specs = all.specs.iter().map(read_agent_spec);
-                Command::RegisterAgents(specs.collect::<Result<_, _>>()?)
-            }
+            Kind::RegisterAgents(all) => Command::RegisterAgents(read_agent_specs(&all.specs)?),
             Kind::UpdateAgent(update) => Command::UpdateAgent {
                 spec: read_agent_spec(required(update.spec.as_ref(), "update_agent.spec")?)?,
                 keep_tokens: update.keep_held,

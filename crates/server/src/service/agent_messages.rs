@@ -15,29 +15,66 @@ use super::{
 
 /// Reads the agent in the field `name`.
 pub(super) fn spec(name: &str, message: Option<v1::AgentSpec>) -> Result<AgentSpec, Status> {
-    let message = parse::required(name, message)?;
-    let field = |field: &str| format!("{name}.{field}");
+    spec_with(name, &parse::required(name, message)?, None)
+}
+
+/// Reads the agents in the field `name`. Those of a fleet mostly have the same terms, which are then
+/// read once.
+pub(super) fn specs(name: &str, messages: &[v1::AgentSpec]) -> Result<Vec<AgentSpec>, Status> {
+    let mut specs: Vec<AgentSpec> = Vec::new();
+    for alike in messages.chunk_by(|one, next| terms_of(one) == terms_of(next)) {
+        let mut terms = None;
+        for message in alike {
+            let spec = spec_with(&format!("{name}[{}]", specs.len()), message, terms)?;
+            terms = Some(spec.terms.clone());
+            specs.push(spec);
+        }
+    }
+    Ok(specs)
+}
+
+/// `known`: the agent's terms, if they were read before.
+fn spec_with(
+    name: &str,
+    message: &v1::AgentSpec,
+    known: Option<Arc<AgentTerms>>,
+) -> Result<AgentSpec, Status> {
+    let field = |field| [name, field].join(".");
     let mut keys = parse::public_keys(&field("public_keys"), &message.public_keys)?;
     keys.extend(parse::list::<KeyThumbprint>(
         &field("key_thumbprints"),
         &message.key_thumbprints,
     )?);
-    let id = parse::field(&field("id"), &message.id)?;
-    let terms = AgentTerms {
-        owners: parse::list(&field("owners"), &message.owners)?.into(),
-        grants: grants(&field("grants"), &message.grants)?.into(),
-        grant_sets: parse::list(&field("grant_sets"), &message.grant_sets)?.into(),
-        limits: Limits {
-            rate: message.limits.map_or(0, |limits| limits.rate),
-        },
-    };
     Ok(AgentSpec {
-        id,
+        id: parse::field(&field("id"), &message.id)?,
         keys: keys.into(),
-        terms: Arc::new(terms),
+        terms: known.map_or_else(|| terms(name, message), Ok)?,
         expires_at: message.expires_at,
-        description: message.description.into(),
+        description: message.description.as_str().into(),
     })
+}
+
+/// All that [`terms`] reads.
+fn terms_of(message: &v1::AgentSpec) -> (&[String], &[v1::Grant], &[String], Limits) {
+    let rate = message.limits.map_or(0, |limits| limits.rate);
+    let limits = Limits { rate };
+    (
+        &message.owners,
+        &message.grants,
+        &message.grant_sets,
+        limits,
+    )
+}
+
+fn terms(name: &str, message: &v1::AgentSpec) -> Result<Arc<AgentTerms>, Status> {
+    let field = |field| [name, field].join(".");
+    let (owners, granted, grant_sets, limits) = terms_of(message);
+    Ok(Arc::new(AgentTerms {
+        owners: parse::list(&field("owners"), owners)?.into(),
+        grants: grants(&field("grants"), granted)?.into(),
+        grant_sets: parse::list(&field("grant_sets"), grant_sets)?.into(),
+        limits,
+    }))
 }
 
 /// The grants of the field `name`.
@@ -170,5 +207,48 @@ pub(super) fn grant_message(grant: &Grant) -> v1::Grant {
         until: *until,
         depth: depth.map(u32::from),
         tool_calls: tool_calls.iter().map(tool_calls_message).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plain() -> v1::AgentSpec {
+        v1::AgentSpec {
+            id: "spiffe://example.org/agent".into(),
+            owners: vec!["team".into()],
+            ..v1::AgentSpec::default()
+        }
+    }
+
+    #[test]
+    fn no_agent_of_a_fleet_gets_the_terms_of_its_neighbour() {
+        let changes: [fn(&mut v1::AgentSpec); 4] = [
+            |it| it.owners.push("other".into()),
+            |it| it.grant_sets.push("set".into()),
+            |it| it.limits.get_or_insert_default().rate = 1,
+            |it| {
+                it.grants.push(v1::Grant {
+                    audience: "*".into(),
+                    ..v1::Grant::default()
+                });
+            },
+        ];
+        for change in changes {
+            let mut fleet = [plain(), plain(), plain(), plain()];
+            change(&mut fleet[2]);
+            let together = specs("agents", &fleet).unwrap();
+            assert_eq!(together, fleet.map(|it| spec("agent", Some(it)).unwrap()));
+            assert!(Arc::ptr_eq(&together[0].terms, &together[1].terms));
+        }
+    }
+
+    #[test]
+    fn a_wrong_agent_of_a_fleet_is_named_by_its_position() {
+        let mut fleet = [plain(), plain(), plain()];
+        fleet[2].id.clear();
+        let refused = specs("agents", &fleet).unwrap_err();
+        assert!(refused.message().contains("`agents[2].id`"), "{refused}");
     }
 }

@@ -61,10 +61,7 @@ impl AgentService for Agents {
     ) -> Result<Response<v1::BatchRegisterResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
-        let agents = message.agents.into_iter().enumerate();
-        let specs = agents
-            .map(|(at, agent)| agent_messages::spec(&format!("agents[{at}]"), Some(agent)))
-            .collect::<Result<_, _>>()?;
+        let specs = agent_messages::specs("agents", &message.agents)?;
         let command = Command::RegisterAgents(specs);
         let done = self.0.command(&caller, meta, command).await?;
         Ok(Response::new(v1::BatchRegisterResponse {
