@@ -39,6 +39,11 @@ impl OpenSpan {
     }
 }
 
+/// Whether the present request is traced.
+pub(crate) fn is_traced() -> bool {
+    Context::map_current(|context| context.span().span_context().is_sampled())
+}
+
 /// Runs `work` in a span of its own, within that of the present request.
 pub(crate) async fn within<T>(name: &'static str, work: impl Future<Output = T>) -> T {
     let open = OpenSpan::begin(&Context::current(), name, SpanKind::Internal);

@@ -46,7 +46,7 @@ use crate::{
     },
     precedence::Budget,
     precheck::Precheck,
-    propose::{Counted, Proposer},
+    propose::{Appender, Counted, Forwarder, Proposer},
     published::Published,
     raft::{Raft, StoredMembership},
     release::{Hold, pair},
@@ -188,6 +188,8 @@ impl Consensus {
                 greatest_read_index: AtomicU64::new(0),
                 withdrawn: AtomicBool::new(false),
             });
+            let (appender, appending) = Appender::new(raft.clone());
+            let (forwarder, forwarding) = Forwarder::new();
             let proposer = Arc::new(Proposer {
                 own: node,
                 raft: raft.clone(),
@@ -201,6 +203,8 @@ impl Consensus {
                 awaited,
                 leadership: leadership.clone(),
                 budget: Budget::default(),
+                appender,
+                forwarder,
                 counted: Counted::default(),
                 room: room.clone(),
                 versions: versions.clone(),
@@ -265,6 +269,8 @@ impl Consensus {
             let task_ended = watch::Sender::new(false);
             let tasks = vec![
                 spawn_guarded(&task_ended, server),
+                spawn_guarded(&task_ended, appending),
+                spawn_guarded(&task_ended, forwarding),
                 spawn_guarded(&task_ended, prover.clone().run()),
                 spawn_guarded(&task_ended, reporter.clone().run()),
                 spawn_guarded(&task_ended, prover.enforcement.clone().begin_each_term()),

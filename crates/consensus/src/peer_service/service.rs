@@ -14,16 +14,15 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::listener::ProvedKey;
+use super::{listener::ProvedKey, proposals};
 use crate::{
     activity::SharedActivity,
     codec::{self, peer as peer_codec, raft as raft_codec},
     enforcement::{Enforcement, Enforcer, Report, Reporter, Wait},
     freshness::{ProofRefusal, Prover},
     membership::{Asked, ChangeError, Members, answered},
-    outcome::ProposeError,
-    peers::book::PeerBook,
-    propose::{FORWARDING, Forwarded, Proposer},
+    peers::{book::PeerBook, limits::MAX_GROUP_COMMANDS},
+    propose::{FORWARDING, Proposer},
     raft::{Raft, Vote},
     redeeming::{self, Redemptions},
     release::Hold,
@@ -35,11 +34,6 @@ use crate::{
     transfers::Transfers,
 };
 
-/// The longest that the leader works on a forwarded command. It is also the limit when the
-/// forwarding node states none, although every node states the deadline of its call.
-const FORWARDED_LIMIT: Duration = Duration::from_secs(30);
-/// How long before the sender's deadline an answer is sent, so that it arrives in time.
-const ANSWER_MARGIN: Duration = Duration::from_millis(50);
 /// The longest that one request can wait until a change is enforced.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
@@ -374,46 +368,38 @@ impl PeerService for Peers {
         &self,
         request: Request<pb::ProposeRequest>,
     ) -> Result<Response<pb::ProposeResponse>, Status> {
-        use pb::propose_response::Outcome;
         let from = sender(&self.book, &request, request.get_ref().from)?;
         if let Err(why) = self.check_recorded_key(from, &proved_key(&request)?) {
-            return Ok(Response::new(pb::ProposeResponse {
-                outcome: Some(Outcome::Refused(why)),
-            }));
+            return Ok(Response::new(proposals::refused(why)));
         }
         let span = spans::called(FORWARDING, request.metadata());
-        let pb::ProposeRequest {
-            proposal,
-            retried,
-            awaited,
-            knows_no_room,
-            within_ms,
-            ..
-        } = request.into_inner();
-        let (command, meta) = codec::decode_proposal(proposal).map_err(invalid)?;
-        let forwarded = Forwarded {
-            from,
-            command,
-            meta,
-            retried,
-            awaited,
-        };
-        let accepting = (self.proposer).accept(forwarded, forwarded_limit(within_ms));
-        let outcome = match spans::run(span, accepting).await {
-            Ok(outcome) => Outcome::Decided(codec::encode_outcome(&outcome)),
-            Err(ProposeError::Unavailable { leader, .. }) => Outcome::NotLeader(not_leader(leader)),
-            Err(ProposeError::Unknown(why)) => Outcome::Unknown(why),
-            Err(ProposeError::NoRoom) if knows_no_room => Outcome::NoRoom(pb::NoRoom {}),
-            Err(
-                error @ (ProposeError::TooLarge { .. }
-                | ProposeError::Refused(_)
-                | ProposeError::NoRoom),
-            ) => Outcome::Refused(error.to_string()),
-            Err(ProposeError::Stopped) => Outcome::NotLeader(not_leader(None)),
-        };
-        Ok(Response::new(pb::ProposeResponse {
-            outcome: Some(outcome),
-        }))
+        let answering = proposals::answer(&self.proposer, from, request.into_inner());
+        let response = spans::run(span, answering).await.map_err(invalid)?;
+        Ok(Response::new(response))
+    }
+
+    type ProposeGroupStream =
+        Pin<Box<dyn Stream<Item = Result<pb::ProposeGroupResponse, Status>> + Send>>;
+
+    async fn propose_group(
+        &self,
+        request: Request<pb::ProposeGroupRequest>,
+    ) -> Result<Response<Self::ProposeGroupStream>, Status> {
+        let key = proved_key(&request)?;
+        let from = proved(&self.book, key.clone())?;
+        self.check_recorded_key(from, &key)
+            .map_err(Status::permission_denied)?;
+        let commands = request.into_inner().commands;
+        if commands.len() > MAX_GROUP_COMMANDS {
+            return Err(Status::invalid_argument(format!(
+                "a group has at most {MAX_GROUP_COMMANDS} commands"
+            )));
+        }
+        for command in &commands {
+            check_claim(from, command.from)?;
+        }
+        let responses = proposals::answer_group(self.proposer.clone(), from, commands);
+        Ok(Response::new(Box::pin(responses.map(Ok))))
     }
 
     async fn change_membership(
@@ -555,22 +541,6 @@ fn read_report(report: Option<pb::Report>) -> Result<Report, Status> {
     report
         .and_then(Report::read)
         .ok_or_else(|| Status::invalid_argument("a report that names no process"))
-}
-
-fn not_leader(leader: Option<NodeNumber>) -> pb::NotLeader {
-    pb::NotLeader {
-        leader: leader.map_or(0, |number| number.0),
-    }
-}
-
-/// How long a forwarded command may take here.
-fn forwarded_limit(within_ms: u32) -> Duration {
-    match within_ms {
-        0 => FORWARDED_LIMIT,
-        ms => Duration::from_millis(ms.into())
-            .saturating_sub(ANSWER_MARGIN)
-            .min(FORWARDED_LIMIT),
-    }
 }
 
 #[cfg(test)]

@@ -11,6 +11,10 @@ pub(crate) const MAX_APPEND_BYTES: usize = 4 * 1024 * 1024;
 /// One encoded command. The longest message that a client can send is far below.
 pub(crate) const MAX_COMMAND_BYTES: usize = 1024 * 1024;
 
+/// The commands that are forwarded in one call, and the size of each. A longer one has a call of its own.
+pub(crate) const MAX_GROUP_COMMANDS: usize = 64;
+pub(crate) const MAX_GROUPED_BYTES: usize = 2 * 1024;
+
 /// The rows of one chunk of a snapshot, by their bytes; one row may go beyond.
 pub(crate) const MAX_CHUNK_BYTES: usize = 1024 * 1024;
 

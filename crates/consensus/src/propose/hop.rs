@@ -5,11 +5,14 @@ use std::time::Duration;
 use chancery_credential::NodeNumber;
 use chancery_wire::peer as pb;
 
-use super::{AttemptError, FORWARDING, Proposer, RequestFlags, request::Encoded, unknown};
+use super::{
+    AttemptError, FORWARDING, Proposer, RequestFlags, forwarder::GROUPS_SINCE, request::Encoded,
+    unknown,
+};
 use crate::{
     codec,
     outcome::{Outcome, ProposeError},
-    peers::dialer::Lane,
+    peers::{dialer::Lane, limits::MAX_GROUPED_BYTES},
     precedence::goes_first,
     spans,
 };
@@ -40,18 +43,27 @@ impl Proposer {
             .dialer
             .client(leader, &record, lane)
             .map_err(|error| retry(error.to_string()))?;
-        let mut request = tonic::Request::new(pb::ProposeRequest {
+        let command = pb::ProposeRequest {
             from: self.own.0,
             proposal: encoded.proposal.clone(),
             retried: flags.retried,
             awaited: flags.awaited,
             knows_no_room: true,
             within_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX),
-        });
+        };
+        // A trace is passed on in the metadata of a call, so a traced command needs its own.
+        let joins_a_group = lane == Lane::Changes
+            && command.proposal.len() <= MAX_GROUPED_BYTES
+            && !spans::is_traced()
+            && self.published.state.read().version() >= GROUPS_SINCE;
+        if joins_a_group {
+            let response = self.forwarder.forward(leader, client, command).await?;
+            return read_response(leader, response);
+        }
+        let mut request = tonic::Request::new(command);
         request.set_timeout(within);
         let _span = spans::calling(FORWARDING, request.metadata_mut());
-        let response = client
-            .propose(request)
+        let response = Box::pin(client.propose(request))
             .await
             .map_err(|status| lost(leader, &status))?;
         read_response(leader, response.into_inner())
@@ -79,7 +91,7 @@ fn read_response(
 
 /// The error for a call that failed. The call was not sent at all, was refused before it was
 /// processed, or was lost on the way.
-fn lost(leader: NodeNumber, status: &tonic::Status) -> AttemptError {
+pub(super) fn lost(leader: NodeNumber, status: &tonic::Status) -> AttemptError {
     let reason = format!("node {leader}: {}", status.message());
     match status.code() {
         _ if never_connected(status) => AttemptError::Retry(reason),

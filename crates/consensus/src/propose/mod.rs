@@ -2,7 +2,10 @@
 //! A command that is sent twice is carried out once, by its request id. A command that may have
 //! been appended is never reported as not appended.
 
+mod appender;
 mod forwarded;
+mod forwarder;
+mod groups;
 mod hop;
 mod request;
 mod times;
@@ -13,10 +16,11 @@ use std::{sync::Arc, time::Duration};
 use chancery_authority::{Meta, Stamped};
 use chancery_credential::NodeNumber;
 use chancery_revocation::BootTime;
-use openraft::errors::{ClientWriteError, RaftError};
 use request::{Encoded, was_refused_for_its_time};
 
+pub(crate) use appender::Appender;
 pub(crate) use forwarded::Forwarded;
+pub(crate) use forwarder::Forwarder;
 pub(crate) use times::Counted;
 
 use crate::{
@@ -32,7 +36,6 @@ use crate::{
     precheck::Precheck,
     published::Published,
     raft::Raft,
-    reply::Reply,
     skew::Skew,
     spans,
     status::{leader_of, voters_of},
@@ -44,6 +47,9 @@ pub(crate) const FORWARDING: &str = "chancery.peer.v1.PeerService/Propose";
 
 /// The pause before the next attempt: about the time in which an election makes progress.
 const PAUSE: Duration = Duration::from_millis(25);
+
+/// The unit of the times in a stamp.
+const STAMP_RESOLUTION: Duration = Duration::from_millis(1);
 
 /// What the caller states about its request.
 #[derive(Clone, Copy)]
@@ -74,6 +80,8 @@ pub(crate) struct Proposer {
     pub(crate) awaited: Arc<EnforcementWaits>,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) budget: Budget,
+    pub(crate) appender: Appender,
+    pub(crate) forwarder: Forwarder,
     pub(crate) room: Arc<DiskRoom>,
     pub(crate) versions: Arc<Versions>,
     /// Log time while this node leads.
@@ -241,39 +249,27 @@ impl Proposer {
             return Ok(outcome);
         }
         let mut part = None;
-        if !goes_first(&encoded.command, &encoded.meta.actor) {
+        let goes_first = goes_first(&encoded.command, &encoded.meta.actor);
+        if !goes_first {
             let taking = self.budget.take(encoded.proposal.len());
             part = tokio::time::timeout(self.left(now, within), taking)
                 .await
                 .map_err(|_| {
                     AttemptError::Retry("the leader has too many changes to write".into())
                 })?;
-            // The command may have waited for long, so it gets a new stamp.
-            stamped.stamp = self.stamp(&encoded.command).await?;
+            // A command that has waited gets a new stamp.
+            if self.left(now, STAMP_RESOLUTION).is_zero() {
+                stamped.stamp = self.stamp(&encoded.command).await?;
+            }
         }
-        let stamped = codec::encode_stamped(&encoded.proposal, &stamped.stamp);
-        let raft = self.raft.clone();
+        let command = EncodedCommand(codec::encode_stamped(&encoded.proposal, &stamped.stamp));
         let awaiting = flags.awaited.then(|| self.awaited.begin());
-        // On a task of its own, so that the command counts as on its way even when its caller no
-        // longer waits.
-        let writing = tokio::spawn(async move {
-            let (_in_flight, _awaiting, _part) = (in_flight, awaiting, part);
-            raft.client_write(EncodedCommand(stamped)).await
-        });
-        let written = spans::within("commit", writing).await.map_err(unknown)?;
+        let writing = (self.appender).append(command, goes_first, (in_flight, awaiting, part));
+        let written = spans::within("commit", writing).await;
         if let Some(took) = self.clocks.boot().since(now) {
             metrics::histogram!("chancery_commit_seconds").record(took);
         }
-        match written {
-            Ok(response) => match response.data {
-                Reply::Outcome(outcome) => Ok(outcome),
-                Reply::Advanced => Err(unknown("the log answered for another entry")),
-            },
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(elsewhere))) => {
-                Err(AttemptError::Retry(elsewhere.to_string()))
-            }
-            Err(error) => Err(unknown(error)),
-        }
+        written
     }
 }
 

@@ -1,10 +1,17 @@
 //! Commands that are proposed at the same time share their syncs.
 
+use std::time::Duration;
+
+use chancery_authority::{Answer, CLUSTER_VERSION, Command};
 use futures::future::join_all;
 
-use super::cluster::{Cluster, PATIENCE, owner};
+use super::{
+    cluster::{Cluster, PATIENCE, eventually, owner},
+    switchboard::Direction,
+};
+use crate::ProposeError;
 
-/// openraft collects the commands that are proposed meanwhile into one append, and the one thread
+/// The leader collects the commands that are proposed meanwhile into one append, and the one thread
 /// of storage collects the appends that arrive meanwhile into one sync.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposals_that_are_made_at_once_share_their_syncs() {
@@ -37,5 +44,57 @@ async fn proposals_that_are_made_at_once_share_their_syncs() {
         syncs * 4 <= AT_ONCE as u64,
         "{syncs} syncs for {AT_ONCE} proposals"
     );
+    cluster.end().await;
+}
+
+/// A leader, and node 2, which forwards in groups.
+async fn forwarding_in_groups() -> Cluster {
+    let mut cluster = Cluster::bootstrapped().await;
+    let raised = cluster.command(1, Command::RaiseVersion(CLUSTER_VERSION));
+    assert!(raised.await.unwrap().verdict.is_ok());
+    cluster.join(2).await;
+    cluster.add_owner(2, "taken").await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_command_of_a_forwarded_group_gets_its_own_outcome() {
+    let cluster = forwarding_in_groups().await;
+    // A rejection waits for a proof of freshness, so the answers come in another order.
+    let names: Vec<String> = (0..200)
+        .map(|number| match number % 3 {
+            0 => "taken".to_owned(),
+            _ => format!("new-{number}"),
+        })
+        .collect();
+    let propose = |name| cluster.nodes[&2].propose(cluster.proposal(owner(name)), PATIENCE);
+    let outcomes = join_all(names.iter().map(String::as_str).map(propose)).await;
+    for (name, outcome) in names.iter().zip(outcomes) {
+        let outcome = outcome.unwrap();
+        if name == "taken" {
+            assert_eq!(outcome.verdict.unwrap_err().code(), "OWNER_EXISTS");
+        } else {
+            let added = cluster.nodes[&2].directory().owner(&name.parse().unwrap());
+            assert_eq!(outcome.verdict, Ok(Answer::Nothing));
+            assert_eq!(outcome.revision, added.unwrap().record.added_at, "{name}");
+        }
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_whose_answers_are_lost_is_not_reported_as_not_appended() {
+    let cluster = forwarding_in_groups().await;
+    cluster.board.hold(2, 1, Direction::Backward);
+    let (names, within) = (["one", "two", "three"], Duration::from_secs(2));
+    let propose = |name| cluster.nodes[&2].propose(cluster.proposal(owner(name)), within);
+    for outcome in join_all(names.map(propose)).await {
+        assert!(
+            matches!(outcome, Err(ProposeError::Unknown(_))),
+            "{outcome:?}"
+        );
+    }
+    let are_added = async || names.iter().all(|name| cluster.knows_owner(1, name));
+    eventually("the leader carried them out", are_added).await;
     cluster.end().await;
 }

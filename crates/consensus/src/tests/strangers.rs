@@ -12,6 +12,7 @@ use crate::{
     peer_service::listener::{HANDSHAKE_LIMIT, HANDSHAKES},
     peers::{
         dialer::{Dialer, Lane, PeerClient},
+        limits::MAX_GROUP_COMMANDS,
         tls::PeerIdentity,
     },
 };
@@ -482,6 +483,25 @@ async fn a_flood_of_handshakes_ends_none_of_another_address() {
             assert_eq!(read, Err(std::io::ErrorKind::WouldBlock));
             break;
         }
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_in_the_name_of_another_node_or_beyond_the_limit_is_refused_whole() {
+    let mut cluster = Cluster::bootstrapped().await;
+    cluster.join(2).await;
+    let mut client = connect(&cluster, &cluster.machines[&2].key, 1).await;
+    let from = |from| pb::ProposeRequest {
+        from,
+        ..Default::default()
+    };
+    for (commands, code) in [
+        (vec![from(2), from(1)], Code::PermissionDenied),
+        (vec![from(2); MAX_GROUP_COMMANDS + 1], Code::InvalidArgument),
+    ] {
+        let refused = client.propose_group(pb::ProposeGroupRequest { commands });
+        assert_eq!(refused.await.unwrap_err().code(), code);
     }
     cluster.end().await;
 }

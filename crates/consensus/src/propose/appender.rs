@@ -1,0 +1,93 @@
+//! Hands the leader's commands to Raft: those that can wait in groups, the others at once.
+//!
+//! A round of Raft costs each node a sync, messages and wake-ups, whether it carries one entry or
+//! fifty, and openraft begins a round for whatever it has been given.
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use openraft::errors::ClientWriteError;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{AttemptError, groups::in_groups, unknown};
+use crate::{
+    command::EncodedCommand,
+    outcome::{Outcome, ProposeError},
+    raft::Raft,
+    reply::Reply,
+};
+
+/// As many as the [budget](crate::precedence::Budget) lets be on their way.
+const MOST_TOGETHER: usize = 256;
+/// The longest that a command waits for the round before its own.
+const LONGEST_WAIT: Duration = Duration::from_millis(5);
+
+/// The way into the log.
+pub(crate) struct Appender {
+    raft: Raft,
+    /// Bounded by the budget.
+    queue: mpsc::UnboundedSender<(EncodedCommand, Waiter)>,
+}
+
+struct Waiter {
+    guards: Box<dyn Send>,
+    answer: oneshot::Sender<Result<Outcome, AttemptError>>,
+}
+
+impl Appender {
+    /// An appender, and the task that has to run for it.
+    pub(crate) fn new(raft: Raft) -> (Self, impl Future<Output = ()>) {
+        let (queue, commands) = mpsc::unbounded_channel();
+        let appender = Self {
+            raft: raft.clone(),
+            queue,
+        };
+        let work = move |group| write(raft.clone(), group);
+        (
+            appender,
+            in_groups(commands, MOST_TOGETHER, LONGEST_WAIT, work),
+        )
+    }
+
+    /// Appends a command, and returns its outcome. `guards` are kept for as long as the command is on
+    /// its way, even when its caller no longer waits.
+    pub(super) async fn append(
+        &self,
+        command: EncodedCommand,
+        goes_first: bool,
+        guards: impl Send + 'static,
+    ) -> Result<Outcome, AttemptError> {
+        let (answer, answered) = oneshot::channel();
+        let guards = Box::new(guards);
+        let waiting = (command, Waiter { guards, answer });
+        if goes_first {
+            tokio::spawn(write(self.raft.clone(), vec![waiting]));
+        } else if self.queue.send(waiting).is_err() {
+            return Err(ProposeError::Stopped.into());
+        }
+        let answer = answered.await;
+        answer.unwrap_or_else(|_| Err(unknown("Raft has stopped on the leader")))
+    }
+}
+
+/// Leaves the waiters without an answer when Raft stops.
+async fn write(raft: Raft, group: Vec<(EncodedCommand, Waiter)>) {
+    let (commands, waiters): (Vec<_>, Vec<_>) = group.into_iter().unzip();
+    let Ok(mut results) = raft.client_write_many(commands).await else {
+        return;
+    };
+    for Waiter { guards, answer } in waiters {
+        let Some(Ok(result)) = results.next().await else {
+            return;
+        };
+        drop(guards);
+        let _ = answer.send(match result.map(|written| written.response) {
+            Ok(Reply::Outcome(outcome)) => Ok(outcome),
+            Ok(Reply::Advanced) => Err(unknown("the log answered for another entry")),
+            Err(ClientWriteError::ForwardToLeader(elsewhere)) => {
+                Err(AttemptError::Retry(elsewhere.to_string()))
+            }
+            Err(error) => Err(unknown(error)),
+        });
+    }
+}

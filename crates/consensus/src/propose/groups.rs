@@ -1,0 +1,71 @@
+//! Collects what arrives while the work before it is under way, so that it shares the next round.
+
+use std::time::Duration;
+
+use tokio::sync::mpsc::UnboundedReceiver;
+
+/// Runs `work` on a task of its own for each group of at most `most` items, until all senders are
+/// gone. An item that arrives alone begins at once. A group begins when the one before it has ended,
+/// but no later than `longest_wait` after that one began: between distant nodes, many are under way.
+pub(super) async fn in_groups<T, F: Future<Output = ()> + Send + 'static>(
+    mut items: UnboundedReceiver<T>,
+    most: usize,
+    longest_wait: Duration,
+    work: impl Fn(Vec<T>) -> F,
+) {
+    let mut group = Vec::new();
+    while items.recv_many(&mut group, most).await > 0 {
+        let working = tokio::spawn(work(std::mem::take(&mut group)));
+        if items.len() < most {
+            let _ = tokio::time::timeout(longest_wait, working).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::{
+        mpsc::{UnboundedSender, unbounded_channel},
+        oneshot,
+    };
+
+    use super::*;
+
+    /// A group that has begun, and that ends when the sender is dropped.
+    type Begun = (Vec<u8>, oneshot::Sender<()>);
+
+    fn grouping(longest_wait: Duration) -> (UnboundedSender<u8>, UnboundedReceiver<Begun>) {
+        let ((sender, items), (begin, begun)) = (unbounded_channel(), unbounded_channel());
+        tokio::spawn(in_groups(items, 3, longest_wait, move |group| {
+            let (end, ended) = oneshot::channel();
+            begin.send((group, end)).unwrap();
+            async move { drop(ended.await) }
+        }));
+        (sender, begun)
+    }
+
+    #[tokio::test]
+    async fn the_first_begins_alone_and_those_that_come_meanwhile_together() {
+        let (items, mut begun) = grouping(Duration::MAX);
+        items.send(1).unwrap();
+        let (first, end) = begun.recv().await.unwrap();
+        assert_eq!(first, [1]);
+        for item in 2..=7 {
+            items.send(item).unwrap();
+            tokio::task::yield_now().await;
+        }
+        drop(end);
+        let (second, _under_way) = begun.recv().await.unwrap();
+        assert_eq!(second, [2, 3, 4]);
+        assert_eq!(begun.recv().await.unwrap().0, [5, 6, 7], "it is full");
+    }
+
+    #[tokio::test]
+    async fn a_group_that_never_ends_does_not_hold_up_the_next() {
+        let (items, mut begun) = grouping(Duration::from_millis(1));
+        items.send(1).unwrap();
+        let _stuck = begun.recv().await.unwrap();
+        items.send(2).unwrap();
+        assert_eq!(begun.recv().await.unwrap().0, [2]);
+    }
+}
