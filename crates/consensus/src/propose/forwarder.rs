@@ -18,6 +18,8 @@ use crate::{
 pub(super) const GROUPS_SINCE: u32 = 11;
 /// The longest that a command waits for the call before its own.
 const LONGEST_WAIT: Duration = Duration::from_millis(1);
+/// How long the end of a call is waited for after its last answer.
+const TRAILERS_LIMIT: Duration = Duration::from_secs(1);
 
 type Answer = oneshot::Sender<Result<pb::ProposeResponse, AttemptError>>;
 
@@ -106,6 +108,12 @@ impl Call {
                 .and_then(Option::take);
             if let (Some(answer), Some(response)) = (answer, next.response) {
                 let _ = answer.send(Ok(response));
+            }
+            if answers.iter().all(Option::is_none) {
+                // A stream that is dropped before its trailers is reset, and h2 closes a connection
+                // with many resets.
+                let _ = tokio::time::timeout(TRAILERS_LIMIT, responses.message()).await;
+                return;
             }
         }
     }
