@@ -169,11 +169,17 @@ fn a_secret_that_was_copied_enrols_nobody_once_its_agent_was_suspended() {
     fleet.add_secret("copied");
     fleet.world.add_secret("b", "of another");
     fleet.world.must("rob", Command::Suspend(agent("a")));
-    fleet.world.must("rob", Command::Resume(agent("a")));
-    let late = fleet.try_enrol("copied", "p1").unwrap_err();
-    assert_eq!(late.reason(), Reason::EnrolmentUnknown);
-
+    let meanwhile = fleet.try_enrol("copied", "p1").unwrap_err();
+    assert_eq!(meanwhile.code(), "ACTOR_SUSPENDED");
+    fleet.add_secret("copied, too");
+    fleet.world.must("rob", Command::Suspend(agent("a")));
     fleet.add_secret("next");
+    fleet.world.must("rob", Command::Resume(agent("a")));
+    for secret in ["copied", "copied, too"] {
+        let late = fleet.try_enrol(secret, "p1").unwrap_err();
+        assert_eq!(late.reason(), Reason::EnrolmentUnknown);
+    }
+
     fleet.try_enrol("next", "p1").unwrap();
     let enrol = Command::Enrol {
         key: key("p2"),

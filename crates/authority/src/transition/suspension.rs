@@ -1,6 +1,6 @@
 //! Suspending and resuming subjects, and revoking their tokens.
 
-use chancery_credential::{InstanceNumber, SpiffeId, Subject};
+use chancery_credential::{InstanceNumber, Revision, SpiffeId, Subject};
 
 use super::Transition;
 use crate::bounds::SUSPENSIONS_DROP_SINCE;
@@ -49,19 +49,23 @@ impl Transition<'_> {
             self.subject_changed(subject);
         }
         self.revoke_tokens_of(subject.clone());
-        if let Subject::Agent(id) = subject {
-            self.drop_enrolments_of(id);
+        if let (Subject::Agent(id), Some(former)) = (subject, former) {
+            self.drop_enrolments_of(id, |made_at| made_at > former.since);
         }
         self.emit(Event::StandingLost);
         Ok(Answer::Nothing)
     }
 
-    /// Whoever has copied a secret could otherwise use it once the agent is resumed.
-    fn drop_enrolments_of(&mut self, agent: &SpiffeId) {
+    /// Whoever has copied a secret could otherwise use it once the agent is resumed. The secrets from
+    /// before a suspension stay until then, so that their processes are told of the suspension.
+    fn drop_enrolments_of(&mut self, agent: &SpiffeId, is_void: impl Fn(Revision) -> bool) {
         if self.state.version() < SUSPENSIONS_DROP_SINCE {
             return;
         }
-        let secrets: Vec<_> = self.state.tables.enrolments_of(agent).collect();
+        let tables = &self.state.tables;
+        let secrets: Vec<_> = (tables.enrolments_of(agent))
+            .filter(|secret| (tables.enrolments.get(secret)).is_some_and(|it| is_void(it.made_at)))
+            .collect();
         for secret in secrets {
             self.erase(RowKey::Enrolment(secret));
         }
@@ -74,8 +78,11 @@ impl Transition<'_> {
             self.end_slowing(id);
             self.end_idleness(id);
         }
-        if let Some(record) = self.state.suspension(subject) {
+        if let Some(record) = self.state.suspension(subject).copied() {
             self.check_not_outdated(record.asked_ms, subject)?;
+            if let Subject::Agent(id) = subject {
+                self.drop_enrolments_of(id, |made_at| made_at < record.since);
+            }
             self.erase(RowKey::Suspension(subject.clone()));
             self.subject_changed(subject);
             self.forget_run(subject);

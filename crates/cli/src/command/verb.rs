@@ -42,7 +42,7 @@ struct VerbView {
     subject: String,
     /// What became of the subject's tokens.
     held: &'static str,
-    /// Whether nothing is registered under its name, so that nothing was stopped yet.
+    /// Whether nothing is registered under its name, which may be misspelt.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     unknown: bool,
     /// Whether the subject can mint new tokens now.
@@ -67,7 +67,10 @@ const COLUMNS: [Column; 7] = [
 type Tokens = (&'static str, &'static str);
 
 const SUSPENDED: Tokens = ("revoked", "dead for good");
-const UNKNOWN: Tokens = ("none: nothing has this name", "dead for good");
+const UNKNOWN: Tokens = (
+    "revoked, if any: nothing is registered under this name",
+    "dead for good",
+);
 const RESUMED: Tokens = ("stay revoked", "stays dead");
 const REVOKED: Tokens = ("revoked", "dead");
 
