@@ -390,9 +390,9 @@ impl PeerService for Peers {
         self.check_recorded_key(from, &key)
             .map_err(Status::permission_denied)?;
         let commands = request.into_inner().commands;
-        if commands.len() > MAX_GROUP_COMMANDS {
+        if !(1..=MAX_GROUP_COMMANDS).contains(&commands.len()) {
             return Err(Status::invalid_argument(format!(
-                "a group has at most {MAX_GROUP_COMMANDS} commands"
+                "a group has 1 to {MAX_GROUP_COMMANDS} commands"
             )));
         }
         for command in &commands {

@@ -69,7 +69,7 @@ fn who_would_leave_a_suspension_is_named() {
         Subject::Owner("payments".to_owned()),
     );
     assert_eq!(
-        left(&["travel"], &[travel.clone()]).unwrap(),
+        left(&["travel"], std::slice::from_ref(&travel)).unwrap(),
         format!("{id}: owner travel")
     );
     // It stays suspended with `payments`, or by itself.
