@@ -40,11 +40,11 @@ bench register --for 10s
 bench register --batch 64 --for 5s
 bench suspend --for 5s
 
-# What a node counted is written when it stops.
+# What a node counted is written when it stops: until then its file is empty.
 kill "$nodes"
 wait "$nodes" || true
 nodes=
-[ "$(find "$counts" -name '[0-9]*.profraw' -size +100k | wc -l)" -ge 3 ] || {
+[ -n "$(find "$counts" -name '*.profraw')" ] && [ -z "$(find "$counts" -name '*.profraw' -empty)" ] || {
     echo "training: the nodes left no counts in $counts" >&2
     exit 1
 }
