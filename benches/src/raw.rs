@@ -28,7 +28,7 @@ const TIMES: u32 = 50;
 pub const OPERATIONS: u32 = BATCH * TIMES;
 
 /// Processor time of one Ed25519 signature by the fastest known library (AWS-LC), over a message as
-/// long as a token's signing input, microseconds, on [all cores](on_all_cores).
+/// long as a token's signing input, microseconds, while all cores are busy.
 #[must_use]
 pub fn signature_us() -> f64 {
     on_all_cores(|| {
@@ -47,7 +47,7 @@ pub fn verification_us() -> f64 {
     quickest_us(verification())
 }
 
-/// The same on [all cores](on_all_cores).
+/// The same while all cores are busy.
 #[must_use]
 pub fn busy_verification_us() -> f64 {
     on_all_cores(verification)
