@@ -216,7 +216,7 @@ impl Transition<'_> {
             return refuse(Reason::AgentIdReserved, id);
         }
         // An agent that was there before keeps its name.
-        if self.state.agent(id).is_none() && self.state.is_person(id) {
+        if self.state.is_person(id) && self.state.agent(id).is_none() {
             return refuse(Reason::AgentIsPerson, id);
         }
         if owners.is_empty() || owners.len() > MAX_AGENT_OWNERS {

@@ -5,7 +5,7 @@
 //! after their length (32 bits); options after 0 or 1; variants after their
 //! number. So no two rows have the same bytes.
 
-use std::fmt::Display;
+use std::fmt::{self, Display, Write as _};
 
 use chancery_credential::{ArgumentValues, Conditions, Grant, KeyThumbprint, Subject, ToolCalls};
 
@@ -92,6 +92,13 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
 /// Writes canonical bytes.
 pub(crate) struct Canonical(Vec<u8>);
 
+impl fmt::Write for Canonical {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        self.fixed(text.as_bytes());
+        Ok(())
+    }
+}
+
 impl Canonical {
     pub(crate) fn u8(&mut self, number: u8) {
         self.0.push(number);
@@ -129,8 +136,17 @@ impl Canonical {
         self.fixed(bytes);
     }
 
+    /// As [`text`](Self::text), without a `String` in between.
     pub(crate) fn display(&mut self, value: &impl Display) {
-        self.text(&value.to_string());
+        let start = self.0.len();
+        self.length(0);
+        let text_start = self.0.len();
+        // Writing to a vector cannot fail.
+        let _ = write!(self, "{value}");
+        let length = u32::try_from(self.0.len().saturating_sub(text_start)).unwrap_or(u32::MAX);
+        if let Some(place) = self.0.get_mut(start..text_start) {
+            place.copy_from_slice(&length.to_be_bytes());
+        }
     }
 
     pub(crate) fn list<T>(&mut self, list: &[T], mut each: impl FnMut(&mut Self, &T)) {

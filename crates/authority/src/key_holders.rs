@@ -26,11 +26,21 @@ impl KeyHolders {
 
     /// Replaces the former holder of the key, if there is one.
     pub(crate) fn insert(&mut self, key: KeyThumbprint, holder: Holder) {
-        self.remove(&key);
         match holder {
-            Holder::Agent(id) => drop(self.agents.insert(key, id)),
-            Holder::Instance(number) => drop(self.instances.insert(key, number)),
-            other => drop(self.others.insert(key, other)),
+            // The largest map is searched once.
+            Holder::Agent(id) => {
+                self.instances.remove(&key);
+                self.others.remove(&key);
+                self.agents.insert(key, id);
+            }
+            Holder::Instance(number) => {
+                self.remove(&key);
+                self.instances.insert(key, number);
+            }
+            other => {
+                self.remove(&key);
+                self.others.insert(key, other);
+            }
         }
     }
 
