@@ -73,6 +73,10 @@ impl Read {
     }
 
     fn take_disk(&mut self, database: &Database, range: Range<u64>) -> Result<End> {
+        // Nearly every read is of the newest entries, and needs no iterator.
+        if range.is_empty() {
+            return Ok(End::Complete);
+        }
         let mut pairs = database.range(form::entry_key(range.start), form::entry_key(range.end));
         for expected in range {
             let Some((key, entry)) = pairs.next().transpose()? else {
