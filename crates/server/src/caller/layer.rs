@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use chancery_authority::{Evidence, NoStanding};
 use chancery_credential::SecretHash;
-use chancery_revocation::BootTime;
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -86,7 +85,6 @@ where
         let route = route(&request);
         let known = route.as_ref().ok().copied();
         let connection = request.extensions().get::<Connection>();
-        let came = (request.version() == Version::HTTP_2).then(SystemClock::boot);
         let traced =
             known.and_then(|it| RequestSpan::begin(it, request.method(), request.headers()));
         let trace = trace_id(request.headers());
@@ -104,8 +102,7 @@ where
         let began = SystemClock::boot();
         let (shared, inner, within) = (self.shared.clone(), self.inner.clone(), span.clone());
         let answer = async move {
-            let mut response =
-                serve(shared, inner, (route, came), request, id.clone(), within).await;
+            let mut response = serve(shared, inner, route, request, id.clone(), within).await;
             // The requests of a stream are timed by its service.
             if let Some(route) = known.filter(|route| !route.shape.is_stream()) {
                 record_duration(
@@ -132,7 +129,7 @@ where
 async fn serve<S>(
     shared: Arc<Shared>,
     inner: S,
-    (route, came): (Result<&'static Route, Unroutable>, Option<BootTime>),
+    route: Result<&'static Route, Unroutable>,
     request: Request<Body>,
     id: Arc<str>,
     span: Span,
@@ -145,9 +142,9 @@ where
         Err(Unroutable::Refused(refusal)) => return answer(Shape::Unary, refusal),
         Err(Unroutable::Plain(status)) => return plain(status),
     };
-    // A request of HTTP/1.1 is looked at by the task that read it, and so never waits in between.
-    if let Some(came) = came
-        && let Err(refusal) = shared.shedding.check(route, came, || {
+    // A caller of HTTP/1.1 waits for each answer before it asks again on that connection.
+    if request.version() == Version::HTTP_2
+        && let Err(refusal) = shared.shedding.check(route, || {
             let connection = request.extensions().get::<Connection>();
             connection.is_some_and(|connection| shared.has_few_requests(connection))
         })

@@ -1,9 +1,9 @@
 //! Refuses requests while more come than this node can answer.
 //!
 //! Without it all would wait equally long, until their callers have given up and ask again, and the node
-//! would work for nobody. The sign is how long requests wait, for a processor and for their turn to have
-//! something signed: the least wait of an interval, which a burst does not raise (as CoDel judges a queue,
-//! RFC 8289). The share of requests that are taken follows it.
+//! would work for nobody. The sign is how long requests wait for their turn to have something signed:
+//! the least wait of an interval, which a burst does not raise (as CoDel judges a queue, RFC 8289). The share
+//! of requests that are taken follows it.
 
 use std::{
     sync::atomic::{AtomicU32, AtomicU64, Ordering},
@@ -37,10 +37,8 @@ pub(crate) struct Shedding {
     began: BootTime,
     /// When the present interval ends, in microseconds since `began`.
     ends_us: AtomicU64,
-    /// For a processor.
+    /// The least wait for a permit in this interval, of the requests that did not get one at once.
     least_wait_us: AtomicU64,
-    /// For a permit, of those requests that did not get one at once.
-    least_turn_us: AtomicU64,
     /// Of [`ALL`].
     share: AtomicU32,
     requests: AtomicU32,
@@ -52,7 +50,6 @@ impl Default for Shedding {
             began: SystemClock::boot(),
             ends_us: AtomicU64::new(0),
             least_wait_us: AtomicU64::new(u64::MAX),
-            least_turn_us: AtomicU64::new(u64::MAX),
             share: AtomicU32::new(ALL),
             requests: AtomicU32::new(0),
         }
@@ -60,16 +57,15 @@ impl Default for Shedding {
 }
 
 impl Shedding {
-    /// Refuses the request that came at `came` and is looked at now, if it is one too many, unless its
-    /// caller `has_few` beside others: a flood is no reason to refuse those who are not part of it.
+    /// Refuses a request if it is one too many, unless its caller `has_few` beside others: a flood is no
+    /// reason to refuse those who are not part of it.
     pub(super) fn check(
         &self,
         route: &Route,
-        came: BootTime,
         has_few: impl FnOnce() -> bool,
     ) -> Result<(), Refusal> {
-        let now = SystemClock::boot();
-        let share = self.share_at(micros(now, self.began), micros(now, came));
+        let passed = SystemClock::boot().since(self.began).unwrap_or_default();
+        let share = self.share_at(in_micros(passed));
         if share == ALL || !route.can_be_shed() {
             return Ok(());
         }
@@ -91,12 +87,11 @@ impl Shedding {
 
     /// A request had to wait so long for its turn.
     pub(crate) fn waited_for_permit(&self, waited: Duration) {
-        (self.least_turn_us).fetch_min(in_micros(waited), Ordering::Relaxed);
+        (self.least_wait_us).fetch_min(in_micros(waited), Ordering::Relaxed);
     }
 
-    /// The share that is taken, once a request waited for `waited_us` until `now_us`.
-    fn share_at(&self, now_us: u64, waited_us: u64) -> u32 {
-        self.least_wait_us.fetch_min(waited_us, Ordering::Relaxed);
+    /// The share that is taken at `now_us`.
+    fn share_at(&self, now_us: u64) -> u32 {
         let ends_us = self.ends_us.load(Ordering::Relaxed);
         let share = self.share.load(Ordering::Relaxed);
         let next_us = now_us.saturating_add(INTERVAL_US);
@@ -107,10 +102,11 @@ impl Shedding {
         if !is_first {
             return share;
         }
-        let least_us = self.least_wait_us.swap(u64::MAX, Ordering::Relaxed);
-        let turn_us = self.least_turn_us.swap(u64::MAX, Ordering::Relaxed);
-        // Nobody had to wait for a turn if there is no such wait.
-        let least_us = least_us.max(if turn_us == u64::MAX { 0 } else { turn_us });
+        let least_us = match self.least_wait_us.swap(u64::MAX, Ordering::Relaxed) {
+            // Nobody had to wait.
+            u64::MAX => 0,
+            least_us => least_us,
+        };
         let share = if now_us.saturating_sub(ends_us) > FORGOTTEN_US {
             ALL
         } else if least_us > TOLERATED_US {
@@ -126,10 +122,6 @@ impl Shedding {
     }
 }
 
-fn micros(now: BootTime, then: BootTime) -> u64 {
-    in_micros(now.since(then).unwrap_or_default())
-}
-
 fn in_micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
@@ -143,8 +135,9 @@ mod tests {
         let mut share = 0;
         for _ in 0..intervals {
             *from += INTERVAL_US;
-            shedding.share_at(*from - 1, wait_us + 500_000);
-            share = shedding.share_at(*from, wait_us);
+            shedding.waited_for_permit(Duration::from_micros(wait_us + 500_000));
+            shedding.waited_for_permit(Duration::from_micros(wait_us));
+            share = shedding.share_at(*from);
         }
         share
     }
@@ -164,10 +157,12 @@ mod tests {
         let (shedding, mut now) = (Shedding::default(), 0);
         after(&shedding, &mut now, 10, 200_000);
         now += 2 * FORGOTTEN_US;
-        assert_eq!(shedding.share_at(now, 200_000), ALL);
-        // One request of the interval did not wait.
-        shedding.share_at(now + 10, 0);
-        assert_eq!(shedding.share_at(now + INTERVAL_US, 900_000), ALL);
+        shedding.waited_for_permit(Duration::from_millis(200));
+        assert_eq!(shedding.share_at(now), ALL, "the load is forgotten");
+        shedding.waited_for_permit(Duration::from_millis(900));
+        shedding.waited_for_permit(Duration::from_millis(1));
+        assert_eq!(shedding.share_at(now + INTERVAL_US), ALL, "a burst");
+        assert_eq!(shedding.share_at(now + 2 * INTERVAL_US), ALL, "no wait");
     }
 
     #[test]
