@@ -451,6 +451,13 @@ pub(super) fn position_of(path: &str) -> Option<usize> {
 }
 
 impl Route {
+    /// Whether a call is answered without blocking its thread, and so can run on the task of its
+    /// connection. A certificate may be signed by a PKCS #11 token, which can be slow or hang.
+    #[must_use]
+    pub fn is_brief(&self) -> bool {
+        self.shape == Shape::Unary && !self.operations.contains(&Certify)
+    }
+
     /// Whether a request may have this HTTP method.
     #[must_use]
     pub fn takes(&self, method: &Method) -> bool {
@@ -463,5 +470,21 @@ impl Route {
             | Shape::Batches
             | Shape::Form => method == Method::POST,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hardware_token_that_hangs_holds_up_no_other_call_of_its_connection() {
+        let is_brief = |method| {
+            let route = route_of(&format!("/chancery.v1.{method}"));
+            route.unwrap().is_brief()
+        };
+        assert!(is_brief("TokenService/Mint"));
+        assert!(!is_brief("CertificateService/Issue"));
+        assert!(!is_brief("RevocationService/Revoke"), "a stop");
     }
 }

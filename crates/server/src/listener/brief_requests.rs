@@ -5,8 +5,9 @@
 //! system call. Here the connection reads what has arrived, each request that can go on is polled
 //! once, and the connection writes all answers together.
 //!
-//! Streams, pages of lists and urgent requests get a task of their own, and so does every request
-//! beyond [`PLACES`]: a busy connection still uses all cores, and leaves its thread to others soon.
+//! Streams, pages of lists, certificates and urgent requests get a task of their own, and so does
+//! every request beyond [`PLACES`]: a busy connection still uses all cores, and leaves its thread to
+//! others soon.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;

@@ -27,7 +27,7 @@ use super::coalesced_writes::CoalescedWrites;
 use super::handshakes::Handshake;
 use super::idle::{Activity, Sending};
 use super::limits::Limits;
-use crate::caller::route::{Shape, route_of};
+use crate::caller::route::{Route, route_of};
 use crate::caller::{Callers, CertifiedCaller, Connection};
 use crate::tls::{ALPN_H2, CallerKey};
 
@@ -197,7 +197,7 @@ async fn serve_http<S>(
         let announcer = requests.clone();
         let service = service_fn(move |request: Request<Incoming>| {
             let route = route_of(request.uri().path());
-            announcer.announce(route.is_some_and(|route| route.shape == Shape::Unary));
+            announcer.announce(route.is_some_and(Route::is_brief));
             service(request)
         });
         let serving = http2_of(&context.limits, requests.clone()).serve_connection(io, service);
