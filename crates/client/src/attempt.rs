@@ -16,7 +16,7 @@ use http::{
 use tonic::{body::Body, transport::Channel};
 use tower::Service;
 
-use crate::{seen::NewestState, trace::Traceparent};
+use crate::{call::Try, seen::NewestState, trace::Traceparent};
 
 /// The number of earlier tries of the same call (gRPC proposal A6). It tells a node that an earlier
 /// copy of a command may still be on its way.
@@ -36,23 +36,23 @@ const TRACEPARENT: HeaderName = HeaderName::from_static(headers::TRACEPARENT);
 #[derive(Debug, Clone)]
 pub struct Attempt<C = Channel> {
     channel: C,
-    previous: u32,
+    this: Try,
     limit: Duration,
     seen: Arc<NewestState>,
     trace: Traceparent,
 }
 
 impl<C> Attempt<C> {
-    /// The try after `previous` earlier ones, which ends after `limit`.
-    pub(crate) const fn after(
-        previous: u32,
+    /// The connection for `this` try, which ends after `limit`.
+    pub(crate) const fn new(
+        this: Try,
         channel: C,
         limit: Duration,
         seen: Arc<NewestState>,
     ) -> Self {
         Self {
             channel,
-            previous,
+            this,
             limit,
             seen,
             trace: None,
@@ -82,8 +82,8 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let headers = request.headers_mut();
-        if self.previous > 0 {
-            headers.insert(PREVIOUS_ATTEMPTS, HeaderValue::from(self.previous));
+        if self.this.previous > 0 {
+            headers.insert(PREVIOUS_ATTEMPTS, HeaderValue::from(self.this.previous));
         }
         if let (Entry::Vacant(missing), Ok(limit)) = (headers.entry(TIMEOUT), timeout(self.limit)) {
             missing.insert(limit);
@@ -92,6 +92,7 @@ where
             headers.insert(TRACEPARENT, trace);
         }
         self.seen.add_to_headers(headers);
+        let request = request.map(|body| self.this.delivery.watch(body));
         let pending = self.channel.call(request);
         let seen = self.seen.clone();
         Box::pin(async move {
@@ -126,7 +127,11 @@ mod tests {
             *answer.headers_mut() = request.headers().clone();
             Ok::<_, Infallible>(answer)
         });
-        let attempt = Attempt::after(previous, echo, Duration::from_millis(1_500), seen.clone());
+        let this = Try {
+            previous,
+            ..Try::default()
+        };
+        let attempt = Attempt::new(this, echo, Duration::from_millis(1_500), seen.clone());
         attempt.oneshot(request).await.unwrap()
     }
 

@@ -10,6 +10,7 @@ use tonic::{Response, Status};
 
 use crate::{
     clock::SystemClock,
+    delivery::Delivery,
     endpoints::{Endpoints, Node},
     error::{Error, Refusal, reason_of},
     retry::{Failure, RetryPolicy, classify},
@@ -27,9 +28,17 @@ pub enum Idempotence {
     Once,
 }
 
+/// One try of a call.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Try {
+    /// The number of earlier tries.
+    pub(crate) previous: u32,
+    pub(crate) delivery: Delivery,
+}
+
 /// Tries `call` on the preferred node, then on the others, until an answer is final or the deadline
-/// has passed. Each try gets the node's position, the node, and the number of earlier tries.
-/// Returns the answer with the position of the node that gave it.
+/// has passed. Each try gets the node's position and the node. Returns the answer with the position
+/// of the node that gave it.
 pub(crate) async fn call<T, F, Fut>(
     endpoints: &Endpoints,
     policy: RetryPolicy,
@@ -37,7 +46,7 @@ pub(crate) async fn call<T, F, Fut>(
     call: F,
 ) -> Result<(usize, T), Error>
 where
-    F: Fn(usize, &Node, u32) -> Fut,
+    F: Fn(usize, &Node, Try) -> Fut,
     Fut: Future<Output = Result<Response<T>, Status>>,
 {
     let tries = Tries::default();
@@ -48,9 +57,7 @@ where
     )
     .await;
     let answer = outcome.unwrap_or_else(|_| {
-        if tries.begun.load(Ordering::Relaxed) == 1 && tries.in_flight.load(Ordering::Relaxed) {
-            endpoints.counters.try_failed(0);
-        }
+        tries.interrupt(endpoints);
         Err(tries.deadline_error())
     });
     if let Err(Error::Unavailable { .. } | Error::Unknown { .. }) = &answer {
@@ -65,7 +72,7 @@ struct Tries {
     last: parking_lot::Mutex<Option<String>>,
     refusal: parking_lot::Mutex<Option<Refusal>>,
     unknown: AtomicBool,
-    in_flight: AtomicBool,
+    in_flight: parking_lot::Mutex<Option<Delivery>>,
     begun: AtomicU32,
 }
 
@@ -78,7 +85,7 @@ impl Tries {
         call: F,
     ) -> Result<(usize, T), Error>
     where
-        F: Fn(usize, &Node, u32) -> Fut,
+        F: Fn(usize, &Node, Try) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let began = SystemClock::boot();
@@ -91,20 +98,19 @@ impl Tries {
                 };
                 let number = self.begun.fetch_add(1, Ordering::Relaxed);
                 endpoints.counters.try_began(number);
-                // A try that the deadline interrupts must not be reported as not done.
-                self.in_flight.store(true, Ordering::Relaxed);
-                let outcome =
-                    within(policy.try_timeout, call(position, node, before + number)).await;
-                self.in_flight.store(false, Ordering::Relaxed);
+                let delivery = Delivery::default();
+                *self.in_flight.lock() = Some(delivery.clone());
+                let this = Try {
+                    previous: before + number,
+                    delivery: delivery.clone(),
+                };
+                let outcome = within(policy.try_timeout, call(position, node, this)).await;
+                *self.in_flight.lock() = None;
                 let status = match outcome {
                     Ok(response) => return Ok((position, response.into_inner())),
                     Err(status) => status,
                 };
-                let failure = if never_sent(&status) {
-                    Failure::NotDone
-                } else {
-                    classify(&status, reason_of(&status).as_deref())
-                };
+                let failure = failure_of(&status, &delivery);
                 if failure == Failure::Final {
                     return Err(Error::Refused(Refusal::of(&status)));
                 }
@@ -145,18 +151,41 @@ impl Tries {
         }
     }
 
+    /// Ends the try that is under way at the deadline, if there is one.
+    fn interrupt(&self, endpoints: &Endpoints) {
+        let Some(delivery) = self.in_flight.lock().take() else {
+            return;
+        };
+        if self.begun.load(Ordering::Relaxed) == 1 {
+            endpoints.counters.try_failed(0);
+        }
+        if !delivery.withdraw() {
+            self.unknown.store(true, Ordering::Relaxed);
+        }
+    }
+
     fn deadline_error(&self) -> Error {
         let last = self
             .last
             .lock()
             .clone()
             .unwrap_or_else(|| "no node answered at all".to_owned());
-        if self.unknown.load(Ordering::Relaxed) || self.in_flight.load(Ordering::Relaxed) {
+        if self.unknown.load(Ordering::Relaxed) {
             Error::Unknown { last }
         } else {
             let refusal = self.refusal.lock().take().map(Box::new);
             Error::Unavailable { last, refusal }
         }
+    }
+}
+
+fn failure_of(status: &Status, delivery: &Delivery) -> Failure {
+    if never_sent(status) {
+        return Failure::NotDone;
+    }
+    match classify(status, reason_of(status).as_deref()) {
+        Failure::Unknown if delivery.withdraw() => Failure::NotDone,
+        failure => failure,
     }
 }
 

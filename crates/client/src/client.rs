@@ -7,7 +7,7 @@ use tonic::{Response, Status, transport::Channel};
 
 use crate::{
     attempt::Attempt,
-    call::{Idempotence, call},
+    call::{Idempotence, Try, call},
     clock::SystemClock,
     endpoints::{Endpoints, InvalidEndpoint, Node},
     error::Error,
@@ -197,13 +197,13 @@ impl Client {
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let trace = self.trace.current();
-        let attempt = |_, node: &Node, previous| {
+        let attempt = |_, node: &Node, this: Try| {
             let (attempt, endpoints, trace) = (&attempt, &self.endpoints, &trace);
             let channel = node.channel.clone();
             let limit = self.retry.try_timeout.min(self.retry.deadline);
             async move {
                 let begin = || {
-                    Attempt::after(previous, channel.clone(), limit, endpoints.seen.clone())
+                    Attempt::new(this.clone(), channel.clone(), limit, endpoints.seen.clone())
                         .within(trace.clone())
                 };
                 let names_state = endpoints.seen.is_known();

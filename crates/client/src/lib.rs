@@ -40,6 +40,7 @@ mod client;
 mod clock;
 mod command;
 mod connection;
+mod delivery;
 mod dpop;
 mod endpoints;
 mod enrolment;

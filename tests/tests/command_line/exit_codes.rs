@@ -1,6 +1,9 @@
 //! Exit codes, by which programs distinguish mistakes, refusals and outages.
 
-use std::path::Path;
+use std::{
+    net::{Ipv4Addr, TcpListener},
+    path::Path,
+};
 
 use chancery_tests::{
     chancery::{json, run},
@@ -77,6 +80,21 @@ async fn a_mistake_a_refusal_and_an_outage_exit_differently() {
     // The error said that nothing was changed, and nothing was.
     let owners = json(&home, &[&["owner", "list"], &profile[..]].concat());
     assert_eq!(owners, Value::Array(Vec::new()));
+}
+
+/// The kernel of a paused node still accepts connections, but no handshake follows.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_that_never_got_a_connection_has_changed_nothing() {
+    let cluster = Cluster::of(1).await;
+    let paused = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let address = paused.local_addr().unwrap().to_string();
+    let change = ["owner", "add", "payments", "--profile", "profile"];
+    // The first ends during a try, the second after a whole one.
+    for timeout in ["1s", "3s"] {
+        let away = ["--endpoint", &address, "--timeout", timeout];
+        let command = [&change[..], &away].concat();
+        fails(&cluster.path(), OUTAGE, "outage", &command);
+    }
 }
 
 #[test]

@@ -1,0 +1,89 @@
+//! Whether the request of a try has left the client.
+//!
+//! A try that ends without an answer may have been carried out, unless its request still waited for
+//! a connection. Such a request is withdrawn: a connection that is made later does not get it.
+
+use std::sync::Arc;
+
+use futures::StreamExt;
+use http_body_util::{BodyStream, StreamBody};
+use parking_lot::Mutex;
+use tonic::{Status, body::Body};
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum State {
+    /// No request is watched, so nothing is known: one may have gone another way.
+    #[default]
+    Unwatched,
+    Waiting,
+    Sent,
+    Withdrawn,
+}
+
+/// The progress of one try's requests, shared by the try and the connection.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Delivery(Arc<Mutex<State>>);
+
+impl Delivery {
+    /// The same body, which counts as sent once a connection takes a part of it.
+    pub(crate) fn watch(&self, body: Body) -> Body {
+        self.advance(State::Unwatched, State::Waiting);
+        let delivery = self.clone();
+        let frames = BodyStream::new(body).map(move |frame| {
+            if delivery.advance(State::Waiting, State::Sent) {
+                frame
+            } else {
+                Err(Status::cancelled("the request was withdrawn"))
+            }
+        });
+        Body::new(StreamBody::new(frames))
+    }
+
+    /// Returns true if no request of the try has been sent. Then none will be.
+    pub(crate) fn withdraw(&self) -> bool {
+        self.advance(State::Waiting, State::Withdrawn)
+    }
+
+    /// Changes the state if it is `from`, and returns whether it is `to` now.
+    fn advance(&self, from: State, to: State) -> bool {
+        let mut state = self.0.lock();
+        if *state == from {
+            *state = to;
+        }
+        *state == to
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt;
+
+    use super::*;
+
+    fn request() -> Body {
+        Body::new("suspend".to_owned())
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_comes_late_does_not_get_a_withdrawn_request() {
+        let delivery = Delivery::default();
+        let waiting = delivery.watch(request());
+        assert!(delivery.withdraw());
+        assert!(waiting.collect().await.is_err());
+        assert!(delivery.watch(request()).collect().await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_try_that_has_sent_one_request_cannot_be_withdrawn() {
+        let delivery = Delivery::default();
+        let sent = delivery.watch(request()).collect().await.unwrap();
+        assert_eq!(sent.to_bytes(), "suspend");
+        let _waiting = delivery.watch(request());
+        assert!(!delivery.withdraw());
+    }
+
+    #[test]
+    fn a_request_that_is_not_watched_may_have_been_sent() {
+        assert!(!Delivery::default().withdraw());
+    }
+}
