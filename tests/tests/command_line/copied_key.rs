@@ -19,7 +19,7 @@ struct Program(Child);
 
 impl Program {
     fn start(home: &Path, directory: &str) -> Self {
-        let script = "echo >$0.started; while :; do sleep 0.05; done";
+        let script = "echo >$0.started; while [ -e $0.started ]; do sleep 0.05; done";
         let arguments = ["agent", "run", "billing", "--dir", directory, "--"];
         let program = ["sh", "-c", script, directory];
         let mut command = chancery(home, &[&arguments[..], &program].concat());
@@ -141,7 +141,7 @@ async fn the_first_call_with_a_copy_of_an_exclusive_key_stops_the_instance() {
     let _dev: Dev = begin(home).await;
     // Programs that it starts may use the key.
     let script = "\"$0\" whoami && cp -r \"$CHANCERY_PROFILE\" copy && echo >copied; \
-                  while :; do sleep 0.05; done";
+                  while [ -e copied ]; do sleep 0.05; done";
     let binary = chancery_tests::chancery::binary();
     let arguments = [
         "agent",
