@@ -3,6 +3,7 @@
 use std::fs;
 
 use chancery_tests::{
+    agent::AUDIENCE,
     chancery::{json, run, succeed},
     cluster::Cluster,
 };
@@ -123,6 +124,28 @@ async fn no_agent_is_taken_out_of_the_suspension_of_its_owner() {
     succeed(&home, &command(&suspend));
     succeed(&home, &apply);
     assert_eq!(suspensions(), serde_json::json!(["itself"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_several_new_agents_only_the_refused_one_is_named() {
+    let cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    let text = "[owner.team]\n[agent.innocent]\nowners=['team']\n\
+                [agent.thief]\nowners=['team']\npublic-keys=['service/identity.pub']\n";
+    fs::write(home.join("registry.toml"), text).unwrap();
+    succeed(&home, &["service", "key", "service"]);
+    let add = ["service", "add", "ledger", "--audience", AUDIENCE];
+    let key = ["--public-key", "service/identity.pub"];
+    succeed(&home, &command(&[&add[..], &key].concat()));
+
+    let refused = run(&home, &command(&["apply", "-f", "registry.toml"]));
+    let told = String::from_utf8(refused.stderr).unwrap();
+    assert!(told.contains("KEY_IN_USE"), "{told}");
+    assert!(
+        told.contains("/thief") && !told.contains("innocent"),
+        "{told}"
+    );
+    assert!(told.contains("1 change is made"), "{told}");
 }
 
 /// Some editors show `b.toml` for a file that they have named `b.toml.txt`.

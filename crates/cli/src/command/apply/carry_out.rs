@@ -57,14 +57,14 @@ pub async fn all(
             };
             send!(client, reason, AgentServiceClient::batch_register, request).map(|()| new.len())
         };
-        done += made.map_err(|failure| at(failure, next, done))?;
+        done += made.map_err(|failure| at(failure, &step(next, new.len()), done))?;
         if done - told >= TELL_EVERY {
             told = done;
             output.note(&format!("{done} of {} changes are made", planned.len()));
         }
     }
     if done > 0 {
-        output.note(&format!("{done} changes are made"));
+        output.note(&progress(done));
     }
     Ok(())
 }
@@ -86,15 +86,29 @@ fn new_agents(planned: &[Planned]) -> Vec<v1::AgentSpec> {
     fitting.cloned().collect()
 }
 
-fn at(failure: Failure, planned: &Planned, done: usize) -> Failure {
-    let view = &planned.view;
-    let message = format!(
-        "{} {} {}: {}",
-        view.action, view.kind, view.name, failure.message
-    );
+/// The step that begins with `first`. Of several new agents, a refusal names the one that caused it.
+fn step(first: &Planned, new_agents: usize) -> String {
+    let view = &first.view;
+    if new_agents > 1 {
+        format!("{} {new_agents} agents", view.action)
+    } else {
+        format!("{} {} {}", view.action, view.kind, view.name)
+    }
+}
+
+fn progress(done: usize) -> String {
+    match done {
+        1 => "1 change is made".to_owned(),
+        _ => format!("{done} changes are made"),
+    }
+}
+
+fn at(failure: Failure, step: &str, done: usize) -> Failure {
+    let message = format!("{step}: {}", failure.message);
+    let made = progress(done);
     let next = match failure.next.as_str() {
-        "" => format!("{done} changes are made; the same command goes on"),
-        next => format!("{next}; {done} changes are made, and the same command goes on"),
+        "" => format!("{made}; the same command goes on"),
+        next => format!("{next}; {made}, and the same command goes on"),
     };
     Failure { message, ..failure }.next(next)
 }
