@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use chancery_tests::{
-    agent::AUDIENCE,
+    agent::{AUDIENCE, Agent},
     chancery::{json, run, succeed},
     cluster::{Cluster, TRUST_DOMAIN},
 };
@@ -321,7 +321,7 @@ async fn invalid_history_filters_are_refused() {
         &["--about", "payments"],
         &["`about`", "owner:NAME", "INVALID_FIELD"],
     );
-    history(&["--about", "agent:billing"], &["`about`", "billing"]);
+    history(&["--about", "agent:bill ing"], &["`about`"]);
     history(&["--actor", "root"], &["`actor`", "operator:NAME"]);
     history(
         &["--command", "suspended"],
@@ -350,6 +350,22 @@ async fn invalid_history_filters_are_refused() {
     let nobody = with_profile(&["history", "--about", "owner:nobody"]);
     let nobody = stderr(&run(&home, &nobody));
     assert!(nobody.contains("nothing matches"), "{nobody}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_history_of_an_agent_is_found_by_its_short_name() {
+    let cluster = Cluster::of(1).await;
+    let billing = Agent::register(&cluster, "billing").await;
+    Agent::register(&cluster, "search").await;
+    let short = billing.id.splitn(4, '/').last().unwrap();
+    let about = format!("agent:{short}");
+    let entries = json(
+        &cluster.path(),
+        &with_profile(&["history", "--about", &about]),
+    );
+    assert_eq!(entries.as_array().unwrap().len(), 1, "{entries}");
+    let subjects = entries[0]["about"].as_array().unwrap();
+    assert!(subjects.contains(&format!("agent:{}", billing.id).into()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

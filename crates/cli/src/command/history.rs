@@ -10,6 +10,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::{
+    caller::agent_id,
     cluster::ClusterArgs,
     failure::Failure,
     output::{Column, Output},
@@ -24,7 +25,7 @@ const PAGE: u32 = 500;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   chancery history --since 1h
-  chancery history --about agent:spiffe://example.org/billing
+  chancery history --about agent:billing
   chancery history --command SET_SETTINGS
   chancery history --via 2 --limit 0 --output json
 
@@ -39,10 +40,10 @@ The history is limited by size and age (`history_mib`, `history_days` in node.to
 apply separately to operators, nodes and agents, and to commands that were done and refused; the
 nodes through which commands came have equal shares.")]
 pub struct HistoryArgs {
-    /// Only commands of this caller: operator:NAME, agent:SPIFFE-ID, service:NAME, node:NUMBER
+    /// Only commands of this caller: operator:NAME, agent:NAME, service:NAME, node:NUMBER
     #[arg(long, value_name = "ACTOR")]
     actor: Option<String>,
-    /// Only commands about this: agent:SPIFFE-ID, owner:NAME, grant-set:NAME, operator:NAME,
+    /// Only commands about this: agent:NAME, owner:NAME, grant-set:NAME, operator:NAME,
     /// service:NAME, instance:NUMBER, token:ID, issuer:NUMBER, epoch:NUMBER, node:NUMBER, everything
     #[arg(long, value_name = "KIND:NAME")]
     about: Option<String>,
@@ -130,6 +131,11 @@ impl EntryView {
 pub async fn run(args: &HistoryArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let mut request = args.request(SystemTime::now());
+    for filter in [&mut request.actor, &mut request.about] {
+        if let Some(name) = filter.strip_prefix("agent:") {
+            *filter = format!("agent:{}", agent_id(&client, name).await?);
+        }
+    }
     let mut views: Vec<EntryView> = Vec::new();
     let mut cut = false;
     loop {
