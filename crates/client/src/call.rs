@@ -22,7 +22,8 @@ pub enum Idempotence {
     /// Reads, mints, and commands that carry a request id.
     Repeatable,
     /// A command with the request id of an earlier call whose outcome is unknown
-    /// ([`Error::Unknown`]). A copy of that call may still be on its way.
+    /// ([`Error::Unknown`]). A copy of that call may still be on its way, and the outcome stays
+    /// unknown until a node answers.
     Repeated,
     /// Anything else: sent again only when nothing was done.
     Once,
@@ -49,7 +50,10 @@ where
     F: Fn(usize, &Node, Try) -> Fut,
     Fut: Future<Output = Result<Response<T>, Status>>,
 {
-    let tries = Tries::default();
+    let tries = Tries {
+        unknown: AtomicBool::new(idempotence == Idempotence::Repeated),
+        ..Tries::default()
+    };
     endpoints.counters.call_began();
     let outcome = tokio::time::timeout(
         policy.deadline,

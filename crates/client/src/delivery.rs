@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::StreamExt;
 use http_body_util::{BodyStream, StreamBody};
 use parking_lot::Mutex;
-use tonic::{Status, body::Body};
+use tonic::{Status, body::Body, codegen::Body as _};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum State {
@@ -28,6 +28,11 @@ impl Delivery {
     /// The same body, which counts as sent once a connection takes a part of it.
     pub(crate) fn watch(&self, body: Body) -> Body {
         self.advance(State::Unwatched, State::Waiting);
+        // Nothing holds back a request that consists of headers.
+        if body.is_end_stream() {
+            self.advance(State::Waiting, State::Sent);
+            return body;
+        }
         let delivery = self.clone();
         let frames = BodyStream::new(body).map(move |frame| {
             if delivery.advance(State::Waiting, State::Sent) {
@@ -79,6 +84,13 @@ mod tests {
         let sent = delivery.watch(request()).collect().await.unwrap();
         assert_eq!(sent.to_bytes(), "suspend");
         let _waiting = delivery.watch(request());
+        assert!(!delivery.withdraw());
+    }
+
+    #[test]
+    fn a_request_without_a_body_counts_as_sent() {
+        let delivery = Delivery::default();
+        let _request = delivery.watch(Body::empty());
         assert!(!delivery.withdraw());
     }
 

@@ -54,12 +54,6 @@ impl Client {
             if matches!(error, Error::Unknown { .. }) {
                 idempotence = Idempotence::Repeated;
             }
-            let error = match error {
-                Error::Unavailable { last, .. } if idempotence == Idempotence::Repeated => {
-                    Error::Unknown { last }
-                }
-                error => error,
-            };
             if waits(&error).is_break() {
                 return Err(error);
             }

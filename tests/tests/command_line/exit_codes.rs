@@ -3,10 +3,11 @@
 use std::{
     net::{Ipv4Addr, TcpListener},
     path::Path,
+    time::{SystemTime, UNIX_EPOCH},
 };
 
 use chancery_tests::{
-    chancery::{json, run},
+    chancery::{json, run, succeed},
     cluster::Cluster,
 };
 use serde_json::Value;
@@ -18,6 +19,7 @@ const LOCAL: i32 = 1;
 const USAGE: i32 = 2;
 const REFUSED: i32 = 3;
 const OUTAGE: i32 = 4;
+const UNKNOWN: i32 = 5;
 
 /// Runs a command that has to fail, with human-readable output and with JSON. Returns the error of
 /// the JSON output.
@@ -95,6 +97,21 @@ async fn a_command_that_never_got_a_connection_has_changed_nothing() {
         let command = [&change[..], &away].concat();
         fails(&cluster.path(), OUTAGE, "outage", &command);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repetition_that_reaches_no_node_does_not_deny_the_first_command() {
+    let cluster = Cluster::of(1).await;
+    let home = cluster.path();
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let id = format!("{}-{}", now.as_millis(), "ab".repeat(16));
+    let change = ["owner", "add", "payments", "--profile", "profile"];
+    let change = [&change[..], &["--request-id", &id]].concat();
+    succeed(&home, &change);
+
+    let [nobody] = free_addresses().map(|address| address.to_string());
+    let again = [&change[..], &["--endpoint", &nobody, "--timeout", "1s"]].concat();
+    fails(&home, UNKNOWN, "unknown outcome", &again);
 }
 
 #[test]
