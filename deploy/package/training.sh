@@ -1,5 +1,6 @@
 #!/bin/sh
 # Three nodes under the load that a release is laid out for: tokens, checks, registrations.
+# What never runs here is compiled to be small, not fast. Needs curl.
 #
 #   training.sh CHANCERY COUNTS    COUNTS gets a file of counts from each node
 set -eu
@@ -17,7 +18,8 @@ trap 'exit 130' INT
 trap 'exit 143' TERM
 
 # Ports that a cluster on this machine does not use.
-LLVM_PROFILE_FILE=$counts/%p.profraw PORTS=${PORTS:-187} \
+ports=${PORTS:-187}
+LLVM_PROFILE_FILE=$counts/%p.profraw PORTS=$ports \
     "$here/three-nodes.sh" "$chancery" "$work/cluster" >"$work/log" 2>&1 &
 nodes=$!
 until grep -q 'Three nodes serve' "$work/log"; do
@@ -39,6 +41,31 @@ bench check --batch 1 --facts --in-flight 64 --for 5s
 bench register --for 10s
 bench register --batch 64 --for 5s
 bench suspend --for 5s
+"$chancery" audience put https://bench.example/orders --algorithm ES256 >/dev/null
+bench mint --for 5s
+
+# What the load generator does not ask for.
+audience=https://bench.example/orders agent=$work/agent
+quietly() { "$chancery" "$@" >"$work/said" 2>&1 || { cat "$work/said" >&2; exit 1; }; }
+quietly owner add training
+quietly agent key "$agent"
+quietly agent register training --owner training --public-key "$agent/identity.pub" --rate 0 \
+    --grant "$audience orders:read bearer"
+for version in --http1.1 --http2; do
+    curl --silent --show-error --fail --fail-early "$version" --noproxy '*' \
+        --cacert "$CHANCERY_PROFILE/root.pem" --cert "$agent/identity.pem" --key "$agent/identity.key" \
+        --data "grant_type=client_credentials&resource=$audience&scope=orders:read" \
+        "https://127.0.0.1:${ports}11/oauth/token#[1-25000]" >/dev/null
+done
+quietly workload-root renew --ca "$work/cluster/ca"
+mint() { quietly token mint --profile "$agent" --audience "$audience" --scope orders:read --bearer "$@"; }
+for round in $(seq 15); do
+    mint --may-act training --out "$work/$round.token"
+    quietly token exchange "$work/$round.token" --profile "$agent"
+    mint --once --request GET "$audience" --out "$work/$round.once"
+    quietly token redeem "$work/$round.once" --audience "$audience" --request GET "$audience"
+    quietly certificate issue "$work/$round.certificate" --profile "$agent"
+done
 
 # What a node counted is written when it stops: until then its file is empty.
 kill "$nodes"
