@@ -76,7 +76,7 @@ powercut: setup ## ROUNDS=100 cuts of the power of real processes; FROM= goes on
 
 # Measured builds are optimised in full. BINARY=… measures another chancery, such as a package's.
 MEASURED := $(if $(BINARY),CHANCERY_MEASURED="$(abspath $(BINARY))") "$$CARGO_TARGET_DIR/release"
-bench: setup ## What everything costs beside what it cannot do without: docs/benchmarks.md (15 minutes); PART=calls, https, signatures, cluster, idle or agents
+bench: setup ## What everything costs beside what it cannot do without: docs/benchmarks.md (15 minutes); PART=calls, https, signatures, verifier, cluster, idle or agents
 	@$(CARGO) build --release --workspace --bin chancery --bin bench-report
 	@$(MEASURED)/bench-report "$$CARGO_TARGET_DIR/bench" $(PART)
 

@@ -91,21 +91,28 @@ pub fn p256_signature_us() -> f64 {
     })
 }
 
-/// How long the library takes to verify one P-256 signature, microseconds.
-///
-/// # Panics
-/// Never.
+/// How long the library takes to verify one P-256 signature, on one core, microseconds.
 #[must_use]
 pub fn p256_verification_us() -> f64 {
+    quickest_us(p256_verification())
+}
+
+/// The same while all cores are busy.
+#[must_use]
+pub fn busy_p256_verification_us() -> f64 {
+    on_all_cores(p256_verification)
+}
+
+fn p256_verification() -> impl FnMut() {
     let (pair, message) = (p256_pair(), signing_input());
     let signature = pair.sign(&SystemRandom::new(), &message).unwrap();
     let public =
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, pair.public_key().as_ref().to_vec());
-    quickest_us(|| {
+    move || {
         public
             .verify(black_box(&message), signature.as_ref())
-            .unwrap()
-    })
+            .unwrap();
+    }
 }
 
 fn p256_pair() -> EcdsaKeyPair {

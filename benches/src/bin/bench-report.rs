@@ -65,6 +65,7 @@ async fn main() {
             let ratios = [signed(), exchanged(), with_many_instances(), routed].concat();
             (ratios, Value::Null)
         }
+        Some("verifier") => (in_process().await, Value::Null),
         Some("agents") => (with_many_agents().await, Value::Null),
         Some("cluster") => (by_three_nodes().await, Value::Null),
         Some("idle") => (vec![idle(&Cluster::of(3).await).await], Value::Null),
@@ -80,7 +81,7 @@ async fn main() {
     ratios.extend(signed());
     ratios.extend(exchanged());
     ratios.extend(with_many_instances());
-    ratios.extend(in_process());
+    ratios.extend(in_process().await);
     write(&ratios);
     ratios.extend(by_three_nodes().await);
     write(&ratios);
@@ -152,9 +153,6 @@ async fn by_one_node() -> (Vec<Ratio>, Value) {
     let rounds: Vec<Round> = (1..=ROUNDS).map(|round| Round::of(&home, round)).collect();
     let fleets = rounds.iter().take(FLEETS);
     let fleets: Vec<Fleet<'_>> = fleets.map(|round| Fleet::of(&home, round)).collect();
-    let walk = Walk::new();
-    let followed = Followed::of(&cluster).await;
-    let cached = (0..ROUNDS).map(|_| followed.verification_ns() / walk.miss_ns());
     let of = |figure: fn(&Round) -> f64| rounds.iter().map(figure);
     let ratios = vec![
         Ratio::of(
@@ -198,12 +196,6 @@ async fn by_one_node() -> (Vec<Ratio>, Value) {
             "node's processor time for a check of a token that it has verified before / a call that does nothing",
             AtMost(1.15),
             of(|round| round.known / round.nothing),
-        ),
-        Ratio::of(
-            "verify_cached_per_dram_miss",
-            "verifying a token again, in a service's own process / one read of memory",
-            AtMost(3.0),
-            cached,
         ),
     ];
     let last = fleets.into_iter().next_back();
@@ -295,7 +287,7 @@ async fn over_https() -> Vec<Ratio> {
         let grpc = node.grpc_us().await;
         let by_certificate = node.certificate_us().await;
         let by_assertion = node.assertion_us().await;
-        let verification = raw::p256_verification_us();
+        let verification = raw::busy_p256_verification_us();
         println!(
             "  {grpc:.0} µs by gRPC, {by_certificate:.0} by certificate, {by_assertion:.0} by \
              assertion; a verification: {verification:.0}"
@@ -328,11 +320,33 @@ async fn routed(cluster: &Cluster) -> Ratio {
     )
 }
 
-fn in_process() -> Vec<Ratio> {
+/// The SDK's verifier, which follows a node.
+async fn verified_again(walk: &Walk) -> Ratio {
+    println!("tokens that come again");
+    let cluster = Cluster::of(1).await;
+    let followed = Followed::of(&cluster).await;
+    let rounds = (0..ROUNDS).map(|_| {
+        let (verification, miss) = (followed.verification_ns(), walk.miss_ns());
+        println!("  {verification:.0} ns; a read of memory: {miss:.0}");
+        verification / miss
+    });
+    Ratio::of(
+        "verify_cached_per_dram_miss",
+        "verifying a token again, in a service's own process / one read of memory",
+        AtMost(3.0),
+        rounds,
+    )
+}
+
+/// What a service does in its own process.
+async fn in_process() -> Vec<Ratio> {
+    let walk = Walk::new();
+    let again = verified_again(&walk).await;
     println!("{REVOKED} revocations");
-    let (walk, revoked) = (Walk::new(), Revoked::of(REVOKED));
+    let revoked = Revoked::of(REVOKED);
     let rounds = || 0..ROUNDS;
     vec![
+        again,
         Ratio::of(
             "verify_cold_per_raw_verify",
             "judging a token that was never seen / checking its signature",
