@@ -86,6 +86,8 @@ def test_a_large_body_reaches_the_service(shop: Shop, agent: Agent) -> None:
 
 
 def test_a_suspended_agent_is_told_so(shop: Shop, agent: Agent) -> None:
+    # An endpoint listens before it has its identity, and a suspended agent gets none.
+    assert Auth(shop.url, ["shop:read"]).token()
     agent.suspend()
     with pytest.raises(TokenRefused) as refused:
         httpx.get(f"{shop.origin}/read", auth=Auth(shop.url), timeout=60)
