@@ -33,6 +33,27 @@ pub struct Expectations {
     pub limits: Limits,
 }
 
+/// [`Expectations`] that are borrowed, for a caller that has their parts in different places.
+#[derive(Copy, Clone, Debug, PartialEq, Eq)]
+pub struct ExpectationsRef<'a> {
+    /// [`Expectations::issuer`].
+    pub issuer: &'a str,
+    /// [`Expectations::audience`].
+    pub audience: Option<&'a Audience>,
+    /// [`Expectations::limits`].
+    pub limits: Limits,
+}
+
+impl<'a> From<&'a Expectations> for ExpectationsRef<'a> {
+    fn from(expected: &'a Expectations) -> Self {
+        Self {
+            issuer: &expected.issuer,
+            audience: expected.audience.as_ref(),
+            limits: expected.limits,
+        }
+    }
+}
+
 /// What the bearer of a token proved.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Proof {
@@ -225,20 +246,20 @@ fn judge_text(
     clock: &impl Clock,
 ) -> Result<(Verified<Claims>, Standing), Denial> {
     let token = UnverifiedToken::parse(token).map_err(Reason::from)?;
-    let checked = CheckedToken::verify(token, expected, proof, view, clock)?;
+    let checked = CheckedToken::verify(token, expected.into(), proof, view, clock)?;
     let standing = checked.conclude(expected.limits, clock)?;
     Ok((checked.into_claims(), standing))
 }
 
 /// `iss` and `aud` as expected.
-pub(crate) fn is_addressed(claims: &Claims, expected: &Expectations) -> Result<(), Reason> {
+pub(crate) fn is_addressed(claims: &Claims, expected: ExpectationsRef<'_>) -> Result<(), Reason> {
     if claims.iss != expected.issuer {
         return Err(Reason::WrongIssuer {
             iss: claims.iss.clone(),
-            expected: expected.issuer.clone(),
+            expected: expected.issuer.to_owned(),
         });
     }
-    match &expected.audience {
+    match expected.audience {
         Some(audience) if claims.aud != *audience => Err(Reason::WrongAudience {
             aud: claims.aud.clone(),
             expected: audience.clone(),

@@ -53,7 +53,7 @@ pub use facts::Facts;
 pub use freshness::{Freshness, Stale};
 pub use issuers::{Issuer, IssuerState};
 pub use judge::{
-    Expectations, Limits, Possession, Proof, check, judge, judge_certificate,
+    Expectations, ExpectationsRef, Limits, Possession, Proof, check, judge, judge_certificate,
     judge_certificate_facts, judge_facts, judge_facts_together,
 };
 pub use reason::Reason;

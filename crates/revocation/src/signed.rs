@@ -5,7 +5,7 @@ use chancery_credential::{Claims, KeyId, UnverifiedToken, Verified};
 use crate::clock::Clock;
 use crate::facts::Facts;
 use crate::inquiry::{Denial, Inquiry, Signer};
-use crate::judge::{Expectations, Limits, Possession, is_addressed, is_satisfied};
+use crate::judge::{Expectations, ExpectationsRef, Limits, Possession, is_addressed, is_satisfied};
 use crate::reason::Reason;
 use crate::verdict::{Standing, Verdict};
 use crate::view::View;
@@ -41,14 +41,14 @@ impl SignedToken {
         view: &View,
         clock: &impl Clock,
     ) -> Verdict<()> {
-        let judged = self.judge_again(expected, Some(proof.into()), view, clock);
+        let judged = self.judge_again(expected.into(), Some(proof.into()), view, clock);
         judged.map(|standing| ((), standing)).into()
     }
 
     /// `proof` is what the token's bearer proved; `None` when another party asks about the token.
     pub(crate) fn judge_again(
         &self,
-        expected: &Expectations,
+        expected: ExpectationsRef<'_>,
         proof: Option<Possession<'_>>,
         view: &View,
         clock: &impl Clock,
@@ -84,13 +84,13 @@ pub fn judge_signing<'a>(
     let parsed = UnverifiedToken::parse(token);
     let parsed = parsed.map_err(|malformed| Denial::from(Reason::from(malformed)));
     let proof = Some(proof.into());
-    apart(parsed.and_then(|token| judge_first(token, expected, proof, view, clock)))
+    apart(parsed.and_then(|token| judge_first(token, expected.into(), proof, view, clock)))
 }
 
 /// `proof` is what the token's bearer proved; `None` when another party asks about the token.
 pub(crate) fn judge_first(
     token: UnverifiedToken<'_>,
-    expected: &Expectations,
+    expected: ExpectationsRef<'_>,
     proof: Option<Possession<'_>>,
     view: &View,
     clock: &impl Clock,
@@ -121,7 +121,7 @@ impl<'v> CheckedToken<'v> {
     /// `proof` is what the token's bearer proved; `None` when another party asks about the token.
     pub(crate) fn verify(
         token: UnverifiedToken<'_>,
-        expected: &Expectations,
+        expected: ExpectationsRef<'_>,
         proof: Option<Possession<'_>>,
         view: &'v View,
         clock: &impl Clock,

@@ -1,7 +1,6 @@
 //! The tokens whose signatures were checked lately.
 
 use std::{
-    borrow::Borrow,
     fmt,
     hash::{Hash, Hasher},
     sync::Arc,
@@ -10,13 +9,13 @@ use std::{
 use chancery_credential::{Claims, Malformed, UnverifiedToken};
 use foldhash::quality::RandomState;
 use quick_cache::{
-    Weighter,
+    Equivalent, Weighter,
     sync::{Cache, DefaultLifecycle},
 };
 use zeroize::Zeroizing;
 
 use crate::clock::Clock;
-use crate::judge::{Expectations, Possession};
+use crate::judge::{Expectations, ExpectationsRef, Possession};
 use crate::reason::Reason;
 use crate::signed::{Signed, SignedToken, apart, judge_first};
 use crate::verdict::Verdict;
@@ -24,6 +23,8 @@ use crate::view::View;
 
 /// About how many bytes a token takes beside its texts.
 const BYTES_PER_TOKEN: u64 = 512;
+/// The length of a token's last part: 64 bytes in base64url, by EdDSA as by ES256.
+const SIGNATURE_CHARS: usize = 86;
 
 /// Tokens whose signatures verified, found by their whole text, signature included, so a changed
 /// token is never found. Whether a token is in force is judged each time.
@@ -57,16 +58,29 @@ impl Presented<'_> {
 #[derive(Clone, PartialEq, Eq)]
 struct Text(Zeroizing<Box<str>>);
 
-/// Hashes like the plain text, by which a token is looked up.
 impl Hash for Text {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (**self.0).hash(state);
+        Sought(&self.0).hash(state);
     }
 }
 
-impl Borrow<str> for Text {
-    fn borrow(&self) -> &str {
-        &self.0
+/// A text that is looked up.
+struct Sought<'t>(&'t str);
+
+/// Only the signature is hashed, since tokens that verified differ in it. No part of it is left
+/// out: texts are not compared in constant time, and whoever steers a look-up to a stored token
+/// must know all that is secret in it already.
+impl Hash for Sought<'_> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let text = self.0.as_bytes();
+        let signature = text.last_chunk::<SIGNATURE_CHARS>();
+        state.write(signature.map_or(text, |signature| signature));
+    }
+}
+
+impl Equivalent<Text> for Sought<'_> {
+    fn equivalent(&self, stored: &Text) -> bool {
+        *self.0 == **stored.0
     }
 }
 
@@ -116,25 +130,25 @@ impl SignedTokens {
         view: &View,
         clock: &impl Clock,
     ) -> Verdict<Arc<SignedToken>> {
-        verdict(self.find(token, expected, proof, view, clock))
+        verdict(self.find(token, expected.into(), proof, view, clock))
     }
 
     /// The same, with the token also when the verdict is another: [`judge_signing`](crate::judge_signing()).
-    pub fn judge_signing(
+    pub fn judge_signing<'e>(
         &self,
         token: &str,
-        expected: &Expectations,
+        expected: impl Into<ExpectationsRef<'e>>,
         proof: Possession<'_>,
         view: &View,
         clock: &impl Clock,
     ) -> (Verdict<()>, Option<Arc<SignedToken>>) {
-        apart(self.find(token, expected, Some(proof), view, clock))
+        apart(self.find(token, expected.into(), Some(proof), view, clock))
     }
 
     fn find(
         &self,
         token: &str,
-        expected: &Expectations,
+        expected: ExpectationsRef<'_>,
         proof: Option<Possession<'_>>,
         view: &View,
         clock: &impl Clock,
@@ -146,7 +160,7 @@ impl SignedTokens {
     fn settle(
         &self,
         presented: Presented<'_>,
-        expected: &Expectations,
+        expected: ExpectationsRef<'_>,
         proof: Option<Possession<'_>>,
         view: &View,
         clock: &impl Clock,
@@ -171,7 +185,7 @@ impl SignedTokens {
     ///
     /// It has not the form of a token.
     pub fn read<'t>(&self, token: &'t str) -> Result<Presented<'t>, Malformed> {
-        if let Some(signed) = self.0.get(token) {
+        if let Some(signed) = self.0.get(&Sought(token)) {
             return Ok(Presented::Signed(signed));
         }
         let unverified = UnverifiedToken::parse(token)?;
@@ -186,7 +200,7 @@ impl SignedTokens {
         view: &View,
         clock: &impl Clock,
     ) -> Verdict<Arc<SignedToken>> {
-        verdict(self.settle(presented, expected, None, view, clock))
+        verdict(self.settle(presented, expected.into(), None, view, clock))
     }
 
     /// How many tokens it has.

@@ -24,8 +24,7 @@ use std::{
 
 use chancery_credential::SeenProofs;
 use chancery_revocation::{
-    Clock, Expectations as JudgeExpectations, Now, Possession, Proof, SignedToken, SignedTokens,
-    Standing, Verdict,
+    Clock, ExpectationsRef, Now, Possession, Proof, SignedToken, SignedTokens, Standing, Verdict,
 };
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, task::AbortHandle};
@@ -299,20 +298,20 @@ impl Inner {
         expected: &Expectations,
         proof: Possession<'_>,
     ) -> Judgement<Accepted> {
-        let expected_by_judge = JudgeExpectations {
-            issuer: current.issuer.clone(),
-            audience: Some(expected.audience.clone()),
+        let expected_by_judge = ExpectationsRef {
+            issuer: &current.issuer,
+            audience: Some(&expected.audience),
             limits: current.limits,
         };
         let view = &*current.view;
         let (verdict, signed) =
             self.signatures
-                .judge_signing(token, &expected_by_judge, proof, view, &self.clock);
+                .judge_signing(token, expected_by_judge, proof, view, &self.clock);
         let (standing, outside_the_promise) = match verdict {
             Verdict::Valid((), standing) => (standing, false),
             Verdict::Refused(reason) => return Judgement::Done(Err(Rejected::Refused(reason))),
             Verdict::Behind(behind) => return Judgement::Behind(behind),
-            _ => match self.judge_by_stale_view(token, &expected_by_judge, proof, current) {
+            _ => match self.judge_by_stale_view(token, expected_by_judge, proof, current) {
                 Some(standing) => (standing, true),
                 None => return Judgement::Done(Err(Rejected::Stale)),
             },
@@ -335,7 +334,7 @@ impl Inner {
     fn judge_by_stale_view(
         &self,
         token: &str,
-        expected: &JudgeExpectations,
+        expected: ExpectationsRef<'_>,
         proof: Possession<'_>,
         current: &CurrentView,
     ) -> Option<Standing> {

@@ -120,6 +120,23 @@ async fn one_octet_more_or_less_is_another_token() {
     );
 }
 
+/// The cache looks a token up by its signature, so this one leads to the genuine token.
+#[tokio::test]
+async fn a_signature_that_verified_does_not_vouch_for_other_claims() {
+    let fixture = Fixture::strict();
+    let genuine = token(&claims());
+    fixture.now(&genuine).unwrap();
+    let (_, signature) = genuine.rsplit_once('.').unwrap();
+    let other = token(&Claims {
+        jti: id(1, 2),
+        ..claims()
+    });
+    let (forged, _) = other.rsplit_once('.').unwrap();
+    let forged = format!("{forged}.{signature}");
+    assert_eq!(forged.len(), genuine.len());
+    assert_eq!(fixture.refused(&forged), "BAD_SIGNATURE");
+}
+
 #[tokio::test]
 async fn a_token_is_its_bearers_only_with_the_certificate_that_it_is_bound_to() {
     let fixture = Fixture::strict();
