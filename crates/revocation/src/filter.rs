@@ -28,6 +28,13 @@ impl Filter {
             .is_some_and(|word| word.observe() & bits == bits)
     }
 
+    /// Reads the words of these hashes, so that they are in the processor's cache.
+    pub(crate) fn prefetch(&self, hashes: impl Iterator<Item = u64>) {
+        for word in hashes.filter_map(|hash| self.word(hash)) {
+            std::hint::black_box(word.observe());
+        }
+    }
+
     /// Drops all entries but these, given by their hashes. Each of them was added before, and
     /// passes during the change too.
     pub(crate) fn narrow(&self, hashes: Vec<u64>) {

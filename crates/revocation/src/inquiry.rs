@@ -90,6 +90,7 @@ impl<'v> Inquiry<'v> {
                 continue;
             };
             let found = self.issuers.find_with_ids(number, |issuer, revoked| {
+                revoked.prefetch(same_issuer.iter().map(|facts| &facts.token_id));
                 signers.extend(same_issuer.iter().map(|facts| {
                     let revoked_id = revoked.contains(&facts.token_id);
                     Signer::of(issuer, &facts.key_id, revoked_id).map(Some)

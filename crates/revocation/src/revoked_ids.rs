@@ -61,6 +61,13 @@ impl RevokedIds {
                 .any(|stored| stored == random)
     }
 
+    /// Brings what [`contains`](Self::contains) reads first for these ids into the processor's
+    /// cache. The loop is short and has no branch on what it reads, so its reads overlap.
+    pub(crate) fn prefetch<'a>(&self, ids: impl Iterator<Item = &'a TokenId>) {
+        let hashes = ids.map(|id| self.hasher.hash_one(Random::from_id(id)));
+        self.filter.prefetch(hashes);
+    }
+
     /// Adds an id of this issuer, if it is not there.
     ///
     /// # Errors
