@@ -136,8 +136,7 @@ async fn only_admitted_learners_that_caught_up_become_voters() {
 
     // Its process does not run yet, so it cannot have caught up.
     node.change_membership(enrol(2), PATIENCE).await.unwrap();
-    // openraft answers a moment before its metrics, which a plan reads, show the change.
-    eventually("a learner", async || node.status().members.len() == 2).await;
+    assert_eq!(node.status().members.len(), 2);
     let why = refused(node.change_membership(promote(2), PATIENCE).await);
     assert!(why.contains("not heard of"), "{why}");
 
