@@ -81,8 +81,8 @@ impl Tokens {
         let of_agent = self.of_agent().ok_or_else(|| {
             Problem::unavailable(
                 AGAIN,
-                "this endpoint has no agent's identity yet: it waits for the cluster, or was started without an \
-                 agent's profile; its log says which",
+                "this endpoint has no agent's identity yet: no node has answered, the cluster refuses the agent, \
+                 or it was started without an agent's profile; its log says which",
             )
         })?;
         match tokio::time::timeout(LONGEST_WAIT, of_agent.get(wanted)).await {

@@ -45,7 +45,7 @@ impl Tokens {
         let agent = self.agent.borrow().clone();
         let agent = agent.ok_or_else(|| {
             Status::unavailable(
-                "the endpoint has no identity yet: no node of the cluster has answered; try again",
+                "the endpoint has no identity yet: no node has answered, or the cluster refuses the agent; try again",
             )
         })?;
         let own = agent_id(&agent.who).to_owned();
