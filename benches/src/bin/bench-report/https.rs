@@ -1,0 +1,42 @@
+//! What a token for an OAuth client costs a node.
+
+use chancery_benches::{
+    over_https::OverHttps,
+    ratio::{Bound::AtMost, Ratio},
+    raw,
+};
+
+use crate::ROUNDS;
+
+/// Tokens for OAuth clients.
+pub async fn over_https() -> Vec<Ratio> {
+    println!("tokens over HTTPS");
+    let node = OverHttps::begin().await;
+    let (mut certificate, mut assertion) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        let grpc = node.grpc_us().await;
+        let by_certificate = node.certificate_us().await;
+        let by_assertion = node.assertion_us().await;
+        let verification = raw::busy_p256_verification_us();
+        println!(
+            "  {grpc:.0} µs by gRPC, {by_certificate:.0} by certificate, {by_assertion:.0} by \
+             assertion; a verification: {verification:.0}"
+        );
+        certificate.push(by_certificate / grpc);
+        assertion.push((by_assertion - verification) / grpc);
+    }
+    vec![
+        Ratio::of(
+            "https_mint_per_grpc",
+            "node's processor time for a token over HTTPS by certificate / by a call of gRPC",
+            AtMost(1.3),
+            certificate,
+        ),
+        Ratio::of(
+            "https_assertion_per_grpc",
+            "the same by assertion, less the check of its signature / by a call of gRPC",
+            AtMost(1.3),
+            assertion,
+        ),
+    ]
+}
