@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    hash::{Hash, Hasher},
+    hash::{BuildHasher, Hash, Hasher},
     sync::Arc,
 };
 
@@ -31,7 +31,10 @@ const SIGNATURE_CHARS: usize = 86;
 ///
 /// Only tokens that verified are stored, so a caller without an issuer's key cannot fill the cache.
 /// When it is full, the least useful tokens are dropped.
-pub struct SignedTokens(Cache<Text, Arc<SignedToken>, ByWeight, RandomState>);
+pub struct SignedTokens {
+    tokens: Cache<Text, Arc<SignedToken>, ByWeight, RandomState>,
+    hashing: RandomState,
+}
 
 /// A token that was read and not judged yet.
 #[derive(Debug)]
@@ -53,34 +56,42 @@ impl Presented<'_> {
     }
 }
 
-/// The text of a token. It is compared as a whole, so a hash collision does no harm. Wiped when it
-/// is dropped.
+/// The text of a token, wiped when it is dropped.
 #[derive(Clone, PartialEq, Eq)]
-struct Text(Zeroizing<Box<str>>);
-
-impl Hash for Text {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        Sought(&self.0).hash(state);
-    }
+struct Text {
+    signature: SignatureHash,
+    whole: Zeroizing<Box<str>>,
 }
 
 /// A text that is looked up.
-struct Sought<'t>(&'t str);
+struct Sought<'t> {
+    signature: SignatureHash,
+    whole: &'t str,
+}
 
-/// Only the signature is hashed, since tokens that verified differ in it. No part of it is left
-/// out: texts are not compared in constant time, and whoever steers a look-up to a stored token
-/// must know all that is secret in it already.
-impl Hash for Sought<'_> {
+/// A hash of a token's whole signature, keyed at random in this process. Tokens that verified
+/// differ in their signatures, so the rest need not be hashed.
+#[derive(Copy, Clone, PartialEq, Eq, Hash)]
+struct SignatureHash(u64);
+
+impl Hash for Text {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let text = self.0.as_bytes();
-        let signature = text.last_chunk::<SIGNATURE_CHARS>();
-        state.write(signature.map_or(text, |signature| signature));
+        self.signature.hash(state);
     }
 }
 
+impl Hash for Sought<'_> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.signature.hash(state);
+    }
+}
+
+/// Texts are not compared in constant time, and the table offers every entry that agrees in a few
+/// bits. So the hashes are compared first: only a caller that has a token's signature gets its own
+/// text compared with that token.
 impl Equivalent<Text> for Sought<'_> {
     fn equivalent(&self, stored: &Text) -> bool {
-        *self.0 == **stored.0
+        self.signature == stored.signature && *self.whole == **stored.whole
     }
 }
 
@@ -93,7 +104,7 @@ impl Weighter<Text, Arc<SignedToken>> for ByWeight {
         let claims = token.claims();
         let names = claims.own.len() + claims.set.len() + claims.act.len() + claims.anc.len();
         let scopes: usize = claims.scope.iter().map(|scope| scope.as_str().len()).sum();
-        let texts = names.saturating_mul(128) + scopes + text.0.len();
+        let texts = names.saturating_mul(128) + scopes + text.whole.len();
         BYTES_PER_TOKEN.saturating_add(u64::try_from(texts).unwrap_or(u64::MAX))
     }
 }
@@ -101,7 +112,7 @@ impl Weighter<Text, Arc<SignedToken>> for ByWeight {
 impl fmt::Debug for SignedTokens {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut said = formatter.debug_struct("SignedTokens");
-        said.field("len", &self.0.len()).finish_non_exhaustive()
+        said.field("len", &self.len()).finish_non_exhaustive()
     }
 }
 
@@ -111,13 +122,24 @@ impl SignedTokens {
     pub fn with_capacity(bytes: usize) -> Self {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let items = usize::try_from(bytes / (2 * BYTES_PER_TOKEN)).unwrap_or(usize::MAX);
-        Self(Cache::with(
+        let tokens = Cache::with(
             items,
             bytes,
             ByWeight,
             RandomState::default(),
             DefaultLifecycle::default(),
-        ))
+        );
+        Self {
+            tokens,
+            hashing: RandomState::default(),
+        }
+    }
+
+    fn signature_of(&self, token: &str) -> SignatureHash {
+        let text = token.as_bytes();
+        let signature = text.last_chunk::<SIGNATURE_CHARS>();
+        let signature = signature.map_or(text, |signature| signature);
+        SignatureHash(self.hashing.hash_one(signature))
     }
 
     /// [`judge`](crate::judge()), which checks a signature only when the token comes for the first time;
@@ -174,8 +196,11 @@ impl SignedTokens {
         };
         let (signed, judged) = judge_first(*token, expected, proof, view, clock)?;
         let signed = Arc::new(signed);
-        let text = Text(Zeroizing::new(text.into()));
-        self.0.insert(text, signed.clone());
+        let text = Text {
+            signature: self.signature_of(text),
+            whole: Zeroizing::new(text.into()),
+        };
+        self.tokens.insert(text, signed.clone());
         Ok((signed, judged))
     }
 
@@ -185,7 +210,11 @@ impl SignedTokens {
     ///
     /// It has not the form of a token.
     pub fn read<'t>(&self, token: &'t str) -> Result<Presented<'t>, Malformed> {
-        if let Some(signed) = self.0.get(&Sought(token)) {
+        let sought = Sought {
+            signature: self.signature_of(token),
+            whole: token,
+        };
+        if let Some(signed) = self.tokens.get(&sought) {
             return Ok(Presented::Signed(signed));
         }
         let unverified = UnverifiedToken::parse(token)?;
@@ -206,13 +235,13 @@ impl SignedTokens {
     /// How many tokens it has.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.tokens.len()
     }
 
     /// Whether it has none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.tokens.is_empty()
     }
 }
 
