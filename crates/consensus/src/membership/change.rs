@@ -316,25 +316,22 @@ impl Members {
         let unchanged = Precondition::LastMembershipLogId {
             last_membership_log_id: *metrics_of(&self.raft).membership_config.log_id(),
         };
-        let changing = async {
-            let changing = self.raft.change_membership_if(change, retain, [unchanged]);
-            let written = Some(changing.await.map_err(read_error)?.log_id);
-            // openraft answers a moment before its metrics show the change, and the next plan is
-            // made from these. The change stands even if Raft stops meanwhile.
-            let is_shown = |metrics: &Metrics| *metrics.membership_config.log_id() >= written;
-            let _ = (self.raft.wait(Some(WRITE_LIMIT)))
-                .metrics(is_shown, "a change of the membership")
-                .await;
-            Ok(())
-        };
-        match tokio::time::timeout(WRITE_LIMIT, changing).await {
-            Ok(changed) => changed,
-            Err(_) => Err(ChangeError::Unknown(
+        let changing = self.raft.change_membership_if(change, retain, [unchanged]);
+        let Ok(changed) = tokio::time::timeout(WRITE_LIMIT, changing).await else {
+            return Err(ChangeError::Unknown(
                 "the change is in the leader's log, and too few voters have accepted it in time: \
                  check with `chancery node status` that they run and reach each other"
                     .into(),
-            )),
-        }
+            ));
+        };
+        let written = Some(changed.map_err(read_error)?.log_id);
+        // openraft answers a moment before its metrics show the change, and the next plan is made
+        // from these. The change stands, whatever comes of the wait.
+        let is_shown = |metrics: &Metrics| *metrics.membership_config.log_id() >= written;
+        let _ = (self.raft.wait(Some(ANSWER_LIMIT)))
+            .metrics(is_shown, "a change of the membership")
+            .await;
+        Ok(())
     }
 
     /// The record of a node that may be a member.
