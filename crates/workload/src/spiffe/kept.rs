@@ -167,7 +167,7 @@ impl<S: Source> Follower<S> {
     fn awaited(&self) -> Status {
         let why = match &*self.state.borrow() {
             State::Awaited(why) => why.clone(),
-            _ => "no node of the cluster has answered yet, or it was started without an agent's profile"
+            _ => "no node has answered, the cluster refuses the agent, or it was started without an agent's profile"
                 .to_owned(),
         };
         Status::unavailable(format!(
