@@ -78,6 +78,42 @@ async fn a_token_from_one_node_is_active_at_all_until_its_agent_is_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_is_revoked_also_as_people_save_it() {
+    let cluster = Cluster::of(1).await;
+    let agent = Agent::register(&cluster, "billing").await;
+    let service = Service::register(&cluster, "ledger").await;
+    cluster.settled().await;
+    let (client, server) = (agent.identity(), service.identity());
+    let is_active = async |token: &str| {
+        let form = format!("token={token}");
+        let answer = ask(&cluster, 0, Some(&server), "/oauth/introspect", &form).await;
+        body(&answer)["active"] == true
+    };
+    // As in a form: a byte order mark, quotes, a scheme, a line end, padding, the whole answer.
+    for (before, within, after) in [
+        ("%EF%BB%BF", "", "%0D%0A"),
+        ("%22", "", "%22"),
+        ("Bearer+", "", ""),
+        ("", "%0A", ""),
+        ("", "", "%3D"),
+        ("%7B%22access_token%22:%22", "", "%22%7D"),
+    ] {
+        let (_, minted) = token(&cluster, Some(&client), WANTED).await;
+        let minted = minted["access_token"].as_str().unwrap();
+        assert!(is_active(minted).await);
+        let (first, rest) = minted.split_at(76);
+        let form = format!("token={before}{first}{within}{rest}{after}");
+        let answer = ask(&cluster, 0, Some(&client), "/oauth/revoke", &form).await;
+        assert_eq!(answer.status, 200, "{}", answer.body);
+        assert!(!is_active(minted).await, "{before} {within} {after}");
+    }
+    for nothing in ["token=unknown", "token=%22"] {
+        let answer = ask(&cluster, 0, Some(&client), "/oauth/revoke", nothing).await;
+        assert_eq!(answer.status, 200, "{}", answer.body);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_signed_statement_proves_a_key_once_and_only_to_this_cluster() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;

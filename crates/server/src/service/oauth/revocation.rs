@@ -28,9 +28,7 @@ async fn revoke(context: Arc<NodeContext>, request: &mut OauthRequest) -> Result
     let caller = request.client(REVOKE).await?;
     let token = request.form.required("token")?;
     let mut message = Request::new(v1::RevokeRequest {
-        credential: Some(v1::revoke_request::Credential::Token(
-            token.trim().to_owned(),
-        )),
+        credential: Some(v1::revoke_request::Credential::Token(token_in(&token))),
         ..v1::RevokeRequest::default()
     });
     message.extensions_mut().insert(caller);
@@ -40,6 +38,17 @@ async fn revoke(context: Arc<NodeContext>, request: &mut OauthRequest) -> Result
         Err(refusal) if NOTHING_TO_REVOKE.contains(&&*reason_of(&refusal)) => Ok(()),
         Err(refusal) => Err(refusal),
     }
+}
+
+/// The token without what is saved or sent with it: a byte order mark, quotes, `Bearer`, line ends.
+/// A text that is no token is answered with 200, so its sender would not learn of these.
+fn token_in(text: &str) -> String {
+    // A JWT begins with the base64url of `{"`.
+    let from_start = text.find("eyJ").and_then(|start| text.get(start..));
+    (from_start.unwrap_or(text).chars())
+        .filter(|letter| !letter.is_ascii_whitespace())
+        .take_while(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(*letter))
+        .collect()
 }
 
 /// 200 means that nobody accepts the token any more (RFC 7009 §2).
