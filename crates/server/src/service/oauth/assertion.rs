@@ -186,19 +186,24 @@ impl NodeContext {
 /// Returns when the statement was signed, seconds since the Unix epoch.
 fn check_times(said: &Value, now_s: u64) -> Result<u64, Status> {
     let time = |claim: &str| said.get(claim).and_then(Value::as_f64).map(|at| at as u64);
-    let expires = time("exp").ok_or_else(|| refused("it has no `exp`"))?;
+    let expires = time("exp").ok_or_else(|| refused("it has no `exp` that is a number"))?;
     let issued = time("iat").unwrap_or_else(|| expires.saturating_sub(MAX_AGE));
     let begins = time("nbf").unwrap_or(issued).max(issued);
     let wrong = if expires.saturating_add(MAX_AGE) <= now_s {
         "it has expired"
     } else if issued.saturating_add(MAX_AGE) < now_s {
         "it is more than a minute old"
+    } else if time("iat").is_none() && issued > now_s.saturating_add(MAX_AGE) {
+        "it has no `iat`, and its `exp` is more than two minutes ahead"
     } else if begins > now_s.saturating_add(MAX_AGE) {
         "it is from the future"
     } else {
         return Ok(issued);
     };
-    Err(refused(format!("{wrong}, by the clock here ({now_s})")))
+    Err(invalid_client(
+        format!("the client's assertion is not accepted: {wrong}, by the clock here ({now_s})"),
+        "sign a new one for each request, with `iat`; if that is refused too, compare your clock (`date +%s`)",
+    ))
 }
 
 fn refused(why: impl Into<String>) -> Status {
@@ -328,7 +333,7 @@ mod tests {
             (json!({ "iat": 900, "exp": 4_500 }), "a minute old"),
             (json!({ "iat": 1_000, "exp": 900 }), "has expired"),
             (json!({ "iat": 1_100, "exp": 1_200 }), "from the future"),
-            (json!({ "exp": 9_000 }), "from the future"),
+            (json!({ "exp": 1_300 }), "no `iat`"),
         ] {
             let refusal = at(said).unwrap_err();
             assert!(refusal.contains(why), "{refusal}");
