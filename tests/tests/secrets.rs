@@ -275,6 +275,12 @@ fn by_command_line(printed: &Printed, home: &Path) -> Vec<Secret> {
     let damaged = format!("{bearer}AA");
     let refused = printed.run_without_secrets(home, &[&verify[..], &["-"]].concat(), &damaged);
     assert!(!refused.status.success());
+    // A token in place of a file or of an option is not quoted either.
+    let header = format!("Bearer {bound}");
+    for misplaced in [["token", "inspect", &header], ["node", "list", &bound]] {
+        let refused = printed.run_without_secrets(home, &misplaced, "");
+        assert!(!refused.status.success());
+    }
     printed.succeed(home, &["token", "inspect", "-"], &bound);
     printed.succeed(home, &and(&["token", "revoke", "bearer.jwt"]), "");
     printed.succeed(home, &and(&["token", "revoke", "-"]), &bound);

@@ -8,7 +8,7 @@ use chancery_client::reasons;
 use chancery_keystore::KeyError;
 use serde_json::json;
 
-use crate::plain::plain;
+use crate::{plain::plain, redaction::redacted};
 
 /// The exit codes in `chancery --help`. Scripts rely on them.
 pub const EXIT_CODES: &str = "\
@@ -120,7 +120,8 @@ impl Failure {
         self
     }
 
-    /// The human-readable text. Control characters from the network are escaped.
+    /// The human-readable text. Control characters from the network are escaped, and secrets
+    /// are removed.
     pub fn to_text(&self) -> String {
         let mut text = format!("chancery: {}", self.kind.label());
         if !self.reason.is_empty() {
@@ -130,7 +131,7 @@ impl Failure {
         if !self.next.is_empty() {
             let _ = write!(text, "\n  next: {}", plain(&self.next));
         }
-        text
+        redacted(&text)
     }
 
     /// The failure as JSON, for `--output json`.
@@ -139,8 +140,8 @@ impl Failure {
             "kind": self.kind.label(),
             "exit_code": self.kind.exit_code(),
             "reason": self.reason,
-            "message": self.message,
-            "next": self.next,
+            "message": redacted(&self.message),
+            "next": redacted(&self.next),
         }})
     }
 }

@@ -28,7 +28,9 @@ mod plain_log;
 mod processor;
 mod profile;
 mod read;
+mod redaction;
 mod secret_input;
+mod shell;
 mod span;
 mod stop;
 mod subject;
@@ -117,11 +119,14 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
 
 /// Prints clap's message in the requested format. Help and version are not errors.
 fn report_usage(error: &clap::Error) -> ExitCode {
+    let text = error.render().to_string();
+    let safe = redaction::redacted(&text);
     if error.use_stderr() && asks_for_json(std::env::args().skip(1)) {
-        let text = error.render().to_string();
         let failure = Failure::usage(text.trim_start_matches("error: ").trim_end())
             .next("`chancery --help` lists the commands, and `--help` after a command its options");
         eprintln!("{}", plain::plain_json(&failure.to_json().to_string()));
+    } else if error.use_stderr() && safe != text {
+        eprint!("{safe}");
     } else {
         // A failure to print cannot be reported anywhere.
         let _ = error.print();

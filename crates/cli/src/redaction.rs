@@ -1,0 +1,49 @@
+//! Removes secrets from messages. A message quotes the argument or the line that is wrong, and
+//! that may be a token or a key that was given in the wrong place.
+
+/// How each kind of secret begins, and what stands in its place.
+const SECRETS: [(&str, &str); 2] = [
+    // A JWT: the base64url of `{"`.
+    ("eyJ", "[a token]"),
+    ("AGE-SECRET-KEY-", "[a secret key]"),
+];
+/// A word that is shorter is no secret, however it begins.
+const SHORTEST: usize = 40;
+
+/// The text without tokens and keys of backups.
+pub fn redacted(text: &str) -> String {
+    let redact = |text: String, (start, name): (&str, &str)| without(&text, start, name);
+    SECRETS.into_iter().fold(text.to_owned(), redact)
+}
+
+fn without(mut text: &str, start: &str, name: &str) -> String {
+    let mut safe = String::with_capacity(text.len());
+    while let Some(at) = text.find(start) {
+        let (before, from) = text.split_at(at);
+        let is_end = |letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter);
+        let (word, after) = from.split_at(from.find(is_end).unwrap_or(from.len()));
+        safe.push_str(before);
+        safe.push_str(if word.len() < SHORTEST { word } else { name });
+        text = after;
+    }
+    safe + text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_go_and_the_rest_stays() {
+        let (token, key) = (
+            format!("eyJhbGci.eyJpc3Mi.{}", "a_-9".repeat(20)),
+            format!("AGE-SECRET-KEY-PQ-1{}", "Q7".repeat(30)),
+        );
+        assert_eq!(
+            redacted(&format!("`Bearer {token}`: ü | {key}")),
+            "`Bearer [a token]`: ü | [a secret key]"
+        );
+        let harmless = "`keyJournal.txt` has no line that begins with AGE-SECRET-KEY-";
+        assert_eq!(redacted(harmless), harmless);
+    }
+}

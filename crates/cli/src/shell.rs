@@ -1,0 +1,29 @@
+//! Paths in commands that are printed for the user to type.
+
+use std::path::Path;
+
+/// A path, quoted as one word of a shell (POSIX.1-2024, XCU 2.2.2).
+pub fn shell_word(path: &Path) -> String {
+    let path = path.display().to_string();
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-".contains(letter);
+    if path.chars().all(is_plain) {
+        return path;
+    }
+    format!("'{}'", path.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_is_one_word_of_a_shell() {
+        for (path, word) in [
+            ("/tmp/chancery-dev-1/profile", "/tmp/chancery-dev-1/profile"),
+            ("/home/me/my cluster", "'/home/me/my cluster'"),
+            ("/tmp/it's", r"'/tmp/it'\''s'"),
+        ] {
+            assert_eq!(shell_word(Path::new(path)), word);
+        }
+    }
+}
