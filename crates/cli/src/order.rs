@@ -256,10 +256,10 @@ impl Order {
             }
         }
         let view = CommittedView::of(Some(committed))?;
-        Ok(if wait == v1::Wait::Verifiers {
-            view.with_verifiers()
-        } else {
-            view
+        Ok(match wait {
+            v1::Wait::Verifiers => view.with_verifiers(),
+            v1::Wait::Nodes => view.with_nodes(),
+            v1::Wait::Unspecified | v1::Wait::Committed => view,
         })
     }
 
@@ -323,7 +323,7 @@ impl FromStr for RequestId {
 pub struct CommittedView {
     /// `enforced` once all nodes enforce the change, before that `committed`; or `unknown`.
     pub state: &'static str,
-    /// The same for people. When the command waits for verifiers, it also says how far they are.
+    /// The same for people. It also says how far the nodes or verifiers are that the command waited for.
     pub reached: String,
     /// Nodes whose proofs of freshness expired before they reported the change as applied.
     pub waited_out: Vec<u64>,
@@ -368,16 +368,22 @@ impl CommittedView {
         })
     }
 
+    /// Says in `reached` if the time was over before every node enforced the change.
+    fn with_nodes(mut self) -> Self {
+        if self.state != "enforced" {
+            let more = self.at_most_ms.map_or_else(String::new, at_most);
+            self.reached = format!("{}, not yet enforced by every node{more}", self.state);
+        }
+        self
+    }
+
     /// Says in `reached` whether the verifiers have come as far as the nodes.
     fn with_verifiers(mut self) -> Self {
         self.reached = match (self.verifiers, self.verifiers_at_most_ms) {
             (true, _) => format!("{}, by all verifiers too", self.state),
-            (false, Some(ms)) => format!(
-                "{}, not yet by every verifier: at most {}.{} s more",
-                self.state,
-                ms / 1_000,
-                ms % 1_000 / 100
-            ),
+            (false, Some(ms)) => {
+                format!("{}, not yet by every verifier{}", self.state, at_most(ms))
+            }
             (false, None) => format!("{}, not yet by every verifier", self.state),
         };
         self
@@ -402,6 +408,10 @@ struct NamedView<'a> {
     committed: CommittedView,
 }
 
+fn at_most(ms: u64) -> String {
+    format!(": at most {}.{} s more", ms / 1_000, ms % 1_000 / 100)
+}
+
 fn milliseconds(span: Option<impl TryInto<Duration>>) -> Option<u64> {
     let span: Duration = span?.try_into().ok()?;
     u64::try_from(span.as_millis()).ok()
@@ -415,6 +425,26 @@ mod tests {
         until: None,
         at_most: None,
     };
+
+    #[tokio::test]
+    async fn a_change_that_a_node_may_not_enforce_yet_says_so() {
+        let committed = v1::Committed {
+            enforcement: Some(v1::Enforcement {
+                state: v1::EnforcementState::Committed.into(),
+                waiting_for: vec![3],
+                at_most: Duration::from_millis(1_250).try_into().ok(),
+                ..v1::Enforcement::default()
+            }),
+            ..v1::Committed::default()
+        };
+        let order = Order::new("", None, WAITS).unwrap();
+        let view = order.committed(Some(committed)).await.unwrap();
+        assert_eq!(view.state, "committed");
+        assert_eq!(
+            view.reached,
+            "committed, not yet enforced by every node: at most 1.2 s more"
+        );
+    }
 
     #[test]
     fn an_unknown_outcome_tells_how_to_ask_again() {
