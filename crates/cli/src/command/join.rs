@@ -10,6 +10,7 @@ use super::node::request::CONFIG_FILE;
 use crate::{
     failure::Failure,
     output::{Column, Output},
+    shell::shell_word,
 };
 
 /// Arguments of `join`.
@@ -61,7 +62,7 @@ pub fn run(args: &JoinArgs, output: Output) -> Result<(), Failure> {
     if installed == Installation::Joined {
         output.note(&format!(
             "\nnext: chancery serve --config {}",
-            args.dir.join(CONFIG_FILE).display()
+            shell_word(&args.dir.join(CONFIG_FILE))
         ));
     }
     Ok(())

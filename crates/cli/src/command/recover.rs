@@ -15,7 +15,7 @@ use super::{
     node::request::CONFIG_FILE,
     restore::{BegunView, COLUMNS, NEXT},
 };
-use crate::{failure::Failure, output::Output, span::Moment};
+use crate::{failure::Failure, output::Output, shell::shell_word, span::Moment};
 
 /// How long another node may take to accept a connection.
 const ANSWER: Duration = Duration::from_secs(1);
@@ -84,7 +84,7 @@ pub fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     output.note(&format!(
         "\nThe former data is in `{}`.\nnext: chancery serve --config {}\n{NEXT}",
         former.display(),
-        args.dir.join(CONFIG_FILE).display()
+        shell_word(&args.dir.join(CONFIG_FILE))
     ));
     Ok(())
 }

@@ -27,6 +27,7 @@ use crate::{
     failure::Failure,
     output::{Column, Output},
     profile,
+    shell::shell_word,
     span::Moment,
 };
 
@@ -98,7 +99,7 @@ pub async fn run(args: &RestoreArgs, output: Output) -> Result<(), Failure> {
     output.record(&begun, &COLUMNS)?;
     output.note(&format!(
         "\nnext: chancery serve --config {}\n{NEXT}",
-        args.request.dir.join(CONFIG_FILE).display()
+        shell_word(&args.request.dir.join(CONFIG_FILE))
     ));
     Ok(())
 }

@@ -170,6 +170,7 @@ pub async fn suspend_subject(
         .await?;
     let committed = order.committed(answer.committed).await?;
     let is_person = name.starts_with("person ");
+    let is_instance = name.starts_with("instance ");
     let elsewhere = match agent {
         Some(agent) => Elsewhere::of_stop(cluster, &agent, output).await,
         None => Elsewhere::default(),
@@ -187,6 +188,11 @@ pub async fn suspend_subject(
         output.note(
             "\nnobody registers people, so a name that is typed wrongly looks the same: `chancery \
              records find --agent ID` shows whether agents had tokens for this one.",
+        );
+    } else if answer.unknown && is_instance {
+        output.note(
+            "\nno instance with that number runs now; if one has ended, what it minted is revoked. \
+             `chancery agent instances AGENT` shows those that run.",
         );
     } else if answer.unknown {
         output.note(

@@ -117,7 +117,7 @@ fn issuer_note(token_id: &str, issuer: &IssuerView) -> String {
     let end = expired_by.as_deref().unwrap_or("soon");
     format!(
         "\na token with this id comes from issuer {number} of node {node} ({node_name}), epoch \
-         {epoch}, and has expired by {end}.\nIt is not known whether there is such a token: the \
+         {epoch}, and will have expired by {end}.\nIt is not known whether there is such a token: the \
          cluster keeps no list of token ids, and revokes\na mistyped id like any other. The \
          records of node {node} show it:\n  chancery records find --data-dir DIR --token-id \
          {token_id}"
