@@ -78,8 +78,10 @@ impl OverHttps {
     pub async fn assertion_us(&self) -> f64 {
         let identity = self.agent.identity();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+        // A node refuses assertions of the second in which it started.
+        let issued = now.as_secs() + 1;
         let form = || {
-            let assertion = assertion(&identity, &self.agent.id, ISSUER, now.as_secs());
+            let assertion = assertion(&identity, &self.agent.id, ISSUER, issued);
             format!("{WANTED}{BY_ASSERTION}{assertion}")
         };
         let connection = || (0..REQUESTS).map(|_| form()).collect();

@@ -6,7 +6,8 @@ use chancery_benches::{
     raw,
 };
 
-use crate::ROUNDS;
+/// More than the other parts have: a round is short, and its ratio is that of a difference.
+const ROUNDS: usize = 15;
 
 /// Tokens for OAuth clients.
 pub async fn over_https() -> Vec<Ratio> {
