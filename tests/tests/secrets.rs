@@ -275,11 +275,13 @@ fn by_command_line(printed: &Printed, home: &Path) -> Vec<Secret> {
     let damaged = format!("{bearer}AA");
     let refused = printed.run_without_secrets(home, &[&verify[..], &["-"]].concat(), &damaged);
     assert!(!refused.status.success());
-    // A token in place of a file or of an option is not quoted either.
+    // A token in place of a file or of an option is not quoted either. The command line has it
+    // then, so these commands are not among those that are searched.
     let header = format!("Bearer {bound}");
     for misplaced in [["token", "inspect", &header], ["node", "list", &bound]] {
-        let refused = printed.run_without_secrets(home, &misplaced, "");
-        assert!(!refused.status.success());
+        let refused = Printed::default().run(home, &misplaced, "");
+        let said = String::from_utf8(refused.stderr).unwrap();
+        assert!(said.contains("[a token]") && !said.contains(&bound));
     }
     printed.succeed(home, &["token", "inspect", "-"], &bound);
     printed.succeed(home, &and(&["token", "revoke", "bearer.jwt"]), "");
