@@ -20,6 +20,10 @@ x86_64-*) processor='-C target-cpu=x86-64-v2' ;;
 esac
 flags=CARGO_TARGET_$(printf '%s' "$machine" | tr 'a-z-' 'A-Z_')_RUSTFLAGS
 
+# By default LLVM compiles for size whatever is not among the code with 95 % of all counts, and inlines
+# eagerly only within 99 %. Mints and checks fill both, and leave out writes and OAuth.
+for_speed='-C llvm-args=-pgso-cold-code-only-for-instr-pgo -C llvm-args=-profile-summary-cutoff-hot=999000'
+
 binary=$target/package-build/$machine/release/chancery
 
 # With --target, build scripts and procedural macros are compiled without these flags.
@@ -57,13 +61,15 @@ merger() {
 }
 
 if merge=$(merger); then
+    { curl --version && openssl pkeyutl -help 2>&1 | grep -e -rawin; } >/dev/null ||
+        { say "the training run needs curl and OpenSSL 3: install them"; exit 1; }
     counts=$target/package-build/counts
     rm -rf "$counts"
     mkdir -p "$counts"
     build "-C profile-generate=$counts"
     deploy/package/training.sh "$binary" "$counts"
     "$merge" merge -o "$counts/merged" "$counts"/*.profraw
-    build "-C profile-use=$counts/merged"
+    build "-C profile-use=$counts/merged $for_speed"
     check_counts
 else
     say "there is no llvm-profdata of LLVM $llvm, so the binary is not laid out by its load"

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Three nodes under the load that a release is laid out for: tokens, checks, registrations.
-# What never runs here is compiled to be small, not fast. Needs curl.
+# What never runs here is compiled to be small, not fast. Needs curl and OpenSSL 3.
 #
 #   training.sh CHANCERY COUNTS    COUNTS gets a file of counts from each node
 set -eu
@@ -51,12 +51,35 @@ quietly owner add training
 quietly agent key "$agent"
 quietly agent register training --owner training --public-key "$agent/identity.pub" --rate 0 \
     --grant "$audience orders:read bearer"
+post() {
+    curl --silent --show-error --fail --fail-early --noproxy '*' \
+        --cacert "$CHANCERY_PROFILE/root.pem" "$@" >/dev/null
+}
+form="grant_type=client_credentials&resource=$audience&scope=orders:read"
 for version in --http1.1 --http2; do
-    curl --silent --show-error --fail --fail-early "$version" --noproxy '*' \
-        --cacert "$CHANCERY_PROFILE/root.pem" --cert "$agent/identity.pem" --key "$agent/identity.key" \
-        --data "grant_type=client_credentials&resource=$audience&scope=orders:read" \
-        "https://127.0.0.1:${ports}11/oauth/token#[1-25000]" >/dev/null
+    post "$version" --cert "$agent/identity.pem" --key "$agent/identity.key" --data "$form" \
+        "https://127.0.0.1:${ports}11/oauth/token#[1-25000]"
 done
+
+# Clients that prove their key by an assertion. Each node accepts an assertion once.
+base64url() { openssl base64 -A | tr -d = | tr '+/' '-_'; }
+openssl genpkey -algorithm ed25519 -out "$work/asserting.key"
+openssl pkey -in "$work/asserting.key" -pubout -out "$work/asserting.pub"
+quietly agent register asserting --owner training --public-key "$work/asserting.pub" --rate 0 \
+    --grant "$audience orders:read bearer"
+quietly agent public-key "$work/asserting.pub"
+header=$(printf '{"alg":"EdDSA"}' | base64url)
+form="$form&client_assertion_type=urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
+for number in $(seq 1000); do
+    now=$(date +%s)
+    claims=$(printf '{"iss":"asserting","sub":"asserting","aud":"%s","iat":%d,"exp":%d,"jti":"%d"}' \
+        https://chancery.example.org "$now" $((now + 60)) "$number" | base64url)
+    printf '%s.%s' "$header" "$claims" >"$work/signed"
+    signature=$(openssl pkeyutl -sign -rawin -inkey "$work/asserting.key" -in "$work/signed" | base64url)
+    post --http1.1 --data "$form&client_assertion=$header.$claims.$signature" \
+        "https://127.0.0.1:$ports{1,2,3}1/oauth/token"
+done
+
 quietly workload-root renew --ca "$work/cluster/ca"
 mint() { quietly token mint --profile "$agent" --audience "$audience" --scope orders:read --bearer "$@"; }
 for round in $(seq 15); do
