@@ -190,6 +190,15 @@ impl Rig {
     }
 }
 
+/// Where the records of a manifest begin. A header has four bytes of checksum, two of length and
+/// one of type.
+fn records(manifest: &Path) -> Vec<usize> {
+    let bytes = fs::read(manifest).unwrap();
+    let length = |at: usize| usize::from(u16::from_le_bytes([bytes[at + 4], bytes[at + 5]]));
+    let next = |at: &usize| Some(at + 7 + length(*at)).filter(|next| *next < bytes.len());
+    std::iter::successors(Some(0), next).collect()
+}
+
 fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp")
         .args(["-a", "--"])
@@ -254,4 +263,26 @@ async fn a_node_never_serves_data_with_a_flipped_bit() {
         }
     }
     assert!(silent.is_empty(), "neither refused nor served: {silent:?}");
+}
+
+/// RocksDB takes a record with a flipped length for one that a crash has torn, and drops it with
+/// all that follow. One with a flipped type it reads for ever.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flipped_header_in_a_manifest_is_refused_or_changes_no_answer() {
+    let mut rig = Rig::set_up().await;
+    let kinds = rig.kinds();
+    for kind in ["log: MANIFEST", "state: MANIFEST"] {
+        let below = &kinds[kind][0];
+        let records = records(&rig.pristine.join(below));
+        let lengths = (records.iter().rev().take(5)).map(|record| (record + 5) * 8 + 6);
+        let last_type = (records.last().unwrap() + 6) * 8 + 2;
+        for bit in lengths.chain([last_type]) {
+            let reaction = rig.flip(below, bit).await;
+            println!("{kind:24} bit {bit}: {reaction:?}");
+            assert!(
+                matches!(reaction, Reaction::Unharmed | Reaction::Refused(3, _)),
+                "{kind}, bit {bit}: {reaction:?}"
+            );
+        }
+    }
 }

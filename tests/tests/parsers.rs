@@ -392,6 +392,12 @@ const PARSERS: &[(&str, &str, Run)] = &[
         Not("what other targets read"),
     ),
     (
+        "storage/src/chain.rs",
+        "parse_link",
+        Not("eight bytes after two"),
+    ),
+    ("storage/src/framing.rs", "parse_types", By("record_block")),
+    (
         "storage/src/log/form.rs",
         "parse_entry_key",
         By("entry_key"),

@@ -9,7 +9,7 @@ pub(crate) use rocksdb::{Cache, WriteBatch};
 use rocksdb::{DB, IteratorMode, Options, WriteOptions, checkpoint, statistics::Ticker};
 
 pub(crate) use crate::options::block_cache;
-use crate::{Error, Footprint, Marker, Result, durable, options};
+use crate::{Error, Footprint, Marker, Result, durable, framing, options};
 
 /// The first byte of a key: `OWN` for the database's own records, `KEPT` for the data of its
 /// callers.
@@ -79,6 +79,7 @@ impl Database {
     /// Opens the marker's node's database.
     pub(crate) fn open(path: &Path, cache: &Cache, marker: &Marker) -> Result<Self> {
         Self::must_exist(path)?;
+        framing::must_be_readable(path)?;
         let options = options::database(cache);
         let raw = DB::open(&options, path).map_err(Error::rocksdb(path, "open the database"))?;
         let database = Self::new(raw, options, path);
@@ -94,6 +95,7 @@ impl Database {
         holds: Option<Box<dyn std::any::Any + Send + Sync>>,
     ) -> Result<Self> {
         Self::must_exist(path)?;
+        framing::must_be_readable(path)?;
         let options = options::database(cache);
         let raw = DB::open_for_read_only(&options, path, false)
             .map_err(Error::rocksdb(path, "open the database for reading"))?;
@@ -103,6 +105,34 @@ impl Database {
         };
         database.must_belong_to(marker)?;
         Ok(database)
+    }
+
+    /// Opens a database for reading only, without what its write-ahead logs hold. It must have been
+    /// opened with them before, which checks its files and its owner.
+    pub(crate) fn open_tables(path: &Path, cache: &Cache) -> Result<Self> {
+        let mut options = options::database(cache);
+        // RocksDB wants a directory that exists. This one holds only other databases.
+        options.set_wal_dir(path.join(".."));
+        let raw = DB::open_for_read_only(&options, path, false)
+            .map_err(Error::rocksdb(path, "open the database's tables"))?;
+        Ok(Self::new(raw, options, path))
+    }
+
+    /// Takes a closed database back to what its tables hold. The newest write-ahead log goes first,
+    /// so that an interruption leaves no gap that was not there.
+    pub(crate) fn remove_write_ahead_logs(path: &Path) -> Result<()> {
+        let number = |file: &Path| {
+            let name = file.file_name()?.to_str()?;
+            name.strip_suffix(".log")?.parse::<u64>().ok()
+        };
+        let mut logs = durable::children(path)?;
+        logs.retain(|file| number(file).is_some());
+        logs.sort_by_key(|file| number(file));
+        for log in logs.iter().rev() {
+            durable::remove(log)?;
+            durable::sync_directory(path)?;
+        }
+        Ok(())
     }
 
     fn new(raw: DB, options: Options, path: &Path) -> Self {
@@ -176,14 +206,6 @@ impl Database {
         self.raw
             .write_opt(batch, &options)
             .map_err(Error::rocksdb(self.path(), "write"))
-    }
-
-    /// Syncs all writes made with [`Durability::Written`], so that they survive a crash of the
-    /// machine.
-    pub(crate) fn sync(&self) -> Result<()> {
-        self.raw
-            .flush_wal(true)
-            .map_err(Error::rocksdb(self.path(), "sync"))
     }
 
     /// How often RocksDB has synced the WAL since the database was opened.

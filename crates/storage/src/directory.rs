@@ -179,13 +179,16 @@ impl DataDirectory {
     }
 
     /// Opens both stores, and checks that the state reflects all entries that the log has purged.
+    /// A state that lost writes in its midst goes back to before them, if the log still has them.
+    /// A state that is refused stays as it is: opening it for writing would remove the tables that
+    /// a damaged manifest no longer names.
     ///
     /// # Errors
     /// Those of [`LogStore::open`] and [`StateStore::open`], and [`Error::StateBehindLog`].
     pub fn open_stores(&self) -> Result<(LogStore, StateStore)> {
         let log = LogStore::open(self)?;
-        let state = StateStore::open(self)?;
-        let applied = state.applied().map(|applied| applied.index);
+        let found = state::FoundState::read(self, &log)?;
+        let applied = found.applied;
         if let Some(purged) = log.purged().filter(|purged| applied < Some(purged.index)) {
             return Err(Error::StateBehindLog {
                 path: self.path().to_owned(),
@@ -195,7 +198,8 @@ impl DataDirectory {
         }
         let last = log.last_index().max(applied).unwrap_or(0);
         self.reached().check(last)?;
-        Ok((log, state))
+        found.close_gap()?;
+        Ok((log, StateStore::open(self)?))
     }
 
     /// Keeps every later process from using the directory: the node went on in another copy of it.

@@ -78,7 +78,19 @@ pub fn state_number(input: &[u8]) -> bool {
     true
 }
 
+/// A block of a manifest or a write-ahead log: its beginning has the same records as far as it
+/// reaches, and it is accepted when RocksDB would get through it.
+pub fn record_block(input: &[u8]) -> bool {
+    use crate::framing::{RECYCLED, parse_types};
+    let types: Vec<u8> = parse_types(input).collect();
+    let first_half: Vec<u8> = parse_types(&input[..input.len() / 2]).collect();
+    assert!(types.starts_with(&first_half));
+    !types.iter().any(|kind| RECYCLED.contains(kind))
+}
+
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { sealed, marker, entry_key, row_key, applied, state_number }
+    chancery_fuzzing::exercise! {
+        sealed, marker, entry_key, row_key, applied, state_number, record_block
+    }
 }

@@ -16,6 +16,8 @@
 //! - `state`, `row`: tables, checkpoints, the staged state of a joining node
 //! - `failure`: after the first failed write nothing is written again
 //! - `database`, `options`: RocksDB, its options, and what its recovery guarantees
+//! - `chain`: finds writes that are missing in the midst of a database
+//! - `framing`: finds the damage on which RocksDB would never return
 //! - `reached`: a file beside the directory that records how far the node has applied the log
 //! - `durable`, `sealed`: small files that are replaced atomically and have a checksum
 //! - `simulated` (under `--cfg simulation` only): replaces `database` and `durable` by disks in
@@ -23,6 +25,7 @@
 
 #![forbid(unsafe_code)]
 
+mod chain;
 #[cfg(not(simulation))]
 mod database;
 mod directory;
@@ -31,6 +34,8 @@ mod durable;
 mod error;
 mod failure;
 mod footprint;
+#[cfg(not(simulation))]
+mod framing;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 #[allow(

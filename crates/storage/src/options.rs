@@ -14,8 +14,8 @@
 //!   whose *length* was flipped for a torn one, and silently drops it with all that follows.
 //! - `PointInTime` takes any damage for the end of the log, and silently drops all that follows.
 //!
-//! So both databases open with `PointInTime`, which yields a prefix of what was written, in whole
-//! batches. This crate then checks whether that prefix is long enough:
+//! So both databases open with `PointInTime`, which yields whole batches, and as a rule a prefix of
+//! what was written. This crate then checks whether that prefix is long enough:
 //!
 //! - **log**: every synced batch carries a number, and the number of the last synced batch is kept
 //!   beside the database ([`crate::log`]). A log that ends before that batch is refused, before
@@ -24,7 +24,22 @@
 //!   to date. The state is synced before the log purges the entries that it reflects, and a state
 //!   that ends before the log begins is refused.
 //!
-//! Damage elsewhere (tables, manifest) is found by RocksDB's checksums on every read.
+//! # When recovery yields no prefix
+//!
+//! RocksDB does not ask that the sequence numbers which it replays are consecutive, so it can leave
+//! a gap:
+//!
+//! - The manifest is read like a WAL in `TolerateCorruptedTailRecords`. A flipped length drops the
+//!   newest tables, and the newest WAL is replayed on top of the older ones.
+//! - A WAL is not synced when the next one begins. Until its table is written, a power loss can take
+//!   its end and spare the next WAL. `track_and_verify_wals` would notice that, but it is
+//!   experimental and does not cover the first WAL after a start.
+//!
+//! [`crate::chain`] finds every gap. A log with a gap is refused. A state goes back to its tables if
+//! the log has every entry after them, and is refused otherwise.
+//!
+//! One flipped bit would keep RocksDB reading for ever: [`crate::framing`]. All other damage to
+//! tables and the manifest is found by RocksDB's checksums on every read.
 
 use rocksdb::{
     BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, Options, ReadOptions,

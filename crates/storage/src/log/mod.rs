@@ -40,7 +40,7 @@ pub use store::{LogGauge, LogStatistics, LogStore};
 
 use std::path::Path;
 
-use crate::{DataDirectory, Result, database::Database};
+use crate::{DataDirectory, Result, chain::Chain, database::Database};
 
 /// The directory of the log's database in the data directory.
 pub(crate) const DIRECTORY: &str = "log";
@@ -50,7 +50,8 @@ pub(crate) const SYNCED: &str = "log.synced";
 /// Makes the empty log of a new member.
 pub(crate) fn create(directory: &DataDirectory) -> Result<()> {
     let path = directory.path().join(DIRECTORY);
-    Database::create(&path, directory.cache(), directory.marker())?;
+    let database = Database::create(&path, directory.cache(), directory.marker())?;
+    Chain::create(&database)?;
     mark::SyncedMark::open(&directory.path().join(SYNCED))?.record(0)
 }
 

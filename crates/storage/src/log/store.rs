@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     DataDirectory, Error, Footprint, Result,
+    chain::{self, Chain},
     database::{Database, Durability, WriteBatch},
 };
 
@@ -85,7 +86,9 @@ impl LogStore {
         let database = Database::open(&path, directory.cache(), directory.marker())?;
         let metadata = form::read_metadata(&database)?;
         let (first, next) = form::read_extent(&database, metadata.purged.as_ref())?;
-        let mut number = database.get_number(form::NUMBER)?.unwrap_or(0);
+        let number = database.get_number(form::NUMBER)?;
+        let mut chain = Chain::resume(&database, number)?;
+        let mut number = number.unwrap_or(0);
         let mut ledger = Ledger::new(first, next, metadata.purged);
         ledger.vote = metadata.vote;
         ledger.committed = metadata.committed;
@@ -93,9 +96,12 @@ impl LogStore {
         let database = Arc::new(database);
         let target = database.clone();
         let sink = Box::new(move |mut batch: WriteBatch, durability| {
+            // Only the committed log id is written without a sync. It may be lost at any time, so it
+            // is no part of the chain.
             if durability != Durability::Synced {
                 return target.write(batch, durability);
             }
+            chain.extend(&mut batch, Some(number + 1));
             batch.put(form::NUMBER, (number + 1).to_be_bytes());
             target.write(batch, durability)?;
             number += 1;
@@ -299,11 +305,12 @@ impl Drop for Handle {
     }
 }
 
-/// Returns an error when the log ends before the last batch that was synced. Changes nothing:
-/// recovery for writing would drop the records that it cannot read, which an operator might still
-/// save.
+/// Returns an error when the log has a gap, or ends before the last batch that was synced. Changes
+/// nothing: recovery for writing would drop the records and tables that it cannot read, which an
+/// operator might still save.
 fn must_hold_synced_batches(path: &Path, directory: &DataDirectory, synced: u64) -> Result<()> {
     let database = Database::open_read_only(path, directory.cache(), directory.marker(), None)?;
+    chain::must_have_no_gap(&database)?;
     let found = database.get_number(form::NUMBER)?.unwrap_or(0);
     if found < synced {
         return Err(Error::SyncedWritesLost {

@@ -66,6 +66,10 @@ impl WriteBatch {
         self.operations.push(Operation::Delete(key));
     }
 
+    pub(crate) fn single_delete(&mut self, key: impl AsRef<[u8]>) {
+        self.delete(key);
+    }
+
     pub(crate) fn delete_range(&mut self, from: Vec<u8>, to: Vec<u8>) {
         self.operations.push(Operation::DeleteRange(from, to));
     }
@@ -214,6 +218,15 @@ impl Database {
         Ok(Self::of(Self::found(path)?, path, holds))
     }
 
+    /// Only a state with a gap is opened so, and a simulated disk leaves none.
+    pub(crate) fn open_tables(path: &Path, _: &Cache) -> Result<Self> {
+        Err(Error::corrupt(path, "a simulated database has a gap"))
+    }
+
+    pub(crate) fn remove_write_ahead_logs(path: &Path) -> Result<()> {
+        Err(Error::corrupt(path, "a simulated database has a gap"))
+    }
+
     fn found(path: &Path) -> Result<Arc<Mutex<Content>>> {
         let found = with(|disks| disks.databases.get(path).cloned());
         found.ok_or_else(|| Error::DatabaseMissing {
@@ -263,12 +276,6 @@ impl Database {
         if durability == Durability::Synced {
             self.syncs.fetch_add(1, Ordering::Relaxed);
         }
-        Ok(())
-    }
-
-    pub(crate) fn sync(&self) -> Result<()> {
-        self.content.lock().sync();
-        self.syncs.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{Applied, installed};
-use crate::{DataDirectory, Error, Result, Rows, database::Database, durable};
+use crate::{DataDirectory, Error, Result, Rows, chain, database::Database, durable};
 
 /// How many images are kept, besides those whose rows are being read.
 const KEPT_IMAGES: usize = 2;
@@ -52,12 +52,14 @@ impl Checkpoint {
         let held = Box::new(self.clone());
         let (cache, marker) = (directory.cache(), directory.marker());
         let database = Database::open_read_only(path, cache, marker, Some(held))?;
+        chain::must_have_no_gap(&database)?;
         Ok(Rows::new(Arc::new(database), None, directory))
     }
 
     fn open(path: &Path, directory: &DataDirectory) -> Result<Self> {
         let (cache, marker) = (directory.cache(), directory.marker());
         let database = Database::open_read_only(path, cache, marker, None)?;
+        chain::must_have_no_gap(&database)?;
         let applied = Applied::read(&database)?.ok_or(Error::NothingApplied)?;
         let image = Image {
             applied,

@@ -11,14 +11,17 @@
 //!
 //! Writes of the state are not synced. The log is, and restores the state after a crash. So the
 //! state must be synced through an entry before the log purges that entry: [`StateStore::sync`]
-//! returns the index through which it is synced.
+//! returns the index through which it is synced. It syncs by writing tables, which are all that a
+//! state with a gap keeps (`found`).
 
 mod checkpoint;
+mod found;
 pub(crate) mod installed;
 mod staged;
 mod store;
 
 pub use checkpoint::Checkpoint;
+pub(crate) use found::FoundState;
 pub use staged::{FinishedState, StagedState};
 pub use store::StateStore;
 
@@ -28,6 +31,7 @@ use bytes::Bytes;
 
 use crate::{
     DataDirectory, Error, Result,
+    chain::Chain,
     database::{Database, OWN},
     durable,
 };
@@ -79,11 +83,9 @@ impl Applied {
 pub(crate) fn create(directory: &DataDirectory) -> Result<()> {
     let root = directory.path().join(DIRECTORY);
     durable::make_directory(&root)?;
-    Database::create(
-        &installed::path(&root, 0),
-        directory.cache(),
-        directory.marker(),
-    )?;
+    let path = installed::path(&root, 0);
+    let database = Database::create(&path, directory.cache(), directory.marker())?;
+    Chain::create(&database)?;
     durable::sync_directory(&root)?;
     installed::write(&root, 0)
 }

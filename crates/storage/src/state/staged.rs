@@ -5,6 +5,7 @@ use std::{fmt, path::Path, sync::Arc};
 use super::{APPLIED, Applied, installed};
 use crate::{
     DataDirectory, Error, Result, Row, Rows, Tally,
+    chain::Chain,
     database::{Database, Durability, WriteBatch},
     durable, row,
     row::TallyBuilder,
@@ -82,6 +83,7 @@ impl StagedState {
             });
         }
         let mut batch = WriteBatch::default();
+        Chain::begin(&mut batch, Some(applied.index));
         batch.put(APPLIED, applied.to_value());
         self.database.write(batch, Durability::Memory)?;
         self.database.flush()?;

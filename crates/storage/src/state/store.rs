@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     DataDirectory, Error, Footprint, Result, Rows,
+    chain::Chain,
     database::{Database, Durability, Pair, WriteBatch},
     row,
     row::{Row, RowWrite},
@@ -40,6 +41,7 @@ struct Inner {
 
 struct Current {
     database: Arc<Database>,
+    chain: Chain,
     applied: Option<Applied>,
 }
 
@@ -55,11 +57,13 @@ impl StateStore {
         let number = installed::read(&root)?;
         let path = installed::path(&root, number);
         let database = Database::open(&path, directory.cache(), directory.marker())?;
+        let applied = Applied::read(&database)?;
+        let chain = Chain::resume(&database, applied.as_ref().map(|applied| applied.index))?;
         installed::remove_others(&root, number)?;
         let images = Images::open(directory)?;
-        let applied = Applied::read(&database)?;
         let current = Current {
             database: Arc::new(database),
+            chain,
             applied,
         };
         let inner = Inner {
@@ -95,6 +99,7 @@ impl StateStore {
             }
         }
         batch.put(APPLIED, applied.to_value());
+        current.chain.extend(&mut batch, Some(applied.index));
         self.watch(current.database.write(batch, Durability::Written))?;
         current.applied = Some(applied);
         Ok(())
@@ -184,8 +189,8 @@ impl StateStore {
         Rows::new(self.database(), None, &self.inner.directory)
     }
 
-    /// Syncs everything that was written so far, and returns the index through which the state now
-    /// survives a crash of the machine.
+    /// Puts everything that was written so far into synced tables, and returns the index through
+    /// which the state now survives a crash of the machine.
     ///
     /// **The state must be synced through N before the log purges N**: call this, and purge the log
     /// at most through the index that it returns. Waits for the disk.
@@ -201,7 +206,7 @@ impl StateStore {
                 current.applied.as_ref().map(|applied| applied.index),
             )
         };
-        self.watch(database.sync())?;
+        self.watch(database.flush())?;
         Ok(applied)
     }
 
@@ -267,6 +272,7 @@ impl StateStore {
         current.database.condemn(true);
         *current = Current {
             database,
+            chain: Chain::BEGUN,
             applied: Some(applied),
         };
         Ok(())
