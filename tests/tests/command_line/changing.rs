@@ -177,3 +177,19 @@ async fn a_fleet_is_registered_from_a_file_and_errors_name_the_line() {
         stderr(&conflict)
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_registrar_is_told_that_the_cluster_has_kept_a_public_key() {
+    let cluster = Cluster::of(1).await;
+    let home = cluster.path();
+    let key = "ledger/identity.pub";
+    succeed(&home, &as_root(&["service", "key", "ledger"]));
+    let add = ["service", "add", "ledger", "--public-key", key];
+    let audience = ["--audience", "https://ledger.example"];
+    succeed(&home, &as_root(&[&add[..], &audience].concat()));
+    let kept = run(&home, &as_root(&["agent", "public-key", key]));
+    assert!(kept.status.success(), "{}", stderr(&kept));
+    let said = String::from_utf8(kept.stdout).unwrap();
+    assert!(said.starts_with("state"), "{said:?}");
+    assert!(said.contains("consistency token"), "{said:?}");
+}

@@ -9,9 +9,14 @@ use crate::{
     cluster::ClusterArgs,
     failure::Failure,
     key_files::public_key,
-    order::{COMMITTED, OrderArgs},
-    output::Output,
+    order::OrderArgs,
+    output::{Column, Output},
 };
+
+const KEPT: [Column; 2] = [
+    ("state", "/reached"),
+    ("consistency token", "/consistency_token"),
+];
 
 /// Arguments of `agent public-key`.
 #[derive(Debug, Args)]
@@ -41,5 +46,5 @@ pub async fn keep(args: &PublicKeyArgs, output: Output) -> Result<(), Failure> {
             }
         })
         .await?;
-    output.record(&order.committed(kept.committed).await?, &COMMITTED)
+    output.record(&order.committed(kept.committed).await?, &KEPT)
 }
