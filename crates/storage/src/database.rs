@@ -103,6 +103,7 @@ impl Database {
             _holds: holds,
             ..Self::new(raw, options, path)
         };
+        database.must_have_all_tables()?;
         database.must_belong_to(marker)?;
         Ok(database)
     }
@@ -156,6 +157,21 @@ impl Database {
             Err(Error::DatabaseMissing {
                 path: path.to_owned(),
             })
+        }
+    }
+
+    /// RocksDB opens only some of the tables at its start. A manifest that lost a compaction names
+    /// tables that are gone, and opening it for writing would remove those that replaced them.
+    fn must_have_all_tables(&self) -> Result<()> {
+        let tables =
+            (self.raw.live_files()).map_err(Error::rocksdb(self.path(), "list the tables"))?;
+        let mut names = tables.iter().map(|it| it.name.trim_start_matches('/'));
+        match names.find(|name| !self.path().join(name).is_file()) {
+            Some(name) => Err(Error::corrupt(
+                self.path(),
+                format!("its table {name} is missing"),
+            )),
+            None => Ok(()),
         }
     }
 

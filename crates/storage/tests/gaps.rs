@@ -32,9 +32,9 @@ fn revoke(log: &LogStore, state: &StateStore, index: u64) {
     state.write(vec![revoked], applied(index)).unwrap();
 }
 
-/// The directory of a node that ran twice and was killed. The second start and a checkpoint have
+/// The directory of a node that ran twice. The second start and a checkpoint have
 /// each written a table, and the last writes are in the write-ahead logs. With a table more,
-/// RocksDB would merge them while the directory is copied.
+/// RocksDB would merge them.
 fn after_two_runs(purged: Option<u64>) -> TempDir {
     let live = member();
     let (log, state) = open(live.path()).open_stores().unwrap();
@@ -50,7 +50,7 @@ fn after_two_runs(purged: Option<u64>) -> TempDir {
     }
     revoke(&log, &state, 4);
     revoke(&log, &state, LAST);
-    copy(live.path())
+    live
 }
 
 fn copy(directory: &Path) -> TempDir {
@@ -182,6 +182,7 @@ fn a_power_loss_that_spares_a_newer_write_ahead_log_but_not_the_older_one_loses_
     }
 
     // The power goes before the table is written.
+    drop((log, state));
     let node = copy(live.path());
     let database = node.path().join(STATE);
     fs::remove_dir_all(&database).unwrap();
@@ -206,6 +207,7 @@ fn a_state_that_lost_its_newest_table_is_refused_and_keeps_the_file() {
     // Nothing is written after the table, so its loss leaves no gap.
     state.sync().unwrap();
     purge(&log, LAST);
+    drop((log, state));
     let mut behind = 0;
     for damaged in with_each_length_flipped(live.path(), STATE) {
         let before = data(&damaged.path().join(STATE));
@@ -234,6 +236,7 @@ fn what_a_release_without_the_chain_wrote_in_between_is_not_lost_under_later_wri
         revoke(&log, &state, index);
     }
     assert_eq!(assert_is_whole(&log, &state), LAST + 1);
+    drop((log, state));
     for damaged in with_each_length_flipped(live.path(), STATE) {
         if let Ok((log, state)) = open(damaged.path()).open_stores() {
             assert_is_whole(&log, &state);
@@ -256,5 +259,29 @@ fn a_record_whose_type_is_flipped_to_that_of_a_recycled_file_is_refused_and_not_
                 assert!(error.to_string().contains("never written"), "{error}");
             }
         }
+    }
+}
+
+#[test]
+fn a_state_of_many_tables_is_refused_when_any_of_them_is_missing() {
+    let node = member();
+    // Small tables in one level, which RocksDB opens only when it needs them.
+    let mut options = rocksdb::Options::default();
+    options.set_target_file_size_base(1 << 12);
+    let raw = rocksdb::DB::open(&options, node.path().join(STATE)).unwrap();
+    for number in 0..40 {
+        raw.put([1, REVOKED, number], [number; 1 << 12]).unwrap();
+        raw.flush().unwrap();
+    }
+    raw.compact_range(None::<&[u8]>, None::<&[u8]>);
+    drop(raw);
+
+    let tables = files(&node.path().join(STATE), "sst");
+    assert!(tables.len() > 30, "{tables:?}");
+    for table in tables {
+        let damaged = copy(node.path());
+        fs::remove_file(damaged.path().join(STATE).join(table.file_name().unwrap())).unwrap();
+        let opened = open(damaged.path()).open_stores();
+        assert!(matches!(opened, Err(Error::Corrupt { .. })), "{table:?}");
     }
 }
