@@ -119,7 +119,8 @@ async def test_tool_with_progress(ctx: Context) -> str:
 async def test_sampling(prompt: str, ctx: Context) -> str:
     """Asks the client's model."""
     message = SamplingMessage(role="user", content=TextContent(text=prompt))
-    answer = await ctx.session.create_message([message], max_tokens=100)
+    # A request that is related to none goes to the client's own stream, and is lost if that is not open yet.
+    answer = await ctx.session.create_message([message], max_tokens=100, related_request_id=ctx.request_id)
     return f"LLM response: {answer.content}"
 
 
@@ -161,7 +162,7 @@ async def test_elicitation_sep1330_enums(ctx: Context) -> str:
         "titledMulti": {"type": "array", "items": {"anyOf": titled}},
     }
     schema = {"type": "object", "properties": choices}
-    answer = await ctx.session.elicit_form("Choose", schema)
+    answer = await ctx.session.elicit_form("Choose", schema, related_request_id=ctx.request_id)
     return f"Elicitation completed: {answer}"
 
 

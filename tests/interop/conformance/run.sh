@@ -80,6 +80,9 @@ server() {
     passed=$((passed + $(grep -c ✓ "$work/scenarios" || true)))
     failed=$((failed + $(grep -c ✗ "$work/scenarios" || true)))
     sed 's/^/  /' "$work/scenarios"
+    sed -n 's/^✗ //p' "$work/scenarios" | while read -r name; do
+        grep -rh errorMessage "$work"/results/*"$name"* || true
+    done
 }
 for revision in 2025-11-25 2026-07-28; do
     server Python "$revision" "$RESOURCE"
