@@ -20,8 +20,11 @@ pub(crate) const RECYCLED: [u8; 6] = [5, 6, 7, 8, 11, 131];
 pub(crate) fn must_be_readable(database: &Path) -> Result<()> {
     for path in durable::children(database)? {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let has_records =
-            name.starts_with("MANIFEST-") || path.extension().is_some_and(|ending| ending == "log");
+        let number = name
+            .strip_prefix("MANIFEST-")
+            .or_else(|| name.strip_suffix(".log"));
+        // RocksDB reads nothing else that somebody has left there.
+        let has_records = number.is_some_and(|it| it.parse::<u64>().is_ok()) && path.is_file();
         if has_records && has_recycled_record(&path).map_err(Error::io(&path, "read"))? {
             let why = format!("a record of {name} has a type that is never written");
             return Err(Error::corrupt(database, why));

@@ -285,3 +285,15 @@ fn a_state_of_many_tables_is_refused_when_any_of_them_is_missing() {
         assert!(matches!(opened, Err(Error::Corrupt { .. })), "{table:?}");
     }
 }
+
+#[test]
+fn what_an_operator_left_in_a_database_is_not_taken_for_its_records() {
+    let node = after_two_runs(None);
+    for database in ["log", STATE] {
+        let database = node.path().join(database);
+        fs::create_dir(database.join("old.log")).unwrap();
+        fs::write(database.join("MANIFEST-000005.bak"), [5; 100]).unwrap();
+    }
+    let (log, state) = open(node.path()).open_stores().unwrap();
+    assert_eq!(assert_is_whole(&log, &state), LAST + 1);
+}
