@@ -181,7 +181,7 @@ impl DataDirectory {
     /// Opens both stores, and checks that the state reflects all entries that the log has purged.
     /// A state that lost writes in its midst goes back to before them, if the log still has them.
     /// A state that is refused stays as it is: opening it for writing would remove the tables that
-    /// a damaged manifest no longer names.
+    /// are missing from a damaged manifest.
     ///
     /// # Errors
     /// Those of [`LogStore::open`] and [`StateStore::open`], and [`Error::StateBehindLog`].
