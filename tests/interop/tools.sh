@@ -1,12 +1,12 @@
 #!/bin/sh
 # Installs programs that share no code with Chancery into the directory $1, for the tests that call
 # them, in fixed versions:
-# - grpcurl (Go), grpcio and a validator of OpenAPI (Python), for `tests/tests/unrelated_clients.rs`;
+# - grpcurl (Go), grpcio and a validator of OpenAPI (Python), for `tests/tests/e2e/interop/unrelated_clients.rs`;
 # - TLS peers in Go and Java, nginx, and the linters zlint and pkilint, for
-#   `tests/tests/certificates`;
-# - an OpenID Connect issuer (JavaScript), for `tests/tests/platforms.rs` and `sign_ins.rs`;
-# - SoftHSM, for `tests/tests/private_keys.rs`;
-# - PyJWT, for `tests/tests/status_lists.rs`.
+#   `tests/tests/e2e/certificates`;
+# - an OpenID Connect issuer (JavaScript), for `tests/tests/e2e/platforms.rs` and `sign_ins.rs`;
+# - SoftHSM, for `tests/tests/e2e/private_keys.rs`;
+# - PyJWT, for `tests/tests/e2e/status_lists.rs`.
 # Go comes with the Python packages. When Python, Java or Node.js is missing, it installs them as root
 # on Debian or Ubuntu; otherwise it prints the command to run.
 set -eu

@@ -1,0 +1,429 @@
+//! Commands that wait for a second operator.
+
+use crate::support::{
+    World, agent_id, agent_spec, grant, key, node_spec, operator_spec, platform::platform,
+    principal, set,
+};
+use chancery_authority::{
+    AgentSpec, Answer, CLUSTER_VERSION, Command, KeyChange, OperatorChange, Reason, Role, Roles,
+    SettingsChange,
+};
+use chancery_credential::{NodeNumber, Revision, Subject};
+
+const WEEK_MS: u64 = 7 * 24 * 3_600_000;
+
+fn second_person(wanted: bool) -> Command {
+    Command::SetSettings(SettingsChange {
+        second_person: Some(wanted),
+        sensitive: Some(vec!["payments/*".parse().unwrap()]),
+        ..SettingsChange::default()
+    })
+}
+
+/// A cluster with the admins root, anna and ben, and the registrars rita and ron, in which some commands wait.
+fn world() -> World {
+    let mut world = World::with_owners_and_set();
+    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
+    assert_eq!(
+        world.refused("root", second_person(true)),
+        Reason::TooFewAdmins
+    );
+    for admin in ["anna", "ben"] {
+        world.must(
+            "root",
+            Command::AddOperator(operator_spec(admin, &[Role::Admin])),
+        );
+    }
+    let ron = operator_spec("ron", &[Role::Registrar]);
+    world.must("root", Command::AddOperator(ron));
+    world.must("root", second_person(true));
+    world
+}
+
+/// The number under which a command waits.
+fn waits(world: &mut World, actor: &str, command: Command) -> Revision {
+    match world.must(actor, command) {
+        Answer::Pending(number) => number,
+        other => panic!("it does not wait, but {other:?}"),
+    }
+}
+
+/// Two admins remove the third.
+fn remove_anna(world: &mut World) {
+    let remove = Command::RemoveOperator(principal("anna"));
+    let number = waits(world, "root", remove);
+    world.must("ben", Command::Approve(number));
+}
+
+fn update(spec: AgentSpec) -> Command {
+    Command::UpdateAgent {
+        spec,
+        keep_tokens: false,
+        changed_at: None,
+    }
+}
+
+fn add_eve() -> Command {
+    Command::AddOperator(operator_spec("eve", &[Role::Admin]))
+}
+
+#[test]
+fn an_admin_alone_adds_no_operator_and_two_do() {
+    let mut world = world();
+    let number = waits(&mut world, "anna", add_eve());
+    assert!(world.state.operator(&principal("eve")).is_none());
+    assert_eq!(
+        waits(&mut world, "anna", add_eve()),
+        number,
+        "it waits once"
+    );
+
+    // Neither its sender, nor whoever could not have sent it.
+    assert_eq!(
+        world.refused("anna", Command::Approve(number)),
+        Reason::PendingOwn
+    );
+    assert_eq!(
+        world.refused("rita", Command::Approve(number)),
+        Reason::RoleMissing
+    );
+    world.must("ben", Command::Approve(number));
+    assert!(world.state.operator(&principal("eve")).is_some());
+    assert_eq!(
+        world.refused("ben", Command::Approve(number)),
+        Reason::PendingUnknown
+    );
+}
+
+#[test]
+fn what_was_declined_or_waited_too_long_or_whose_sender_has_left_is_not_carried_out() {
+    let mut world = world();
+    let number = waits(&mut world, "anna", add_eve());
+    world.must("ben", Command::Decline(number));
+    assert_eq!(
+        world.refused("ben", Command::Approve(number)),
+        Reason::PendingUnknown
+    );
+
+    let number = waits(&mut world, "anna", add_eve());
+    world.pass_ms(WEEK_MS);
+    assert_eq!(
+        world.refused("ben", Command::Approve(number)),
+        Reason::PendingUnknown
+    );
+    let again = waits(&mut world, "anna", add_eve());
+    assert_ne!(again, number);
+
+    remove_anna(&mut world);
+    assert_eq!(
+        world.refused("ben", Command::Approve(again)),
+        Reason::ActorUnknown
+    );
+    assert!(world.state.operator(&principal("eve")).is_none());
+}
+
+#[test]
+fn what_takes_something_away_never_waits_and_two_admins_stay() {
+    let mut world = world();
+    let change = |roles: &[Role], added: Vec<_>| {
+        Command::UpdateOperator(OperatorChange {
+            name: principal("rita"),
+            roles: Some(Roles::of(roles)),
+            keys: KeyChange {
+                added,
+                removed: Vec::new(),
+            },
+            expires_at: None,
+            owners: None,
+        })
+    };
+    waits(
+        &mut world,
+        "root",
+        change(&[Role::Registrar, Role::Admin], Vec::new()),
+    );
+    waits(
+        &mut world,
+        "root",
+        change(&[Role::Registrar], vec![key("another")]),
+    );
+    let narrowed = world.must("root", change(&[Role::Registrar], Vec::new()));
+    assert_eq!(narrowed, Answer::Nothing);
+    // A limit to owners takes something away, and lifting it gives that back.
+    let limit = |owners| {
+        Command::UpdateOperator(OperatorChange {
+            name: principal("rita"),
+            roles: None,
+            keys: KeyChange::default(),
+            expires_at: None,
+            owners: Some(owners),
+        })
+    };
+    let limited = world.must("root", limit(vec!["alice".parse().unwrap()]));
+    assert_eq!(limited, Answer::Nothing);
+    waits(&mut world, "root", limit(Vec::new()));
+    world.must("rob", Command::Suspend(crate::support::agent("a")));
+    remove_anna(&mut world);
+    let last = Command::RemoveOperator(principal("ben"));
+    assert_eq!(world.refused("root", last), Reason::LastApprovers);
+
+    // Not even the setting itself is one person's.
+    let number = waits(&mut world, "root", second_person(false));
+    world.must("ben", Command::Approve(number));
+    assert_eq!(world.must("root", add_eve()), Answer::Nothing);
+}
+
+#[test]
+fn more_at_a_sensitive_audience_waits_however_an_agent_gets_it() {
+    let mut world = world();
+    let register = |name: &str, text: &str| {
+        let mut spec = agent_spec(name);
+        spec.terms_mut().grants = [grant(text)].into();
+        spec
+    };
+    world.must("rita", Command::RegisterAgent(register("a", "files:read")));
+    let pays = register("p", "payments/eu:send");
+    let number = waits(&mut world, "rita", Command::RegisterAgent(pays.clone()));
+    waits(
+        &mut world,
+        "rita",
+        Command::RegisterAgents(vec![register("all", "*:send")]),
+    );
+    world.must("ron", Command::Approve(number));
+
+    let mut another_key = pays.clone();
+    another_key.keys = [key("p"), key("another")].into();
+    waits(&mut world, "rita", update(another_key));
+    let mut renamed = pays;
+    renamed.description = "pays".into();
+    assert!(!matches!(
+        world.must("rita", update(renamed)),
+        Answer::Pending(_)
+    ));
+    waits(
+        &mut world,
+        "rita",
+        update(register("a", "payments/us:send")),
+    );
+    let put = |text: &str| Command::PutGrantSet {
+        name: set("readers"),
+        grants: vec![grant(text)],
+        keep_tokens: false,
+    };
+    waits(&mut world, "rita", put("payments/us:send"));
+    assert!(!matches!(
+        world.must("rita", put("files:list")),
+        Answer::Pending(_)
+    ));
+    assert!(world.state.agent(&agent_id("all")).is_none());
+}
+
+/// A node is believed about who called it, and needs nothing that the root has signed.
+#[test]
+fn one_admin_does_not_approve_his_own_command_by_a_node_that_he_admits() {
+    let mut world = world();
+    let number = waits(&mut world, "anna", add_eve());
+    let rogue = match world.must("anna", Command::AdmitNode(node_spec(2))) {
+        Answer::Node(node) => node,
+        Answer::Pending(_) => return,
+        other => panic!("{other:?}"),
+    };
+    // The thumbprint of ben's key is no secret, and no more of it is in the log.
+    let forged = world.through(rogue.0, "ben", Command::Approve(number));
+    let _ = world.apply(forged);
+    assert!(
+        world.state.operator(&principal("eve")).is_none(),
+        "anna alone has added an admin"
+    );
+}
+
+#[test]
+fn one_admin_does_not_replace_the_root_that_agents_are_verified_by() {
+    let mut world = world();
+    world.must(
+        "root",
+        Command::CertifyIssuingCas(crate::support::certification(Vec::new())),
+    );
+    let before = world.state.workload_root().unwrap().certificate.clone();
+    let mut own = crate::support::certification(Vec::new());
+    own.root = [66].into();
+    world.must("anna", Command::CertifyIssuingCas(own));
+    assert_eq!(world.state.workload_root().unwrap().certificate, before);
+}
+
+#[test]
+fn an_old_change_of_the_settings_does_not_undo_a_newer_one() {
+    let mut world = world();
+    let cap = |seconds| {
+        Command::SetSettings(SettingsChange {
+            ttl_cap_s: Some(seconds),
+            ..SettingsChange::default()
+        })
+    };
+    let old = waits(&mut world, "anna", cap(1_800));
+    world.pass_ms(24 * 3_600_000);
+    let new = waits(&mut world, "ben", cap(600));
+    world.must("root", Command::Approve(new));
+    world.pass_ms(24 * 3_600_000);
+    let _ = world.by("root", Command::Approve(old));
+    assert_eq!(world.state.settings().unwrap().ttl_cap_s, 600);
+}
+
+#[test]
+fn an_old_update_of_an_agent_does_not_bring_its_stolen_key_back() {
+    let mut world = world();
+    let mut spec = agent_spec("p");
+    world.must("rita", Command::RegisterAgent(spec.clone()));
+    spec.terms_mut().grants = [grant("payments/eu:send")].into();
+    let old = waits(&mut world, "rita", update(spec));
+    world.pass_ms(24 * 3_600_000);
+    // Its key was stolen.
+    let mut replaced = agent_spec("p");
+    replaced.keys = [key("new")].into();
+    world.must("rita", update(replaced));
+    world.pass_ms(24 * 3_600_000);
+    let _ = world.by("ron", Command::Approve(old));
+    let agent = world.state.agent(&agent_id("p")).unwrap();
+    assert!(!agent.keys.contains(&key("p")), "the stolen key is back");
+}
+
+#[test]
+fn an_approval_takes_no_agent_out_of_a_suspension_that_came_later() {
+    let mut world = world();
+    let (owner, base) = (
+        Subject::Owner("alice".parse().unwrap()),
+        Subject::GrantSet(set("base")),
+    );
+    let mut spec = agent_spec("p");
+    spec.terms_mut().owners = ["alice".parse().unwrap()].into();
+    spec.terms_mut().grant_sets = [set("base")].into();
+    world.must("rita", Command::RegisterAgent(spec.clone()));
+    let grants = [grant("payments/eu:send")];
+    let mut elsewhere = spec.clone();
+    elsewhere.terms_mut().grants = grants.clone().into();
+    elsewhere.terms_mut().owners = ["bob".parse().unwrap()].into();
+    let mut without_set = spec.clone();
+    without_set.terms_mut().grants = grants.clone().into();
+    without_set.terms_mut().grant_sets = [].into();
+    let mut stays = spec;
+    stays.terms_mut().grants = grants.into();
+
+    for (update_to, suspended) in [(elsewhere, &owner), (without_set, &base)] {
+        let old = waits(&mut world, "rita", update(update_to));
+        let kept = waits(&mut world, "rita", update(stays.clone()));
+        world.must("rob", Command::Suspend(suspended.clone()));
+        assert_eq!(
+            world.refused("ron", Command::Approve(old)),
+            Reason::PendingUnknown
+        );
+        // What leaves the agent where it is still waits.
+        world.must("ron", Command::Decline(kept));
+        world.must("rob", Command::Resume(suspended.clone()));
+    }
+}
+
+#[test]
+fn an_old_addition_does_not_bring_back_an_operator_who_was_removed_since() {
+    let mut world = world();
+    let old = waits(&mut world, "anna", add_eve());
+    let other = waits(&mut world, "ben", add_eve());
+    world.must("root", Command::Approve(other));
+    world.pass_ms(24 * 3_600_000);
+    let removal = Command::RemoveOperator(principal("eve"));
+    let number = waits(&mut world, "root", removal);
+    world.must("anna", Command::Approve(number));
+    world.pass_ms(24 * 3_600_000);
+    let _ = world.by("ben", Command::Approve(old));
+    assert!(world.state.operator(&principal("eve")).is_none());
+}
+
+#[test]
+fn what_is_sent_again_after_another_change_can_be_approved() {
+    let mut world = world();
+    let change = |added: Vec<_>| {
+        Command::UpdateOperator(OperatorChange {
+            name: principal("rita"),
+            roles: Some(Roles::of(&[Role::Registrar])),
+            keys: KeyChange {
+                added,
+                removed: Vec::new(),
+            },
+            expires_at: None,
+            owners: None,
+        })
+    };
+    waits(&mut world, "anna", change(vec![key("another")]));
+    world.pass_ms(3_600_000);
+    world.must("root", change(Vec::new()));
+    world.pass_ms(3_600_000);
+    let number = waits(&mut world, "anna", change(vec![key("another")]));
+    let approved = world.by("ben", Command::Approve(number));
+    assert!(approved.is_ok(), "{approved:?}");
+}
+
+/// An attacker who controls a barred node sends requests from it in any caller's name.
+#[test]
+fn what_came_by_a_node_that_was_barred_since_is_not_carried_out() {
+    let mut world = world();
+    world.open_issuer(1, 100);
+    let number = waits(&mut world, "root", Command::AdmitNode(node_spec(2)));
+    world.must("anna", Command::Approve(number));
+    let forged = world.through(2, "anna", add_eve());
+    let answer = crate::support::answer(&world.apply(forged).unwrap());
+    let Answer::Pending(number) = answer else {
+        panic!("{answer:?}");
+    };
+    world.must("root", Command::RevokeNode(NodeNumber(2)));
+    let again = world.through(2, "anna", add_eve());
+    let refused = world.apply(again).unwrap_err();
+    assert_eq!(refused.reason(), Reason::ViaBarred);
+    let _ = world.by("ben", Command::Approve(number));
+    assert!(world.state.operator(&principal("eve")).is_none());
+}
+
+/// Whoever has the key of one of three admins removes another one. Then nobody gets rid of him.
+#[test]
+fn one_stolen_key_does_not_lock_the_other_admins_out() {
+    let mut world = world();
+    world.must("anna", Command::RemoveOperator(principal("root")));
+    let removed = world.by("ben", Command::RemoveOperator(principal("anna")));
+    let can_add = matches!(world.must("ben", add_eve()), Answer::Nothing);
+    let can_end = matches!(world.must("ben", second_person(false)), Answer::Nothing);
+    assert!(removed.is_ok() || can_add || can_end, "{removed:?}");
+}
+
+#[test]
+fn a_longer_registration_for_a_sensitive_audience_waits() {
+    let mut world = world();
+    let mut spec = agent_spec("p");
+    spec.terms_mut().grants = [grant("payments/eu:send")].into();
+    spec.expires_at = world.now_ms / 1_000 + 3_600;
+    let number = waits(&mut world, "rita", Command::RegisterAgent(spec.clone()));
+    world.must("ron", Command::Approve(number));
+    // It has ended.
+    world.pass_ms(2 * 3_600_000);
+    spec.expires_at = 0;
+    let answer = world.must("rita", update(spec));
+    assert!(matches!(answer, Answer::Pending(_)), "{answer:?}");
+}
+
+#[test]
+fn an_approver_sees_whose_grants_a_platform_gives_and_whose_keys_it_trusts() {
+    let mut world = world();
+    let mut pays = agent_spec("pays");
+    pays.terms_mut().grants = [grant("payments/eu:send")].into();
+    let number = waits(&mut world, "rita", Command::RegisterAgent(pays));
+    world.must("ron", Command::Approve(number));
+    for name in ["a", "template"] {
+        world.must("rita", Command::RegisterAgent(agent_spec(name)));
+    }
+    let harmless = platform();
+    let mut evil = platform();
+    evil.rules[1].like = Some(agent_id("pays"));
+    let shown = |world: &mut World, spec| {
+        let number = waits(world, "rita", Command::PutPlatform(spec));
+        let command = &world.state.pending(number).unwrap().command;
+        (command.about(), command.details())
+    };
+    assert_ne!(shown(&mut world, harmless), shown(&mut world, evil));
+}

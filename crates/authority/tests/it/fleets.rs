@@ -1,0 +1,64 @@
+//! Agents that are registered together: all of them, or none.
+
+use crate::support::{World, agent_id, agent_spec, set};
+use chancery_authority::{AgentSpec, Command, Holder, Reason};
+
+/// A fleet of agents named after their place in it.
+fn fleet(names: &[&str]) -> Vec<AgentSpec> {
+    names.iter().map(|name| agent_spec(name)).collect()
+}
+
+#[test]
+fn a_fleet_is_registered_by_one_command() {
+    let mut world = World::with_owners_and_set();
+    world.must("rita", Command::RegisterAgents(fleet(&["a", "b", "c"])));
+    let revision = world.state.revision();
+    for name in ["a", "b", "c"] {
+        let agent = world.state.agent(&agent_id(name)).unwrap();
+        assert_eq!(agent.registered_at, revision);
+        let holder = Holder::Agent(agent_id(name));
+        assert_eq!(world.state.holder(&agent.keys[0]), Some(holder));
+    }
+}
+
+#[test]
+fn one_agent_that_is_refused_keeps_the_whole_fleet_out_and_is_named() {
+    let keyless = AgentSpec {
+        keys: [].into(),
+        ..agent_spec("b")
+    };
+    let thief = AgentSpec {
+        keys: agent_spec("a").keys,
+        ..agent_spec("b")
+    };
+    let but_for = |odd: AgentSpec| vec![agent_spec("a"), odd, agent_spec("c")];
+    for (specs, reason, named) in [
+        (but_for(agent_spec("there")), Reason::AgentExists, "/there"),
+        (but_for(keyless), Reason::KeysCount, "/b"),
+        (but_for(thief), Reason::KeyTwice, "/a and "),
+        (fleet(&["a", "b", "a"]), Reason::AgentTwice, "/a"),
+        (Vec::new(), Reason::AgentsCount, "0"),
+        (vec![agent_spec("a"); 257], Reason::AgentsCount, "257"),
+    ] {
+        let mut world = World::with_owners_and_set();
+        world.must("rita", Command::RegisterAgent(agent_spec("there")));
+        let refused = world.by("rita", Command::RegisterAgents(specs));
+        let rejection = refused.unwrap_err();
+        assert_eq!(rejection.reason(), reason);
+        assert!(rejection.to_string().contains(named), "{rejection}");
+        assert_eq!(world.state.agent_count(), 1, "{rejection}");
+    }
+}
+
+#[test]
+fn the_record_of_a_fleet_says_whose_each_agent_is() {
+    let under = |name, of| {
+        let mut spec = agent_spec(name);
+        spec.terms_mut().grant_sets = [set(of)].into();
+        spec
+    };
+    let one = Command::RegisterAgents(vec![under("a", "admin"), under("b", "reader")]);
+    let other = Command::RegisterAgents(vec![under("a", "reader"), under("b", "admin")]);
+    assert_eq!(one.about(), other.about());
+    assert_ne!(one.details(), other.details());
+}

@@ -1,0 +1,127 @@
+//! Agents that nobody uses are suspended, a few a day, and whoever somebody wants is left alone.
+
+use crate::support::{World, agent, agent_id, agent_spec, finding::finding, platform::platform};
+use chancery_authority::{CLUSTER_VERSION, Command, FindingSpec, IDLE, Reason, SettingsChange};
+
+const DAY_MS: u64 = 24 * 3_600_000;
+
+fn world() -> World {
+    let mut world = World::with_owners_and_set();
+    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
+    let change = SettingsChange {
+        hold_idle_days: Some(90),
+        ..SettingsChange::default()
+    };
+    world.must("root", Command::SetSettings(change));
+    world
+}
+
+fn idle(name: &str, hold: bool) -> FindingSpec {
+    FindingSpec {
+        agent: Some(agent_id(name)),
+        signal: IDLE.into(),
+        is_alert: hold,
+        what: "got no token".into(),
+        strength: 1,
+        slow: None,
+        hold,
+    }
+}
+
+/// The leader raises what is news.
+fn look(world: &mut World, spec: FindingSpec) {
+    if world
+        .state
+        .said_before(&spec, world.state.calendar_ms())
+        .is_none()
+    {
+        // There may have been enough for a day.
+        let _ = world.by("node:1", Command::RaiseFinding(spec));
+    }
+}
+
+#[test]
+fn who_was_resumed_is_left_alone() {
+    let mut world = world();
+    look(&mut world, idle("a", true));
+    assert!(world.state.is_suspended(&agent("a")));
+    world.pass_ms(85 * DAY_MS);
+    world.must("rob", Command::Resume(agent("a")));
+    world.pass_ms(5 * DAY_MS);
+    // Anything that is found drops the finding, which is 90 days old.
+    world.must("node:1", Command::RaiseFinding(finding("b", 100)));
+    look(&mut world, idle("a", true));
+    assert!(
+        !world.state.is_suspended(&agent("a")),
+        "it was resumed five days ago"
+    );
+}
+
+#[test]
+fn who_was_closed_as_safe_is_left_alone_in_a_large_fleet() {
+    let mut world = world();
+    look(&mut world, idle("yearly", false));
+    let number = world.state.findings().next().unwrap().number;
+    world.must("rob", Command::CloseFinding { number, safe: true });
+    // 50 a day are suspended, for three weeks.
+    for day in 0..21 {
+        for one in 0..50 {
+            look(&mut world, idle(&format!("x{day}-{one}"), true));
+        }
+        world.pass_ms(DAY_MS);
+    }
+    look(&mut world, idle("yearly", true));
+    assert!(!world.state.is_suspended(&agent("yearly")));
+}
+
+/// The leader suspends some, and then warns of the others by one finding.
+#[test]
+fn who_was_suspended_has_an_open_finding_that_says_so() {
+    let mut world = world();
+    look(&mut world, idle("a", true));
+    let of_many = FindingSpec {
+        agent: None,
+        strength: 20,
+        ..idle("a", false)
+    };
+    look(&mut world, of_many);
+    assert!(world.state.is_suspended(&agent("a")));
+    let mut open = world.state.findings().filter(|it| it.closed.is_none());
+    assert!(open.any(|it| it.agent == Some(agent_id("a"))));
+}
+
+/// The agent that a rule registers others like gets no token itself.
+#[test]
+fn programs_still_start_when_the_agent_like_which_they_are_registered_was_idle() {
+    let mut world = world();
+    for name in ["a", "template"] {
+        let mut spec = agent_spec(name);
+        spec.keys = [].into();
+        world.must("rita", Command::RegisterAgent(spec));
+    }
+    world.must("rita", Command::PutPlatform(platform()));
+    let job = |number: &'static str| [("owner_id", "7"), ("repository_id", number)];
+    world.show_token("t1", &job("1"), "k1").unwrap();
+    look(&mut world, idle("template", true));
+    let shown = world.show_token("t2", &job("2"), "k2");
+    assert_ne!(
+        shown.map_err(|rejection| rejection.reason()).err(),
+        Some(Reason::ActorSuspended)
+    );
+}
+
+#[test]
+fn a_few_a_day_are_suspended_whoever_leads() {
+    const MOST_A_DAY: usize = 50;
+    let mut world = world();
+    let mut suspended = 0;
+    for leader in 0..3 {
+        for one in 0..MOST_A_DAY {
+            let name = format!("x{leader}-{one}");
+            look(&mut world, idle(&name, true));
+            suspended += usize::from(world.state.is_suspended(&agent(&name)));
+        }
+        world.pass_ms(3_600_000);
+    }
+    assert!(suspended <= MOST_A_DAY, "{suspended} within three hours");
+}

@@ -1,0 +1,422 @@
+//! The instances of an agent: how they enrol, what stops them, and how they end.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::support::{
+    World, agent, agent_id, agent_spec, key,
+    world::{INSTANCE_LASTS_MS, SECRET_LASTS_MS},
+};
+use chancery_authority::{Actor, Answer, Command, EnrolmentSpec, Event, Reason, Rejection, Table};
+use chancery_credential::{InstanceNumber, IssuerNumber, KeyThumbprint, SecretHash, Subject};
+
+const MINUTE_MS: u64 = 60_000;
+
+/// A cluster of the present version with agent `a`, which has no key of its own, and agent `b`.
+struct Fleet {
+    world: World,
+    issuer: IssuerNumber,
+}
+
+impl Fleet {
+    fn new() -> Self {
+        let mut world = World::with_owners_and_set();
+        world.must("root", Command::RaiseVersion(3));
+        let mut keyless = agent_spec("a");
+        keyless.keys = [].into();
+        world.must("rita", Command::RegisterAgent(keyless));
+        world.must("rita", Command::RegisterAgent(agent_spec("b")));
+        let issuer = world.open_issuer(1, 100);
+        Self { world, issuer }
+    }
+
+    fn add_secret(&mut self, secret: &str) {
+        self.world.add_secret("a", secret);
+    }
+
+    /// Enrols an instance of `a` whose key has this name.
+    fn try_enrol(&mut self, secret: &str, name: &str) -> Result<Vec<Event>, Rejection> {
+        let command = Command::Enrol {
+            key: key(name),
+            description: "".into(),
+        };
+        self.world.with_secret("a", secret, command)
+    }
+
+    fn enrol(&mut self, name: &str) -> InstanceNumber {
+        self.world.enrol("a", name)
+    }
+
+    /// A command that proves the key of an instance of `a`.
+    fn by_instance(&mut self, name: &str, command: Command) -> Result<Vec<Event>, Reason> {
+        let actor = Actor::Agent(agent_id("a"));
+        let stamped = self.world.stamped(actor, Some(key(name)), command);
+        (self.world.apply(stamped)).map_err(|rejection| rejection.reason())
+    }
+
+    /// Has a program begin a run with the key of an instance, and returns whether it was told of a
+    /// copy. Its address ends with `host`.
+    fn begin_run(
+        &mut self,
+        name: &str,
+        number: InstanceNumber,
+        run: [u64; 2],
+        host: u8,
+    ) -> Option<IpAddr> {
+        let [former, begun] = run;
+        let command = Command::BeginRun {
+            instance: number,
+            former,
+            number: begun,
+            from: address(host),
+            exclusive: None,
+        };
+        let events = self.by_instance(name, command).unwrap();
+        match events.last() {
+            Some(Event::Answer {
+                answer: Answer::KeyCopied(from),
+                ..
+            }) => Some(*from),
+            _ => None,
+        }
+    }
+
+    fn mint(&self, key: KeyThumbprint) -> Result<String, String> {
+        let now_s = self.world.now_ms / 1_000;
+        self.world.consumers.mint_with(key, self.issuer, now_s)
+    }
+
+    fn token_of(&self, name: &str) -> String {
+        self.mint(key(name)).unwrap()
+    }
+
+    /// Lets log time pass, and drops what has ended.
+    fn pass_minutes(&mut self, minutes: u64) {
+        self.world.pass_ms(minutes * MINUTE_MS);
+        self.world.must("node:1", Command::ExpireInstances);
+    }
+
+    fn rows_left(&self) -> usize {
+        let tables = [Table::Instance, Table::Enrolment, Table::Suspension];
+        let rows = self.world.state.rows();
+        rows.filter(|row| tables.contains(&row.key().table()))
+            .count()
+    }
+}
+
+#[test]
+fn a_secret_enrols_one_instance_and_no_second() {
+    let mut fleet = Fleet::new();
+    fleet.add_secret("once");
+    fleet.try_enrol("once", "p1").unwrap();
+    assert_eq!(fleet.world.judge(&fleet.token_of("p1")), "VALID");
+
+    let again = fleet.try_enrol("once", "p2").unwrap_err();
+    assert_eq!(again.reason(), Reason::EnrolmentUnknown);
+    assert_eq!(fleet.mint(key("p2")).unwrap_err(), "UNKNOWN_KEY");
+    // Nor does a secret that was never made, or that has ended.
+    let guessed = fleet.try_enrol("guessed", "p2").unwrap_err();
+    assert_eq!(guessed.reason(), Reason::EnrolmentUnknown);
+    fleet.add_secret("late");
+    fleet.world.pass_ms(SECRET_LASTS_MS);
+    let late = fleet.try_enrol("late", "p2").unwrap_err();
+    assert_eq!(late.reason(), Reason::EnrolmentUnknown);
+}
+
+#[test]
+fn a_secret_is_good_for_enrolling_and_for_nothing_else() {
+    let mut fleet = Fleet::new();
+    fleet.add_secret("once");
+    for command in [
+        Command::EndInstance(InstanceNumber(1)),
+        Command::Suspend(agent("b")),
+    ] {
+        let refused = fleet.world.with_secret("a", "once", command).unwrap_err();
+        assert_eq!(refused.reason(), Reason::EnrolmentUnknown);
+    }
+    // The key of somebody else is no key for an instance; the secret can still be used.
+    let taken = fleet.try_enrol("once", "b").unwrap_err();
+    assert_eq!(taken.reason(), Reason::KeyInUse);
+    fleet.try_enrol("once", "p1").unwrap();
+}
+
+#[test]
+fn a_suspended_agent_has_no_instance_that_may_mint_nor_gets_a_new_one() {
+    let mut fleet = Fleet::new();
+    fleet.enrol("p1");
+    fleet.add_secret("next");
+    let (token, neighbour) = (fleet.token_of("p1"), fleet.token_of("b"));
+    fleet.world.must("rob", Command::Suspend(agent("a")));
+
+    assert_eq!(fleet.world.judge(&token), "AGENT_REVOKED");
+    assert_eq!(fleet.mint(key("p1")).unwrap_err(), "AGENT_SUSPENDED");
+    let late = fleet.try_enrol("next", "p2").unwrap_err();
+    assert_eq!(late.reason(), Reason::ActorSuspended);
+    assert_eq!(fleet.world.judge(&neighbour), "VALID");
+
+    fleet.world.must("rob", Command::Resume(agent("a")));
+    fleet.try_enrol("next", "p2").unwrap();
+    assert_eq!(fleet.world.judge(&fleet.token_of("p2")), "VALID");
+    assert_eq!(fleet.world.judge(&token), "AGENT_REVOKED");
+}
+
+#[test]
+fn a_secret_that_was_copied_enrols_nobody_once_its_agent_was_suspended() {
+    let mut fleet = Fleet::new();
+    fleet.world.must("root", Command::RaiseVersion(11));
+    fleet.add_secret("copied");
+    fleet.world.add_secret("b", "of another");
+    fleet.world.must("rob", Command::Suspend(agent("a")));
+    let meanwhile = fleet.try_enrol("copied", "p1").unwrap_err();
+    assert_eq!(meanwhile.code(), "ACTOR_SUSPENDED");
+    fleet.add_secret("copied, too");
+    fleet.world.must("rob", Command::Suspend(agent("a")));
+    fleet.add_secret("next");
+    fleet.world.must("rob", Command::Resume(agent("a")));
+    for secret in ["copied", "copied, too"] {
+        let late = fleet.try_enrol(secret, "p1").unwrap_err();
+        assert_eq!(late.reason(), Reason::EnrolmentUnknown);
+    }
+
+    fleet.try_enrol("next", "p1").unwrap();
+    let enrol = Command::Enrol {
+        key: key("p2"),
+        description: "".into(),
+    };
+    fleet.world.with_secret("b", "of another", enrol).unwrap();
+}
+
+#[test]
+fn one_instance_is_stopped_alone() {
+    let mut fleet = Fleet::new();
+    let bad = fleet.enrol("p1");
+    fleet.enrol("p2");
+    let tokens = [fleet.token_of("p1"), fleet.token_of("p2")];
+    fleet.world.must("rob", Command::Suspend(bad.subject()));
+    assert_eq!(fleet.world.judge(&tokens[0]), "GRANT_SET_REVOKED");
+    assert_eq!(fleet.world.judge(&tokens[1]), "VALID");
+    assert_eq!(fleet.mint(key("p1")).unwrap_err(), "INSTANCE_SUSPENDED");
+    assert_eq!(fleet.world.judge(&fleet.token_of("p2")), "VALID");
+
+    fleet.world.must("rob", Command::Resume(bad.subject()));
+    let token = fleet.token_of("p1");
+    fleet.world.must("rob", Command::EndInstance(bad));
+    assert_eq!(fleet.world.judge(&token), "GRANT_SET_REVOKED");
+    assert_eq!(fleet.mint(key("p1")).unwrap_err(), "UNKNOWN_KEY");
+    assert_eq!(fleet.world.judge(&tokens[1]), "VALID");
+}
+
+#[test]
+fn an_instance_that_calls_is_renewed_and_one_that_does_not_is_not() {
+    let mut fleet = Fleet::new();
+    let (calls, _) = (fleet.enrol("p1"), fleet.enrol("p2"));
+    let due = |fleet: &Fleet| {
+        let log_ms = fleet.world.state.log_time_ms();
+        let directory = &fleet.world.consumers.directory;
+        directory.heard_instances(|instance| instance.is_renewal_due(log_ms))
+    };
+    fleet.token_of("p1");
+    assert_eq!(due(&fleet), [], "too early");
+    fleet.pass_minutes(6);
+    assert_eq!(due(&fleet), [calls]);
+    assert_eq!(due(&fleet), [calls], "until it is renewed");
+    fleet
+        .world
+        .must("node:1", Command::RenewInstances(vec![calls]));
+    fleet.pass_minutes(6);
+    assert_eq!(due(&fleet), [], "it has not called since");
+    fleet.token_of("p1");
+    fleet.pass_minutes(6);
+    fleet
+        .world
+        .must("rita", Command::RemoveAgent(agent_id("a")));
+    assert_eq!(due(&fleet), [], "it belongs to nobody");
+}
+
+#[test]
+fn an_instance_that_never_was_cannot_be_suspended_in_advance() {
+    let mut fleet = Fleet::new();
+    let next = InstanceNumber(fleet.world.state.revision().0 + 10);
+    let refused = fleet.world.refused("rob", Command::Suspend(next.subject()));
+    assert_eq!(refused, Reason::InstanceUnknown);
+    // One that has ended may have left a token.
+    let gone = fleet.enrol("p1");
+    let token = fleet.token_of("p1");
+    fleet.pass_minutes(46);
+    fleet.world.must("rob", Command::Suspend(gone.subject()));
+    assert_eq!(fleet.world.judge(&token), "GRANT_SET_REVOKED");
+    assert_eq!(fleet.rows_left(), 0);
+}
+
+#[test]
+fn nobody_enrols_while_everything_is_suspended() {
+    let mut fleet = Fleet::new();
+    fleet.add_secret("once");
+    fleet
+        .world
+        .must("rob", Command::Suspend(Subject::Everything));
+    let refused = fleet.try_enrol("once", "p1").unwrap_err();
+    assert_eq!(refused.reason(), Reason::ActorSuspended);
+}
+
+#[test]
+fn an_instance_ends_itself_and_no_other() {
+    let mut fleet = Fleet::new();
+    let (own, other) = (fleet.enrol("p1"), fleet.enrol("p2"));
+    let refused = fleet.by_instance("p1", Command::EndInstance(other));
+    assert_eq!(refused, Err(Reason::NotYourInstance));
+    fleet.by_instance("p1", Command::EndInstance(own)).unwrap();
+    assert_eq!(fleet.mint(key("p1")).unwrap_err(), "UNKNOWN_KEY");
+    assert_eq!(fleet.world.judge(&fleet.token_of("p2")), "VALID");
+}
+
+fn address(host: u8) -> IpAddr {
+    Ipv4Addr::new(10, 0, 0, host).into()
+}
+
+/// A disk was copied, and both programs go on with the same key.
+#[test]
+fn two_programs_with_one_key_are_found_and_only_they_are_stopped() {
+    let mut fleet = Fleet::new();
+    fleet.world.must("root", Command::RaiseVersion(4));
+    let (copied, _) = (fleet.enrol("p1"), fleet.enrol("p2"));
+    let token = fleet.token_of("p1");
+    assert_eq!(fleet.begin_run("p1", copied, [0, 11], 5), None);
+    assert_eq!(fleet.begin_run("p1", copied, [11, 12], 5), None);
+    // The answer was lost.
+    assert_eq!(fleet.begin_run("p1", copied, [11, 12], 5), None);
+    assert_eq!(fleet.world.judge(&token), "VALID");
+
+    // The copy has the number of the run before.
+    assert_eq!(fleet.begin_run("p1", copied, [11, 21], 9), Some(address(5)));
+    assert_eq!(fleet.world.judge(&token), "GRANT_SET_REVOKED");
+    assert_eq!(fleet.mint(key("p1")).unwrap_err(), "INSTANCE_SUSPENDED");
+    assert_eq!(fleet.world.judge(&fleet.token_of("p2")), "VALID");
+
+    // Once it is resumed the next run is believed, and the other one is found again.
+    fleet.world.must("rob", Command::Resume(copied.subject()));
+    assert_eq!(fleet.begin_run("p1", copied, [12, 13], 5), None);
+    assert_eq!(fleet.begin_run("p1", copied, [21, 22], 9), Some(address(5)));
+}
+
+#[test]
+fn a_request_that_was_delayed_is_no_second_program() {
+    let mut fleet = Fleet::new();
+    fleet.world.must("root", Command::RaiseVersion(4));
+    let number = fleet.enrol("p1");
+    let from = address(5);
+    let begin = |former, run| Command::BeginRun {
+        instance: number,
+        former,
+        number: run,
+        from,
+        exclusive: None,
+    };
+    let actor = Actor::Agent(agent_id("a"));
+    let delayed = fleet.world.stamped(actor, Some(key("p1")), begin(0, 11));
+    fleet.world.pass_ms(10_000);
+    fleet.by_instance("p1", begin(0, 11)).unwrap();
+    fleet.by_instance("p1", begin(11, 12)).unwrap();
+    let late = fleet.world.apply(delayed).unwrap_err();
+    assert_eq!(late.reason(), Reason::AskedBefore);
+    assert_eq!(fleet.world.judge(&fleet.token_of("p1")), "VALID");
+}
+
+#[test]
+fn nobody_begins_a_run_of_another_instance() {
+    let mut fleet = Fleet::new();
+    fleet.world.must("root", Command::RaiseVersion(4));
+    let (_, other) = (fleet.enrol("p1"), fleet.enrol("p2"));
+    let command = Command::BeginRun {
+        instance: other,
+        former: 0,
+        number: 1,
+        from: address(5),
+        exclusive: None,
+    };
+    let refused = fleet.by_instance("p1", command);
+    assert_eq!(refused, Err(Reason::NotYourInstance));
+}
+
+#[test]
+fn nothing_is_left_of_an_instance_that_nobody_hears_of() {
+    let mut fleet = Fleet::new();
+    let (kept, gone) = (fleet.enrol("p1"), fleet.enrol("p2"));
+    fleet.add_secret("never used");
+    fleet.pass_minutes(30);
+    fleet
+        .world
+        .must("node:1", Command::RenewInstances(vec![kept, gone]));
+    fleet.pass_minutes(30);
+    fleet
+        .world
+        .must("node:1", Command::RenewInstances(vec![kept]));
+    fleet.pass_minutes(30);
+    assert_eq!(fleet.mint(key("p2")).unwrap_err(), "UNKNOWN_KEY");
+    assert_eq!(fleet.world.judge(&fleet.token_of("p1")), "VALID");
+    assert_eq!(fleet.rows_left(), 1);
+    fleet.pass_minutes(45);
+    assert_eq!(fleet.rows_left(), 0);
+    assert_eq!(fleet.world.state.holder(&key("p1")), None);
+}
+
+/// Its process may be asleep, and able to enrol by itself when it wakes up.
+#[test]
+fn an_instance_that_is_suspended_stays_so_however_long_it_is_silent() {
+    let mut fleet = Fleet::new();
+    fleet.world.must("root", Command::RaiseVersion(4));
+    let asleep = fleet.enrol("p1");
+    fleet.world.must("rob", Command::Suspend(asleep.subject()));
+    for _ in 0..5 {
+        fleet.pass_minutes(60);
+    }
+    assert_eq!(fleet.mint(key("p1")).unwrap_err(), "INSTANCE_SUSPENDED");
+    fleet.world.must("rob", Command::Resume(asleep.subject()));
+    fleet.pass_minutes(60);
+    assert_eq!(fleet.rows_left(), 0);
+}
+
+#[test]
+fn a_new_registration_has_no_instance_of_the_former_one() {
+    let mut fleet = Fleet::new();
+    let former = fleet.enrol("p1");
+    fleet.add_secret("former");
+    fleet
+        .world
+        .must("rita", Command::RemoveAgent(agent_id("a")));
+    assert_eq!(fleet.mint(key("p1")).unwrap_err(), "UNKNOWN_KEY");
+    fleet
+        .world
+        .must("rita", Command::RegisterAgent(agent_spec("a")));
+
+    assert_eq!(fleet.mint(key("p1")).unwrap_err(), "UNKNOWN_KEY");
+    let refused = fleet.by_instance("p1", Command::EndInstance(former));
+    assert_eq!(refused, Err(Reason::ActorKeyNotTheirs));
+    let late = fleet.try_enrol("former", "p2").unwrap_err();
+    assert_eq!(late.reason(), Reason::EnrolmentUnknown);
+    // Renewing it does not help, and its key is free.
+    fleet
+        .world
+        .must("node:1", Command::RenewInstances(vec![former]));
+    fleet.add_secret("new");
+    fleet.try_enrol("new", "p1").unwrap();
+    assert_eq!(fleet.world.judge(&fleet.token_of("p1")), "VALID");
+}
+
+#[test]
+fn a_cluster_of_a_former_version_has_no_instances() {
+    let mut world = World::with_owners_and_set();
+    world.must("root", Command::RaiseVersion(2));
+    let mut keyless = agent_spec("a");
+    keyless.keys = [].into();
+    let refused = world.refused("rita", Command::RegisterAgent(keyless));
+    assert_eq!(refused, Reason::KeysCount);
+    world.must("rita", Command::RegisterAgent(agent_spec("a")));
+    let spec = EnrolmentSpec {
+        secret: SecretHash::of_secret("early"),
+        agent: agent_id("a"),
+        valid_ms: MINUTE_MS,
+        lifetime_ms: INSTANCE_LASTS_MS,
+    };
+    let refused = world.refused("rita", Command::AddEnrolment(spec));
+    assert_eq!(refused, Reason::VersionTooLow);
+}

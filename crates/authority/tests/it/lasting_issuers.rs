@@ -1,0 +1,114 @@
+//! Issuers that outlive the process that opened them.
+
+use crate::support::{
+    LINEAGE, World, node_spec, peer_key, signing_key,
+    standing::{is_open, is_retired, is_revoked},
+};
+use chancery_authority::{
+    Answer, Command, LASTING_ISSUER_MS, LASTING_ISSUERS_SINCE, MAX_LIVE_EPOCHS, ProvedP256Key,
+    Reason, open_issuer_message,
+};
+use chancery_credential::{EpochNumber, IssuerNumber, NodeNumber, P256SigningKey};
+
+/// Opens a lasting issuer, and returns its number.
+fn open_lasting(world: &mut World, process: u64) -> u32 {
+    let seed = u8::try_from(world.state.revision().0).unwrap();
+    let (signing, second) = (signing_key(seed.into()), [seed; 32]);
+    let second = P256SigningKey::from_seed(&second).unwrap();
+    let mut request = world.open_request(1, process, &signing);
+    request.lasting = true;
+    request.p256 = Some(ProvedP256Key {
+        key: *second.public(),
+        signature: Vec::new(),
+    });
+    let message = open_issuer_message(LINEAGE, &request);
+    request.peer_signature = peer_key(1).sign(&message);
+    request.key_signatures = vec![signing.sign(&message).to_vec()];
+    let proved = request.p256.as_mut().unwrap();
+    proved.signature = second.sign(&message).to_vec();
+    match world.must("node:1", Command::OpenIssuer(request)) {
+        Answer::Issuer(number) => number.0,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_lasting_issuer_outlives_the_process_that_opened_it_and_its_epoch() {
+    let mut world = World::bootstrapped();
+    let early = {
+        let mut request = world.open_request(1, 100, &signing_key(1));
+        request.lasting = true;
+        Command::OpenIssuer(request)
+    };
+    assert_eq!(early.needs_version(), LASTING_ISSUERS_SINCE);
+    world.must("root", Command::RaiseVersion(LASTING_ISSUERS_SINCE));
+    let no_key = world.refused("node:1", early);
+    assert_eq!(no_key, Reason::IssuerKeysCount, "it signs by ES256");
+
+    let ordinary = world.open_issuer(1, 100).0;
+    let lasting = open_lasting(&mut world, 100);
+    assert!(is_open(&world, ordinary), "each has its own tokens");
+    world.open_issuer(1, 200);
+    assert!(is_retired(&world, ordinary) && is_open(&world, lasting));
+    for _ in 0..MAX_LIVE_EPOCHS - 1 {
+        world.must("root", Command::OpenEpoch { emergency: false });
+        world.open_issuer(1, 200);
+    }
+    assert!(is_open(&world, lasting));
+    let node = NodeNumber(1);
+    assert_eq!(world.state.present_issuer(node).unwrap().process, 200);
+
+    // The next one is published while it signs; a third retires the first.
+    let next = open_lasting(&mut world, 200);
+    assert!(is_open(&world, lasting) && is_open(&world, next));
+    let third = open_lasting(&mut world, 200);
+    assert!(is_retired(&world, lasting) && is_open(&world, next) && is_open(&world, third));
+}
+
+#[test]
+fn others_retire_a_lasting_issuer_only_once_it_is_over() {
+    let mut world = World::bootstrapped();
+    world.must("root", Command::RaiseVersion(LASTING_ISSUERS_SINCE));
+    world.must("root", Command::AdmitNode(node_spec(2)));
+    let lasting = open_lasting(&mut world, 100);
+    world.must("root", Command::OpenEpoch { emergency: false });
+    let retire = || Command::RetireIssuer(IssuerNumber(lasting));
+    assert_eq!(world.refused("node:2", retire()), Reason::IssuerInForce);
+    world.pass_ms(LASTING_ISSUER_MS);
+    world.must("node:2", Command::Tick);
+    world.must("node:2", retire());
+    assert!(is_retired(&world, lasting));
+}
+
+#[test]
+fn an_emergency_ends_the_lasting_issuers_of_all_nodes() {
+    for emergency in [
+        Command::OpenEpoch { emergency: true },
+        Command::RevokeEpoch(EpochNumber(2)),
+    ] {
+        let mut world = World::bootstrapped();
+        world.must("root", Command::RaiseVersion(LASTING_ISSUERS_SINCE));
+        let lasting = open_lasting(&mut world, 100);
+        world.must("root", Command::OpenEpoch { emergency: false });
+        assert!(is_open(&world, lasting));
+        world.must("root", emergency);
+        assert!(is_retired(&world, lasting));
+    }
+}
+
+#[test]
+fn a_node_that_is_revoked_or_removed_has_no_lasting_issuer() {
+    for (command, is_gone) in [
+        (
+            Command::RevokeNode(NodeNumber(1)),
+            is_revoked as fn(&World, u32) -> bool,
+        ),
+        (Command::RetireNode(NodeNumber(1)), is_retired),
+    ] {
+        let mut world = World::bootstrapped();
+        world.must("root", Command::RaiseVersion(LASTING_ISSUERS_SINCE));
+        let lasting = open_lasting(&mut world, 100);
+        world.must("root", command);
+        assert!(is_gone(&world, lasting));
+    }
+}

@@ -1,0 +1,34 @@
+//! Tests of the state machine through its public interface.
+
+#![cfg(test)]
+
+mod approvals;
+mod audiences;
+mod directory;
+mod findings;
+mod fleets;
+mod idle_agents;
+mod instances;
+mod issuers;
+mod lasting_issuers;
+mod narrator;
+mod nodes;
+mod permissions;
+mod platforms;
+mod principals;
+mod public_keys;
+mod replay;
+mod requests;
+mod settings;
+mod sign_ins;
+mod succession;
+mod support;
+mod teams;
+mod total;
+mod transcripts;
+mod trust_domains;
+mod twin;
+mod verbs;
+mod versions;
+mod workload_ca;
+mod writes;

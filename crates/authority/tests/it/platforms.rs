@@ -1,0 +1,312 @@
+//! Platforms: which of their tokens enrol an instance of which agent, and how often.
+
+use crate::support::{
+    World, agent, agent_id, agent_spec, key,
+    platform::{HOUR_MS, platform},
+    principal,
+};
+use chancery_authority::{
+    Actor, Answer, CLUSTER_VERSION, Command, Event, Evidence, PlatformSpec, Reason, Table,
+};
+use chancery_credential::{InstanceNumber, IssuerNumber, SecretHash, Subject};
+
+struct Trusting {
+    world: World,
+    issuer: IssuerNumber,
+}
+
+impl Trusting {
+    fn new() -> Self {
+        let mut world = World::with_owners_and_set();
+        world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
+        for name in ["a", "b", "template"] {
+            let mut spec = agent_spec(name);
+            if name != "b" {
+                spec.keys = [].into();
+            }
+            world.must("rita", Command::RegisterAgent(spec));
+        }
+        world.must("rita", Command::PutPlatform(platform()));
+        let issuer = world.open_issuer(1, 100);
+        Self { world, issuer }
+    }
+
+    /// Shows the token with this text, as a process with the key of this name.
+    fn show(
+        &mut self,
+        token: &str,
+        shown: &[(&str, &str)],
+        name: &str,
+    ) -> Result<InstanceNumber, Reason> {
+        let events = self.world.show_token(token, shown, name);
+        let events = events.map_err(|rejection| rejection.reason())?;
+        match events.last() {
+            Some(Event::Answer {
+                answer: Answer::Instance(number),
+                ..
+            }) => Ok(*number),
+            other => panic!("no instance: {other:?}"),
+        }
+    }
+
+    fn show_pod(&mut self, token: &str, name: &str) -> Result<InstanceNumber, Reason> {
+        self.show(token, &[("/kubernetes.io/namespace", "prod")], name)
+    }
+
+    fn mint(&self, name: &str) -> Result<String, String> {
+        let now_s = self.world.now_ms / 1_000;
+        self.world
+            .consumers
+            .mint_with(key(name), self.issuer, now_s)
+    }
+
+    fn rows_left(&self) -> usize {
+        let tables = [Table::Instance, Table::PlatformToken];
+        let rows = self.world.state.rows();
+        rows.filter(|row| tables.contains(&row.key().table()))
+            .count()
+    }
+}
+
+#[test]
+fn a_token_enrols_an_instance_of_the_agent_that_its_claims_name() {
+    let mut trusting = Trusting::new();
+    trusting.show_pod("t1", "p1").unwrap();
+    let token = trusting.mint("p1").unwrap();
+    assert_eq!(trusting.world.judge(&token), "VALID");
+    trusting.world.must("rob", Command::Suspend(agent("a")));
+    assert_eq!(trusting.world.judge(&token), "AGENT_REVOKED");
+    assert_eq!(trusting.show_pod("t2", "p2"), Err(Reason::ActorSuspended));
+
+    let other = trusting.show("t3", &[("/kubernetes.io/namespace", "dev")], "p3");
+    assert_eq!(other, Err(Reason::PlatformNoRule));
+    let none = trusting.show("t3", &[], "p3");
+    assert_eq!(none, Err(Reason::PlatformNoRule));
+}
+
+#[test]
+fn a_container_that_crashed_replaces_its_former_instance_and_one_that_was_stopped_does_not() {
+    let mut trusting = Trusting::new();
+    trusting.show_pod("t1", "before").unwrap();
+    let former = trusting.mint("before").unwrap();
+    let present = trusting.show_pod("t1", "after").unwrap();
+    assert_eq!(trusting.world.judge(&former), "GRANT_SET_REVOKED");
+    assert_eq!(trusting.mint("before").unwrap_err(), "UNKNOWN_KEY");
+    let token = trusting.mint("after").unwrap();
+    assert_eq!(trusting.world.judge(&token), "VALID");
+
+    // It ends itself, as a program does that has ended, and is started again.
+    let stamped = trusting.world.stamped(
+        Actor::Agent(agent_id("a")),
+        Some(key("after")),
+        Command::EndInstance(present),
+    );
+    trusting.world.apply(stamped).unwrap();
+    let again = trusting.show_pod("t1", "again").unwrap();
+
+    trusting
+        .world
+        .must("rob", Command::Suspend(again.subject()));
+    assert_eq!(
+        trusting.show_pod("t1", "p4"),
+        Err(Reason::PlatformTokenBarred)
+    );
+    trusting.world.must("rob", Command::EndInstance(again));
+    assert_eq!(
+        trusting.show_pod("t1", "p4"),
+        Err(Reason::PlatformTokenBarred)
+    );
+    trusting.show_pod("another token", "p4").unwrap();
+}
+
+#[test]
+fn a_template_registers_an_agent_for_each_value_of_a_claim() {
+    let mut trusting = Trusting::new();
+    let of = |id| [("owner_id", "7"), ("repository_id", id)];
+    trusting.show("t1", &of("42"), "p1").unwrap();
+    let registered = trusting.world.state.agent(&agent_id("repo-42")).unwrap();
+    let template = trusting.world.state.agent(&agent_id("template")).unwrap();
+    assert_eq!(registered.terms, template.terms);
+    assert!(registered.keys.is_empty());
+    let token = trusting.mint("p1").unwrap();
+    assert_eq!(trusting.world.judge(&token), "VALID");
+    trusting.show("t2", &of("42"), "p2").unwrap();
+
+    let climbing = trusting.show("t3", &of("42/../a"), "p3");
+    assert_eq!(climbing, Err(Reason::PlatformAgent));
+    // A name that was suspended stays out, registered or not.
+    trusting
+        .world
+        .must("rob", Command::Suspend(agent("repo-43")));
+    assert_eq!(
+        trusting.show("t3", &of("43"), "p3"),
+        Err(Reason::ActorSuspended)
+    );
+    assert!(trusting.world.state.agent(&agent_id("repo-43")).is_none());
+    trusting
+        .world
+        .must("rob", Command::Suspend(agent("template")));
+    assert_eq!(
+        trusting.show("t3", &of("44"), "p3"),
+        Err(Reason::ActorSuspended)
+    );
+    trusting.show("t4", &of("42"), "p4").unwrap();
+}
+
+#[test]
+fn a_platform_is_trusted_to_enrol_and_for_nothing_else() {
+    let mut trusting = Trusting::new();
+    for command in [
+        Command::Suspend(agent("b")),
+        Command::RegisterAgent(agent_spec("c")),
+        Command::EndInstance(InstanceNumber(1)),
+    ] {
+        let actor = Actor::Platform(principal("ci"));
+        let mut stamped = trusting.world.stamped(actor, None, command);
+        stamped.meta.evidence = Evidence::PlatformToken(SecretHash::of_secret("t1"));
+        let refused = trusting.world.apply(stamped).unwrap_err();
+        assert_eq!(refused.reason(), Reason::RoleMissing);
+    }
+    // The key of somebody else is no key for an instance.
+    assert_eq!(trusting.show_pod("t1", "b"), Err(Reason::KeyInUse));
+    let remove = Command::RemovePlatform(principal("ci"));
+    trusting.world.must("rita", remove);
+    assert_eq!(trusting.show_pod("t1", "p1"), Err(Reason::ActorUnknown));
+}
+
+#[test]
+fn a_platform_that_has_stopped_a_program_stops_its_agent() {
+    let mut trusting = Trusting::new();
+    trusting.show_pod("t1", "p1").unwrap();
+    let stop = |trusting: &mut Trusting, name, evidence| {
+        let actor = Actor::Platform(principal("ci"));
+        let mut stamped = trusting
+            .world
+            .stamped(actor, None, Command::Suspend(agent(name)));
+        stamped.meta.evidence = evidence;
+        trusting.world.apply(stamped).map(drop)
+    };
+    let said = || Evidence::PlatformToken(SecretHash::of_secret("it is stopped"));
+    // One that its tokens can be, registered or not.
+    stop(&mut trusting, "repo-42", said()).unwrap();
+    let nothing = stop(&mut trusting, "a", Evidence::Nothing).unwrap_err();
+    assert_eq!(nothing.reason(), Reason::ActorKeyNotTheirs);
+    assert!(trusting.mint("p1").is_ok());
+    stop(&mut trusting, "a", said()).unwrap();
+    assert!(trusting.mint("p1").is_err());
+    // Those of others are none of its business, and resuming is for people.
+    let other = stop(&mut trusting, "template", said()).unwrap_err();
+    assert_eq!(other.reason(), Reason::RoleMissing);
+    let actor = Actor::Platform(principal("ci"));
+    let mut resume = trusting
+        .world
+        .stamped(actor, None, Command::Resume(agent("a")));
+    resume.meta.evidence = said();
+    assert_eq!(
+        trusting.world.apply(resume).unwrap_err().reason(),
+        Reason::RoleMissing
+    );
+}
+
+#[test]
+fn nothing_is_left_of_a_token_that_has_expired() {
+    let mut trusting = Trusting::new();
+    let number = trusting.show_pod("t1", "p1").unwrap();
+    trusting.world.must("rob", Command::EndInstance(number));
+    assert_eq!(trusting.rows_left(), 1, "it keeps the token out");
+    trusting.world.pass_ms(HOUR_MS);
+    trusting.world.must("node:1", Command::ExpireInstances);
+    assert_eq!(trusting.rows_left(), 0);
+}
+
+#[test]
+fn a_platform_that_cannot_work_is_refused() {
+    let mut trusting = Trusting::new();
+    let mut refused = |change: &dyn Fn(&mut PlatformSpec)| {
+        let mut spec = platform();
+        change(&mut spec);
+        trusting.world.refused("rita", Command::PutPlatform(spec))
+    };
+    let invalid = Reason::PlatformInvalid;
+    assert_eq!(
+        refused(&|it| it.issuer = "http://issuer.example".into()),
+        invalid
+    );
+    assert_eq!(refused(&|it| it.audience.clear()), invalid);
+    assert_eq!(refused(&|it| it.rules.clear()), invalid);
+    assert_eq!(refused(&|it| it.name = principal("copy")), invalid);
+    let joined = "spiffe://example.org/{owner_id}-{repository_id}";
+    assert_eq!(
+        refused(&|it| it.rules[0].agent = joined.into()),
+        Reason::PlatformRule
+    );
+    assert_eq!(
+        refused(&|it| it.rules[0].claims.clear()),
+        Reason::PlatformRule
+    );
+    let elsewhere = "spiffe://other.org/{owner_id}";
+    assert_eq!(
+        refused(&|it| it.rules[0].agent = elsewhere.into()),
+        Reason::OutsideTrustDomain
+    );
+    assert_eq!(
+        refused(&|it| it.rules[0].like = Some(agent_id("nobody"))),
+        Reason::AgentUnknown
+    );
+    assert_eq!(
+        refused(&|it| it.rules[0].lifetime_ms = 1),
+        Reason::InstanceLifetime
+    );
+    trusting
+        .world
+        .must("rob", Command::Suspend(Subject::Everything));
+    assert_eq!(trusting.show_pod("t1", "p1"), Err(Reason::ActorSuspended));
+}
+
+#[test]
+fn a_stop_of_an_instance_that_has_expired_keeps_its_token_out() {
+    let mut trusting = Trusting::new();
+    let number = trusting.show_pod("t1", "p1").unwrap();
+    trusting.world.pass_ms(46 * 60_000);
+    trusting.world.must("node:1", Command::ExpireInstances);
+    trusting
+        .world
+        .must("rob", Command::Suspend(number.subject()));
+    assert_eq!(
+        trusting.show_pod("t1", "p2"),
+        Err(Reason::PlatformTokenBarred)
+    );
+}
+
+#[test]
+fn a_process_that_enrols_again_while_an_operator_types_is_stopped() {
+    let mut trusting = Trusting::new();
+    let number = trusting.show_pod("t1", "p1").unwrap();
+    assert_eq!(trusting.show_pod("t1", "p2"), Ok(number));
+    trusting
+        .world
+        .must("rob", Command::Suspend(number.subject()));
+    assert_eq!(trusting.mint("p2").unwrap_err(), "INSTANCE_SUSPENDED");
+}
+
+#[test]
+fn a_token_that_was_checked_by_former_keys_enrols_nobody() {
+    let mut trusting = Trusting::new();
+    let actor = Actor::Platform(principal("ci"));
+    let checked_by = trusting
+        .world
+        .state
+        .platform(&principal("ci"))
+        .unwrap()
+        .changed_at;
+    let shown = [("/kubernetes.io/namespace", "prod")];
+    let command = crate::support::platform::enrolment(&shown, "p1", checked_by);
+    let mut stamped = trusting.world.stamped(actor, None, command);
+    stamped.meta.evidence = Evidence::PlatformToken(SecretHash::of_secret("t1"));
+    // Meanwhile a registrar replaces the keys, because one was stolen.
+    let mut spec = platform();
+    spec.keys = chancery_authority::PlatformKeys::Given("{\"keys\":[]}".to_owned());
+    trusting.world.must("rita", Command::PutPlatform(spec));
+    let refused = trusting.world.apply(stamped).unwrap_err();
+    assert_eq!(refused.reason(), Reason::PlatformChanged);
+}

@@ -1,0 +1,101 @@
+//! A lineage that begins with the registry of a former one.
+
+use std::sync::Arc;
+
+use crate::support::{World, agent_spec, node_spec, peer_key};
+use chancery_authority::{
+    CLUSTER_VERSION, Command, InstanceRecord, Reason, Row, Run, SuspensionRecord, Table,
+    first_node_after,
+};
+use chancery_credential::{Lineage, NodeNumber, Subject};
+
+const NEXT: Lineage = Lineage {
+    generation: 2,
+    random: 9,
+};
+
+/// A cluster of two nodes with a suspended agent, and some of everything that does not survive.
+fn world() -> World {
+    let mut world = World::with_owners_and_set();
+    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
+    world.must("root", Command::AdmitNode(node_spec(2)));
+    for agent in ["billing", "rogue"] {
+        world.must("rita", Command::RegisterAgent(agent_spec(agent)));
+    }
+    let rogue = Subject::Agent(agent_spec("rogue").id);
+    world.must("rob", Command::Suspend(rogue));
+    world
+}
+
+#[test]
+fn the_registry_goes_on_and_no_credential_does() {
+    let mut state = world().state;
+    let former = state.revision();
+    let next_node = state.next_node();
+    state.succeed(NEXT, None).unwrap();
+    let number = state.admit_first(&node_spec(9)).unwrap();
+    state.validate().unwrap();
+
+    assert_eq!(number, first_node_after(next_node));
+    assert_eq!(state.lineage(), Some(NEXT));
+    assert_eq!(state.agent_count(), 2);
+    assert!(state.is_suspended(&Subject::Agent(agent_spec("rogue").id)));
+    assert!(state.revision().0 > former.0 + u64::from(u32::MAX));
+    for row in state.rows() {
+        assert!(row.key().table().is_inherited(), "{row:?}");
+    }
+    let standing: Vec<_> = state.nodes().filter(|node| node.stands()).collect();
+    assert_eq!(standing.len(), 1, "the former nodes are gone");
+    assert!(standing[0].votes);
+}
+
+#[test]
+fn an_instance_that_began_a_run_since_is_no_copy_of_itself() {
+    let mut world = world();
+    let number = world.enrol("billing", "its-key");
+    let run = Run {
+        number: 4,
+        from: "10.0.0.7".parse().unwrap(),
+        asked_ms: 0,
+        exclusive: None,
+    };
+    let instance = world.state.instance(number).unwrap().as_ref().clone();
+    world.state.load_row(Row::Instance(Arc::new(InstanceRecord {
+        run: Some(Box::new(run)),
+        ..instance
+    })));
+    world.state.succeed(NEXT, None).unwrap();
+    let instance = world.state.instance(number).unwrap();
+    assert_eq!(instance.run, None, "it may have begun another one since");
+}
+
+#[test]
+fn everything_is_suspended_and_what_was_asked_before_does_not_lift_it() {
+    let mut state = world().state;
+    let log_time_ms = state.log_time_ms();
+    state.succeed(NEXT, None).unwrap();
+    let suspension = state.row(&chancery_authority::RowKey::Suspension(Subject::Everything));
+    let Some(Row::Suspension(_, SuspensionRecord { asked_ms, .. })) = suspension else {
+        panic!("{suspension:?}");
+    };
+    assert!(asked_ms >= log_time_ms, "a request of before would lift it");
+}
+
+#[test]
+fn the_survivor_keeps_its_number_and_a_removed_node_is_none() {
+    let mut state = world().state;
+    let refused = state.clone().succeed(NEXT, Some(NodeNumber(7)));
+    assert_eq!(refused.unwrap_err().reason(), Reason::NodeUnknown);
+    state.succeed(NEXT, Some(NodeNumber(2))).unwrap();
+    state.validate().unwrap();
+    let node = state.node(NodeNumber(2)).unwrap();
+    assert!(node.votes && node.stands());
+    assert_eq!(node.peer_key, *peer_key(2).public());
+    assert!(
+        Table::ALL
+            .into_iter()
+            .filter(|table| !table.is_inherited())
+            .count()
+            >= 5
+    );
+}

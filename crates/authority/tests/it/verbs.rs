@@ -1,0 +1,480 @@
+//! The effects of each verb on existing tokens and on minting. Tokens are minted and judged as a
+//! node would.
+
+use crate::support::{World, agent, agent_spec, grant, key, owner, set};
+use chancery_authority::{Answer, Command, Reason};
+use chancery_credential::{
+    EpochNumber, IssuerNumber, NodeNumber, Subject, TokenId, UnverifiedToken,
+};
+
+/// Agents a (of alice, set base), b (of bob, no set), c (of alice and bob, base).
+struct Fixture {
+    world: World,
+    issuer: IssuerNumber,
+    tokens: [String; 3],
+}
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+impl Fixture {
+    fn new() -> Self {
+        let mut world = World::with_owners_and_set();
+        for (name, owners, sets) in [
+            ("a", vec!["alice"], vec!["base"]),
+            ("b", vec!["bob"], vec![]),
+            ("c", vec!["alice", "bob"], vec!["base"]),
+        ] {
+            let mut spec = agent_spec(name);
+            spec.terms_mut().owners = owners.into_iter().map(owner).collect();
+            spec.terms_mut().grant_sets = sets.into_iter().map(set).collect();
+            world.must("rita", Command::RegisterAgent(spec));
+        }
+        let issuer = world.open_issuer(1, 100);
+        let tokens = NAMES.map(|name| world.mint(name, issuer).unwrap());
+        Self {
+            world,
+            issuer,
+            tokens,
+        }
+    }
+
+    /// What each token is now.
+    fn judged(&self) -> [&'static str; 3] {
+        [0, 1, 2].map(|at| self.world.judge(&self.tokens[at]))
+    }
+
+    /// The outcome of minting again: a verdict on the new token, or the refusal.
+    fn minting(&self) -> [String; 3] {
+        NAMES.map(|name| match self.world.mint(name, self.issuer) {
+            Ok(token) => self.world.judge(&token).to_owned(),
+            Err(refusal) => refusal,
+        })
+    }
+
+    fn token_id(&self, at: usize) -> TokenId {
+        UnverifiedToken::parse(&self.tokens[at])
+            .unwrap()
+            .claims()
+            .jti
+    }
+}
+
+#[test]
+fn all_tokens_are_valid_at_first() {
+    let fixture = Fixture::new();
+    assert_eq!(fixture.judged(), ["VALID"; 3]);
+    assert_eq!(fixture.minting(), ["VALID"; 3]);
+}
+
+#[test]
+fn revoke_token() {
+    let mut fixture = Fixture::new();
+    let token = fixture.token_id(0);
+    let agent = Some(crate::support::agent_id("a"));
+    fixture
+        .world
+        .must("agent:a", Command::RevokeToken { token, agent });
+    assert_eq!(fixture.judged(), ["TOKEN_REVOKED", "VALID", "VALID"]);
+    assert_eq!(fixture.minting(), ["VALID"; 3]);
+}
+
+#[test]
+fn suspend_and_resume() {
+    let owner_of = |name: &str| Subject::Owner(owner(name));
+    for (subject, judged, minting) in [
+        (
+            agent("a"),
+            ["AGENT_REVOKED", "VALID", "VALID"],
+            ["AGENT_SUSPENDED", "VALID", "VALID"],
+        ),
+        (
+            owner_of("alice"),
+            ["OWNER_REVOKED", "VALID", "OWNER_REVOKED"],
+            ["OWNER_SUSPENDED", "VALID", "OWNER_SUSPENDED"],
+        ),
+        (
+            Subject::GrantSet(set("base")),
+            ["GRANT_SET_REVOKED", "VALID", "GRANT_SET_REVOKED"],
+            // They still mint under their own grants, but not under the set.
+            ["VALID", "VALID", "VALID"],
+        ),
+        (
+            Subject::Everything,
+            ["EVERYTHING_REVOKED"; 3],
+            ["EVERYTHING_SUSPENDED"; 3],
+        ),
+    ] {
+        let mut fixture = Fixture::new();
+        fixture.world.must("rob", Command::Suspend(subject.clone()));
+        assert_eq!(fixture.judged(), judged, "{subject}");
+        assert_eq!(fixture.minting(), minting, "{subject}");
+        fixture.world.must("rob", Command::Resume(subject.clone()));
+        assert_eq!(fixture.judged(), judged, "{subject}: revoked for good");
+        assert_eq!(fixture.minting(), ["VALID"; 3], "{subject}");
+    }
+}
+
+#[test]
+fn nothing_is_minted_under_a_suspended_set() {
+    let mut fixture = Fixture::new();
+    fixture
+        .world
+        .must("rob", Command::Suspend(Subject::GrantSet(set("base"))));
+    let token = fixture.world.mint("a", fixture.issuer).unwrap();
+    assert_eq!(UnverifiedToken::parse(&token).unwrap().claims().set, []);
+    let mut spec = agent_spec("a");
+    spec.terms_mut().grants = [].into();
+    spec.terms_mut().grant_sets = [set("base")].into();
+    let keep_tokens = true;
+    fixture.world.must(
+        "rita",
+        Command::UpdateAgent {
+            spec,
+            keep_tokens,
+            changed_at: None,
+        },
+    );
+    let refusal = fixture.world.mint("a", fixture.issuer).unwrap_err();
+    assert_eq!(refusal, "NOTHING_GRANTED");
+}
+
+#[test]
+fn revoke_tokens_says_whether_the_subject_can_mint_again() {
+    let mut fixture = Fixture::new();
+    let answer = fixture.world.must("rob", Command::RevokeTokens(agent("a")));
+    assert_eq!(answer, Answer::MayMintAnew(true));
+    assert_eq!(fixture.judged(), ["AGENT_REVOKED", "VALID", "VALID"]);
+    assert_eq!(fixture.minting(), ["VALID"; 3]);
+
+    fixture
+        .world
+        .must("rob", Command::Suspend(Subject::Owner(owner("alice"))));
+    let answer = fixture.world.must("rob", Command::RevokeTokens(agent("a")));
+    assert_eq!(answer, Answer::MayMintAnew(false), "its owner is suspended");
+    let answer = fixture.world.must("rob", Command::RevokeTokens(agent("b")));
+    assert_eq!(answer, Answer::MayMintAnew(true));
+    let answer = fixture
+        .world
+        .must("rob", Command::RevokeTokens(Subject::Everything));
+    assert_eq!(answer, Answer::MayMintAnew(true));
+    assert_eq!(
+        fixture.judged(),
+        ["AGENT_REVOKED", "AGENT_REVOKED", "OWNER_REVOKED"]
+    );
+}
+
+#[test]
+fn remove_ends_the_registration_and_frees_the_id() {
+    let mut fixture = Fixture::new();
+    fixture
+        .world
+        .must("rita", Command::RemoveAgent(crate::support::agent_id("a")));
+    assert_eq!(fixture.judged(), ["AGENT_REVOKED", "VALID", "VALID"]);
+    assert_eq!(fixture.minting(), ["UNKNOWN_KEY", "VALID", "VALID"]);
+    fixture
+        .world
+        .must("rita", Command::RegisterAgent(agent_spec("a")));
+    assert_eq!(
+        fixture.judged(),
+        ["AGENT_REVOKED", "VALID", "VALID"],
+        "revoked for good"
+    );
+    assert_eq!(fixture.minting(), ["VALID"; 3]);
+}
+
+#[test]
+fn removing_and_registering_again_does_not_undo_a_suspension() {
+    let mut fixture = Fixture::new();
+    fixture.world.must("rob", Command::Suspend(agent("a")));
+    fixture
+        .world
+        .must("rita", Command::RemoveAgent(crate::support::agent_id("a")));
+    fixture
+        .world
+        .must("rita", Command::RegisterAgent(agent_spec("a")));
+    assert_eq!(fixture.minting(), ["AGENT_SUSPENDED", "VALID", "VALID"]);
+    fixture
+        .world
+        .must("rita", Command::RemoveAgent(crate::support::agent_id("a")));
+    fixture.world.must("rob", Command::Resume(agent("a")));
+    assert_eq!(
+        fixture.world.refused("rob", Command::Resume(agent("a"))),
+        Reason::AgentUnknown
+    );
+    fixture
+        .world
+        .must("rita", Command::RegisterAgent(agent_spec("a")));
+    assert_eq!(fixture.minting(), ["VALID"; 3]);
+}
+
+#[test]
+fn resume_says_whether_something_else_is_still_suspended() {
+    let mut fixture = Fixture::new();
+    for subject in [
+        agent("a"),
+        Subject::Owner(owner("alice")),
+        Subject::Everything,
+    ] {
+        fixture.world.must("rob", Command::Suspend(subject));
+    }
+    let mut resumed = |subject| fixture.world.must("rob", Command::Resume(subject));
+    assert_eq!(resumed(Subject::Everything), Answer::MayMintAnew(true));
+    assert_eq!(
+        resumed(agent("a")),
+        Answer::MayMintAnew(false),
+        "its owner is suspended"
+    );
+    let alice = Subject::Owner(owner("alice"));
+    assert_eq!(resumed(alice), Answer::MayMintAnew(true));
+    assert_eq!(fixture.minting(), ["VALID"; 3]);
+}
+
+#[test]
+fn revoke_issuer_epoch_and_node() {
+    for command in [
+        Command::RevokeIssuer(IssuerNumber(1)),
+        Command::RevokeEpoch(EpochNumber(1)),
+        Command::RevokeNode(NodeNumber(1)),
+    ] {
+        let mut fixture = Fixture::new();
+        fixture.world.must("root", command.clone());
+        assert_eq!(fixture.judged(), ["ISSUER_REVOKED"; 3], "{command:?}");
+        // A thief with the key signs with a present `rev`.
+        assert_eq!(fixture.minting(), ["ISSUER_REVOKED"; 3], "{command:?}");
+        if let Command::RevokeNode(number) = command {
+            fixture.world.readmit(number.0);
+        }
+        fixture.issuer = fixture.world.open_issuer(1, 100);
+        assert_eq!(fixture.judged(), ["ISSUER_REVOKED"; 3], "{command:?}");
+        assert_eq!(
+            fixture.minting(),
+            ["VALID"; 3],
+            "by other issuers: {command:?}"
+        );
+    }
+}
+
+#[test]
+fn a_retired_issuer_verifies_what_it_signed_until_then() {
+    let mut fixture = Fixture::new();
+    fixture
+        .world
+        .must("node:1", Command::RetireIssuer(fixture.issuer));
+    assert_eq!(fixture.judged(), ["VALID"; 3]);
+    let successor = fixture.world.open_issuer(1, 200);
+    // The old key signs again, with a `rev` from after its retirement.
+    assert_eq!(fixture.minting(), ["AFTER_RETIREMENT"; 3]);
+    fixture
+        .world
+        .must("node:1", Command::ExpireIssuer(fixture.issuer));
+    assert_eq!(fixture.judged(), ["ISSUER_EXPIRED"; 3]);
+    fixture.issuer = successor;
+    assert_eq!(fixture.minting(), ["VALID"; 3]);
+}
+
+#[test]
+fn an_update_that_takes_something_away_revokes_tokens_unless_asked_to_keep_them() {
+    let narrowed = || {
+        let mut spec = agent_spec("b");
+        spec.terms_mut().owners = [owner("bob")].into();
+        spec.terms_mut().grants = [grant("files:other")].into();
+        spec
+    };
+    let mut fixture = Fixture::new();
+    let (spec, keep_tokens) = (narrowed(), false);
+    let answer = fixture.world.must(
+        "rita",
+        Command::UpdateAgent {
+            spec,
+            keep_tokens,
+            changed_at: None,
+        },
+    );
+    assert_eq!(answer, Answer::TokensRevoked(true));
+    assert_eq!(fixture.judged(), ["VALID", "AGENT_REVOKED", "VALID"]);
+    assert_eq!(fixture.minting(), ["VALID"; 3]);
+
+    let mut fixture = Fixture::new();
+    let (spec, keep_tokens) = (narrowed(), true);
+    let answer = fixture.world.must(
+        "rita",
+        Command::UpdateAgent {
+            spec,
+            keep_tokens,
+            changed_at: None,
+        },
+    );
+    assert_eq!(answer, Answer::TokensRevoked(false));
+    assert_eq!(fixture.judged(), ["VALID"; 3]);
+}
+
+/// An update sends back the whole registration that was read before, including what another
+/// operator has taken away since.
+#[test]
+fn an_update_of_what_was_read_before_does_not_widen_what_was_narrowed_since() {
+    let mut fixture = Fixture::new();
+    let former = agent_spec("b");
+    let mut narrowed = former.clone();
+    narrowed.terms_mut().grants = [grant("files:other")].into();
+    let update = |spec: &chancery_authority::AgentSpec, changed_at| Command::UpdateAgent {
+        spec: spec.clone(),
+        keep_tokens: false,
+        changed_at: Some(changed_at),
+    };
+    let changed_at = |fixture: &Fixture| fixture.world.state.agent(&former.id).unwrap().changed_at;
+    let read = changed_at(&fixture);
+    fixture.world.must("rita", update(&narrowed, read));
+    let late = fixture.world.refused("rita", update(&former, read));
+    assert_eq!(late, chancery_authority::Reason::AgentChanged);
+    let stands = fixture.world.state.agent(&former.id).unwrap();
+    assert_eq!(stands.terms.grants, narrowed.terms.grants);
+
+    let read = changed_at(&fixture);
+    fixture.world.must("rita", update(&former, read));
+}
+
+#[test]
+fn an_added_key_revokes_nothing_and_a_removed_one_does() {
+    let mut fixture = Fixture::new();
+    let mut spec = agent_spec("b");
+    spec.terms_mut().owners = [owner("bob")].into();
+    spec.keys = [key("b"), key("b-2")].into();
+    let both = Command::UpdateAgent {
+        spec: spec.clone(),
+        keep_tokens: false,
+        changed_at: None,
+    };
+    assert_eq!(
+        fixture.world.must("rita", both),
+        Answer::TokensRevoked(false)
+    );
+    assert_eq!(fixture.judged(), ["VALID"; 3]);
+    let directory = &fixture.world.consumers.directory;
+    let generation = directory.standing_generation();
+    assert!(directory.principal(&key("b-2")).is_some());
+
+    spec.keys = [key("b-2")].into();
+    let keep_tokens = false;
+    let answer = fixture.world.must(
+        "rita",
+        Command::UpdateAgent {
+            spec,
+            keep_tokens,
+            changed_at: None,
+        },
+    );
+    assert_eq!(answer, Answer::TokensRevoked(true));
+    assert_eq!(fixture.judged(), ["VALID", "AGENT_REVOKED", "VALID"]);
+    let directory = &fixture.world.consumers.directory;
+    assert!(directory.principal(&key("b")).is_none());
+    assert!(directory.standing_generation() > generation);
+}
+
+#[test]
+fn narrowing_a_grant_set_revokes_the_tokens_minted_under_it() {
+    let put = |grants: &[&str], keep_tokens| Command::PutGrantSet {
+        name: set("base"),
+        grants: grants.iter().map(|text| grant(text)).collect(),
+        keep_tokens,
+    };
+    let mut fixture = Fixture::new();
+    let answer = fixture
+        .world
+        .must("rita", put(&["mail:send", "mail:list"], false));
+    assert_eq!(answer, Answer::TokensRevoked(false), "it widened");
+    let answer = fixture.world.must("rita", put(&["mail:send"], true));
+    assert_eq!(answer, Answer::TokensRevoked(false), "asked to keep");
+    assert_eq!(fixture.judged(), ["VALID"; 3]);
+    let answer = fixture.world.must("rita", put(&[], false));
+    assert_eq!(answer, Answer::TokensRevoked(true));
+    assert_eq!(
+        fixture.judged(),
+        ["GRANT_SET_REVOKED", "VALID", "GRANT_SET_REVOKED"]
+    );
+}
+
+#[test]
+fn the_floor_refuses_what_is_older() {
+    let mut fixture = Fixture::new();
+    fixture.world.must("rob", Command::RevokeTokens(agent("b")));
+    let revoked_at = fixture.world.state.revision();
+    let fresh = fixture.world.mint("b", fixture.issuer).unwrap();
+    fixture
+        .world
+        .must("node:1", Command::RaiseFloor(revoked_at));
+    // Revoked tokens are still invalid, although their watermark is dropped.
+    assert_eq!(fixture.judged(), ["BELOW_FLOOR"; 3]);
+    assert_eq!(fixture.world.judge(&fresh), "VALID");
+    assert_eq!(fixture.minting(), ["VALID"; 3]);
+}
+
+#[test]
+fn a_subject_has_to_be_known() {
+    let mut fixture = Fixture::new();
+    for (subject, reason) in [
+        (agent("x"), Reason::AgentUnknown),
+        (Subject::Owner(owner("x")), Reason::OwnerUnknown),
+        (Subject::GrantSet(set("x")), Reason::GrantSetUnknown),
+    ] {
+        for command in [Command::Suspend, Command::Resume, Command::RevokeTokens] {
+            assert_eq!(
+                fixture.world.refused("rob", command(subject.clone())),
+                reason
+            );
+        }
+    }
+}
+
+#[test]
+fn a_grant_set_without_agents_can_be_removed_with_its_tokens() {
+    let mut fixture = Fixture::new();
+    let remove = || Command::RemoveGrantSet(set("base"));
+    assert_eq!(
+        fixture.world.refused("rita", remove()),
+        Reason::GrantSetInUse
+    );
+    for (name, owned_by) in [("a", "alice"), ("c", "alice")] {
+        let mut spec = agent_spec(name);
+        spec.terms_mut().owners = [owner(owned_by)].into();
+        let keep_tokens = true;
+        fixture.world.must(
+            "rita",
+            Command::UpdateAgent {
+                spec,
+                keep_tokens,
+                changed_at: None,
+            },
+        );
+    }
+    assert_eq!(fixture.judged(), ["VALID"; 3], "asked to keep");
+    fixture.world.must("rita", remove());
+    assert_eq!(
+        fixture.judged(),
+        ["GRANT_SET_REVOKED", "VALID", "GRANT_SET_REVOKED"]
+    );
+    assert_eq!(
+        fixture.world.refused("rita", remove()),
+        Reason::GrantSetUnknown
+    );
+    assert!(
+        fixture
+            .world
+            .consumers
+            .directory
+            .grant_set(&set("base"))
+            .is_none()
+    );
+}
+
+#[test]
+fn a_rejection_names_the_unknown_subject() {
+    let mut world = World::with_owners_and_set();
+    for (subject, name) in [
+        (agent("ghost"), "/ghost"),
+        (Subject::Owner(owner("nobody")), "nobody"),
+        (Subject::GrantSet(set("nothing")), "nothing"),
+    ] {
+        let rejection = world.by("rob", Command::Suspend(subject)).unwrap_err();
+        assert!(rejection.to_string().contains(name), "{rejection}");
+    }
+}

@@ -1,0 +1,294 @@
+//! What begins with cluster version 2: log time that only measures elapsed time, the calendar
+//! beside it, and suspensions that also apply to unregistered names and stay with an agent that
+//! changes its owner.
+
+use crate::support::{START_MS, World, agent, agent_id, agent_spec, owner};
+use chancery_authority::{CLUSTER_VERSION, Command, Event, Reason, Stamped, State};
+use chancery_credential::{Revision, Subject};
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+/// A cluster whose clients and nodes have the right time, whatever log time is.
+struct Upgraded {
+    world: World,
+    /// Log time, counted by the leader's monotonic clock.
+    counted_ms: u64,
+}
+
+impl Upgraded {
+    /// From a state in which the clocks of most nodes were `ahead_ms` ahead for a moment.
+    fn after_clocks_were_ahead(ahead_ms: u64) -> Self {
+        let mut world = World::with_owners_and_set();
+        world.pass_ms(ahead_ms);
+        world.must("node:1", Command::Tick);
+        world.now_ms -= ahead_ms;
+        Self {
+            world,
+            counted_ms: START_MS + ahead_ms,
+        }
+    }
+
+    fn raise(&mut self) {
+        self.world.must("root", Command::RaiseVersion(2));
+    }
+
+    fn pass_ms(&mut self, ms: u64) {
+        self.world.pass_ms(ms);
+        self.counted_ms += ms;
+    }
+
+    /// A client's request, stamped by a leader of version 2 while most nodes' clocks are `off_ms`
+    /// off.
+    fn asked(&mut self, name: &str, command: Command, off_ms: i64) -> Stamped {
+        let (actor, key) = World::actor(name);
+        let mut stamped = self.world.stamped(actor, key, command);
+        let now_ms = self.world.now_ms;
+        stamped.stamp.time_ms = self.counted_ms;
+        stamped.stamp.calendar_ms = Some(now_ms.saturating_add_signed(off_ms));
+        stamped
+    }
+
+    fn by(&mut self, name: &str, command: Command) -> Result<Vec<Event>, Reason> {
+        let stamped = self.asked(name, command, 0);
+        (self.world.apply(stamped)).map_err(|rejection| rejection.reason())
+    }
+
+    fn state(&self) -> &State {
+        &self.world.state
+    }
+}
+
+fn register(name: &str) -> Command {
+    Command::RegisterAgent(agent_spec(name))
+}
+
+#[test]
+fn a_state_that_ran_two_days_ahead_is_healed_by_one_entry() {
+    let mut cluster = Upgraded::after_clocks_were_ahead(2 * DAY_MS);
+    let refused = cluster.world.refused("rita", register("a"));
+    assert_eq!(refused, Reason::RequestTooOld, "until log time is reached");
+
+    let raised = cluster.world.by("root", Command::RaiseVersion(2)).unwrap();
+    assert!(raised.contains(&Event::TimeWentBack), "{raised:?}");
+    assert_eq!(cluster.state().calendar_ms(), cluster.world.now_ms);
+    let log_ms = cluster.state().log_time_ms();
+    assert_eq!(log_ms, START_MS + 2 * DAY_MS, "it never goes back");
+
+    cluster.pass_ms(1_500);
+    cluster.by("rita", register("a")).unwrap();
+    let issuer = cluster.world.open_issuer(1, 100);
+    let token = cluster.world.mint("a", issuer).unwrap();
+    assert_eq!(cluster.world.judge(&token), "VALID");
+}
+
+#[test]
+fn the_version_is_raised_once_and_never_beyond_what_is_known() {
+    let mut cluster = Upgraded::after_clocks_were_ahead(0);
+    assert_eq!(cluster.state().version(), 1);
+    cluster.raise();
+    assert_eq!(cluster.state().version(), 2);
+    let digest = cluster.state().registry_digest();
+    cluster.raise();
+    cluster.world.must("node:1", Command::RaiseVersion(1));
+    assert_eq!(cluster.state().registry_digest(), digest);
+    let next = Command::RaiseVersion(CLUSTER_VERSION + 1);
+    assert_eq!(cluster.world.refused("root", next), Reason::VersionUnknown);
+}
+
+#[test]
+fn wrong_clocks_of_a_majority_refuse_nothing_once_they_are_right_again() {
+    for off_ms in [-HOUR_MS.cast_signed(), HOUR_MS.cast_signed()] {
+        let mut cluster = Upgraded::after_clocks_were_ahead(0);
+        cluster.raise();
+        cluster.pass_ms(5_000);
+        let wrong = cluster.asked("rob", Command::Suspend(Subject::Everything), off_ms);
+        let outcome = cluster
+            .world
+            .apply(wrong)
+            .map_err(|refused| refused.reason());
+        assert!(
+            outcome.is_err(),
+            "its client's clock is off, seen from theirs"
+        );
+        cluster.pass_ms(5_000);
+        cluster.by("rita", register("a")).unwrap();
+        assert_eq!(cluster.state().calendar_ms(), cluster.world.now_ms);
+    }
+}
+
+#[test]
+fn a_retry_is_known_by_whichever_calendar_it_was_written_down() {
+    let mut cluster = Upgraded::after_clocks_were_ahead(DAY_MS);
+    cluster.raise();
+    let first = cluster.asked("rita", register("a"), 0);
+    let answered = cluster.world.apply(first.clone()).unwrap();
+    // The clocks are changed by twenty seconds, which is within the window of request ids.
+    for off_ms in [20_000, -20_000, 0] {
+        cluster.pass_ms(1_000);
+        let mut retry = first.clone();
+        retry.stamp = cluster.asked("rita", Command::Tick, off_ms).stamp;
+        let again = cluster.world.apply(retry).unwrap();
+        assert_eq!(again.last(), answered.last());
+    }
+}
+
+#[test]
+fn clocks_that_run_ahead_drop_no_registration() {
+    let mut cluster = Upgraded::after_clocks_were_ahead(0);
+    cluster.raise();
+    let mut spec = agent_spec("a");
+    spec.expires_at = (START_MS + DAY_MS) / 1_000;
+    cluster.by("rita", Command::RegisterAgent(spec)).unwrap();
+    let ahead_ms = (90 * DAY_MS).cast_signed();
+    let tick = cluster.asked("node:1", Command::Tick, ahead_ms);
+    cluster.world.apply(tick).unwrap();
+    assert!(!cluster.state().has_ended_registrations());
+    let drop = Command::ExpireRegistrations;
+    let mut drop = cluster.asked("node:1", drop, ahead_ms);
+    drop.meta.request.time_ms += 90 * DAY_MS;
+    cluster.world.apply(drop).unwrap();
+    assert!(cluster.state().agent(&agent_id("a")).is_some());
+
+    // It ends at its time.
+    cluster.pass_ms(DAY_MS + 1_000);
+    cluster.by("node:1", Command::Tick).unwrap();
+    assert!(cluster.state().has_ended_registrations());
+}
+
+/// Log time stands still while the cluster is off.
+#[test]
+fn ended_registrations_can_be_replaced_after_the_cluster_was_off() {
+    let mut cluster = Upgraded::after_clocks_were_ahead(0);
+    cluster.raise();
+    let ends = |hours: u64| {
+        let mut spec = agent_spec("a");
+        spec.expires_at = (START_MS + hours * HOUR_MS) / 1_000;
+        spec
+    };
+    let register = |spec| Command::RegisterAgent(spec);
+    cluster.by("rita", register(ends(1))).unwrap();
+    cluster.world.pass_ms(14 * HOUR_MS);
+    cluster.by("node:1", Command::Tick).unwrap();
+    assert!(!cluster.state().has_ended_registrations());
+    // First the same name is registered again, then the same key under another name.
+    cluster.by("rita", register(ends(15))).unwrap();
+    cluster.world.pass_ms(2 * HOUR_MS);
+    let mut other = ends(99);
+    other.id = agent_id("b");
+    cluster.by("rita", register(other)).unwrap();
+    assert!(cluster.state().agent(&agent_id("a")).is_none());
+}
+
+#[test]
+fn what_was_held_up_does_not_come_out_later_by_a_calendar_that_went_back() {
+    let mut cluster = Upgraded::after_clocks_were_ahead(0);
+    cluster.by("rita", register("a")).unwrap();
+    cluster.raise();
+    cluster.pass_ms(5_000);
+    let delayed = cluster.asked("rob", Command::Resume(agent("a")), 0);
+    cluster.pass_ms(5_000);
+    cluster.by("rob", Command::Suspend(agent("a"))).unwrap();
+    let mut late = delayed;
+    late.stamp = cluster.asked("rob", Command::Tick, -20_000).stamp;
+    let refused = cluster.world.apply(late).unwrap_err();
+    assert_eq!(refused.reason(), Reason::AskedBefore);
+}
+
+#[test]
+fn a_request_of_before_the_raise_is_known_after_it() {
+    let mut cluster = Upgraded::after_clocks_were_ahead(20_000);
+    let first = cluster.asked("rita", register("a"), 0);
+    let answered = cluster.world.apply(first.clone()).unwrap();
+    cluster.raise();
+    assert_ne!(cluster.state().ahead_ms(), 0);
+    let mut retry = first;
+    retry.stamp = cluster.asked("rita", Command::Tick, 0).stamp;
+    let again = cluster.world.apply(retry).unwrap();
+    assert_eq!(again.last(), answered.last());
+}
+
+#[test]
+fn an_agent_whose_owner_is_suspended_stays_after_its_end() {
+    let mut cluster = Upgraded::after_clocks_were_ahead(0);
+    cluster.raise();
+    let mut spec = agent_spec("a");
+    spec.expires_at = START_MS / 1_000 + 60;
+    cluster.by("rita", Command::RegisterAgent(spec)).unwrap();
+    let alice = || Subject::Owner(owner("alice"));
+    cluster.by("rob", Command::Suspend(alice())).unwrap();
+    cluster.pass_ms(120_000);
+    cluster.by("node:1", Command::Tick).unwrap();
+    assert!(!cluster.state().has_ended_registrations());
+    let mut freed = agent_spec("a");
+    freed.terms_mut().owners = [owner("bob")].into();
+    let refused = cluster
+        .by("rita", Command::RegisterAgent(freed))
+        .unwrap_err();
+    assert_eq!(refused, Reason::AgentExists);
+    cluster.by("rob", Command::Resume(alice())).unwrap();
+    assert!(cluster.state().has_ended_registrations());
+}
+
+#[test]
+fn a_name_that_nobody_has_yet_can_be_suspended() {
+    let mut cluster = Upgraded::after_clocks_were_ahead(0);
+    let suspend = || Command::Suspend(agent("a"));
+    assert_eq!(
+        cluster.world.refused("rob", suspend()),
+        Reason::AgentUnknown
+    );
+    cluster.raise();
+    cluster.by("rob", suspend()).unwrap();
+    let carol = Subject::Owner(owner("carol"));
+    cluster.by("rob", Command::Suspend(carol.clone())).unwrap();
+    cluster.by("rita", register("a")).unwrap();
+    let issuer = cluster.world.open_issuer(1, 100);
+    let refused = cluster.world.mint("a", issuer).unwrap_err();
+    assert_eq!(refused, "AGENT_SUSPENDED");
+    cluster.by("rob", Command::Resume(agent("a"))).unwrap();
+    cluster.world.mint("a", issuer).unwrap();
+    assert!(cluster.state().is_suspended(&carol));
+}
+
+#[test]
+fn an_agent_that_leaves_a_suspended_owner_stays_stopped() {
+    let moved = || {
+        let mut spec = agent_spec("a");
+        spec.terms_mut().owners = [owner("bob")].into();
+        spec
+    };
+    let update = || Command::UpdateAgent {
+        spec: moved(),
+        keep_tokens: true,
+        changed_at: None,
+    };
+    for again in [false, true] {
+        let mut cluster = Upgraded::after_clocks_were_ahead(0);
+        cluster.by("rita", register("a")).unwrap();
+        cluster.raise();
+        let alice = Subject::Owner(owner("alice"));
+        cluster.by("rob", Command::Suspend(alice)).unwrap();
+        if again {
+            let remove = Command::RemoveAgent(agent_id("a"));
+            cluster.by("rita", remove).unwrap();
+            cluster.by("rita", Command::RegisterAgent(moved())).unwrap();
+        } else {
+            cluster.by("rita", update()).unwrap();
+        }
+        assert!(cluster.state().is_suspended(&agent("a")));
+        cluster.by("rob", Command::Resume(agent("a"))).unwrap();
+        assert!(!cluster.state().is_suspended(&agent("a")));
+    }
+}
+
+#[test]
+fn until_the_version_is_raised_nothing_newer_counts() {
+    let mut cluster = Upgraded::after_clocks_were_ahead(0);
+    cluster.pass_ms(1_000);
+    // A calendar in a stamp is ignored before the version is raised.
+    let early = cluster.asked("rita", register("a"), HOUR_MS.cast_signed());
+    cluster.world.apply(early).unwrap();
+    assert_eq!(cluster.state().ahead_ms(), 0);
+    assert_eq!(cluster.state().went_back_at(), Revision(0));
+}

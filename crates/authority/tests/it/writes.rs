@@ -1,0 +1,44 @@
+//! However large the state, a command changes a bounded number of its rows.
+
+use crate::support::World;
+use crate::support::histories::{config, history, setup_steps};
+use chancery_authority::{Command, MAX_NODE_ISSUERS, MAX_NODES, Row, SWEPT_ROWS, State};
+use proptest::prelude::*;
+
+/// Rows besides issuers and those that are swept out: the clock, the request, the command's
+/// subject, and the counters of the lineage. A fleet has one more for each agent.
+const OTHER_ROWS: usize = 8;
+
+/// Issuers that one command may change: there are never more than this.
+const MOST_ISSUERS: usize = MAX_NODES * MAX_NODE_ISSUERS;
+
+/// How many issuers were changed, how many other rows, and how many were dropped.
+fn changed(state: &mut State) -> (usize, usize, usize) {
+    let changed = state.take_changed_rows();
+    let rows: Vec<Row> = changed.iter().filter_map(|key| state.row(key)).collect();
+    let issuers = rows.iter().filter(|row| matches!(row, Row::Issuer(_)));
+    let issuers = issuers.count();
+    (issuers, rows.len() - issuers, changed.len() - rows.len())
+}
+
+proptest! {
+    #![proptest_config(config(64))]
+
+    #[test]
+    fn a_command_changes_few_rows_whatever_there_is(steps in history(60)) {
+        let mut world = World::bootstrapped();
+        for step in setup_steps().iter().chain(&steps) {
+            let stamped = step.resolve(&mut world);
+            let command = stamped.command.clone();
+            let _ = world.apply(stamped);
+            let (issuers, others, dropped) = changed(&mut world.state);
+            prop_assert!(issuers <= MOST_ISSUERS);
+            let fleet = match &command {
+                Command::RegisterAgents(specs) => specs.len(),
+                _ => 0,
+            };
+            prop_assert!(others <= OTHER_ROWS + fleet, "{others} rows by {:?}", command);
+            prop_assert!(dropped <= SWEPT_ROWS + OTHER_ROWS, "{dropped} rows dropped");
+        }
+    }
+}

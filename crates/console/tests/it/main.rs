@@ -1,0 +1,5 @@
+//! Tests of the console over HTTP.
+
+#![cfg(test)]
+
+mod access;

@@ -1,0 +1,45 @@
+//! A set of revoked ids that has grown frees its former memory.
+
+use std::fs;
+
+use chancery_credential::{
+    EpochNumber, IssuerNumber, Lineage, NodeNumber, Revision, SigningKey, TokenId,
+};
+use chancery_revocation::{Change, View};
+
+const REVOKED: u64 = 4_000_000;
+/// For each revocation, with the set that was replaced last.
+const BYTES_EACH: u64 = 50;
+
+#[test]
+fn millions_of_revocations_take_no_more_than_the_last_two_sets_of_them() {
+    let view = View::new(Lineage {
+        generation: 1,
+        random: 1,
+    });
+    let issuer = IssuerNumber(1);
+    let opened = Change::IssuerOpened {
+        number: issuer,
+        node: NodeNumber(1),
+        epoch: EpochNumber(1),
+        opened_at: Revision(1),
+        keys: Box::new(SigningKey::from_seed(&[7; 32]).public().into()),
+    };
+    view.publish_changes(Revision(1), &[opened]);
+    let before = resident_bytes();
+    for number in 0..REVOKED {
+        let mut random = [0; 12];
+        random[..8].copy_from_slice(&number.to_be_bytes());
+        let revoked = Change::TokenRevoked(TokenId::new(issuer, random));
+        view.publish_changes(Revision(2 + number), &[revoked]);
+    }
+    let each = resident_bytes().saturating_sub(before) / REVOKED;
+    assert!(each <= BYTES_EACH, "{each} bytes for each");
+}
+
+fn resident_bytes() -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find(|line| line.starts_with("VmRSS:"));
+    let kibibytes = line.and_then(|line| line.split_whitespace().nth(1));
+    kibibytes.unwrap().parse::<u64>().unwrap() * 1024
+}

@@ -1,0 +1,5 @@
+//! Tests of proofs through the public interface.
+
+#![cfg(test)]
+
+mod issuers;

@@ -1,0 +1,212 @@
+//! Compares the dependencies between crates with the arrows of `ARCHITECTURE.md`: a crate depends
+//! only on the crates that it may use, and a library that belongs to one crate is used in no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cargo_metadata::{Dependency, DependencyKind, Metadata};
+
+use crate::tree::metadata;
+
+/// Each crate, and the crates that it may depend on.
+const ARROWS: &[(&str, &[&str])] = &[
+    ("credential", &[]),
+    ("revocation", &["credential"]),
+    ("transparency", &["credential"]),
+    ("authority", &["credential", "revocation", "transparency"]),
+    ("activity", &["credential"]),
+    ("files", &[]),
+    ("keystore", &["files"]),
+    ("machine", &["revocation"]),
+    ("storage", &[]),
+    ("wire", &["credential"]),
+    (
+        "consensus",
+        &[
+            "authority",
+            "credential",
+            "machine",
+            "revocation",
+            "storage",
+            "transparency",
+            "wire",
+        ],
+    ),
+    (
+        "records",
+        &[
+            "activity",
+            "authority",
+            "credential",
+            "machine",
+            "revocation",
+            "transparency",
+        ],
+    ),
+    (
+        "admission",
+        &["authority", "consensus", "credential", "files", "keystore"],
+    ),
+    (
+        "server",
+        &[
+            "activity",
+            "admission",
+            "authority",
+            "consensus",
+            "credential",
+            "files",
+            "keystore",
+            "machine",
+            "records",
+            "revocation",
+            "transparency",
+            "wire",
+        ],
+    ),
+    ("client", &["credential", "files", "revocation", "wire"]),
+    ("workload", &["client", "credential"]),
+    ("console", &["client"]),
+    ("load", &[]),
+    ("backup", &["consensus", "credential", "files", "wire"]),
+    (
+        "cli",
+        &[
+            "admission",
+            "backup",
+            "client",
+            "console",
+            "credential",
+            "files",
+            "keystore",
+            "load",
+            "records",
+            "server",
+            "transparency",
+            "wire",
+            "workload",
+        ],
+    ),
+];
+
+/// Libraries that only one crate may use.
+const OWNED: &[(&str, &str)] = &[
+    ("rocksdb", "storage"),
+    ("openraft", "consensus"),
+    ("openraft-rt", "consensus"),
+    ("ed25519-dalek", "credential"),
+    ("aws-lc-sys", "credential"),
+    ("p256", "credential"),
+    ("cryptoki", "keystore"),
+];
+
+/// Crates without I/O, clocks and random numbers.
+const PURE: &[&str] = &[
+    "credential",
+    "revocation",
+    "transparency",
+    "authority",
+    "activity",
+];
+/// Libraries that these crates must not use.
+const IMPURE: &[&str] = &[
+    "tokio",
+    "rand",
+    "getrandom",
+    "chrono",
+    "time",
+    "rustix",
+    "memmap2",
+    "mio",
+];
+
+/// Whether only builds with `--cfg simulation` have this dependency.
+fn is_simulated(dependency: &Dependency) -> bool {
+    let target = dependency.target.as_ref().map(ToString::to_string);
+    target.as_deref() == Some("cfg(simulation)")
+}
+
+/// The dependencies of each crate.
+fn crates(metadata: &Metadata) -> BTreeMap<String, BTreeSet<String>> {
+    metadata
+        .workspace_packages()
+        .into_iter()
+        .filter_map(|package| {
+            let crate_name = package.name.strip_prefix("chancery-")?.to_owned();
+            let inside = package.manifest_path.parent()?.parent()?.file_name()? == "crates";
+            inside.then(|| {
+                let normal = package
+                    .dependencies
+                    .iter()
+                    .filter(|dependency| dependency.kind != DependencyKind::Development)
+                    .filter(|dependency| !is_simulated(dependency));
+                (
+                    crate_name,
+                    normal
+                        .map(|dependency| dependency.name.to_string())
+                        .collect(),
+                )
+            })
+        })
+        .collect()
+}
+
+#[test]
+fn every_crate_depends_only_on_the_crates_that_it_may() {
+    let crates = crates(&metadata());
+    let allowed: BTreeMap<&str, BTreeSet<&str>> = ARROWS
+        .iter()
+        .map(|(name, to)| (*name, to.iter().copied().collect()))
+        .collect();
+    assert_eq!(
+        crates.keys().map(String::as_str).collect::<BTreeSet<_>>(),
+        allowed.keys().copied().collect(),
+        "a crate was added or removed: change ARCHITECTURE.md and this table"
+    );
+    for (crate_name, dependencies) in &crates {
+        for other in dependencies
+            .iter()
+            .filter_map(|name| name.strip_prefix("chancery-"))
+        {
+            assert!(
+                allowed[crate_name.as_str()].contains(other),
+                "`{crate_name}` depends on `{other}`, for which ARCHITECTURE.md has no arrow"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_library_of_one_crate_is_used_in_no_other() {
+    for (crate_name, dependencies) in crates(&metadata()) {
+        for (library, owner) in OWNED {
+            assert!(
+                crate_name == *owner || !dependencies.contains(*library),
+                "`{library}` belongs to `{owner}`, and `{crate_name}` uses it"
+            );
+        }
+    }
+}
+
+#[test]
+fn pure_crates_use_no_io_clocks_or_random_numbers() {
+    for (crate_name, dependencies) in crates(&metadata()) {
+        for library in IMPURE {
+            assert!(
+                !PURE.contains(&crate_name.as_str()) || !dependencies.contains(*library),
+                "`{crate_name}` is pure, and depends on `{library}`"
+            );
+        }
+    }
+}
+
+#[test]
+fn only_the_simulator_depends_on_deliberate_mistakes() {
+    for package in metadata().workspace_packages() {
+        let mut names = package.dependencies.iter().map(|found| &found.name);
+        assert!(
+            package.name == "chancery-simulation" || !names.any(|name| name == "chancery-mutation"),
+            "`{}` depends on the mistakes of the simulator",
+            package.name
+        );
+    }
+}

@@ -1,0 +1,8 @@
+//! Checks of the source tree. They need no node, and compile none of the product.
+
+#![cfg(test)]
+
+mod arrows;
+mod fuzz_targets;
+mod parsers;
+mod tree;

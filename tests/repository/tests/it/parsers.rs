@@ -1,0 +1,489 @@
+//! Every parser has a fuzz target. The table lists every function and type that reads text or bytes
+//! under one of the usual names, with the target that runs it or the reason why none does. A parser
+//! that is missing in the table fails the test.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+};
+
+use crate::tree::{files, root};
+
+/// How a parser is tested.
+enum Run {
+    /// By this fuzz target, which has a folder in `fuzz/corpus`.
+    By(&'static str),
+    /// By no fuzz target, for this reason.
+    Not(&'static str),
+}
+use Run::{By, Not};
+
+/// The file and the name of each parser: the function, or the type that implements `FromStr` or
+/// `TryFrom`.
+const PARSERS: &[(&str, &str, Run)] = &[
+    (
+        "authority/src/settings.rs",
+        "WhenBehind",
+        Not("one of two words"),
+    ),
+    (
+        "cli/src/command/agent/grant.rs",
+        "Grant",
+        By("grant_argument"),
+    ),
+    (
+        "cli/src/command/token/inspect.rs",
+        "decode",
+        By("inspected_token"),
+    ),
+    (
+        "cli/src/command/platform/rule.rs",
+        "Rule",
+        By("platform_rule"),
+    ),
+    (
+        "cli/src/command/platform/rule.rs",
+        "Pods",
+        Not("the words of a `Rule`"),
+    ),
+    (
+        "cli/src/command/platform/rule.rs",
+        "Jobs",
+        Not("a `Rule` with one more check"),
+    ),
+    (
+        "cli/src/command/platform/people.rs",
+        "PeopleRule",
+        Not("the words of a `Rule`, with other options"),
+    ),
+    (
+        "cli/src/command/platform/operators.rs",
+        "OperatorRule",
+        Not("the words of a `Rule`, with other options"),
+    ),
+    (
+        "cli/src/tool_calls.rs",
+        "ToolCalls",
+        By("tool_calls_argument"),
+    ),
+    (
+        "client/src/samples.rs",
+        "parse",
+        Not("splits a node's lines at their last space"),
+    ),
+    ("cli/src/order.rs", "RequestId", By("request_id_argument")),
+    ("cli/src/span.rs", "Span", By("span")),
+    ("cli/src/span.rs", "Expiry", By("expiry")),
+    ("cli/src/span.rs", "Moment", By("moment")),
+    (
+        "cli/src/span.rs",
+        "Ending",
+        Not("a word, or what `expiry` reads"),
+    ),
+    ("client/src/enrolment.rs", "parse", By("enrolment")),
+    ("client/src/platform.rs", "parse", By("platform_access")),
+    ("client/src/profile.rs", "parse", By("client_profile")),
+    ("client/src/protect/bearer.rs", "parse", By("bearer")),
+    (
+        "client/src/verifier/changes.rs",
+        "decode_changes",
+        By("told_changes"),
+    ),
+    (
+        "client/src/verifier/changes.rs",
+        "decode_change",
+        By("told_changes"),
+    ),
+    (
+        "client/src/verifier/changes.rs",
+        "decode_subject",
+        By("told_changes"),
+    ),
+    (
+        "client/src/verifier/changes.rs",
+        "decode_keys",
+        By("told_changes"),
+    ),
+    (
+        "credential/src/algorithm.rs",
+        "Algorithm",
+        Not("one of two words"),
+    ),
+    (
+        "server/src/service/oauth/form.rs",
+        "parse",
+        By("oauth_form"),
+    ),
+    (
+        "workload/src/http/parameters.rs",
+        "parse",
+        By("local_parameters"),
+    ),
+    (
+        "workload/src/http/question.rs",
+        "parse",
+        By("local_question"),
+    ),
+    (
+        "workload/src/spiffe/any_host.rs",
+        "decoded_length",
+        By("named_host"),
+    ),
+    ("credential/src/p256_key.rs", "parse", By("p256_public_key")),
+    (
+        "server/src/certificates/signing_request.rs",
+        "parse",
+        By("signing_request"),
+    ),
+    ("server/src/certificates/svid.rs", "DnsName", By("dns_name")),
+    ("server/src/lasting/sealed.rs", "parse", By("sealed_key")),
+    (
+        "server/src/platforms/key_set.rs",
+        "parse",
+        By("platform_key_set"),
+    ),
+    (
+        "server/src/trust_domains/bundle.rs",
+        "parse",
+        By("trust_bundle"),
+    ),
+    (
+        "consensus/src/codec/command.rs",
+        "decode_stamped",
+        By("stamped_command"),
+    ),
+    ("consensus/src/codec/disk.rs", "decode_entry", By("entry")),
+    (
+        "consensus/src/codec/disk.rs",
+        "decode_vote",
+        By("stored_vote"),
+    ),
+    (
+        "consensus/src/codec/disk.rs",
+        "decode_log_id",
+        By("stored_log_id"),
+    ),
+    (
+        "consensus/src/codec/disk.rs",
+        "decode_applied",
+        By("applied_record"),
+    ),
+    (
+        "consensus/src/codec/history.rs",
+        "decode_history_entry",
+        By("history_entry"),
+    ),
+    (
+        "consensus/src/codec/history.rs",
+        "decode_amount",
+        By("history_amount"),
+    ),
+    (
+        "consensus/src/codec/outcome.rs",
+        "decode_outcome",
+        By("outcome"),
+    ),
+    (
+        "consensus/src/codec/outcome.rs",
+        "decode_proposal",
+        By("proposal"),
+    ),
+    ("consensus/src/codec/peer.rs", "read_append", By("append")),
+    (
+        "consensus/src/codec/peer.rs",
+        "read_appended",
+        By("appended"),
+    ),
+    (
+        "consensus/src/codec/peer.rs",
+        "read_vote_request",
+        By("vote_request"),
+    ),
+    ("consensus/src/codec/peer.rs", "read_voted", By("voted")),
+    (
+        "consensus/src/codec/peer.rs",
+        "read_transfer",
+        By("transfer"),
+    ),
+    (
+        "consensus/src/codec/peer.rs",
+        "read_transferred",
+        By("transferred"),
+    ),
+    (
+        "consensus/src/codec/peer.rs",
+        "read_state_digest",
+        By("state_digest"),
+    ),
+    (
+        "consensus/src/codec/peer.rs",
+        "read_snapshot_header",
+        By("snapshot_header"),
+    ),
+    (
+        "consensus/src/codec/raft.rs",
+        "read_log_id",
+        By("stored_log_id"),
+    ),
+    (
+        "consensus/src/codec/raft.rs",
+        "read_log_id_option",
+        By("snapshot_header"),
+    ),
+    (
+        "consensus/src/codec/raft.rs",
+        "read_vote",
+        By("stored_vote"),
+    ),
+    (
+        "consensus/src/codec/raft.rs",
+        "read_stored_membership",
+        By("applied_record"),
+    ),
+    ("consensus/src/codec/raft.rs", "read_entry", By("entry")),
+    ("consensus/src/codec/row.rs", "decode_row", By("row")),
+    (
+        "consensus/src/history/part.rs",
+        "parse",
+        Not("keys that this node wrote itself"),
+    ),
+    (
+        "consensus/src/codec/scalar.rs",
+        "parse",
+        By("stamped_command"),
+    ),
+    (
+        "consensus/src/codec/scalar.rs",
+        "parse_all",
+        By("stamped_command"),
+    ),
+    (
+        "credential/src/audience.rs",
+        "AudiencePattern",
+        By("audience_pattern"),
+    ),
+    ("credential/src/base64url.rs", "decode", By("token")),
+    (
+        "credential/src/base64url.rs",
+        "decode_array",
+        By("encoded_id"),
+    ),
+    (
+        "credential/src/base64url.rs",
+        "parse_array",
+        By("encoded_id"),
+    ),
+    (
+        "credential/src/consistency.rs",
+        "ConsistencyToken",
+        By("consistency_token"),
+    ),
+    ("credential/src/dpop.rs", "DpopTarget", By("dpop_target")),
+    ("credential/src/name.rs", "$name", By("name")),
+    (
+        "credential/src/number.rs",
+        "$name",
+        Not("a number, as the language reads it"),
+    ),
+    ("credential/src/pattern.rs", "parse", By("scope_pattern")),
+    ("credential/src/public_key.rs", "KeyId", By("encoded_id")),
+    (
+        "credential/src/public_key.rs",
+        "parse",
+        By("ed25519_public_key"),
+    ),
+    (
+        "credential/src/public_key.rs",
+        "Ed25519PublicKey",
+        By("ed25519_public_key"),
+    ),
+    (
+        "credential/src/scope.rs",
+        "ScopePattern",
+        By("scope_pattern"),
+    ),
+    ("credential/src/scope.rs", "Scopes", By("scopes")),
+    ("credential/src/spiffe.rs", "SpiffeId", By("spiffe_id")),
+    (
+        "credential/src/status_list.rs",
+        "StatusListId",
+        By("status_list_id"),
+    ),
+    ("credential/src/subject.rs", "Subject", By("subject")),
+    (
+        "credential/src/thumbprint.rs",
+        "KeyThumbprint",
+        By("key_thumbprint"),
+    ),
+    (
+        "credential/src/thumbprint.rs",
+        "CertificateThumbprint",
+        By("claims"),
+    ),
+    ("credential/src/token.rs", "parse", By("token")),
+    ("credential/src/token.rs", "decoded", By("token")),
+    ("credential/src/token_id.rs", "TokenId", By("encoded_id")),
+    ("files/src/text.rs", "decode", By("file_text")),
+    ("keystore/src/uri.rs", "TokenUri", By("token_uri")),
+    ("backup/src/place.rs", "Place", By("backup_place")),
+    ("backup/src/s3.rs", "Object", By("backup_place")),
+    (
+        "backup/src/encryption.rs",
+        "parse",
+        Not("the library's parsers, line by line"),
+    ),
+    ("admission/src/admitted.rs", "parse", By("admission")),
+    ("admission/src/document.rs", "parse", By("admission")),
+    ("admission/src/request.rs", "parse", By("node_request")),
+    (
+        "admission/src/server_names.rs",
+        "SubjectName",
+        By("address"),
+    ),
+    (
+        "server/src/caller/deadline.rs",
+        "parse",
+        By("request_deadline"),
+    ),
+    ("server/src/config.rs", "parse", By("configuration")),
+    (
+        "records/src/boot.rs",
+        "parse",
+        Not("the kernel's own words"),
+    ),
+    ("records/src/format/close.rs", "decode", By("segment_close")),
+    ("records/src/format/gap.rs", "decode", By("segment_gap")),
+    (
+        "records/src/format/header.rs",
+        "decode",
+        By("segment_header"),
+    ),
+    ("records/src/format/mark.rs", "decode", By("segment_mark")),
+    (
+        "records/src/format/record.rs",
+        "decode",
+        By("segment_record"),
+    ),
+    (
+        "records/src/format/refusals.rs",
+        "decode",
+        By("segment_refusal"),
+    ),
+    ("records/src/format/sums.rs", "decode", By("sums_header")),
+    ("records/src/sums/file.rs", "parse", By("sums")),
+    ("server/src/service/changes.rs", "Since", By("poll_place")),
+    (
+        "server/src/service/changes.rs",
+        "parse_place",
+        By("poll_place"),
+    ),
+    ("server/src/service/facts.rs", "parse", By("token_facts")),
+    (
+        "server/src/service/principals.rs",
+        "parse",
+        Not("a word and a colon, and then what `name` reads"),
+    ),
+    (
+        "server/src/service/history_filter.rs",
+        "parsed",
+        Not("what other targets read"),
+    ),
+    (
+        "storage/src/chain.rs",
+        "parse_link",
+        Not("eight bytes after two"),
+    ),
+    ("storage/src/framing.rs", "parse_types", By("record_block")),
+    (
+        "storage/src/log/form.rs",
+        "parse_entry_key",
+        By("entry_key"),
+    ),
+    ("storage/src/marker.rs", "parse", By("marker")),
+    (
+        "transparency/src/checkpoint.rs",
+        "Checkpoint",
+        By("log_checkpoint"),
+    ),
+    ("transparency/src/log_keys.rs", "LogKeys", By("log_keys")),
+    ("transparency/src/note.rs", "Note", By("signed_note")),
+    (
+        "transparency/src/note.rs",
+        "VerifierKey",
+        By("verifier_key"),
+    ),
+    ("transparency/src/proof.rs", "TlogProof", By("tlog_proof")),
+    ("storage/src/row.rs", "parse", By("row_key")),
+    ("storage/src/row.rs", "parse_key", By("row_key")),
+    ("storage/src/state/mod.rs", "parse", By("applied")),
+];
+
+/// The name of the parser that a line declares, if it declares one.
+fn declared(line: &str, in_codec: bool) -> Option<String> {
+    let word = |text: &str| {
+        let end = |c: char| !(c.is_alphanumeric() || c == '_' || c == '$');
+        text.split(end).next().unwrap_or_default().to_owned()
+    };
+    let line = line.trim_start();
+    if line.starts_with("impl")
+        && let Some((what, whose)) = line.split_once(" for ")
+        && ["FromStr", "TryFrom<&[u8]>", "TryFrom<&str>"]
+            .iter()
+            .any(|known| what.ends_with(known))
+    {
+        return Some(word(whose));
+    }
+    let (before, name) = line.split_once("fn ")?;
+    let name = word(name);
+    let is_declaration = before.is_empty() || before.starts_with("pub");
+    let is_one = name.starts_with("parse")
+        || name.starts_with("decode")
+        || (in_codec && before.starts_with("pub(crate)") && name.starts_with("read_"));
+    (is_declaration && is_one).then_some(name)
+}
+
+/// Every parser in the sources, without tests.
+fn found() -> BTreeSet<(String, String)> {
+    let mut found = BTreeSet::new();
+    for file in files(&root().join("crates")) {
+        let path = file.display().to_string();
+        let (_, within) = path.rsplit_once("crates/").unwrap();
+        let is_source = within.ends_with(".rs") && within.contains("/src/");
+        if !is_source || within.contains("/tests/") || within.contains("fuzz_targets") {
+            continue;
+        }
+        let text = fs::read_to_string(&file).unwrap();
+        let source = text
+            .lines()
+            .take_while(|line| !line.starts_with("#[cfg(test)]"));
+        let in_codec = within.contains("/codec/");
+        let names = source.filter_map(|line| declared(line, in_codec));
+        found.extend(names.map(|name| (within.to_owned(), name)));
+    }
+    found
+}
+
+#[test]
+fn every_parser_is_run_by_a_fuzz_target() {
+    let listed: BTreeMap<(String, String), &Run> = PARSERS
+        .iter()
+        .map(|(file, name, run)| (((*file).to_owned(), (*name).to_owned()), run))
+        .collect();
+    assert_eq!(listed.len(), PARSERS.len(), "one is listed twice");
+    let known: BTreeSet<_> = listed.keys().cloned().collect();
+    let found = found();
+    let new: Vec<_> = found.difference(&known).collect();
+    assert!(
+        new.is_empty(),
+        "give these a target, and list them: {new:?}"
+    );
+    let removed: Vec<_> = known.difference(&found).collect();
+    assert!(removed.is_empty(), "these no longer exist: {removed:?}");
+    let corpus = root().join("fuzz/corpus");
+    for ((file, name), run) in listed {
+        match run {
+            By(target) => assert!(corpus.join(target).is_dir(), "{file}, {name}: {target}"),
+            Not(why) => assert!(!why.is_empty(), "{file}, {name}"),
+        }
+    }
+}

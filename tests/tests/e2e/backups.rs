@@ -1,0 +1,316 @@
+//! Backups that are made while a cluster works, and the clusters that begin with them.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::Path,
+    process::Command,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use chancery_client::v1;
+use chancery_tests::{
+    agent::{Agent, add_owner, mint, register_fleet},
+    bucket::BucketServer,
+    chancery::{binary, json, run, succeed},
+    cluster::Cluster,
+    node::Node,
+    until::until,
+};
+use parking_lot::Mutex;
+
+const PROFILE: [&str; 2] = ["--profile", "profile"];
+
+/// Makes the key for backups, `backup.key` and `backup.pub`.
+fn make_key(home: &Path) {
+    succeed(home, &["backup", "key"]);
+}
+
+fn back_up(home: &Path, place: &str) -> serde_json::Value {
+    let create = ["backup", "create", place, "--for", "backup.pub"];
+    json(home, &[&create[..], &PROFILE].concat())
+}
+
+/// Restores a backup into the directory of a node that has made its request, and starts it.
+async fn restore(cluster: &mut Cluster, backup: &str, position: usize) {
+    let Node { name, address, .. } = &cluster.nodes[position];
+    let (api, peer) = (
+        cluster.nodes[position].api(),
+        cluster.nodes[position].peer(),
+    );
+    let san = address.to_string();
+    let open = ["restore", backup, "--key", "backup.key", "--ca", "ca"];
+    let node = ["--dir", name, "--name", name, "--san", &san];
+    let addresses = ["--api", &api, "--peer", &peer];
+    succeed(
+        &cluster.path(),
+        &[&open[..], &node, &addresses, &PROFILE].concat(),
+    );
+    cluster.nodes[position].start();
+    cluster.serving(position).await;
+}
+
+fn owners(home: &Path) -> BTreeSet<String> {
+    let owners = json(home, &[&["owner", "list"][..], &PROFILE].concat());
+    let owners = owners.as_array().unwrap().iter();
+    owners
+        .map(|owner| owner["name"].as_str().unwrap().to_owned())
+        .collect()
+}
+
+fn resume(home: &Path) {
+    let resume = ["resume", "everything", "--reason", "restored"];
+    succeed(home, &[&resume[..], &PROFILE].concat());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_was_acknowledged_before_a_backup_began_is_in_the_cluster_that_begins_with_it() {
+    let mut cluster = Cluster::of(3).await;
+    let home = cluster.path();
+    make_key(&home);
+    let agent = Agent::register(&cluster, "billing").await;
+    let suspended = Agent::register(&cluster, "rogue").await;
+    let suspend = ["suspend", "agent", &suspended.id, "--reason", "a test"];
+    succeed(&home, &[&suspend[..], &PROFILE].concat());
+
+    let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::default());
+    let changing = {
+        let (operator, stop) = (cluster.operator(), stop.clone());
+        let acknowledged: Arc<Mutex<BTreeSet<String>>> = Arc::clone(&acknowledged);
+        tokio::spawn(async move {
+            for number in 0.. {
+                if stop.load(Ordering::Acquire) {
+                    return;
+                }
+                let name = format!("owner-{number}");
+                add_owner(&operator, &name).await;
+                acknowledged.lock().insert(name);
+            }
+        })
+    };
+    let minting = {
+        let (client, stop) = (agent.at(&cluster, &[1, 2, 0]), stop.clone());
+        tokio::spawn(async move {
+            while !stop.load(Ordering::Acquire) {
+                mint(&client).await.unwrap();
+            }
+        })
+    };
+    until("a hundred changes were made", async || {
+        (acknowledged.lock().len() > 100).then_some(())
+    })
+    .await;
+    let before = acknowledged.lock().clone();
+    let made = back_up(&home, "under-load.age");
+    stop.store(true, Ordering::Release);
+    changing.await.unwrap();
+    minting.await.unwrap();
+    let old = mint(&agent.at(&cluster, &[0])).await.unwrap().token;
+
+    let verify = ["backup", "verify", "under-load.age", "--key", "backup.key"];
+    let verified = json(&home, &verify);
+    assert_eq!(verified["revision"], made["revision"]);
+    assert_eq!(verified["agents"], 2);
+
+    for node in &mut cluster.nodes {
+        node.kill();
+    }
+    let position = cluster.request();
+    restore(&mut cluster, "under-load.age", position).await;
+    let after = owners(&home);
+    assert!(before.is_subset(&after), "{:?}", before.difference(&after));
+
+    let client = agent.at(&cluster, &[position]);
+    let refused = mint(&client).await.unwrap_err();
+    assert_eq!(refused.reason(), Some("EVERYTHING_SUSPENDED"), "{refused}");
+    resume(&home);
+    until("the agent got tokens", async || mint(&client).await.ok()).await;
+    let refused = mint(&suspended.at(&cluster, &[position])).await;
+    assert_eq!(refused.unwrap_err().reason(), Some("AGENT_SUSPENDED"));
+    let check = [
+        "token",
+        "verify",
+        &old,
+        "--audience",
+        "https://ledger.example/v1",
+    ];
+    let judged = run(&home, &[&check[..], &PROFILE].concat());
+    assert!(!judged.status.success(), "a token of the former cluster");
+    // The history goes on, and says where the cluster comes from.
+    let about = ["history", "--about", "everything"];
+    let history = json(&home, &[&about[..], &PROFILE].concat());
+    let reasons: Vec<_> = (history.as_array().unwrap().iter())
+        .map(|entry| entry["reason"].as_str().unwrap())
+        .collect();
+    assert!(
+        reasons[1].starts_with("restored from a backup of "),
+        "{reasons:?}"
+    );
+
+    // It grows as any other.
+    let joined = cluster.join().await;
+    assert!(cluster.status(joined).await.unwrap().fresh);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_is_not_whole_is_refused_and_leaves_nothing() {
+    let mut cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    make_key(&home);
+    back_up(&home, "whole.age");
+    let whole = fs::read(home.join("whole.age")).unwrap();
+    let verify = |name: &str, key: &str| {
+        let output = run(&home, &["backup", "verify", name, "--key", key]);
+        let told = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{told}");
+        told
+    };
+
+    let mut flipped = whole.clone();
+    let middle = whole.len() - 1_000;
+    flipped[middle] ^= 1;
+    fs::write(home.join("flipped.age"), flipped).unwrap();
+    fs::write(home.join("cut.age"), &whole[..middle]).unwrap();
+    fs::write(home.join("text.age"), "a letter\r\n").unwrap();
+    fs::write(home.join("empty.age"), "").unwrap();
+    for name in ["flipped.age", "cut.age"] {
+        let told = verify(name, "backup.key");
+        assert!(
+            told.contains("damaged") || told.contains("too early"),
+            "{told}"
+        );
+    }
+    for name in ["text.age", "empty.age"] {
+        let told = verify(name, "backup.key");
+        assert!(told.contains("no backup of Chancery"), "{told}");
+    }
+    succeed(&home, &["backup", "key", "--out", "other.key"]);
+    assert!(verify("whole.age", "other.key").contains("encrypted for another"));
+
+    // A restore that fails can be repeated with a whole backup.
+    let position = cluster.request();
+    let node = &cluster.nodes[position];
+    let (api, peer, san) = (node.api(), node.peer(), node.address.to_string());
+    let restore_node = [
+        "restore",
+        "flipped.age",
+        "--key",
+        "backup.key",
+        "--ca",
+        "ca",
+    ];
+    let flags = [
+        "--dir", "n2", "--name", "n2", "--san", &san, "--api", &api, "--peer", &peer,
+    ];
+    let output = run(&home, &[&restore_node[..], &flags].concat());
+    assert_eq!(output.status.code(), Some(1));
+    let left: Vec<_> = fs::read_dir(home.join("n2"))
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .filter(|name| name.contains("data") || name.contains("admission"))
+        .collect();
+    assert!(left.is_empty(), "{left:?}");
+    cluster.nodes[0].kill();
+    restore(&mut cluster, "whole.age", position).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_in_a_bucket_is_read_back_whole_and_the_account_is_checked() {
+    let cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    make_key(&home);
+    // More than one part of an upload.
+    let operator = cluster.operator();
+    let filler = "x".repeat(250);
+    for part in 0..200 {
+        let agents = (0..128).map(|number| v1::AgentSpec {
+            description: filler.clone(),
+            ..Agent::unregistered(&format!("a/{part}/{number}"), "payments").spec()
+        });
+        if part == 0 {
+            add_owner(&operator, "payments").await;
+        }
+        register_fleet(&operator, agents.collect()).await.unwrap();
+    }
+    let server = BucketServer::start("backups").await;
+    let command = |arguments: &[&str], secret: Option<&str>| {
+        let mut command = Command::new(binary());
+        command.args(arguments).current_dir(&home);
+        command.envs(server.environment());
+        if let Some(secret) = secret {
+            command.env("AWS_SECRET_ACCESS_KEY", secret);
+        }
+        let output = command.output().unwrap();
+        let told = String::from_utf8(output.stderr).unwrap();
+        (output.status.code(), told)
+    };
+    let place = "s3://backups/daily/one.age";
+    let create = ["backup", "create", place, "--for", "backup.pub"];
+    let create = [&create[..], &PROFILE].concat();
+    let (code, told) = command(&create, Some("another"));
+    assert_eq!(code, Some(1), "{told}");
+    assert!(
+        told.contains("SignatureDoesNotMatch") && !told.contains("X-Amz"),
+        "{told}"
+    );
+    let (code, told) = command(&create, None);
+    assert_eq!(code, Some(0), "{told}");
+    let size = fs::metadata(server.file("backups", "daily/one.age"))
+        .unwrap()
+        .len();
+    assert!(size > 17 << 20, "it has one part: {size} bytes");
+    let verify = ["backup", "verify", place, "--key", "backup.key"];
+    let (code, told) = command(&verify, None);
+    assert_eq!(code, Some(0), "{told}");
+    let missing = [
+        "backup",
+        "verify",
+        "s3://backups/none",
+        "--key",
+        "backup.key",
+    ];
+    let (code, told) = command(&missing, None);
+    assert_eq!(code, Some(1));
+    assert!(told.contains("NoSuchKey"), "{told}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_goes_on_from_one_disk_of_three() {
+    let mut cluster = Cluster::of(3).await;
+    let home = cluster.path();
+    let agent = Agent::register(&cluster, "billing").await;
+    add_owner(&cluster.operator(), "the-last").await;
+    until("each node had the last change", async || {
+        let mut revisions = BTreeSet::new();
+        for position in 0..3 {
+            revisions.insert(cluster.status(position).await.ok()?.revision);
+        }
+        (revisions.len() == 1).then_some(())
+    })
+    .await;
+    for node in &mut cluster.nodes[..2] {
+        node.kill();
+        fs::remove_dir_all(node.directory()).unwrap();
+    }
+    let recover = ["recover", "--dir", "n3"];
+    let told = run(&home, &[&recover[..], &["--yes"]].concat());
+    assert_eq!(told.status.code(), Some(1), "the node still runs");
+    cluster.nodes[2].kill();
+    let told = run(&home, &recover);
+    assert_eq!(told.status.code(), Some(2), "it has to be confirmed");
+    succeed(&home, &[&recover[..], &["--yes"]].concat());
+
+    cluster.nodes[2].start();
+    cluster.serving(2).await;
+    assert!(owners(&home).contains("the-last"));
+    resume(&home);
+    let client = agent.at(&cluster, &[2]);
+    until("the agent got tokens", async || mint(&client).await.ok()).await;
+    // New nodes take the place of the lost ones.
+    let joined = cluster.join().await;
+    assert!(cluster.status(joined).await.unwrap().fresh);
+    assert!(home.join("n3/data.lineage-1").exists());
+}

@@ -1,0 +1,369 @@
+//! Certificates of agents, with TLS libraries and linters that know nothing of Chancery, and with
+//! its own verifier.
+
+mod peers;
+
+use std::{fs, path::Path, process::Command};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use chancery_client::{CertifiedKey, Identity, Verifier, VerifierConfig, WorkloadRoots, v1};
+use chancery_tests::{
+    agent::{Agent, OWNER, add_owner, mint, register},
+    chancery::succeed,
+    cluster::{Cluster, impatient},
+    https,
+    stop::suspend,
+    until::until,
+    verify::verdict_for,
+};
+use rustls::pki_types::{CertificateDer, pem::PemObject};
+use tempfile::TempDir;
+use v1::subject::Subject;
+
+use peers::PEERS;
+
+/// Two nodes that certify agents.
+async fn certifying_cluster() -> Cluster {
+    let cluster = Cluster::of(2).await;
+    certify_nodes(&cluster, 2).await;
+    cluster
+}
+
+/// Has the operator certify the issuing CAs, until all nodes have offered theirs.
+async fn certify_nodes(cluster: &Cluster, nodes: usize) {
+    let said = format!("{nodes} of {nodes} nodes certify");
+    until("all nodes certified agents", || async {
+        let arguments = [
+            "workload-root",
+            "renew",
+            "--ca",
+            "ca",
+            "--profile",
+            "profile",
+        ];
+        let renewed = chancery_tests::chancery::run(&cluster.path(), &arguments);
+        let renewed = String::from_utf8(renewed.stderr).unwrap();
+        renewed.contains(&said).then_some(())
+    })
+    .await;
+}
+
+/// The names by which agents may be reached.
+const NAMES: [&str; 2] = ["localhost", "worker.example.org"];
+
+/// An agent that may be reached by [`NAMES`].
+async fn agent(cluster: &Cluster, path: &str) -> Agent {
+    add_owner(&cluster.operator(), OWNER).await;
+    let agent = Agent::unregistered(path, OWNER);
+    let mut spec = agent.spec();
+    spec.grants.extend(NAMES.map(|name| v1::Grant {
+        audience: format!("dns:{name}"),
+        scopes: vec!["certificate".to_owned()],
+        ..v1::Grant::default()
+    }));
+    register(&cluster.operator(), spec).await.unwrap();
+    agent
+}
+
+/// Has the agent certified by the node at `position`.
+async fn certify(cluster: &Cluster, agent: &Agent, position: usize) -> CertifiedKey {
+    certify_as(cluster, agent, position, NAMES[0]).await
+}
+
+async fn certify_as(cluster: &Cluster, agent: &Agent, position: usize, name: &str) -> CertifiedKey {
+    let client = agent.at(cluster, &[position]);
+    until("the node certified the agent", || async {
+        client.certify(&[name]).await.ok()
+    })
+    .await
+}
+
+/// The directory in which an agent finds its certificate, with the revocation lists of all nodes.
+async fn directory(cluster: &Cluster, certified: &CertifiedKey) -> TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
+    write("svid.key", &certified.key);
+    write("svid.pem", &certified.chain);
+    write("workload-root.pem", &certified.root);
+    write("crl.pem", &lists(cluster).await);
+    directory
+}
+
+async fn lists(cluster: &Cluster) -> String {
+    let mut lists = String::new();
+    for node in &cluster.nodes {
+        let answer = until("the node had its list", || async {
+            let answer = https::get(&node.api(), &cluster.root(), None, "/v1/crl.pem").await;
+            (answer.status == 200).then_some(answer)
+        });
+        lists += &answer.await.body;
+    }
+    lists
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn others_accept_an_agent_by_the_root_alone_and_refuse_it_once_the_list_names_it() {
+    let cluster = certifying_cluster().await;
+    let (bad, good) = (agent(&cluster, "bad").await, agent(&cluster, "good").await);
+    let bad_home = directory(&cluster, &certify(&cluster, &bad, 1).await).await;
+    let good_home = directory(&cluster, &certify(&cluster, &good, 0).await).await;
+    let address = cluster.nodes[0].address;
+    for (name, connect) in PEERS {
+        connect(bad_home.path(), address).unwrap_or_else(|why| panic!("{name}: {why}"));
+    }
+
+    suspend(&cluster.operator(), Subject::Agent(bad.id.clone())).await;
+    let lists = lists(&cluster).await;
+    for home in [&bad_home, &good_home] {
+        fs::write(home.path().join("crl.pem"), &lists).unwrap();
+    }
+    for (name, connect) in PEERS {
+        let refused = connect(bad_home.path(), address);
+        assert!(refused.is_err(), "{name} accepts it: {refused:?}");
+        connect(good_home.path(), address).unwrap_or_else(|why| panic!("{name}: {why}"));
+    }
+}
+
+/// SPIFFE Trust Domain and Bundle §4.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_bundle_has_what_another_trust_domain_verifies_agents_by() {
+    let cluster = certifying_cluster().await;
+    let agent = agent(&cluster, "traveller").await;
+    let certified = certify(&cluster, &agent, 0).await;
+    let api = cluster.nodes[0].api();
+    let answer = https::get(&api, &cluster.root(), None, "/v1/bundle.json").await;
+    let bundle: serde_json::Value = serde_json::from_str(&answer.body).unwrap();
+    assert!(bundle["spiffe_sequence"].is_u64() && bundle["spiffe_refresh_hint"].is_u64());
+    let keys = bundle["keys"].as_array().unwrap();
+    let of = |purpose: &str| {
+        keys.iter()
+            .filter(|key| key["use"] == purpose)
+            .collect::<Vec<_>>()
+    };
+    let [authority] = of("x509-svid")[..] else {
+        panic!("{bundle}");
+    };
+    let root = CertificateDer::from_pem_slice(certified.root.as_bytes()).unwrap();
+    assert_eq!(authority["x5c"][0], STANDARD.encode(&root));
+    let tokens = of("jwt-svid");
+    assert!(!tokens.is_empty() && tokens.iter().all(|key| key["alg"] == "ES256"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_crashed_still_lists_what_it_had_just_certified() {
+    let mut cluster = certifying_cluster().await;
+    let agent = agent(&cluster, "worker").await;
+    let certified = certify(&cluster, &agent, 0).await;
+    cluster.nodes[0].kill();
+    cluster.start(0);
+    cluster.serving(0).await;
+    let address = cluster.nodes[0].address;
+    for certified in [&certified, &certify(&cluster, &agent, 0).await] {
+        let home = directory(&cluster, certified).await;
+        peers::openssl(home.path(), address).unwrap();
+    }
+    suspend(&cluster.operator(), Subject::Agent(agent.id.clone())).await;
+    // A list is made once a second at most.
+    let refused = until("the list named it", || async {
+        let home = directory(&cluster, &certified).await;
+        peers::openssl(home.path(), address).err()
+    })
+    .await;
+    assert!(refused.contains("certificate revoked"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_cut_off_signs_no_list() {
+    let mut cluster = certifying_cluster().await;
+    lists(&cluster).await;
+    cluster.nodes[0].kill();
+    let (api, root) = (cluster.nodes[1].api(), cluster.root());
+    let list = || https::get(&api, &root, None, "/v1/crl.pem");
+    let refused = until("the node that was left refused its list", || async {
+        Some(list().await).filter(|answer| answer.status == 503)
+    });
+    let refused = refused.await;
+    assert!(refused.body.contains("recent"), "{}", refused.body);
+    cluster.start(0);
+    cluster.serving(0).await;
+    lists(&cluster).await;
+}
+
+/// The certificate is all that the program has, as behind a proxy that keeps the keys.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_mints_with_its_certificate_until_it_is_stopped() {
+    let cluster = certifying_cluster().await;
+    let agent = agent(&cluster, "worker").await;
+    let certified = certify(&cluster, &agent, 0).await;
+    let identity = || Identity::from_pem(&certified.key, Some(&certified.chain)).unwrap();
+    for node in [0, 1] {
+        let holder = cluster.client(&[node], Some(identity()), impatient());
+        let minted = mint(&holder).await.unwrap();
+        let why = verdict_for(&cluster, 0, &identity(), &minted.token, "").await;
+        assert_eq!(why, None);
+    }
+    // The connection stays open, and the agent may go on with its own key.
+    let holder = cluster.client(&[0], Some(identity()), impatient());
+    mint(&holder).await.unwrap();
+    let arguments = ["revoke", "agent", &agent.id, "--reason", "a test"];
+    succeed(
+        &cluster.path(),
+        &[&arguments[..], &["--profile", "profile"]].concat(),
+    );
+    let refused = mint(&holder).await.unwrap_err();
+    assert_eq!(refused.reason(), Some("CERTIFICATE_REVOKED"), "{refused}");
+    mint(&agent.at(&cluster, &[0])).await.unwrap();
+
+    let next = certify(&cluster, &agent, 0).await;
+    let next = Identity::from_pem(&next.key, Some(&next.chain)).unwrap();
+    let holder = cluster.client(&[0], Some(next), impatient());
+    mint(&holder).await.unwrap();
+    suspend(&cluster.operator(), Subject::Agent(agent.id.clone())).await;
+    let refused = mint(&holder).await.unwrap_err();
+    assert_eq!(refused.reason(), Some("AGENT_SUSPENDED"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_verifier_of_ours_learns_at_once_that_an_agent_was_stopped() {
+    let cluster = certifying_cluster().await;
+    let agent = agent(&cluster, "worker").await;
+    let certified = certify(&cluster, &agent, 0).await;
+    let verifier = Verifier::follow(&cluster.operator(), VerifierConfig::default());
+    verifier
+        .ready(std::time::Duration::from_secs(30))
+        .await
+        .unwrap();
+    let roots = WorkloadRoots::from_pem(&certified.root).unwrap();
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(certified.chain.as_bytes())
+        .collect::<Result<_, _>>()
+        .unwrap();
+    let accepted = verifier.verify_certificate(&chain, &roots).await.unwrap();
+    assert_eq!(accepted.claims.sub.to_string(), agent.id);
+
+    let operator = cluster.operator();
+    suspend(&operator, Subject::Agent(agent.id.clone())).await;
+    until("the verifier refused it", || async {
+        verifier.verify_certificate(&chain, &roots).await.err()
+    })
+    .await;
+    // Another cluster's root does not help.
+    let foreign = WorkloadRoots::from_pem(&cluster.root()).unwrap();
+    let refused = verifier.verify_certificate(&chain, &foreign).await;
+    assert!(
+        matches!(refused, Err(chancery_client::Rejected::Untrusted(_))),
+        "{refused:?}"
+    );
+}
+
+/// Findings that are meant. pkilint knows no scheme but those of the web in a URI.
+const MEANT: [&str; 1] = ["pkix.invalid_uri_syntax"];
+
+fn lint(command: &mut Command) -> Vec<String> {
+    let output = command.output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    let findings = text.lines().filter(|line| {
+        let is_finding = [
+            "(ERROR)",
+            "(FATAL)",
+            "(WARNING)",
+            r#""error""#,
+            r#""fatal""#,
+        ];
+        is_finding.iter().any(|word| line.contains(word))
+    });
+    findings
+        .filter(|line| !MEANT.iter().any(|meant| line.contains(meant)))
+        .map(str::to_owned)
+        .collect()
+}
+
+fn lint_certificate(home: &Path, file: &str) {
+    let file = home.join(file);
+    let pkilint = peers::tool("python/bin/lint_pkix_cert");
+    let found = lint(
+        Command::new(pkilint)
+            .args(["lint", "-s", "WARNING"])
+            .arg(&file),
+    );
+    assert_eq!(found, Vec::<String>::new(), "pkilint, {}", file.display());
+    // The rules of RFCs; the others are for certificates that browsers trust.
+    let sources = "RFC3279,RFC5280,RFC5480,RFC5891,RFC8813";
+    let zlint = Command::new(peers::tool("zlint"))
+        .args(["-pretty", "-includeSources", sources])
+        .arg(&file)
+        .output()
+        .unwrap();
+    let found: serde_json::Value = serde_json::from_slice(&zlint.stdout).unwrap();
+    let found = found.as_object().unwrap();
+    assert!(found.len() > 50, "{} rules were checked", found.len());
+    let is_bad = |result: &serde_json::Value| result == "error" || result == "fatal";
+    let found: Vec<_> = found
+        .iter()
+        .filter(|(_, it)| is_bad(&it["result"]))
+        .collect();
+    assert!(found.is_empty(), "zlint, {}: {found:?}", file.display());
+}
+
+/// Writes each part of a PEM text to a file of its own.
+fn split(home: &Path, text: &str, name: &str) -> Vec<String> {
+    let parts = text.split_inclusive("-----BEGIN ").skip(1).enumerate();
+    let write = |(number, part): (usize, &str)| {
+        let file = format!("{name}-{number}.pem");
+        let part = part.trim_end_matches("-----BEGIN ");
+        fs::write(home.join(&file), format!("-----BEGIN {part}")).unwrap();
+        file
+    };
+    parts.map(write).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn linters_find_nothing_in_certificates_and_lists() {
+    let cluster = certifying_cluster().await;
+    let agent = agent(&cluster, "worker").await;
+    let home = directory(&cluster, &certify_as(&cluster, &agent, 0, NAMES[1]).await).await;
+    suspend(&cluster.operator(), Subject::Agent(agent.id.clone())).await;
+    let read = |name: &str| fs::read_to_string(home.path().join(name)).unwrap();
+    let certificates = [
+        split(home.path(), &read("svid.pem"), "certificate"),
+        split(home.path(), &read("workload-root.pem"), "root"),
+    ];
+    assert_eq!(certificates.concat().len(), 3);
+    for file in certificates.concat() {
+        lint_certificate(home.path(), &file);
+    }
+    let lists = split(home.path(), &lists(&cluster).await, "list");
+    assert_eq!(lists.len(), 4, "its own and the root's, of two nodes");
+    for file in lists {
+        let pkilint = peers::tool("python/bin/lint_crl");
+        let found = lint(
+            Command::new(pkilint)
+                .args(["lint", "-t", "CRL", "-p", "PKIX", "-s", "WARNING"])
+                .arg(home.path().join(&file)),
+        );
+        assert_eq!(found, Vec::<String>::new(), "{file}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_is_certified_for_granted_names_only_and_not_after_its_suspension() {
+    let cluster = certifying_cluster().await;
+    let agent = agent(&cluster, "worker").await;
+    certify(&cluster, &agent, 0).await;
+    let client = agent.at(&cluster, &[0, 1]);
+    let refused = client.certify(&["ledger.internal"]).await.unwrap_err();
+    assert_eq!(refused.reason(), Some("NOT_GRANTED"), "{refused}");
+    let home = cluster.path();
+    let id = agent.id.clone();
+    let arguments = [
+        "suspend",
+        "agent",
+        &id,
+        "--reason",
+        "a test",
+        "--profile",
+        "profile",
+    ];
+    succeed(&home, &arguments);
+    let refused = client.certify(&[]).await.unwrap_err();
+    assert_eq!(refused.reason(), Some("AGENT_SUSPENDED"), "{refused}");
+}

@@ -1,0 +1,64 @@
+//! `chancery bench` sends the requests of real clients, and everything that it registers expires.
+
+use chancery_tests::{
+    chancery::{json, run},
+    cluster::Cluster,
+};
+
+use super::shell::stderr;
+
+const SHORT: [&str; 6] = [
+    "--for",
+    "300ms",
+    "--warm-up",
+    "50ms",
+    "--profile",
+    "profile",
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_kind_of_load_is_answered_and_its_cost_is_reported() {
+    let cluster = Cluster::of(1).await;
+    let home = cluster.path();
+    let loads: [&[&str]; 11] = [
+        &["mint"],
+        &["mint", "--stream"],
+        &["mint", "--rate", "200"],
+        &["check"],
+        &["check", "--batch", "100", "--facts"],
+        &["echo", "--batch", "100"],
+        &["verify"],
+        &["register"],
+        &["suspend"],
+        &["nothing"],
+        &["fleet", "--agents", "20", "--rate", "200"],
+    ];
+    for load in loads {
+        let report = json(&home, &[&["bench"], load, &SHORT[..]].concat());
+        assert!(
+            report["answered"].as_u64().unwrap() > 0,
+            "{load:?}: {report}"
+        );
+        assert_eq!(report["failed"], serde_json::json!({}), "{load:?}");
+        assert!(report["node_cpu_us"].as_f64().unwrap() > 0.0, "{load:?}");
+        assert!(report["delay_us"]["p50"].as_u64().unwrap() > 0, "{load:?}");
+    }
+    let page = json(&home, &["agent", "list", "--profile", "profile"]);
+    let agents = page.as_array().unwrap();
+    assert!(!agents.is_empty());
+    for agent in agents {
+        assert!(!agent["expires_at"].is_null(), "it expires: {agent}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_impossible_load_is_refused_and_its_option_named() {
+    let cluster = Cluster::of(1).await;
+    let home = cluster.path();
+    let output = run(
+        &home,
+        &[&["bench", "mint", "--rate", "0"], &SHORT[..]].concat(),
+    );
+    assert_eq!(output.status.code(), Some(2));
+    assert!(stderr(&output).contains("--rate"), "{}", stderr(&output));
+}

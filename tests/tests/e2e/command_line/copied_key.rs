@@ -1,0 +1,214 @@
+//! A directory with an agent's key that is copied to another machine.
+
+use std::{
+    fs,
+    path::Path,
+    process::{Child, Command},
+};
+
+use chancery_tests::until::until;
+
+use super::{
+    dev::Dev,
+    shell::stderr,
+    short_way::{AUDIENCE, begin, chancery, file, is_accepted, run, succeed},
+};
+
+/// A program that goes on with the key of a directory until the test ends.
+struct Program(Child);
+
+impl Program {
+    fn start(home: &Path, directory: &str) -> Self {
+        let script = "echo >$0.started; while [ -e $0.started ]; do sleep 0.05; done";
+        let arguments = ["agent", "run", "billing", "--dir", directory, "--"];
+        let program = ["sh", "-c", script, directory];
+        let mut command = chancery(home, &[&arguments[..], &program].concat());
+        Self(command.env_remove("CHANCERY_PROFILE").spawn().unwrap())
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn enrol(home: &Path, directory: &str) {
+    let secret = format!("{directory}.secret");
+    succeed(home, &["agent", "secret", "billing", "--out", &secret]);
+    succeed(home, &["agent", "enrol", &secret, directory]);
+}
+
+/// Copies the directory `own`.
+fn copy(home: &Path) {
+    let mut copy = Command::new("cp");
+    let copied = copy.args(["-r", "own", "copy"]).current_dir(home).status();
+    assert!(copied.unwrap().success());
+}
+
+/// Mints a token with the key of a directory.
+fn token(home: &Path, directory: &str) {
+    let mint = ["token", "mint", "--profile", directory, "--bearer"];
+    let wanted = ["--audience", AUDIENCE, "--scope", "tools:call"];
+    let minted = succeed(home, &[&mint[..], &wanted].concat());
+    fs::write(home.join("token"), minted).unwrap();
+}
+
+/// The last run that the cluster has confirmed to a directory.
+fn last_run(home: &Path, directory: &str) -> Option<u64> {
+    let kept = fs::read_to_string(home.join(directory).join("last-run.json")).ok()?;
+    let kept: serde_json::Value = serde_json::from_str(&kept).unwrap();
+    kept["next"]
+        .is_null()
+        .then(|| kept["confirmed"].as_u64().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_whose_key_was_copied_finds_the_copy() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let _dev: Dev = begin(home).await;
+    enrol(home, "own");
+    enrol(home, "neighbour");
+    token(home, "own");
+    let _own = Program::start(home, "own");
+    let first = until("the program had begun", || async { last_run(home, "own") }).await;
+
+    // Another program with the same directory is no copy.
+    let other = Program::start(home, "own");
+    until("the other had begun", || async {
+        last_run(home, "own").filter(|run| *run != first)
+    })
+    .await;
+    drop(other);
+    assert!(is_accepted(home, "token"));
+
+    copy(home);
+    let _copy = Program::start(home, "copy");
+    file(home, "copy.started").await;
+    until("the copy was found", || async {
+        (!is_accepted(home, "token")).then_some(())
+    })
+    .await;
+    let history = succeed(home, &["history", "--output", "json"]);
+    let both = "there is a copy of its key: used from 127.0.0.1, and now from 127.0.0.1";
+    assert!(history.contains(both), "{history}");
+    token(home, "neighbour");
+    assert!(is_accepted(home, "token"));
+
+    // The first program goes on with a new key, and the copy with one that is nobody's.
+    let instances = succeed(home, &["agent", "instances", "billing", "--output", "json"]);
+    let instances: serde_json::Value = serde_json::from_str(&instances).unwrap();
+    let is_stopped = |instance: &&serde_json::Value| instance["suspended"] == true;
+    let stopped = instances
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(is_stopped)
+        .unwrap();
+    let number = stopped["number"].to_string();
+    succeed(
+        home,
+        &["agent", "end-instance", &number, "--reason", "copied"],
+    );
+    succeed(
+        home,
+        &["agent", "run", "billing", "--dir", "own", "--", "true"],
+    );
+    token(home, "own");
+    assert!(is_accepted(home, "token"));
+    let mint = ["token", "mint", "--profile", "copy", "--bearer"];
+    let refused = run(
+        home,
+        &[
+            &mint[..],
+            &["--audience", AUDIENCE, "--scope", "tools:call"],
+        ]
+        .concat(),
+    );
+    assert!(
+        stderr(&refused).contains("UNKNOWN_KEY"),
+        "{}",
+        stderr(&refused)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_call_with_a_copy_of_an_exclusive_key_stops_the_instance() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let _dev: Dev = begin(home).await;
+    // Programs that it starts may use the key.
+    let script = "\"$0\" whoami && cp -r \"$CHANCERY_PROFILE\" copy && echo >copied; \
+                  while [ -e copied ]; do sleep 0.05; done";
+    let binary = chancery_tests::chancery::binary();
+    let arguments = [
+        "agent",
+        "run",
+        "billing",
+        "--exclusive",
+        "--",
+        "sh",
+        "-c",
+        script,
+    ];
+    let arguments = [&arguments[..], &[binary.to_str().unwrap()]].concat();
+    let _own = Program(chancery(home, &arguments).spawn().unwrap());
+    file(home, "copied").await;
+
+    let thief = run(home, &["whoami", "--profile", "copy"]);
+    assert!(stderr(&thief).contains("KEY_COPIED"), "{}", stderr(&thief));
+    until("the instance was suspended", || async {
+        let listed = succeed(home, &["agent", "instances", "billing", "--output", "json"]);
+        let listed: serde_json::Value = serde_json::from_str(&listed).unwrap();
+        (listed[0]["suspended"] == true).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_exclusive_key_that_is_kept_serves_one_run_after_the_other_and_no_copy() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let _dev: Dev = begin(home).await;
+    let binary = chancery_tests::chancery::binary();
+    let run_once = || {
+        let arguments = [
+            "agent",
+            "run",
+            "billing",
+            "--exclusive",
+            "--dir",
+            "own",
+            "--",
+        ];
+        let program = [binary.to_str().unwrap(), "whoami", "--output", "json"];
+        let who = succeed(home, &[&arguments[..], &program].concat());
+        serde_json::from_str::<serde_json::Value>(&who).unwrap()["instance"].clone()
+    };
+    let first = run_once();
+    assert!(first.is_u64(), "{first}");
+    assert_eq!(run_once(), first, "the next run is the same instance");
+
+    let arguments = [
+        "agent",
+        "run",
+        "billing",
+        "--exclusive",
+        "--dir",
+        "own",
+        "--",
+    ];
+    let script = "echo >running; while [ -e running ]; do sleep 0.05; done";
+    let program = chancery(home, &[&arguments[..], &["sh", "-c", script]].concat());
+    let running = Program({ program }.spawn().unwrap());
+    file(home, "running").await;
+    let second = run(home, &[&arguments[..], &["true"]].concat());
+    assert!(stderr(&second).contains("to itself"), "{}", stderr(&second));
+    drop(running);
+
+    copy(home);
+    let thief = run(home, &["whoami", "--profile", "copy"]);
+    assert!(stderr(&thief).contains("KEY_COPIED"), "{}", stderr(&thief));
+}

@@ -1,0 +1,316 @@
+//! `chancery dev`, and the commands that it and the README show.
+
+use std::{
+    collections::BTreeMap,
+    ffi::OsString,
+    fs::{self, File},
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::{Child, Command, Output, Stdio},
+};
+
+use chancery_tests::{
+    chancery::{binary, succeed},
+    until::until,
+};
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::{
+    health::get,
+    shell::{free_addresses, stderr},
+};
+
+/// A process of `chancery dev`, on ports of its own.
+pub struct Dev {
+    process: Child,
+    home: PathBuf,
+    admin: String,
+}
+
+impl Dev {
+    /// Starts it in `home`, with `directory` as its argument, and waits until it has printed its
+    /// instructions.
+    async fn start(home: &Path, directory: Option<&str>) -> Self {
+        Self::start_with(home, directory, &BTreeMap::new()).await
+    }
+
+    /// Like [`Self::start`], with further environment variables.
+    pub async fn start_with(
+        home: &Path,
+        directory: Option<&str>,
+        environment: &BTreeMap<&'static str, OsString>,
+    ) -> Self {
+        let [api, peer, admin] = free_addresses();
+        let mut command = Command::new(binary());
+        command.arg("dev").args(directory);
+        let exists = directory.is_some_and(|directory| home.join(directory).exists());
+        if !exists {
+            command
+                .args(["--api-port", &api.port().to_string()])
+                .args(["--peer-port", &peer.port().to_string()])
+                .args(["--admin-port", &admin.port().to_string()]);
+        }
+        command
+            .current_dir(home)
+            .env("TMPDIR", home)
+            .env_remove("CHANCERY_PROFILE")
+            .envs(environment)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(File::create(home.join("dev.log")).unwrap());
+        let mut dev = Self {
+            process: command.spawn().unwrap(),
+            home: home.to_owned(),
+            admin: admin.to_string(),
+        };
+        until("chancery dev had printed its instructions", || {
+            let ended = dev.process.try_wait().unwrap();
+            assert!(ended.is_none(), "it ended: {}", dev.log());
+            let is_printed = dev.log().contains("Ctrl-C ends it.");
+            async move { is_printed.then_some(()) }
+        })
+        .await;
+        dev
+    }
+
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.home.join("dev.log")).unwrap()
+    }
+
+    /// The commands that it printed.
+    fn guide(&self) -> String {
+        let log = self.log();
+        let (_, guide) = log.split_once("In another terminal:\n").unwrap();
+        let (guide, _) = guide.split_once("Ctrl-C ends it.").unwrap();
+        guide.to_owned()
+    }
+
+    /// Stops it with SIGTERM, and returns its exit code.
+    pub fn stop(&mut self) -> Option<i32> {
+        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
+        self.process.wait().unwrap().code()
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// Runs `chancery dev`, which has to fail with `code`, and returns its error output.
+fn fails(home: &Path, code: i32, arguments: &[&str]) -> String {
+    let arguments = [&["dev"], arguments].concat();
+    let output = chancery_tests::chancery::run(home, &arguments);
+    let text = stderr(&output);
+    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {text}");
+    text
+}
+
+/// Runs a shell script, which ends at the first failure.
+fn run_script(home: &Path, script: &str, profile: Option<&str>) -> Output {
+    let beside = binary().parent().unwrap().display().to_string();
+    let path = format!("{beside}:{}", std::env::var("PATH").unwrap());
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-e", "-c", script])
+        .current_dir(home)
+        .env("PATH", path)
+        .env_remove("CHANCERY_PROFILE");
+    shell.envs(profile.map(|profile| ("CHANCERY_PROFILE", profile)));
+    shell.output().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_commands_that_dev_prints_work_and_a_restart_keeps_the_data() {
+    let home = tempfile::tempdir().unwrap();
+    // The space in the name has to be quoted in the printed commands.
+    let mut dev = Dev::start(home.path(), Some("my cluster")).await;
+    let (status, body) = get(&dev.admin, "/readyz").unwrap();
+    assert_eq!(status, 200, "no other node has an older issuer: {body}");
+
+    let guide = dev.guide();
+    let commands = guide.matches("  chancery ").count();
+    assert!(commands >= 7, "{guide}");
+    let output = run_script(home.path(), &guide, None);
+    assert!(output.status.success(), "{guide}\n{}", stderr(&output));
+    assert_eq!(dev.stop(), Some(0), "{}", dev.log());
+
+    let mut again = Dev::start(home.path(), Some("my cluster")).await;
+    let list = "chancery owner list --output json";
+    let output = run_script(home.path(), list, Some("my cluster/profile"));
+    let owners = String::from_utf8_lossy(&output.stdout);
+    assert!(owners.contains("payments"), "{owners}{}", stderr(&output));
+    assert_eq!(again.stop(), Some(0), "{}", again.log());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dev_creates_no_files_when_it_cannot_serve() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let [api, peer, admin] = free_addresses().map(|address| address.port().to_string());
+    let ports = |api, peer, admin| {
+        let mut ports = vec!["d", "--api-port", api, "--peer-port", peer];
+        ports.extend(["--admin-port", admin]);
+        ports
+    };
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let occupied = listener.local_addr().unwrap().port().to_string();
+    let message = fails(home, 1, &ports(&api, &peer, &occupied));
+    assert!(
+        message.contains("--admin-port") && message.contains(&occupied),
+        "{message}"
+    );
+    let message = fails(home, 2, &ports(&api, &api, &admin));
+    assert!(message.contains("each has to be another"), "{message}");
+    assert!(!home.join("d").exists(), "no directory was created");
+
+    let mut dev = Dev::start(home, Some("d")).await;
+    let message = fails(home, 2, &["d", "--api-port", &occupied]);
+    assert!(message.contains("d/node/node.toml"), "{message}");
+    let message = fails(home, 1, &["d"]);
+    assert!(message.contains("running already?"), "{message}");
+    assert_eq!(dev.stop(), Some(0), "{}", dev.log());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_commands_of_the_readme_work_as_shown() {
+    let readme = page("README.md");
+    let [begin, short, register, stop] = &examples(&readme, "## Try it")[..] else {
+        panic!("the README shows four examples");
+    };
+    let first = begin.commands.last().unwrap();
+    assert!(first.starts_with("chancery dev ./cluster "), "{first}");
+
+    let home = tempfile::tempdir().unwrap();
+    let mut dev = Dev::start(home.path(), Some("./cluster")).await;
+    let commands = [&short.commands[..], &register.commands[..]].concat();
+    let output = run_script(home.path(), &commands.join("\n"), None);
+    assert!(output.status.success(), "{}", stderr(&output));
+    let example = binary().with_file_name("examples").join("mint_and_verify");
+    let output = Command::new(example).current_dir(home.path()).output();
+    let output = output.expect("the example: `make test` builds it, and `cargo build --examples`");
+    let shown = String::from_utf8_lossy(&output.stdout);
+    let expected = "spiffe://dev.internal/billing may ledger:read\n";
+    assert_eq!(shown, expected, "{}", stderr(&output));
+
+    let (last, middle) = stop.commands.split_last().unwrap();
+    let profile = Some("./cluster/profile");
+    let output = run_script(home.path(), &middle.join("\n"), profile);
+    assert!(output.status.success(), "{}", stderr(&output));
+    let output = run_script(home.path(), last, profile);
+    assert_eq!(output.status.code(), Some(3), "{}", stderr(&output));
+    let message = stderr(&output);
+    assert!(message.starts_with(&stop.answer), "{message}");
+
+    assert_eq!(dev.stop(), Some(0), "{}", dev.log());
+}
+
+/// The README's program is the example, which is compiled and run.
+#[test]
+fn the_program_of_the_readme_is_the_example() {
+    let readme = page("README.md");
+    let (_, program) = readme.split_once("```rust\n").unwrap();
+    let (program, _) = program.split_once("```").unwrap();
+    let words = |text: &str| text.split_whitespace().collect::<String>();
+    let example = words(&page("crates/client/examples/mint_and_verify.rs"));
+    for line in program.lines().filter(|line| !line.is_empty()) {
+        assert!(example.contains(&words(line)), "{line}");
+    }
+}
+
+/// A console example on a page: its commands, and the output of the last one.
+struct Example {
+    commands: Vec<String>,
+    answer: String,
+}
+
+fn page(name: &str) -> String {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    fs::read_to_string(root.join(name)).unwrap()
+}
+
+/// The console examples in a section of a page.
+fn examples(page: &str, heading: &str) -> Vec<Example> {
+    let (_, section) = page.split_once(heading).unwrap();
+    let section = section.split("\n## ").next().unwrap();
+    let parts = section.split("```console\n").skip(1);
+    parts
+        .map(|part| Example::of(part.split_once("```").unwrap().0))
+        .collect()
+}
+
+impl Example {
+    fn of(text: &str) -> Self {
+        let mut commands: Vec<String> = Vec::new();
+        let mut answer = String::new();
+        for line in text.lines() {
+            match (line.strip_prefix("$ "), commands.last_mut()) {
+                (Some(command), _) => commands.push(command.to_owned()),
+                (None, Some(command)) if command.ends_with('\\') => {
+                    command.push('\n');
+                    command.push_str(line);
+                }
+                (None, _) => answer.push_str(line),
+            }
+        }
+        Self { commands, answer }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dev_creates_the_same_files_as_the_commands_for_operators() {
+    let home = tempfile::tempdir().unwrap();
+    let mut dev = Dev::start(home.path(), Some("dev")).await;
+    assert_eq!(dev.stop(), Some(0), "{}", dev.log());
+
+    let by_hand = home.path().join("by-hand");
+    fs::create_dir(&by_hand).unwrap();
+    let request = "node request --dir node --name n --api 127.0.0.1:1 --peer 127.0.0.1:2";
+    let init = "init --request node/request.json --san 127.0.0.1 --trust-domain dev.internal \
+                --issuer-url https://dev.internal --operator o --ca ca --profile profile \
+                --admission node.admission.json";
+    let join = "join --dir node node.admission.json";
+    for command in [request, init, join] {
+        succeed(&by_hand, &command.split_whitespace().collect::<Vec<_>>());
+    }
+    assert_eq!(modes(&home.path().join("dev")), modes(&by_hand));
+}
+
+/// The permissions of every file, except for those that a running cluster has.
+fn modes(directory: &Path) -> BTreeMap<PathBuf, u32> {
+    let written = [
+        "node/data",
+        "node/data.reached",
+        "node/records",
+        "node/issuing-ca.key",
+        "node/checkpoint.key",
+        "ca/workload-root.key",
+        "ca/workload-root.pem",
+    ]
+    .map(|path| directory.join(path));
+    let files = chancery_tests::trace::files(directory);
+    let is_written = |file: &PathBuf| written.iter().any(|path| file.starts_with(path));
+    let files = files.into_iter().filter(|file| !is_written(file));
+    files
+        .map(|file| {
+            let mode = fs::metadata(&file).unwrap().permissions().mode() & 0o777;
+            (file.strip_prefix(directory).unwrap().to_owned(), mode)
+        })
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dev_without_a_directory_leaves_no_files() {
+    let home = tempfile::tempdir().unwrap();
+    let mut dev = Dev::start(home.path(), None).await;
+    let guide = dev.guide();
+    let export = format!("export CHANCERY_PROFILE={}/", home.path().display());
+    assert!(guide.contains(&export), "{guide}");
+    assert_eq!(dev.stop(), Some(0), "{}", dev.log());
+    let left = fs::read_dir(home.path())
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name());
+    assert_eq!(left.collect::<Vec<_>>(), ["dev.log"]);
+}

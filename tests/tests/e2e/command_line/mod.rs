@@ -1,0 +1,25 @@
+//! The `chancery` binary as users and programs see it: its output, its exit codes, the files that
+//! it writes, and a node's health and metrics.
+
+mod applying;
+mod bench;
+mod changing;
+mod copied_key;
+mod dev;
+mod exit_codes;
+mod file_readers;
+mod health;
+mod hostile_text;
+mod logging;
+mod newcomer;
+mod private_files;
+mod reading;
+mod released;
+mod renewal;
+mod saved_files;
+mod shell;
+mod short_way;
+mod signals;
+mod surroundings;
+mod watching;
+mod workload;

@@ -1,0 +1,197 @@
+//! A server certificate is renewed while its node serves, and a node rejoins with a new admission.
+
+use std::{
+    fs,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use chancery_admission::{Admission, Root};
+use chancery_tests::{
+    chancery::{json, run, succeed},
+    cluster::Cluster,
+    node::Node,
+    peer::handshake,
+    until::until,
+};
+use rustls::{
+    ClientConfig, RootCertStore,
+    pki_types::{CertificateDer, ServerName, pem::PemObject},
+};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use super::shell::stderr;
+
+/// The certificate that a node sends to clients.
+async fn served(node: &Node, root: &str) -> CertificateDer<'static> {
+    let mut roots = RootCertStore::empty();
+    let root = CertificateDer::from_pem_slice(root.as_bytes()).unwrap();
+    roots.add(root).unwrap();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let tcp = TcpStream::connect(node.api()).await.unwrap();
+    let name = ServerName::try_from(node.address.to_string()).unwrap();
+    let connector = TlsConnector::from(Arc::new(config));
+    let tls = connector.connect(name, tcp).await.unwrap();
+    let (_, session) = tls.get_ref();
+    session.peer_certificates().unwrap()[0].clone().into_owned()
+}
+
+fn serial(certificate: &CertificateDer<'_>) -> String {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).unwrap();
+    parsed.raw_serial_as_string()
+}
+
+/// The arguments of `node renew`, for a node with the admission `former`.
+fn renew<'a>(san: &'a str, former: &'a str, renewed: &'a str) -> Vec<&'a str> {
+    let mut arguments = vec!["node", "renew", former, "--san", san, "--ca", "ca"];
+    arguments.extend(["--admission", renewed]);
+    arguments
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renewed_certificate_is_served_without_a_restart() {
+    let cluster = Cluster::of(1).await;
+    let (home, root, node) = (cluster.path(), cluster.root(), &cluster.nodes[0]);
+    let san = node.address.to_string();
+    let before = served(node, &root).await;
+
+    let renewed = json(&home, &renew(&san, "n1.admission", "n1.renewed"));
+    assert_eq!(
+        (&renewed["node"], &renewed["name"]),
+        (&1.into(), &"n1".into())
+    );
+    let joined = json(&home, &["join", "--dir", "n1", "n1.renewed"]);
+    assert_eq!(joined["installed"], "a fresh admission of this node");
+    let installed = fs::read(home.join("n1/server.pem")).unwrap();
+    let installed = CertificateDer::from_pem_slice(&installed).unwrap();
+    assert_ne!(serial(&before), serial(&installed));
+
+    until("the node served the renewed certificate", || async {
+        let now = served(node, &root).await;
+        let is_renewed = serial(&now) == serial(&installed);
+        assert!(is_renewed || now == before, "it served a third certificate");
+        is_renewed.then_some(())
+    })
+    .await;
+    assert_eq!(served(node, &root).await, installed);
+    cluster.serving(0).await;
+
+    let again = run(&home, &renew(&san, "n1.admission", "n1.renewed"));
+    assert_eq!(again.status.code(), Some(1), "{}", stderr(&again));
+    assert!(
+        stderr(&again).contains("never overwritten"),
+        "{}",
+        stderr(&again)
+    );
+}
+
+/// The node was admitted when the cluster had one other member. It starts after that one was lost
+/// and others had replaced it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_knows_no_current_member_rejoins_with_a_new_admission() {
+    let mut cluster = Cluster::of(1).await;
+    let home = cluster.path();
+    let away = cluster.admit();
+    for _ in 0..2 {
+        let joined = cluster.join().await;
+        cluster.promote(joined).await;
+    }
+    cluster.nodes[0].kill();
+    cluster.leader(&[2, 3]).await;
+
+    let key_of = |node: &str| fs::read_to_string(home.join(node).join("peer.key")).unwrap();
+    cluster.nodes[away].start();
+    let (peer, san) = (
+        cluster.nodes[away].peer(),
+        cluster.nodes[away].address.to_string(),
+    );
+    until("the node listened for its peers", || async {
+        TcpStream::connect(&peer).await.ok()
+    })
+    .await;
+    assert!(
+        handshake(&peer, &key_of("n1")).await.is_ok(),
+        "the member of its admission"
+    );
+    for current in ["n3", "n4"] {
+        let stranger = handshake(&peer, &key_of(current)).await;
+        assert!(stranger.is_err(), "it knows no current member");
+    }
+
+    let mut fresh = renew(&san, "n2.admission", "n2.fresh");
+    // Sent to a current member, because the node itself knows none.
+    let current = cluster.nodes[2].api();
+    fresh.extend(["--peers", "--profile", "profile", "--endpoint", &current]);
+    succeed(&home, &fresh);
+    succeed(&home, &["join", "--dir", "n2", "n2.fresh"]);
+    assert_eq!(cluster.nodes[away].stop(), Some(0));
+    cluster.nodes[away].start();
+    cluster.serving(away).await;
+    let status = cluster.status(away).await.unwrap();
+    assert_eq!(status.node, 2, "it is the same node");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn certificates_that_end_soon_are_renewed_for_all_nodes_over_the_network() {
+    let mut cluster = Cluster::of(1).await;
+    cluster.join().await;
+    let (home, root) = (cluster.path(), cluster.root());
+    // The second node's certificate was signed forty days ago.
+    let ca = Root::load(&home.join("ca")).unwrap();
+    let former = Admission::load(&home.join("n2")).unwrap();
+    let names = [cluster.nodes[1].address.to_string().parse().unwrap()];
+    let then = SystemTime::now() - Duration::from_secs(40 * 86_400);
+    let old = ca.renew(&former, &names, then).unwrap();
+    old.write_new(&home.join("n2.old")).unwrap();
+    succeed(&home, &["join", "--dir", "n2", "n2.old"]);
+
+    let all = [
+        "node",
+        "renew",
+        "--all",
+        "--ca",
+        "ca",
+        "--profile",
+        "profile",
+    ];
+    let states = || -> Vec<String> {
+        let nodes = json(&home, &all);
+        let nodes = nodes.as_array().unwrap().iter();
+        nodes
+            .map(|node| node["state"].as_str().unwrap().to_owned())
+            .collect()
+    };
+    assert_eq!(states(), ["valid", "renewed"]);
+    assert_eq!(states(), ["valid", "valid"]);
+    let installed = fs::read(home.join("n2/server.pem")).unwrap();
+    let installed = CertificateDer::from_pem_slice(&installed).unwrap();
+    until("the node served the renewed certificate", || async {
+        (served(&cluster.nodes[1], &root).await == installed).then_some(())
+    })
+    .await;
+
+    // The root of another cluster signs nothing for this one.
+    let domain = "other.example".parse().unwrap();
+    Root::create(&home.join("other"), &domain, SystemTime::now()).unwrap();
+    let other = [
+        "node",
+        "renew",
+        "--all",
+        "--ca",
+        "other",
+        "--profile",
+        "profile",
+    ];
+    let refused = run(&home, &other);
+    assert!(
+        stderr(&refused).contains("another root"),
+        "{}",
+        stderr(&refused)
+    );
+}

@@ -1,0 +1,261 @@
+//! The surroundings of a command: empty environment variables, the time zone, and a directory that
+//! was moved or copied.
+
+use std::{fs, path::Path, process::Output};
+
+use chancery_tests::{
+    chancery::{binary, json, run, succeed},
+    cluster::Cluster,
+    until::until,
+};
+
+use super::shell::{free_addresses, stderr};
+
+/// Runs a command with variables set.
+fn run_with(home: &Path, variables: &[(&str, &str)], line: &str) -> Output {
+    std::process::Command::new(binary())
+        .args(line.split(' '))
+        .current_dir(home)
+        .env_remove("CHANCERY_PROFILE")
+        .envs(variables.iter().copied())
+        .output()
+        .unwrap()
+}
+
+/// Every variable that the help of any command names.
+const VARIABLES: [(&str, &str); 3] = [
+    ("CHANCERY_PROFILE", ""),
+    ("CHANCERY_LOG", ""),
+    ("CHANCERY_LOG_FORMAT", ""),
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_environment_variable_counts_as_unset() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let help = ["whoami", "serve", "dev"].map(|command| run(home, &[command, "--help"]).stdout);
+    let help = String::from_utf8(help.concat()).unwrap();
+    let named = help.split("[env: ").skip(1);
+    for name in named.filter_map(|rest| rest.split(['=', ']']).next()) {
+        assert!(VARIABLES.iter().any(|(known, _)| *known == name), "{name}");
+    }
+
+    let unnamed = run_with(home, &VARIABLES, "whoami");
+    assert!(
+        stderr(&unnamed).contains("no cluster is named"),
+        "{}",
+        stderr(&unnamed)
+    );
+
+    let mut cluster = Cluster::of(1).await;
+    cluster.nodes[0].kill();
+    let before = fs::read_to_string(cluster.nodes[0].log()).unwrap().len();
+    let environment = &mut cluster.nodes[0].place().environment;
+    environment.extend(VARIABLES.map(|(name, value)| (name, value.into())));
+    cluster.nodes[0].start_with(&[]);
+    cluster.serving(0).await;
+    let log = fs::read_to_string(cluster.nodes[0].log()).unwrap();
+    assert!(
+        log[before..].contains("INFO"),
+        "the log is silent: {}",
+        &log[before..]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn times_are_read_in_the_local_time_zone() {
+    let cluster = Cluster::of(1).await;
+    let home = cluster.path();
+    // An unusual offset, so that a time would be wrong if it were read in any other zone.
+    let zone = [("TZ", "XXX-9:30")];
+    let date = |format: &str, when: &str| {
+        let output = std::process::Command::new("date")
+            .args(["-d", when, format])
+            .envs(zone)
+            .output()
+            .unwrap();
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    };
+    succeed(&home, &["owner", "add", "payments", "--profile", "profile"]);
+    let found = |option: &str, when: &str| {
+        let line = [
+            "history",
+            "--profile",
+            "profile",
+            "--output",
+            "json",
+            option,
+            when,
+        ];
+        let output = std::process::Command::new(binary())
+            .args(line)
+            .current_dir(&home)
+            .envs(zone)
+            .output()
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{option} {when}: {}",
+            stderr(&output)
+        );
+        String::from_utf8(output.stdout)
+            .unwrap()
+            .contains("payments")
+    };
+    for format in [
+        "+%F %T",
+        "-Iseconds",
+        "--rfc-3339=seconds",
+        "-R",
+        "+%FT%T%:z",
+    ] {
+        let [before, after] = ["10 minutes ago", "10 minutes"].map(|when| date(format, when));
+        assert!(
+            found("--since", &before) && !found("--since", &after),
+            "{format}"
+        );
+        assert!(
+            found("--until", &after) && !found("--until", &before),
+            "{format}"
+        );
+    }
+
+    succeed(&home, &["operator", "key", "anna"]);
+    let ends = date("+%FT%T", "2030-01-01 12:00");
+    let add = format!(
+        "operator add anna --role auditor --public-key anna/identity.pub --profile profile \
+         --expires {ends}"
+    );
+    let added = run_with(&home, &zone, &add);
+    assert!(added.status.success(), "{}", stderr(&added));
+    let operators = json(&home, &["operator", "list", "--profile", "profile"]);
+    let operators = operators.to_string();
+    assert!(operators.contains("2030-01-01T02:30:00Z"), "{operators}");
+}
+
+/// A process of `chancery dev`, which is killed when this is dropped.
+struct Dev(std::process::Child);
+
+impl Dev {
+    async fn start(home: &Path, directory: &str, ports: [String; 3]) -> Self {
+        let [api, peer, admin] = &ports;
+        let options = [
+            "--api-port",
+            api,
+            "--peer-port",
+            peer,
+            "--admin-port",
+            admin,
+        ];
+        let child = std::process::Command::new(binary())
+            .args(["dev", directory])
+            .args(options)
+            .current_dir(home)
+            .stderr(fs::File::create(home.join(format!("{directory}.log"))).unwrap())
+            .spawn()
+            .unwrap();
+        let dev = Self(child);
+        until("the node of `chancery dev` answered", || async {
+            owners(home, directory)
+        })
+        .await;
+        dev
+    }
+
+    fn stop(mut self) {
+        let pid = rustix::process::Pid::from_child(&self.0);
+        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+        assert!(self.0.wait().unwrap().success());
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// The owners that a development cluster has, if it answers.
+fn owners(home: &Path, directory: &str) -> Option<String> {
+    let profile = format!("{directory}/profile");
+    let list = ["owner", "list", "--output", "json", "--timeout", "2s"];
+    let output = run(home, &[&list[..], &["--profile", &profile]].concat());
+    let text = String::from_utf8(output.stdout).unwrap();
+    output.status.success().then_some(text)
+}
+
+fn copy(home: &Path, from: &str, to: &str) {
+    let copied = std::process::Command::new("cp")
+        .args(["-a", from, to])
+        .current_dir(home)
+        .status();
+    assert!(copied.unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copied_or_moved_directory_is_served_where_it_is() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let ports = free_addresses().map(|address: std::net::SocketAddr| address.port().to_string());
+    let start = |directory| Dev::start(home, directory, ports.clone());
+    let add = |directory: &str, owner| {
+        let profile = format!("{directory}/profile");
+        succeed(home, &["owner", "add", owner, "--profile", &profile]);
+    };
+    let original = start("first").await;
+    add("first", "in-both");
+    original.stop();
+    copy(home, "first", "copy");
+
+    let copied = start("copy").await;
+    add("copy", "only-in-the-copy");
+    copied.stop();
+    fs::rename(home.join("first"), home.join("moved")).unwrap();
+    let moved = start("moved").await;
+    let known = owners(home, "moved").unwrap();
+    assert!(
+        known.contains("in-both") && !known.contains("only-in"),
+        "{known}"
+    );
+    moved.stop();
+
+    // As a service, from another working directory.
+    let mut serve = std::process::Command::new(binary());
+    serve.args(["serve", "--config"]);
+    let child = serve
+        .arg(home.join("copy/node/node.toml"))
+        .current_dir("/")
+        .spawn();
+    let served = Dev(child.unwrap());
+    let known = until("the copy answered", || async { owners(home, "copy") }).await;
+    assert!(known.contains("only-in-the-copy"), "{known}");
+    served.stop();
+}
+
+/// In a configuration of an earlier release, `data_dir` still names the old place after a move.
+#[test]
+fn a_moved_node_with_an_older_configuration_says_what_to_write() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let [api, peer] = free_addresses().map(|address: std::net::SocketAddr| address.to_string());
+    let request = [
+        "node", "request", "--dir", "n1", "--name", "n1", "--api", &api,
+    ];
+    succeed(home, &[&request[..], &["--peer", &peer]].concat());
+    let init = "init --request n1/request.json --san 127.0.0.1 --trust-domain a.example \
+                --issuer-url https://a.example --operator root --admission a.json";
+    succeed(home, &init.split(' ').collect::<Vec<_>>());
+    succeed(home, &["join", "--dir", "n1", "a.json"]);
+    let file = home.join("n1/node.toml");
+    let text = fs::read_to_string(&file).unwrap();
+    let older = text.lines().filter(|line| !line.starts_with('#'));
+    fs::write(&file, older.collect::<Vec<_>>().join("\n")).unwrap();
+    fs::rename(home.join("n1"), home.join("moved")).unwrap();
+
+    let refused = run(home, &["serve", "--config", "moved/node.toml"]);
+    assert_eq!(refused.status.code(), Some(2), "{}", stderr(&refused));
+    let place = home.canonicalize().unwrap().join("moved");
+    let advice = format!("write `data_dir = {place:?}`");
+    assert!(stderr(&refused).contains(&advice), "{}", stderr(&refused));
+}

@@ -1,0 +1,135 @@
+//! `chancery workload`: the endpoint of a machine, whose key nobody else may use.
+
+use std::{
+    io::{Read, Write},
+    os::unix::net::UnixStream,
+    path::Path,
+    process::{Child, Command},
+};
+
+use chancery_tests::until::until;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use super::{
+    dev::Dev,
+    short_way::{AUDIENCE, begin, chancery, file, is_accepted, run, succeed},
+};
+
+/// An endpoint that serves until the test ends.
+struct Endpoint(Child);
+
+impl Endpoint {
+    fn start(home: &Path, directory: &str) -> Self {
+        let socket = format!("{directory}.sock");
+        let arguments = [
+            "workload", "--agent", "billing", "--dir", directory, "--socket", &socket,
+        ];
+        Self(chancery(home, &arguments).spawn().unwrap())
+    }
+
+    fn stop(mut self) {
+        kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
+        assert!(self.0.wait().unwrap().success());
+    }
+}
+
+impl Drop for Endpoint {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Asks for a token as any program can.
+fn ask(home: &Path, directory: &str) -> Option<Value> {
+    let mut stream = UnixStream::connect(home.join(format!("{directory}.sock"))).ok()?;
+    let request = format!("GET /token?resource={AUDIENCE} HTTP/1.0\r\nhost: localhost\r\n\r\n");
+    stream.write_all(request.as_bytes()).ok()?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).ok()?;
+    let (_, body) = answer.split_once("\r\n\r\n")?;
+    serde_json::from_str(body).ok()
+}
+
+/// The token that an endpoint gives once it has an identity.
+async fn token(home: &Path, directory: &str) {
+    until("the endpoint gave a token", || async {
+        let answer = ask(home, directory)?;
+        let token = answer["access_token"].as_str()?;
+        std::fs::write(home.join("token"), token).unwrap();
+        Some(())
+    })
+    .await;
+}
+
+fn instances(home: &Path) -> Vec<Value> {
+    let listed = succeed(home, &["agent", "instances", "billing", "--output", "json"]);
+    serde_json::from_str(&listed).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copied_endpoint_is_found_by_its_first_call() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let _dev: Dev = begin(home).await;
+    succeed(
+        home,
+        &["allow", "billing", &format!("{AUDIENCE} tools:call bearer")],
+    );
+    let own = Endpoint::start(home, "own");
+    token(home, "own").await;
+    assert!(is_accepted(home, "token"));
+
+    // It goes on as the same instance, also after a crash.
+    own.stop();
+    let own = Endpoint::start(home, "own");
+    token(home, "own").await;
+    drop(own);
+    let _own = Endpoint::start(home, "own");
+    token(home, "own").await;
+    assert_eq!(instances(home).len(), 1);
+    let second = run(
+        home,
+        &[
+            "workload",
+            "--agent",
+            "billing",
+            "--dir",
+            "own",
+            "--socket",
+            "second.sock",
+        ],
+    );
+    assert!(!second.status.success(), "two endpoints with one key");
+
+    let copied = Command::new("cp")
+        .args(["-r", "own", "copy"])
+        .current_dir(home)
+        .status();
+    assert!(copied.unwrap().success());
+    // No other command finds the key by mistake.
+    assert!(!run(home, &["whoami", "--profile", "own"]).status.success());
+    assert_eq!(instances(home)[0]["suspended"], false);
+    let _copy = Endpoint::start(home, "copy");
+    until("the instance was suspended", || async {
+        (instances(home)[0]["suspended"] == true).then_some(())
+    })
+    .await;
+    assert!(!is_accepted(home, "token"));
+}
+
+/// A program that is asked to end may need time for it, and says by its exit code how that went.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_gets_the_signals_of_its_endpoint() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let _dev: Dev = begin(home).await;
+    let script = "trap 'echo tidy >end; exit 7' TERM; echo >began; while :; do sleep 0.1; done";
+    let arguments = ["workload", "cluster/profile", "--", "sh", "-c", script];
+    let mut endpoint = Endpoint(chancery(home, &arguments).spawn().unwrap());
+    file(home, "began").await;
+    kill_process(Pid::from_child(&endpoint.0), Signal::TERM).unwrap();
+    assert_eq!(endpoint.0.wait().unwrap().code(), Some(7));
+    assert!(home.join("end").exists());
+}

@@ -1,0 +1,276 @@
+//! `chancery console` in Debian's Chromium: `make console` installs it and runs these tests.
+
+mod served;
+
+use std::{fs, path::Path};
+
+use chancery_client::v1;
+use chancery_tests::{
+    agent::{Agent, OWNER, add_owner, register, register_fleet, wanted},
+    browser::{Browser, ENTER},
+    chancery::{json, succeed},
+    cluster::{Cluster, TRUST_DOMAIN},
+    network::Network,
+    node::Node,
+    past::{DAY_S, known, now, remember},
+    until::until,
+};
+use chancery_wire::peer::ThingUsed;
+use served::{Console, press, sees, text};
+
+/// A text that would do something if it were no text.
+const MARKUP: &str = "<img src=x onerror=\"document.title='taken'\"><b>bold</b>";
+/// The agents that have worked for weeks, and how many seconds ago they got their last token.
+const KNOWN: [(&str, u64); 4] = [
+    ("billing", 40),
+    ("invoices", 600),
+    ("month-end", 75 * DAY_S),
+    ("reports", 7_200),
+];
+
+/// What the nodes know since long ago: also that `billing` acts for `planner`, which acts for a person.
+fn weeks_ago(node: &mut Node) {
+    let acts_for = |agent: &str, name: &str| {
+        let mut known = known(agent, 600);
+        known.used.push(ThingUsed {
+            kind: 5,
+            name: format!("spiffe://{TRUST_DOMAIN}/{name}"),
+            first: now() - 20 * DAY_S,
+            last: now() - 900,
+            minted: 412,
+        });
+        known
+    };
+    let mut agents: Vec<_> = KNOWN.iter().map(|(name, ago)| known(name, *ago)).collect();
+    agents[0] = acts_for("billing", "planner");
+    agents.push(acts_for("planner", "people/ann"));
+    remember(node, &agents, 1_000_000);
+}
+
+async fn three_nodes() -> Cluster {
+    let settings = ["--jwks-max-age", "1s"];
+    let mut cluster = Cluster::found_on(Network::loopback(), &settings, weeks_ago).await;
+    for _ in 1..3 {
+        let joined = cluster.join_as(weeks_ago).await;
+        cluster.promote(joined).await;
+    }
+    cluster
+}
+
+/// Registers the agents of [`KNOWN`], one that was never used, and one that is described by markup.
+async fn register_agents(cluster: &Cluster) -> Agent {
+    let operator = cluster.operator();
+    let billing = Agent::register(cluster, "billing").await;
+    for name in ["planner", "invoices", "month-end", "reports", "refunds"] {
+        Agent::register(cluster, name).await;
+    }
+    let mut described = Agent::unregistered("statements", OWNER).spec();
+    described.description = MARKUP.to_owned();
+    described.expires_at = now() + 5 * DAY_S;
+    register(&operator, described).await.unwrap();
+    billing
+}
+
+/// Mints more than the agent ever did, until the nodes notice.
+async fn run_wild(cluster: &Cluster, agent: &Agent) {
+    let client = agent.at(cluster, &[0]);
+    let mut stream = client.mint_stream().await.unwrap();
+    for _ in 0..400 {
+        stream.send(wanted()).await.unwrap();
+        stream.receive().await.unwrap().1.unwrap();
+    }
+    until("it was found", || async {
+        let findings = json(&cluster.path(), &["findings", "--profile", "profile"]);
+        (!findings.as_array().unwrap().is_empty()).then_some(())
+    })
+    .await;
+}
+
+/// Keeps a picture for the docs, when `CHANCERY_PICTURES` names a directory.
+fn picture(browser: &Browser, name: &str) {
+    let png = browser.picture();
+    assert!(png.len() < 150_000, "{name} has {} bytes", png.len());
+    let directory = std::env::var_os("CHANCERY_PICTURES").filter(|directory| !directory.is_empty());
+    if let Some(directory) = directory {
+        fs::write(Path::new(&directory).join(name), png).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium: `make console`"]
+async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alone() {
+    let mut cluster = three_nodes().await;
+    let billing = register_agents(&cluster).await;
+    run_wild(&cluster, &billing).await;
+    let console = Console::start(&cluster.path(), "profile");
+    let browser = Browser::start();
+
+    // The link lets one browser in, once.
+    browser.open(&console.link);
+    let page = sees(&browser, "all 3 nodes report").await;
+    assert!(page.contains("1 finding, "), "{page}");
+    assert!(page.contains("billing minted "), "{page}");
+    sees(&browser, "mints a second").await;
+    until("there was a line", || async {
+        let line = "document.querySelector('svg .minted')?.getAttribute('d').length > 20";
+        (browser.value(line) == true).then_some(())
+    })
+    .await;
+    picture(&browser, "console-on-call.png");
+
+    // The page says first what it will do, and asks for a reason.
+    press(&browser, "Suspend billing");
+    let page = sees(&browser, "All its tokens are revoked for good").await;
+    assert!(page.contains("Suspend billing"), "{page}");
+    browser.types(MARKUP);
+    press(&browser, "Suspend billing");
+    sees(&browser, "No node accepts its tokens any more.").await;
+    let refused = billing.at(&cluster, &[1]).mint(wanted()).await.unwrap_err();
+    assert_eq!(refused.reason(), Some("AGENT_SUSPENDED"));
+
+    // The agent's page has its tree, and the reason as it was typed.
+    press(&browser, "billing");
+    let page = sees(&browser, "Suspended: the agent itself.").await;
+    for text in [
+        MARKUP,
+        "people/ann",
+        "https://ledger.example/*",
+        "127.0.0.0/24",
+    ] {
+        assert!(page.contains(text), "no `{text}` in {page}");
+    }
+    browser.prefers("dark");
+    let brightness = "getComputedStyle(document.body).backgroundColor.match(/\\d+/)[0] < 60";
+    assert_eq!(browser.value(brightness), true);
+    picture(&browser, "console-agent.png");
+    browser.prefers("light");
+    assert_eq!(browser.value(brightness), false);
+
+    browser.open(&console.page("/owners"));
+    press(&browser, OWNER);
+    let page = sees(&browser, "of 7 agents need you").await;
+    for text in [
+        "billing has an open finding, is suspended",
+        "statements its registration ends in ",
+        "month-end got no token for 75 days",
+        "refunds never used",
+        "1 of 1",
+    ] {
+        assert!(page.contains(text), "no `{text}` in {page}");
+    }
+    picture(&browser, "console-owner.png");
+
+    // A search from the field that is on each page.
+    let _ = browser.value("document.getElementById('find').focus()");
+    browser.types(&format!("state{ENTER}"));
+    sees(&browser, "Agents with “state”").await;
+    press(&browser, "statements");
+    sees(&browser, MARKUP).await;
+    assert_eq!(
+        browser.value("document.querySelectorAll('main img, main b').length"),
+        0
+    );
+    assert_eq!(browser.value("document.title"), "statements – Chancery");
+
+    // Nothing came from elsewhere.
+    let (requested, own) = (browser.requested(), console.page("/"));
+    assert!(requested.len() > 10, "{requested:?}");
+    assert!(
+        requested.iter().all(|address| address.starts_with(&own)),
+        "{requested:?}"
+    );
+
+    // The page says what is wrong with the cluster, and goes on by itself.
+    browser.open(&console.page("/"));
+    for position in [1, 2] {
+        cluster.nodes[position].kill();
+    }
+    sees(&browser, "The cluster has no leader.").await;
+    for position in [1, 2] {
+        cluster.start(position);
+    }
+    sees(&browser, "all 3 nodes report").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium: `make console`"]
+async fn an_auditor_is_told_why_there_is_nothing_to_press_and_a_link_counts_once() {
+    let cluster = Cluster::of(1).await;
+    Agent::register(&cluster, "billing").await;
+    let home = cluster.path();
+    succeed(&home, &["operator", "key", "eve", "--profile", "profile"]);
+    let add = ["operator", "add", "eve", "--role", "auditor"];
+    let key = ["--public-key", "eve/identity.pub", "--profile", "profile"];
+    succeed(&home, &[&add[..], &key].concat());
+    let console = Console::start(&home, "eve");
+    let browser = Browser::start();
+    browser.open(&console.link);
+    sees(&browser, "You are eve (auditor)").await;
+    let about = format!("agent=spiffe://{TRUST_DOMAIN}/billing");
+    for (path, told) in [
+        (
+            format!("/agent?id=spiffe://{TRUST_DOMAIN}/billing"),
+            "slow, suspend and resume agents",
+        ),
+        (format!("/order?action=suspend&{about}"), "do this"),
+    ] {
+        browser.open(&console.page(&path));
+        let page = text(&browser);
+        let why = format!("Only a responder can {told}, and you are eve (auditor).");
+        assert!(page.contains(&why), "{page}");
+        assert_eq!(
+            browser.value("document.querySelectorAll('main button, main .button').length"),
+            0
+        );
+    }
+
+    let other = Browser::start();
+    for address in [console.page("/"), console.link.clone()] {
+        other.open(&address);
+        let page = text(&other);
+        assert!(page.contains("This browser is not let in"), "{page}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium: `make console`"]
+async fn pages_are_quick_with_a_hundred_thousand_agents() {
+    const AGENTS: usize = 100_000;
+    const LOADED_MS: &str = "Math.round(performance.getEntriesByType('navigation')[0].duration)";
+    let cluster = Cluster::of(1).await;
+    let operator = cluster.operator();
+    add_owner(&operator, OWNER).await;
+    let spec = |number: usize| v1::AgentSpec {
+        id: format!("spiffe://{TRUST_DOMAIN}/fleet/worker-{number:06}"),
+        owners: vec![OWNER.to_owned()],
+        ..v1::AgentSpec::default()
+    };
+    for begin in (0..AGENTS).step_by(256) {
+        let agents = (begin..AGENTS.min(begin + 256)).map(spec).collect();
+        register_fleet(&operator, agents).await.unwrap();
+    }
+    let console = Console::start(&cluster.path(), "profile");
+    let browser = Browser::start();
+    browser.open(&console.link);
+    for (path, text) in [
+        ("/".to_owned(), "No findings"),
+        ("/agents".to_owned(), "fleet/worker-000049"),
+        (
+            "/agents?find=worker-099999".to_owned(),
+            "fleet/worker-099999",
+        ),
+        (format!("/owner?name={OWNER}"), "fleet/worker-000049"),
+        (
+            format!("/agent?id=spiffe://{TRUST_DOMAIN}/fleet/worker-050000"),
+            "Nobody but itself.",
+        ),
+    ] {
+        browser.open(&console.page(&path));
+        let page = sees(&browser, text).await;
+        let took = browser.value(LOADED_MS);
+        println!("{path}: {took} ms, {} kB of text", page.len() / 1_000);
+        assert!(page.len() < 20_000, "{path} has {} bytes", page.len());
+    }
+    browser.open(&console.page(&format!("/owner?name={OWNER}")));
+    sees(&browser, "None of 100,000 agents needs you").await;
+}

@@ -1,0 +1,213 @@
+//! Forged tokens: a thief who has read a node's memory signs with the keys of its issuers. Such
+//! tokens are accepted until the issuer is revoked (SECURITY.md) and refused afterwards, whatever
+//! their `rev` is and however often they were exchanged.
+
+use chancery_client::{Minted, meta, v1};
+use chancery_credential::{Claims, IssuerNumber, Revision, SigningKey, TokenId, UnverifiedToken};
+use chancery_tests::{
+    agent::{Agent, wanted},
+    call,
+    cluster::Cluster,
+    inside::ChosenSeeds,
+    until::until,
+    verify::verdict,
+};
+use v1::{
+    key_service_client::KeyServiceClient, revocation_service_client::RevocationServiceClient,
+    revoke_key_request::Keys,
+};
+
+/// The node whose memory is stolen: it runs inside the test.
+const STOLEN: usize = 1;
+
+/// Three nodes, one of which makes its signing keys from `seeds`.
+async fn cluster(seeds: &ChosenSeeds) -> Cluster {
+    let mut cluster = Cluster::found(&["--jwks-max-age", "1s"]).await;
+    for position in 1..=2 {
+        assert_eq!(cluster.admit(), position);
+        if position == STOLEN {
+            cluster.nodes[position].start_inside(seeds.draw());
+        } else {
+            cluster.nodes[position].start();
+        }
+        cluster.serving(position).await;
+        cluster.promote(position).await;
+    }
+    cluster
+}
+
+/// The current issuer of the stolen node, and its private key.
+async fn stolen_issuer(cluster: &Cluster, seeds: &ChosenSeeds) -> (IssuerNumber, SigningKey) {
+    let number = cluster.status(STOLEN).await.unwrap().issuer.unwrap();
+    let request = v1::ListKeysRequest::default();
+    let keys = call!(cluster.operator(), KeyServiceClient::list, request).unwrap();
+    let issuer = keys
+        .issuers
+        .into_iter()
+        .find(|issuer| issuer.number == number)
+        .unwrap();
+    let key = seeds.stolen(&issuer.ed25519).expect("its seed was chosen");
+    (IssuerNumber(number), key)
+}
+
+/// The claims of a minted token.
+fn claims(minted: &Minted) -> Claims {
+    UnverifiedToken::parse(&minted.token)
+        .unwrap()
+        .claims()
+        .clone()
+}
+
+/// The claims of an honest token, with a token id of another issuer.
+fn forged(honest: &Claims, issuer: IssuerNumber, tag: u8) -> Claims {
+    Claims {
+        jti: TokenId::new(issuer, [tag; 12]),
+        ..honest.clone()
+    }
+}
+
+/// Asserts that every node gives the same reason to refuse a token; `None`: it accepts the token.
+async fn expect_everywhere(
+    cluster: &Cluster,
+    agent: &Agent,
+    token: &str,
+    min_revision: &str,
+    expected: Option<&str>,
+) {
+    for position in 0..cluster.nodes.len() {
+        let verdict = verdict(cluster, position, agent, token, min_revision).await;
+        assert_eq!(verdict.as_deref(), expected, "on node {position}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_token_of_a_revoked_issuer_is_accepted_whatever_its_claims_are() {
+    let seeds = ChosenSeeds::default();
+    let cluster = cluster(&seeds).await;
+    let agent = Agent::register(&cluster, "impersonated").await;
+    let (number, key) = stolen_issuer(&cluster, &seeds).await;
+
+    // Until the issuer is revoked, forged tokens are accepted.
+    let minted = agent.at(&cluster, &[0]).mint(wanted()).await.unwrap();
+    let before = forged(&claims(&minted), number, 1);
+    let forgery = key.token(&before).unwrap();
+    expect_everywhere(&cluster, &agent, &forgery, &minted.consistency_token, None).await;
+    reject_future_revision(&cluster, &agent, &key, &before).await;
+
+    let request = v1::RevokeKeyRequest {
+        meta: meta("its memory was read").unwrap(),
+        keys: Some(Keys::Issuer(number.0)),
+    };
+    let revoked = call!(cluster.operator(), KeyServiceClient::revoke, request).unwrap();
+    let min_revision = revoked.committed.unwrap().consistency_token;
+    expect_everywhere(
+        &cluster,
+        &agent,
+        &forgery,
+        &min_revision,
+        Some("ISSUER_REVOKED"),
+    )
+    .await;
+
+    // With the newest revision, and with one that does not exist yet.
+    let minted = agent
+        .at(&cluster, &[0])
+        .mint(v1::MintRequest {
+            min_revision: min_revision.clone(),
+            ..wanted()
+        })
+        .await
+        .unwrap();
+    let honest = claims(&minted);
+    assert!(honest.rev > before.rev, "the revocation changed the view");
+    for rev in [honest.rev, Revision(honest.rev.0 + 1_000_000)] {
+        let forgery = Claims {
+            rev,
+            ..forged(&honest, number, 2)
+        };
+        let token = key.token(&forgery).unwrap();
+        expect_everywhere(
+            &cluster,
+            &agent,
+            &token,
+            &min_revision,
+            Some("ISSUER_REVOKED"),
+        )
+        .await;
+    }
+
+    // The node opens another issuer. The thief also has that key, and forges an exchange of the
+    // revoked token.
+    let (next, next_key) = until("the node signed with another issuer", || async {
+        let now = cluster.status(STOLEN).await.ok()?.issuer?;
+        if now == number.0 {
+            return None;
+        }
+        Some(stolen_issuer(&cluster, &seeds).await)
+    })
+    .await;
+    let minted = agent.at(&cluster, &[STOLEN]).mint(wanted()).await.unwrap();
+    let honest = claims(&minted);
+    let alone = next_key.token(&forged(&honest, next, 3)).unwrap();
+    let min_revision = minted.consistency_token;
+    expect_everywhere(&cluster, &agent, &alone, &min_revision, None).await;
+    let exchanged = Claims {
+        anc: vec![before.jti],
+        ..forged(&honest, next, 4)
+    };
+    let exchanged = next_key.token(&exchanged).unwrap();
+    expect_everywhere(
+        &cluster,
+        &agent,
+        &exchanged,
+        &min_revision,
+        Some("ANCESTOR_ISSUER_REVOKED"),
+    )
+    .await;
+}
+
+/// A token with a revision that was never committed is refused. Since only a thief of an issuer's
+/// key can sign it, the node logs an alarm; claims without a signature cause none.
+async fn reject_future_revision(
+    cluster: &Cluster,
+    agent: &Agent,
+    key: &SigningKey,
+    known: &Claims,
+) {
+    let beyond = Claims {
+        rev: Revision(1 << 40),
+        ..known.clone()
+    };
+    let facts = v1::TokenFacts {
+        agents: vec![agent.id.clone()],
+        key_id: key.public().key_id().to_string(),
+        token_id: beyond.jti.to_string(),
+        revision: beyond.rev.0,
+        owners: beyond.own.iter().map(ToString::to_string).collect(),
+        issued_at: beyond.iat,
+        expires_at: beyond.exp,
+        ..v1::TokenFacts::default()
+    };
+    let request = v1::CheckRequest {
+        credential: Some(v1::check_request::Credential::Facts(facts)),
+        ..v1::CheckRequest::default()
+    };
+    let operator = cluster.operator_at(0);
+    let checked = call!(operator, RevocationServiceClient::check, request).unwrap();
+    assert_eq!(checked.reason, "REVISION_UNKNOWN");
+    assert!(
+        !has_logged_theft(cluster, 0),
+        "claims without a signature caused an alarm"
+    );
+
+    let token = key.token(&beyond).unwrap();
+    let reason = verdict(cluster, 0, agent, &token, "").await;
+    assert_eq!(reason.as_deref(), Some("REVISION_UNKNOWN"));
+    assert!(has_logged_theft(cluster, 0), "there was no alarm");
+}
+
+/// Whether a node has logged that a signing key may be stolen.
+fn has_logged_theft(cluster: &Cluster, position: usize) -> bool {
+    let log = std::fs::read_to_string(cluster.nodes[position].log()).unwrap();
+    log.contains("ERROR") && log.contains("key may be in other hands")
+}

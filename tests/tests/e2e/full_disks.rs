@@ -1,0 +1,65 @@
+//! All disks become full at the same time: registrations are refused first, so that the last space
+//! remains for suspensions.
+
+use chancery_client::v1;
+use chancery_tests::{
+    agent::{Agent, register, register_fleet},
+    cluster::Cluster,
+    small_disk::SmallDisk,
+    stop::suspend,
+    until::until,
+};
+use v1::subject::Subject;
+
+/// The size of each node's disk, an eighth of which is reserved.
+const DISK_MIB: u32 = 256;
+/// The free space before the registrations, a little more than is reserved.
+const LEFT_MIB: u64 = 40;
+const FLEET: usize = 64;
+
+fn fleet(number: usize) -> Vec<v1::AgentSpec> {
+    (0..FLEET)
+        .map(|agent| Agent::unregistered(&format!("fleet-{number}/{agent}"), "payments").spec())
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn suspensions_succeed_when_all_disks_are_full() {
+    let mut disks = Vec::new();
+    let mut cluster = Cluster::on_three_hosts(|node| {
+        disks.extend(SmallDisk::under(&node.directory(), DISK_MIB));
+    })
+    .await;
+    if disks.is_empty() {
+        return;
+    }
+    Agent::register(&cluster, "busy").await;
+    disks.iter().for_each(|disk| disk.leave(LEFT_MIB));
+
+    let operator = cluster.operator();
+    let (mut fleets, mut refused) = (0, None);
+    while refused.is_none() {
+        refused = register_fleet(&operator, fleet(fleets)).await.err();
+        fleets += 1;
+    }
+    let refused = refused.unwrap();
+    assert_eq!(refused.reason(), Some("DISKS_FULL"), "{refused}");
+    println!("{fleets} fleets of {FLEET} were registered before registrations were refused");
+    for number in 0..100 {
+        let owner = Subject::Owner("payments".to_owned());
+        let took = suspend(&operator, owner).await;
+        if number == 0 {
+            println!("an owner was then suspended within {took:.1?}");
+        }
+    }
+    for node in &mut cluster.nodes {
+        assert_eq!(node.ended(), None, "{} runs", node.name);
+    }
+
+    disks.iter().for_each(SmallDisk::make_room);
+    until("registrations succeeded again", || async {
+        let agent = Agent::unregistered("afterwards", "payments");
+        register(&operator, agent.spec()).await.ok()
+    })
+    .await;
+}

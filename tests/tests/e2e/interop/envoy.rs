@@ -1,0 +1,229 @@
+//! Envoy in front of services, under load, while the cluster that issues the tokens has a bad day.
+
+use std::{
+    net::TcpListener,
+    path::PathBuf,
+    process::{Child, Command, Stdio},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+};
+
+use chancery_client::{Client, v1};
+use chancery_tests::{
+    agent::{AUDIENCE, Agent, OWNER, add_owner, register, wanted},
+    chancery::{binary, json, run, succeed},
+    cluster::{Cluster, ISSUER, patient},
+    http, jwks,
+    until::until,
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
+
+/// A process that ends with the test.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Envoy, which `make test` installs.
+fn envoy() -> PathBuf {
+    let target = binary().parent().unwrap().parent().unwrap().to_owned();
+    let path = target.join("interop/workload/python/bin/envoy");
+    assert!(
+        path.exists(),
+        "`{}` is missing: run the tests with `make test`",
+        path.display()
+    );
+    path
+}
+
+/// Ports that were free a moment ago.
+fn free_ports<const N: usize>() -> [u16; N] {
+    let listeners = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    listeners.map(|listener| listener.local_addr().unwrap().port())
+}
+
+/// The status of a request with a token.
+async fn status(port: u16, token: &str) -> Option<u16> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await.ok()?;
+    let request = format!(
+        "GET / HTTP/1.1\r\nhost: ledger\r\nconnection: close\r\nauthorization: Bearer {token}\r\n\r\n"
+    );
+    stream.write_all(request.as_bytes()).await.ok()?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.ok()?;
+    answer.split(' ').nth(1)?.parse().ok()
+}
+
+/// A request for a token that no key is needed for.
+fn bearer() -> v1::MintRequest {
+    v1::MintRequest {
+        bearer: true,
+        ..wanted()
+    }
+}
+
+/// Two Envoys' worth of listeners, and how many requests they have let pass.
+struct Front {
+    /// It verifies by the key set, which it read once.
+    by_key_set: u16,
+    /// It asks the endpoint of the machine.
+    by_endpoint: u16,
+    accepted: AtomicU64,
+    is_over: AtomicBool,
+}
+
+/// Presents one new token after the other, and each has to pass at both.
+async fn present(client: Client, front: Arc<Front>) {
+    while !front.is_over.load(Ordering::Acquire) {
+        let token = client.mint(bearer()).await.expect("some node mints").token;
+        for (how, port) in [
+            ("key set", front.by_key_set),
+            ("endpoint", front.by_endpoint),
+        ] {
+            let status = status(port, &token).await;
+            assert_eq!(status, Some(200), "refused by the {how}");
+        }
+        front.accepted.fetch_add(1, Ordering::AcqRel);
+    }
+}
+
+/// Waits until each node signs with a key that outlives a restart.
+async fn kept(cluster: &Cluster) {
+    for node in &cluster.nodes {
+        until("the sealing keys were left with the peers", || async {
+            let (_, metrics) = http::get(&node.admin(), "/metrics")?;
+            metrics
+                .contains("\nchancery_sealing_key_keepers 2\n")
+                .then_some(())
+        })
+        .await;
+    }
+    until("each node had a lasting issuer", || async {
+        let issuers = json(&cluster.path(), &["epoch", "show", "--profile", "profile"]);
+        let issuers = issuers.as_array().unwrap().iter();
+        let open = issuers.filter(|it| it["lasting"] == true && it["state"] == "open");
+        (open.count() == cluster.nodes.len()).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_good_token_is_refused_on_a_bad_day_and_none_passes_after_a_suspension() {
+    let mut cluster = Cluster::of(3).await;
+    let home = cluster.path();
+    let command =
+        |arguments: &[&str]| succeed(&home, &[arguments, &["--profile", "profile"]].concat());
+    command(&["audience", "put", AUDIENCE, "--algorithm", "ES256"]);
+    command(&["service", "key", "ledger"]);
+    let key = ["--public-key", "ledger/identity.pub"];
+    command(
+        &[
+            &["service", "add", "ledger", "--audience", AUDIENCE][..],
+            &key,
+        ]
+        .concat(),
+    );
+    add_owner(&cluster.operator(), OWNER).await;
+    let agent = Agent::unregistered("billing", OWNER);
+    let mut spec = agent.spec();
+    spec.grants.iter_mut().for_each(|grant| grant.bearer = true);
+    register(&cluster.operator(), spec).await.unwrap();
+    kept(&cluster).await;
+
+    let socket = home.join("workload.sock");
+    let mut endpoint = Command::new(binary());
+    endpoint
+        .arg("workload")
+        .arg(home.join("ledger"))
+        .arg("--socket")
+        .arg(&socket);
+    let endpoint = endpoint.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    let _endpoint = Running(endpoint.unwrap());
+    let [by_key_set, by_endpoint] = free_ports();
+    let (_, keys) = jwks::fetch(&cluster.nodes[0].api(), &cluster.root()).await;
+    let configuration = include_str!("envoy.yaml")
+        .replace("KEY_SET_PORT", &by_key_set.to_string())
+        .replace("ENDPOINT_PORT", &by_endpoint.to_string())
+        .replace("ISSUER", ISSUER)
+        .replace("AUDIENCE", AUDIENCE)
+        .replace("JWKS", &keys)
+        .replace("SOCKET", socket.to_str().unwrap());
+    let mut envoy = Command::new(envoy());
+    envoy.args([
+        "--concurrency",
+        "1",
+        "--use-dynamic-base-id",
+        "--log-level",
+        "error",
+    ]);
+    let envoy = envoy.args(["--config-yaml", &configuration]).spawn();
+    let _envoy = Running(envoy.unwrap());
+    let any = cluster.client(&[0, 1, 2], Some(agent.identity()), patient());
+    until("both let a token pass", || async {
+        let token = any.mint(bearer()).await.ok()?.token;
+        for port in [by_key_set, by_endpoint] {
+            (status(port, &token).await? == 200).then_some(())?;
+        }
+        Some(())
+    })
+    .await;
+
+    let front = Arc::new(Front {
+        by_key_set,
+        by_endpoint,
+        accepted: AtomicU64::new(0),
+        is_over: AtomicBool::new(false),
+    });
+    let load: Vec<_> = [[0, 1, 2], [1, 2, 0], [2, 0, 1]]
+        .map(|order| tokio::spawn(present(agent.at(&cluster, &order), front.clone())))
+        .into();
+    let go_on = async || {
+        let before = front.accepted.load(Ordering::Acquire);
+        until("30 more tokens passed", || async {
+            (front.accepted.load(Ordering::Acquire) > before + 30).then_some(())
+        })
+        .await;
+    };
+    go_on().await;
+    command(&["epoch", "rotate"]);
+    go_on().await;
+    for position in 0..3 {
+        assert_eq!(cluster.nodes[position].stop(), Some(0));
+        cluster.nodes[position].start();
+        cluster.serving(position).await;
+        go_on().await;
+    }
+    kept(&cluster).await;
+    cluster.nodes[1].kill();
+    go_on().await;
+    let token = any.mint(bearer()).await.unwrap().token;
+    front.is_over.store(true, Ordering::Release);
+    for presenting in load {
+        presenting.await.unwrap();
+    }
+
+    assert_eq!(status(by_endpoint, &token).await, Some(200));
+    let suspend = [
+        "suspend",
+        "agent",
+        &agent.id,
+        "--until",
+        "verifiers",
+        "--reason",
+        "a test",
+    ];
+    let suspended = run(&home, &[&suspend[..], &["--profile", "profile"]].concat());
+    assert!(suspended.status.success(), "{suspended:?}");
+    for _ in 0..50 {
+        assert_eq!(status(by_endpoint, &token).await, Some(401));
+    }
+}

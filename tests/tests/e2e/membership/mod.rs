@@ -1,0 +1,8 @@
+//! Operators add, replace and remove nodes of clusters of real processes.
+
+mod admissions;
+mod copies;
+mod departures;
+mod growth;
+mod narrator;
+mod seats;

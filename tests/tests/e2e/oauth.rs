@@ -1,0 +1,326 @@
+//! OAuth clients get tokens from the nodes: how they prove who they are, and what they are given.
+
+use chancery_client::{DpopKey, Identity, meta, v1};
+use chancery_tests::{
+    agent::{AUDIENCE, Agent},
+    call,
+    chancery::succeed,
+    cluster::{Cluster, ISSUER, patient},
+    delegation::{APPLICATION, signed_in, trust_people, wanted_for},
+    enrolment::{keyless_agent, secret},
+    oauth::{BY_ASSERTION, WANTED, ask, ask_bound, assertion, body, keep_public_key, token},
+    platform::{KEY_ID, Platform, now_s},
+    stop::suspend,
+    until::until,
+};
+use jsonwebtoken::{Algorithm, Header};
+use serde_json::json as object;
+use v1::{agent_service_client::AgentServiceClient, subject::Subject};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_signed_statement_proves_a_key_once_and_only_to_this_cluster() {
+    let cluster = Cluster::of(1).await;
+    let agent = Agent::register(&cluster, "billing").await;
+    cluster.settled().await;
+    let identity = agent.identity();
+    let assertion = |audience: &str| assertion(&identity, &agent.id, audience, now_s());
+    let post = async |assertion: &str| {
+        let form = format!("{WANTED}{BY_ASSERTION}{assertion}");
+        token(&cluster, None, &form).await
+    };
+    let (status, said) = post(&assertion(ISSUER)).await;
+    assert_eq!(status, 401, "{said}");
+    assert!(
+        said.to_string().contains("chancery agent public-key"),
+        "{said}"
+    );
+
+    keep_public_key(&cluster.operator(), &identity).await;
+    let first = assertion(ISSUER);
+    // The grant binds tokens to a key, and this client has no certificate.
+    let (status, said) = post(&first).await;
+    assert_eq!(
+        (status, &said["error"]),
+        (400, &object!("invalid_request")),
+        "{said}"
+    );
+    let (status, said) = post(&first).await;
+    assert_eq!(status, 401);
+    assert!(said.to_string().contains("used before"), "{said}");
+    let (status, said) = post(&assertion("https://other.example")).await;
+    assert_eq!(status, 401);
+    assert!(said.to_string().contains("expected is"), "{said}");
+    let (header, rest) = first.split_once('.').unwrap();
+    let forged = format!("{header}.{}", rest.replacen('e', "f", 1));
+    assert_eq!(post(&forged).await.0, 401);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_a_login_service_allows_one_client_is_the_most_by_each_grant_type() {
+    let cluster = Cluster::of(1).await;
+    let agent = Agent::register(&cluster, "assistant").await;
+    let company = Platform::start().await;
+    trust_people(&cluster, &company, "assistant");
+    let client = agent.identity();
+    let id_jag = |client_id: &str, resource: &str| {
+        let header = Header {
+            typ: Some("oauth-id-jag+jwt".to_owned()),
+            kid: Some(KEY_ID.to_owned()),
+            ..Header::new(Algorithm::RS256)
+        };
+        let claims = object!({
+            "iss": company.url, "aud": APPLICATION, "sub": "ann", "iat": now_s(), "exp": now_s() + 300,
+            "client_id": client_id, "resource": resource, "scope": "ledger:read",
+        });
+        company.sign_with(&header, &claims)
+    };
+    let grant = "urn:ietf:params:oauth:grant-type";
+    for kind in [
+        format!("grant_type={grant}:jwt-bearer&assertion="),
+        format!("grant_type={grant}:token-exchange&subject_token_type=x&subject_token="),
+    ] {
+        let exchange = async |id_jag: &str, more: &str| {
+            let form = format!("{kind}{id_jag}{more}");
+            let (status, said) = token(&cluster, Some(&client), &form).await;
+            let error = said["error"].as_str().unwrap_or_default().to_owned();
+            (status, error, said)
+        };
+        let own = id_jag("assistant", AUDIENCE);
+        let (status, _, said) = exchange(&own, "").await;
+        assert_eq!(
+            (status, &said["scope"]),
+            (200, &object!("ledger:read")),
+            "{said}"
+        );
+        let other_client = id_jag("reports", AUDIENCE);
+        let (_, error, said) = exchange(&other_client, "").await;
+        assert_eq!(error, "invalid_grant", "{said}");
+        let other_service = id_jag("assistant", "https://ledger.example/v2");
+        let here = format!("&resource={AUDIENCE}&scope=ledger:read");
+        let (_, error, said) = exchange(&other_service, &here).await;
+        assert_eq!(error, "invalid_target", "{said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_a_moment_behind_knows_a_new_key() {
+    let cluster = Cluster::of(3).await;
+    let agent = Agent::register(&cluster, "billing").await;
+    cluster.settled().await;
+    let leader = cluster.leader(&[0, 1, 2]).await;
+    keep_public_key(&cluster.operator(), &agent.identity()).await;
+    let mut keys = agent.spec().public_keys;
+    for _ in 0..10 {
+        let next = Identity::generate().unwrap();
+        keys.truncate(1);
+        keys.push(next.public_key().to_vec());
+        let request = v1::UpdateRequest {
+            meta: meta("a test").unwrap(),
+            agent: Some(v1::AgentSpec {
+                public_keys: keys.clone(),
+                ..agent.spec()
+            }),
+            ..v1::UpdateRequest::default()
+        };
+        let operator = cluster.operator_at(leader);
+        call!(operator, AgentServiceClient::update, request).unwrap();
+        keep_public_key(&operator, &next).await;
+        let form = format!(
+            "{WANTED}{BY_ASSERTION}{}",
+            assertion(&next, &agent.id, ISSUER, now_s())
+        );
+        let asked = [0, 1, 2].map(|at| ask(&cluster, at, None, "/oauth/token", &form));
+        for answer in futures::future::join_all(asked).await {
+            // The grant binds tokens to a key, and the client has no certificate.
+            assert_eq!(body(&answer)["error"], "invalid_request", "{}", answer.body);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_that_needs_a_nonce_is_repeated_with_the_same_assertion() {
+    let cluster = Cluster::of(1).await;
+    let agent = Agent::register(&cluster, "billing").await;
+    let identity = agent.identity();
+    keep_public_key(&cluster.operator(), &identity).await;
+    let (key, url) = (
+        DpopKey::generate().unwrap(),
+        format!("{ISSUER}/oauth/token"),
+    );
+    let proof = key.proof("POST", &url, None, None);
+    let form = || {
+        let signed = assertion(&identity, &agent.id, ISSUER, now_s());
+        format!("{WANTED}{BY_ASSERTION}{signed}")
+    };
+    // It has just started, and refuses assertions that may be older.
+    until("the node took assertions", || async {
+        (token(&cluster, None, &form()).await.0 == 400).then_some(())
+    })
+    .await;
+    let form = form();
+    let first = ask_bound(&cluster, (0, None), &proof, &form).await;
+    assert_eq!(body(&first)["error"], "use_dpop_nonce", "{}", first.body);
+    let headers = first.headers.lines();
+    let nonce = headers
+        .filter_map(|line| line.strip_prefix("dpop-nonce: "))
+        .next();
+    let proof = key.proof("POST", &url, None, nonce);
+    let twice = format!("{proof}\r\ndpop: {proof}");
+    let unclear = ask_bound(&cluster, (0, None), &twice, &form).await;
+    assert_eq!(
+        body(&unclear)["error"],
+        "invalid_dpop_proof",
+        "{}",
+        unclear.body
+    );
+    let elsewhere = key.proof("POST", ISSUER, None, nonce);
+    let elsewhere = ask_bound(&cluster, (0, None), &elsewhere, &form).await;
+    assert_eq!(
+        body(&elsewhere)["error"],
+        "invalid_dpop_proof",
+        "it is not for this endpoint"
+    );
+    let second = ask_bound(&cluster, (0, None), &proof, &form).await;
+    assert_eq!(body(&second)["token_type"], "DPoP", "{}", second.body);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_makes_no_nonces_sends_the_client_elsewhere() {
+    let mut cluster = Cluster::of(1).await;
+    let agent = Agent::register(&cluster, "billing").await;
+    let position = cluster.admit_as(&["--check-only"]);
+    cluster.start(position);
+    until("the node was fresh", || async {
+        cluster.status(position).await.ok()?.fresh.then_some(())
+    })
+    .await;
+    let key = DpopKey::generate().unwrap();
+    let proof = key.proof("POST", &format!("{ISSUER}/oauth/token"), None, None);
+    let client = agent.identity();
+    let answer = ask_bound(&cluster, (position, Some(&client)), &proof, WANTED).await;
+    assert_eq!(answer.status, 503, "{}", answer.body);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_exchange_that_fails_says_which_part_of_it_was_wrong() {
+    let cluster = Cluster::of(1).await;
+    let planner = Agent::register(&cluster, "planner").await;
+    let tool = Agent::register(&cluster, "tool").await;
+    let held = planner.at(&cluster, &[0]).mint(wanted_for(&tool.id)).await;
+    let held = held.unwrap().token;
+    let exchange =
+        "grant_type=urn:ietf:params:oauth:grant-type:token-exchange&subject_token_type=x";
+    let client = tool.identity();
+    for (asked, error) in [
+        ("", ""),
+        ("&resource=https://ledger.example/v2", "invalid_target"),
+        ("&resource=https://mail.example", "invalid_target"),
+        ("&scope=ledger:write", "invalid_scope"),
+    ] {
+        let form = format!("{exchange}&subject_token={held}{asked}");
+        let (_, said) = token(&cluster, Some(&client), &form).await;
+        assert_eq!(
+            said["error"].as_str().unwrap_or_default(),
+            error,
+            "{asked}: {said}"
+        );
+    }
+
+    let company = Platform::start().await;
+    trust_people(&cluster, &company, "tool");
+    let ann = signed_in(&company, "ann");
+    let form = format!("{exchange}&subject_token={ann}&resource={AUDIENCE}&scope=ledger:read");
+    assert_eq!(token(&cluster, Some(&client), &form).await.0, 200);
+    let person = "spiffe://test.example/people/ann".to_owned();
+    suspend(&cluster.operator(), Subject::Agent(person)).await;
+    let (_, said) = token(&cluster, Some(&client), &form).await;
+    assert_eq!(said["error"], "invalid_grant", "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_key_of_an_instance_is_refused_before_it_signs_in_vain() {
+    let cluster = Cluster::of(1).await;
+    let agent = keyless_agent(&cluster, "billing").await;
+    let enrolment = secret(&cluster, &agent).await;
+    let pod = Identity::generate().unwrap();
+    let request = v1::KeepPublicKeyRequest {
+        public_key: pod.public_key().to_vec(),
+        ..v1::KeepPublicKeyRequest::default()
+    };
+    let process = cluster.client(&[0], Some(pod), patient());
+    process.enrol(&enrolment, "a pod").await.unwrap();
+    let operator = cluster.operator();
+    let refused = call!(operator, AgentServiceClient::keep_public_key, request).unwrap_err();
+    assert!(refused.to_string().contains("an instance"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_names_no_scope_gets_those_that_it_can_use_or_is_asked_for_them() {
+    let cluster = Cluster::of(1).await;
+    let agent = Agent::register(&cluster, "billing").await;
+    let (client, home) = (agent.identity(), cluster.path());
+    let named_nothing = format!("grant_type=client_credentials&resource={AUDIENCE}");
+    let (_, said) = token(&cluster, Some(&client), &named_nothing).await;
+    assert_eq!(said["error"], "invalid_scope", "{said}");
+
+    for (set, scope) in [("night", "night:read"), ("day", "day:read")] {
+        let grant = format!("{AUDIENCE} {scope}");
+        succeed(
+            &home,
+            &[
+                "grant-set",
+                "put",
+                set,
+                "--grant",
+                &grant,
+                "--profile",
+                "profile",
+            ],
+        );
+    }
+    let request = v1::UpdateRequest {
+        meta: meta("a test").unwrap(),
+        agent: Some(v1::AgentSpec {
+            grants: Vec::new(),
+            grant_sets: vec!["night".to_owned(), "day".to_owned()],
+            ..agent.spec()
+        }),
+        ..v1::UpdateRequest::default()
+    };
+    call!(cluster.operator(), AgentServiceClient::update, request).unwrap();
+    suspend(&cluster.operator(), Subject::GrantSet("night".to_owned())).await;
+    let (_, said) = token(&cluster, Some(&client), &named_nothing).await;
+    assert_eq!(said["scope"], "day:read", "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_assertion_from_before_a_restart_is_not_taken_for_unused() {
+    let mut cluster = Cluster::of(1).await;
+    let agent = Agent::register(&cluster, "billing").await;
+    let identity = agent.identity();
+    keep_public_key(&cluster.operator(), &identity).await;
+    let form = || {
+        let signed = assertion(&identity, &agent.id, ISSUER, now_s());
+        format!("{WANTED}{BY_ASSERTION}{signed}")
+    };
+    // The grant binds tokens to a key, and this client has no certificate.
+    let before = until("an assertion counted", || async {
+        let form = form();
+        (token(&cluster, None, &form).await.0 == 400).then_some(form)
+    })
+    .await;
+    cluster.nodes[0].kill();
+    cluster.start(0);
+    cluster.serving(0).await;
+    let (status, said) = token(&cluster, None, &before).await;
+    assert_eq!(
+        (status, &said["error"]),
+        (503, &object!("temporarily_unavailable")),
+        "{said}"
+    );
+    assert!(said.to_string().contains("sign another"), "{said}");
+    until("a new assertion counted", || async {
+        (token(&cluster, None, &form()).await.0 == 400).then_some(())
+    })
+    .await;
+}

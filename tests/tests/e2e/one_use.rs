@@ -1,0 +1,99 @@
+//! Tokens that count once, when the node that minted them is killed or stops.
+
+use chancery_client::Client;
+use chancery_tests::{
+    agent::Agent,
+    cluster::{Cluster, impatient},
+    one_request::{redeem, redemption, token_for, transfer, wanted_for},
+    service::Service,
+    until::until,
+};
+use rustix::process::Signal;
+
+/// Part of the answer while the node that minted a token is away.
+const AWAY: &str = "which minted the token, does not answer";
+
+struct Scene {
+    cluster: Cluster,
+    agent: Agent,
+    service: Service,
+}
+
+impl Scene {
+    async fn set() -> Self {
+        let cluster = Cluster::of(3).await;
+        Self {
+            agent: Agent::register(&cluster, "payer").await,
+            service: Service::register(&cluster, "bank").await,
+            cluster,
+        }
+    }
+
+    /// A token that the node at `position` minted.
+    async fn minted_at(&self, position: usize) -> String {
+        let agent = self.agent.at(&self.cluster, &[position]);
+        token_for(&agent, transfer().once()).await
+    }
+
+    /// The answer of a node about a token: why it is refused, or that it is accepted.
+    async fn used(&self, service: &Client, token: &str) -> String {
+        let payer = self.agent.identity().certificate_thumbprint();
+        match redeem(service, redemption(token, Some(transfer()), payer)).await {
+            Ok(None) => "accepted".to_owned(),
+            Ok(Some(why)) => why,
+            Err(error) => error.to_string(),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_is_void_once_the_process_that_minted_it_is_gone() {
+    let mut scene = Scene::set().await;
+    let (used, open) = (scene.minted_at(2).await, scene.minted_at(2).await);
+    let identity = scene.service.identity();
+    let service = scene.cluster.client(&[0], Some(identity), impatient());
+    assert_eq!(scene.used(&service, &used).await, "accepted");
+
+    scene.cluster.nodes[2].kill();
+    let away = scene.used(&service, &open).await;
+    assert!(away.contains(AWAY), "{away}");
+
+    scene.cluster.start(2);
+    let answers = until("the node had returned", || async {
+        let answers = [
+            scene.used(&service, &open).await,
+            scene.used(&service, &used).await,
+        ];
+        let is_known = answers.iter().all(|it| !it.contains(AWAY));
+        is_known.then_some(answers)
+    });
+    // The new process knows neither, and an issuer that was closed verifies what it signed.
+    // On a slow machine both may have expired meanwhile.
+    for answer in answers.await {
+        assert!(["VOID", "EXPIRED"].contains(&&*answer), "{answer}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stops_waits_for_the_tokens_that_it_minted() {
+    let mut scene = Scene::set().await;
+    let open = scene.minted_at(2).await;
+    scene.cluster.nodes[2].signal(Signal::TERM);
+    let service = scene.service.at(&scene.cluster, &[0]);
+    let identity = scene.agent.identity();
+    let agent = scene.cluster.client(&[2], Some(identity), impatient());
+    until("the node minted no such token any more", || async {
+        let another = agent.mint(wanted_for(transfer().once())).await;
+        if let Ok(another) = &another {
+            scene.used(&service, &another.token).await;
+        }
+        another.err()
+    })
+    .await;
+    assert_eq!(scene.used(&service, &open).await, "accepted");
+    let code = until("the node had stopped", || {
+        let ended = scene.cluster.nodes[2].ended();
+        async move { ended }
+    });
+    assert_eq!(code.await, 0);
+}

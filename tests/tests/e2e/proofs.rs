@@ -1,0 +1,222 @@
+//! A mint is proved to somebody who trusts no single node, and whoever rewrites the past of a cluster is found.
+
+use std::{fs, path::Path};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use chancery_tests::{
+    agent::{Agent, mint},
+    chancery::{json, run},
+    cluster::Cluster,
+};
+use serde_json::Value;
+use signed_note::{Note, StandardVerifier, Verifier, VerifierList};
+use tlog_tiles::{Checkpoint, Hash, check_record, record_hash};
+
+const PROFILE: [&str; 2] = ["--profile", "profile"];
+
+/// Has a mint proved, into `file`.
+fn prove(home: &Path, token: &str, file: &str) -> Value {
+    json(
+        home,
+        &[&["prove", token, "--out", file], &PROFILE[..]].concat(),
+    )
+}
+
+/// Verifies a proof as its specification says, with libraries that know nothing of Chancery. Returns the record.
+fn judge(proof: &str, keys: &str) -> Result<Value, String> {
+    let error = |error: &dyn std::fmt::Debug| format!("{error:?}");
+    let (lines, note) = proof.split_once("\n\n").ok_or("no checkpoint")?;
+    let lines: Vec<&str> = lines.lines().collect();
+    let [first, extra, index, path @ ..] = &lines[..] else {
+        return Err("too short".to_owned());
+    };
+    if *first != "c2sp.org/tlog-proof@v1" {
+        return Err("another format".to_owned());
+    }
+    let hashes = |texts: &[&str]| -> Result<Vec<Hash>, String> {
+        (texts.iter().map(|text| Hash::parse_hash(text)))
+            .collect::<Result<_, _>>()
+            .map_err(|it| error(&it))
+    };
+
+    let keys = keys.lines().filter_map(|line| line.strip_prefix("log "));
+    let verifiers =
+        keys.map(|key| Box::new(StandardVerifier::new(key).unwrap()) as Box<dyn Verifier>);
+    let note = Note::from_bytes(note.as_bytes()).map_err(|it| error(&it))?;
+    let (signed, _) = note
+        .verify(&VerifierList::new(verifiers.collect()))
+        .map_err(|it| error(&it))?;
+    assert_eq!(signed.len(), 3, "each node signs");
+    let log = Checkpoint::from_bytes(note.text()).map_err(|it| error(&it))?;
+
+    let extra = extra.strip_prefix("extra ").ok_or("no extra data")?;
+    let extra = STANDARD.decode(extra).map_err(|it| error(&it))?;
+    let extra: Value = serde_json::from_slice(&extra).map_err(|it| error(&it))?;
+    let index = index.strip_prefix("index ").and_then(|it| it.parse().ok());
+    let text = |name: &str| extra[name].as_str().unwrap_or_default();
+    check_record(
+        &hashes(path)?,
+        log.size(),
+        *log.hash(),
+        index.ok_or("no index")?,
+        record_hash(text("head").as_bytes()),
+    )
+    .map_err(|it| error(&it))?;
+
+    let head: Value = serde_json::from_str(text("head")).map_err(|it| error(&it))?;
+    let (tree, records) = (&head["tree"], head["records"].as_u64());
+    let path: Vec<&str> = (extra["path"].as_array().into_iter().flatten())
+        .filter_map(Value::as_str)
+        .collect();
+    let root = tree["root"].as_str().unwrap_or_default();
+    check_record(
+        &hashes(&path)?,
+        records
+            .zip(tree["first"].as_u64())
+            .map_or(0, |(all, first)| all - first),
+        Hash::parse_hash(root).map_err(|it| error(&it))?,
+        extra["index"].as_u64().ok_or("no index")?,
+        record_hash(text("mint").as_bytes()),
+    )
+    .map_err(|it| error(&it))?;
+    serde_json::from_str(text("mint")).map_err(|it| error(&it))
+}
+
+/// Three nodes mint. A proof is made while they run, and checked when they are gone.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mint_is_proved_to_somebody_who_has_only_a_file_and_the_keys() {
+    let mut cluster = Cluster::of(3).await;
+    let home = cluster.path();
+    let (billing, other) = (
+        Agent::register(&cluster, "billing").await,
+        Agent::register(&cluster, "other").await,
+    );
+    let mut token = String::new();
+    for node in 0..3 {
+        for _ in 0..5 {
+            mint(&other.at(&cluster, &[node])).await.unwrap();
+        }
+        token = mint(&billing.at(&cluster, &[node])).await.unwrap().token_id;
+        mint(&other.at(&cluster, &[node])).await.unwrap();
+    }
+    let shown = prove(&home, &token, "mint.tlog-proof");
+    assert_eq!(
+        (&shown["subject"], &shown["node"], &shown["signed_by"]),
+        (&billing.id.clone().into(), &3.into(), &3.into()),
+        "{shown}"
+    );
+    let keys = run(&home, &[&["checkpoint", "keys"], &PROFILE[..]].concat());
+    fs::write(home.join("keys"), &keys.stdout).unwrap();
+    let unknown = ["prove", "AAAAAQAAAAAAAAAAAAAAAA", "--out", "none"];
+    let refused = run(&home, &[&unknown, &PROFILE[..]].concat());
+    let said = String::from_utf8(refused.stderr).unwrap();
+    assert!(said.contains("MINT_UNKNOWN"), "{said}");
+    for node in &mut cluster.nodes {
+        node.kill();
+    }
+
+    let check = |file: &str| run(&home, &["prove", "check", file, "--keys", "keys"]);
+    let checked = json(
+        &home,
+        &["prove", "check", "mint.tlog-proof", "--keys", "keys"],
+    );
+    assert_eq!(checked, shown);
+    let proof = fs::read_to_string(home.join("mint.tlog-proof")).unwrap();
+    let keys = String::from_utf8(keys.stdout).unwrap();
+    let judged = judge(&proof, &keys).unwrap();
+    assert_eq!(judged["token_id"], *token);
+    assert_eq!(judged["subject"], *billing.id);
+    let extra = proof.lines().find_map(|line| line.strip_prefix("extra "));
+    let extra = String::from_utf8(STANDARD.decode(extra.unwrap()).unwrap()).unwrap();
+    assert!(extra.contains(&billing.id) && !extra.contains(&other.id));
+
+    for (number, line) in proof.lines().enumerate() {
+        // Another digit, or another letter well within the line.
+        let middle = line.len() / 2;
+        let Some(at) = (middle..line.len()).find(|at| line.as_bytes()[*at].is_ascii_alphanumeric())
+        else {
+            continue;
+        };
+        let other = if line.as_bytes()[at] == b'1' {
+            "2"
+        } else {
+            "1"
+        };
+        let mut lines: Vec<String> = proof.lines().map(str::to_owned).collect();
+        lines[number].replace_range(at..=at, other);
+        let changed = lines.join("\n") + "\n";
+        fs::write(home.join("changed"), &changed).unwrap();
+        assert_eq!(check("changed").status.code(), Some(3), "{changed}");
+        assert!(judge(&changed, &keys).is_err(), "{changed}");
+    }
+}
+
+/// Copies a directory with all that is in it.
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap() {
+        let (entry, to) = (entry.unwrap().path(), to);
+        let to = to.join(entry.file_name().unwrap());
+        if entry.is_dir() {
+            copy(&entry, &to);
+        } else {
+            fs::copy(&entry, &to).unwrap();
+        }
+    }
+}
+
+/// Somebody puts back an older copy of the whole cluster, to mint anew what nobody shall see.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_auditor_notices_that_the_past_was_rewritten() {
+    let mut cluster = Cluster::of(1).await;
+    let home = cluster.path();
+    let agent = Agent::register(&cluster, "billing").await;
+    let follow = |dir: &str| {
+        let follow = ["checkpoint", "follow", "--once", "--dir", dir];
+        run(
+            &home,
+            &[&follow, &PROFILE[..], &["--output", "json"]].concat(),
+        )
+    };
+    let mint_and_note = async |cluster: &Cluster, file: &str| {
+        let token = mint(&agent.at(cluster, &[0])).await.unwrap().token_id;
+        prove(&home, &token, file);
+    };
+
+    mint_and_note(&cluster, "first").await;
+    assert_eq!(follow("seen").status.code(), Some(0));
+    assert_eq!(cluster.nodes[0].stop(), Some(0));
+    let directory = cluster.nodes[0].directory();
+    copy(&directory, &home.join("former"));
+
+    cluster.start(0);
+    cluster.serving(0).await;
+    mint_and_note(&cluster, "second").await;
+    let extended = follow("seen");
+    let seen: Value = serde_json::from_slice(&extended.stdout).unwrap();
+    assert!(
+        seen["heads"].as_u64() > seen["former_heads"].as_u64(),
+        "{seen}"
+    );
+    let kept = fs::read(home.join("seen/checkpoint")).unwrap();
+
+    cluster.nodes[0].kill();
+    fs::remove_dir_all(&directory).unwrap();
+    copy(&home.join("former"), &directory);
+    cluster.start(0);
+    cluster.serving(0).await;
+    let shorter = String::from_utf8(follow("seen").stderr).unwrap();
+    assert!(shorter.contains("LOG_SHORTENED"), "{shorter}");
+    for file in ["third", "fourth"] {
+        mint_and_note(&cluster, file).await;
+    }
+    let refused = follow("seen");
+    let said = String::from_utf8(refused.stderr).unwrap();
+    assert_eq!(refused.status.code(), Some(6), "{said}");
+    assert!(said.contains("LOG_REWRITTEN"), "{said}");
+    assert_eq!(fs::read(home.join("seen/checkpoint")).unwrap(), kept);
+    // It stays so, and who looks for the first time cannot know.
+    assert_eq!(follow("seen").status.code(), Some(6));
+    assert!(home.join("seen/contradiction").exists());
+    assert_eq!(follow("new").status.code(), Some(0));
+}

@@ -1,0 +1,148 @@
+//! Programs that were written for a released build still work: its API, commands, options, reasons,
+//! metrics and paths all still exist.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use chancery_tests::chancery::{Build, run};
+use chancery_wire::{FILE_DESCRIPTOR_SET, PEER_FILE_DESCRIPTOR_SET};
+use prost::Message;
+use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
+
+const COMMITS: [&str; 3] = ["9d3fb3d", "12fe71e5", "4b39d5ea"];
+
+/// A file of a released commit.
+fn released_file(commit: &str, file: &str) -> PathBuf {
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
+    released.join(commit).join(file)
+}
+
+/// The parts of an API by their names or numbers, each with the properties on which programs rely.
+#[derive(Default)]
+struct Api(BTreeMap<String, String>);
+
+impl Api {
+    fn read(mut self, encoded: &[u8]) -> Self {
+        for file in FileDescriptorSet::decode(encoded).unwrap().file {
+            let package = file.package().to_owned();
+            for message in &file.message_type {
+                self.message(&package, message);
+            }
+            for choice in &file.enum_type {
+                self.choice(&package, choice);
+            }
+            for service in &file.service {
+                for method in &service.method {
+                    let name = format!("{package}.{}/{}", service.name(), method.name());
+                    let stream = |streams| if streams { "stream " } else { "" };
+                    let shape = format!(
+                        "{}{} -> {}{}",
+                        stream(method.client_streaming()),
+                        method.input_type(),
+                        stream(method.server_streaming()),
+                        method.output_type()
+                    );
+                    self.0.insert(name, shape);
+                }
+            }
+        }
+        self
+    }
+
+    fn message(&mut self, within: &str, message: &DescriptorProto) {
+        let name = format!("{within}.{}", message.name());
+        for field in &message.field {
+            // The number is used in messages, the name in programs and in JSON.
+            let shape = format!(
+                "{} {:?} {:?} {}",
+                field.name(),
+                field.label(),
+                field.r#type(),
+                field.type_name()
+            );
+            self.0.insert(format!("{name}#{}", field.number()), shape);
+        }
+        self.0.insert(name.clone(), "message".to_owned());
+        for nested in &message.nested_type {
+            self.message(&name, nested);
+        }
+        for choice in &message.enum_type {
+            self.choice(&name, choice);
+        }
+    }
+
+    fn choice(&mut self, within: &str, choice: &EnumDescriptorProto) {
+        for value in &choice.value {
+            let name = format!("{within}.{}={}", choice.name(), value.number());
+            self.0.insert(name, value.name().to_owned());
+        }
+    }
+}
+
+#[test]
+fn every_message_field_and_method_is_still_there() {
+    let now = Api::default()
+        .read(FILE_DESCRIPTOR_SET)
+        .read(PEER_FILE_DESCRIPTOR_SET);
+    for commit in COMMITS {
+        let released = Api::default().read(&fs::read(released_file(commit, "api.binpb")).unwrap());
+        assert!(released.0.len() > 400, "{}", released.0.len());
+        for (name, shape) in &released.0 {
+            assert_eq!(now.0.get(name), Some(shape), "{name} of {commit}");
+        }
+    }
+}
+
+/// `cli.txt` has a line for each command, like `node add: --admission --ca <ARGUMENT>`.
+#[test]
+fn every_command_still_accepts_its_options() {
+    let home = tempfile::tempdir().unwrap();
+    for commit in COMMITS {
+        let commands = fs::read_to_string(released_file(commit, "cli.txt")).unwrap();
+        for line in commands.lines() {
+            let (command, options) = line.split_once(':').unwrap();
+            let words = command.split(' ').filter(|word| *word != "(top)");
+            let words: Vec<&str> = words.collect();
+            let output = Build::this().succeed(home.path(), &[&words[..], &["--help"]].concat());
+            let help = String::from_utf8(output.stdout).unwrap();
+            for option in options.split_whitespace().filter(|it| !help.contains(*it)) {
+                // The help shows a better name instead, but this one still has to work.
+                let tried = run(home.path(), &[&words[..], &[option]].concat());
+                let stderr = String::from_utf8(tried.stderr).unwrap();
+                assert!(
+                    !stderr.contains("unexpected argument"),
+                    "`{command}` lost {option}: {stderr}"
+                );
+            }
+        }
+    }
+}
+
+/// `words.txt` lists them. Each has to be a string in the sources.
+#[test]
+fn every_reason_metric_and_path_still_exists() {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
+    let mut sources = String::new();
+    let mut folders = vec![crates];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(folder).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() {
+                folders.push(path);
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                sources += &fs::read_to_string(path).unwrap();
+            }
+        }
+    }
+    for commit in COMMITS {
+        for word in fs::read_to_string(released_file(commit, "words.txt"))
+            .unwrap()
+            .lines()
+        {
+            assert!(sources.contains(&format!("\"{word}\"")), "{word}");
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Another root takes the place of the cluster's, while clients of the former one go on working.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use chancery_tests::{
+    agent::{Agent, mint},
+    chancery::succeed,
+    cluster::Cluster,
+    until::until,
+};
+
+/// Whether OpenSSL trusts the node at this address by the certificates in `roots`.
+fn openssl_trusts(address: &str, roots: &Path) -> bool {
+    let host = address.split(':').next().unwrap();
+    let connected = Command::new("openssl")
+        .args(["s_client", "-connect", address, "-verify_ip", host])
+        .args(["-verify_return_error", "-brief", "-CAfile"])
+        .arg(roots)
+        .stdin(Stdio::null())
+        .output()
+        .unwrap();
+    connected.status.success()
+}
+
+const RENEW: [&str; 7] = [
+    "node",
+    "renew",
+    "--all",
+    "--ca",
+    "ca",
+    "--profile",
+    "profile",
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_of_the_former_root_go_on_working_until_it_is_retired() {
+    let cluster = Cluster::of(2).await;
+    let home = cluster.path();
+    let apis: Vec<String> = cluster.nodes.iter().map(|node| node.api()).collect();
+    let agent = Agent::register(&cluster, "billing").await;
+    let former = agent.at(&cluster, &[0, 1]);
+    let [old, both, new] = ["old.pem", "profile/root.pem", "ca/root.pem"].map(|it| home.join(it));
+    fs::copy(&both, &old).unwrap();
+    // Each row: the roots that a client has, and whether it trusts a node.
+    let expect = |step: &'static str, trust: [(&Path, bool); 3]| {
+        let apis = apis.clone();
+        let trust = trust.map(|(roots, is_trusted)| (roots.to_owned(), is_trusted));
+        async move {
+            for api in &apis {
+                until(step, || async {
+                    let fits = |(roots, expected): &(PathBuf, bool)| {
+                        openssl_trusts(api, roots) == *expected
+                    };
+                    trust.iter().all(fits).then_some(())
+                })
+                .await;
+            }
+        }
+    };
+
+    succeed(
+        &home,
+        &["root", "replace", "--ca", "ca", "--profile", "profile"],
+    );
+    expect(
+        "only the former root",
+        [(&old, true), (&both, true), (&new, false)],
+    )
+    .await;
+    succeed(&home, &RENEW);
+    expect("either root", [(&old, true), (&both, true), (&new, true)]).await;
+    // The SDK, with the former root; and an operator, with both.
+    mint(&former).await.unwrap();
+    mint(&agent.at(&cluster, &[1])).await.unwrap();
+
+    succeed(
+        &home,
+        &["root", "retire", "--ca", "ca", "--profile", "profile"],
+    );
+    succeed(&home, &RENEW);
+    expect(
+        "only the new root",
+        [(&old, false), (&both, true), (&new, true)],
+    )
+    .await;
+}

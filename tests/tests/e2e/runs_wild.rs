@@ -1,0 +1,147 @@
+//! An agent does a hundred times what it always did, through all nodes, while their leader dies. It is found and slowed,
+//! and nobody else notices.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Instant,
+};
+
+use chancery_client::{Client, Error};
+use chancery_tests::{
+    agent::{Agent, mint, wanted},
+    chancery::{json, succeed},
+    cluster::Cluster,
+    network::Network,
+    node::Node,
+    past,
+    until::until,
+};
+
+const NEIGHBOURS: usize = 5;
+
+/// Has a node know the agents for three weeks.
+fn remember(node: &mut Node) {
+    let neighbours = (0..NEIGHBOURS).map(|number| format!("neighbour-{number}"));
+    let names = neighbours.chain(["wild".to_owned()]);
+    past::remember(
+        node,
+        &names
+            .map(|name| past::known(&name, 600))
+            .collect::<Vec<_>>(),
+        0,
+    );
+}
+
+/// Mints until it is told to stop. Counts the tokens, and the refusals for its pace.
+fn keep_minting(client: Client, stop: Arc<AtomicBool>) -> (Arc<AtomicU64>, Arc<AtomicBool>) {
+    let (minted, is_slowed) = (
+        Arc::new(AtomicU64::new(0)),
+        Arc::new(AtomicBool::new(false)),
+    );
+    let counted = (Arc::clone(&minted), Arc::clone(&is_slowed));
+    tokio::spawn(async move {
+        while !stop.load(Ordering::Relaxed) {
+            let Ok(mut stream) = client.mint_stream().await else {
+                continue;
+            };
+            while !stop.load(Ordering::Relaxed) && stream.send(wanted()).await.is_ok() {
+                match stream.receive().await {
+                    Ok((_, Ok(_))) => _ = minted.fetch_add(1, Ordering::Relaxed),
+                    Ok((_, Err(refusal))) if refusal.reason == "RATE_LIMITED" => {
+                        is_slowed.store(true, Ordering::Relaxed);
+                        tokio::task::yield_now().await;
+                    }
+                    _ => break,
+                }
+            }
+        }
+    });
+    counted
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_that_runs_wild_is_slowed_while_the_leader_dies_and_its_neighbours_notice_nothing()
+{
+    let settings = ["--jwks-max-age", "1s"];
+    let mut cluster = Cluster::found_on(Network::loopback(), &settings, remember).await;
+    for _ in 1..3 {
+        let joined = cluster.join_as(remember).await;
+        cluster.promote(joined).await;
+    }
+    let set = [
+        "settings",
+        "set",
+        "--slow-on-alert",
+        "true",
+        "--profile",
+        "profile",
+    ];
+    succeed(&cluster.path(), &set);
+    let wild = Agent::register(&cluster, "wild").await;
+    let mut neighbours = Vec::new();
+    for number in 0..NEIGHBOURS {
+        let neighbour = Agent::register(&cluster, &format!("neighbour-{number}")).await;
+        neighbours.push(neighbour.at(&cluster, &[0, 1, 2]));
+    }
+
+    let stop = Arc::new(AtomicBool::new(false));
+    let begun = Instant::now();
+    let minting: Vec<_> = (0..3)
+        .map(|at| keep_minting(wild.at(&cluster, &[at]), Arc::clone(&stop)))
+        .collect();
+    let leader = cluster.leader(&[0, 1, 2]).await;
+    cluster.nodes[leader].kill();
+    let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
+
+    let quiet = async {
+        for neighbour in &neighbours {
+            mint(neighbour).await?;
+        }
+        Ok::<_, Error>(())
+    };
+    quiet.await.unwrap();
+    let endpoint = cluster.nodes[others[0]].api();
+    let list = ["findings", "--profile", "profile", "--endpoint", &endpoint];
+    let found = until("it was found", || async {
+        let findings = json(&cluster.path(), &list);
+        (!findings.as_array().unwrap().is_empty()).then_some(findings)
+    })
+    .await;
+    println!("found after {:?}", begun.elapsed());
+    assert_eq!(found.as_array().unwrap().len(), 1, "{found}");
+    assert_eq!(found[0]["agent"], wild.id, "{found}");
+    assert_eq!(found[0]["level"], "alert", "{found}");
+    until("it was slowed at both nodes", || async {
+        let slowed = others
+            .iter()
+            .all(|at| minting[*at].1.load(Ordering::Relaxed));
+        slowed.then_some(())
+    })
+    .await;
+    println!("slowed after {:?}", begun.elapsed());
+    for neighbour in &neighbours {
+        mint(neighbour).await.unwrap();
+    }
+
+    // Somebody has looked, and says that it was the month's end.
+    let number = found[0]["number"].to_string();
+    let close = [
+        "findings",
+        "close",
+        &number,
+        "--safe",
+        "--reason",
+        "month end",
+    ];
+    let node = ["--profile", "profile", "--endpoint", &endpoint];
+    succeed(&cluster.path(), &[&close[..], &node].concat());
+    let before = minting[others[0]].0.load(Ordering::Relaxed);
+    until("it was slowed no more", || async {
+        (minting[others[0]].0.load(Ordering::Relaxed) > before + 100).then_some(())
+    })
+    .await;
+    stop.store(true, Ordering::Relaxed);
+}

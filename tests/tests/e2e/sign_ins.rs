@@ -1,0 +1,169 @@
+//! Operators who sign in with their company's account, at an OpenID Connect issuer that we did not write, and
+//! teams that manage only their own agents.
+
+use std::{
+    io::{BufRead, BufReader},
+    path::Path,
+    process::{Child, Command, Stdio},
+};
+
+use chancery_tests::{
+    agent::AUDIENCE,
+    chancery::{binary, json, run, succeed},
+    cluster::Cluster,
+    issuer::Issuer,
+};
+use serde_json::{Value, json as object};
+
+const ON_CALL: &str = "{email} groups=on-call role=responder role=auditor";
+const TEAM: &str = "{email} groups=payments role=registrar role=responder owner=payments lasts=8h";
+
+/// Three nodes that let people of the issuer sign in, and agents of two teams.
+async fn cluster() -> (Cluster, Issuer) {
+    let cluster = Cluster::of(3).await;
+    let home = cluster.path();
+    let issuer = Issuer::start(&home);
+    for owner in ["payments", "search"] {
+        succeed(&home, &["owner", "add", owner, "--profile", "profile"]);
+    }
+    let grant = format!("{AUDIENCE} ledger:read");
+    let put = ["grant-set", "put", "ledger", "--grant", &grant];
+    succeed(&home, &[&put[..], &["--profile", "profile"]].concat());
+    succeed(&home, &register("crawler", "search", "profile"));
+    trust(&home, &issuer, &[ON_CALL, TEAM]);
+    (cluster, issuer)
+}
+
+fn trust(home: &Path, issuer: &Issuer, rules: &[&str]) {
+    let mut put = vec!["platform", "operators", "acme", "--issuer", &issuer.url];
+    put.extend(["--roots", "issuer.pem", "--client-id", "chancery"]);
+    put.extend(rules.iter().flat_map(|rule| ["--people", rule]));
+    put.extend(["--profile", "profile"]);
+    succeed(home, &put);
+}
+
+fn register<'a>(agent: &'a str, owner: &'a str, profile: &'a str) -> Vec<&'a str> {
+    let id = ["agent", "register", agent, "--owner", owner];
+    [&id[..], &["--profile", profile]].concat()
+}
+
+/// `chancery login`, which waits for somebody at a browser.
+struct Login {
+    process: Child,
+    /// What it asks the person to do, line by line.
+    asks: Vec<String>,
+}
+
+impl Login {
+    /// `lines`: how many it prints.
+    fn begin(cluster: &Cluster, profile: &str, more: &[&str], lines: usize) -> Self {
+        let api = cluster.nodes[0].api();
+        let mut process = Command::new(binary())
+            .args(["login", "--profile", profile, "--endpoint", &api])
+            .args(["--root", "profile/root.pem", "--output", "table"])
+            .args(more)
+            .current_dir(cluster.path())
+            // No browser of this machine.
+            .env("PATH", "")
+            .env_remove("CHANCERY_PROFILE")
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let said = BufReader::new(process.stderr.as_mut().unwrap()).lines();
+        let asks = said.take(lines).map(|line| line.unwrap().trim().to_owned());
+        let asks = asks.collect();
+        Self { process, asks }
+    }
+
+    fn end(self) {
+        let output = self.process.wait_with_output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{said}");
+    }
+}
+
+/// Signs in at the browser of this machine.
+fn sign_in(cluster: &Cluster, issuer: &Issuer, profile: &str, login: &str) {
+    let waiting = Login::begin(cluster, profile, &[], 2);
+    let page = issuer.sign_in(&waiting.asks[1], login, "");
+    assert!(page.contains("Go back to the terminal"), "{page}");
+    waiting.end();
+}
+
+/// The reason and the text of a refusal.
+fn refused(home: &Path, arguments: &[&str]) -> (String, String) {
+    let output = run(home, &[arguments, &["--output", "json"]].concat());
+    assert!(!output.status.success(), "{arguments:?} was carried out");
+    let last = String::from_utf8(output.stderr).unwrap();
+    let said: Value = serde_json::from_str(last.lines().last().unwrap()).unwrap();
+    let reason = said["error"]["reason"].as_str().unwrap().to_owned();
+    (reason, said.to_string())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_team_signs_in_for_a_day_and_manages_its_own_agents() {
+    let (cluster, issuer) = cluster().await;
+    let home = cluster.path();
+    sign_in(&cluster, &issuer, "ann", "ann+payments+staff");
+    let who = json(&home, &["whoami", "--profile", "ann"]);
+    assert_eq!(who["principal"], "operator:ann@acme.example");
+    assert_eq!(who["role_names"], object!(["registrar", "responder"]));
+    assert_eq!(who["owners"], object!(["payments"]));
+    assert!(who["expires_at"].is_string(), "{who}");
+
+    succeed(&home, &register("billing", "payments", "ann"));
+    let with_set = [
+        &register("refunds", "payments", "ann")[..],
+        &["--grant-set", "ledger"],
+    ]
+    .concat();
+    assert_eq!(refused(&home, &with_set).0, "GRANT_NOT_SHARED");
+    let share = ["grant-set", "share", "ledger", "--with", "payments"];
+    succeed(&home, &[&share[..], &["--profile", "profile"]].concat());
+    succeed(&home, &with_set);
+    for not_hers in [
+        register("spider", "search", "ann"),
+        vec!["stop", "crawler", "--profile", "ann"],
+        vec!["suspend", "everything", "--reason", "x", "--profile", "ann"],
+        [&share[..], &["--profile", "ann"]].concat(),
+    ] {
+        let (reason, said) = refused(&home, &not_hers);
+        assert_eq!(reason, "OUTSIDE_TEAM", "{said}");
+    }
+    succeed(&home, &["stop", "billing", "--profile", "ann"]);
+    let by_ann = ["history", "--actor", "operator:ann@acme.example"];
+    let history = json(&home, &[&by_ann[..], &["--profile", "profile"]].concat());
+    assert!(history.to_string().contains("REGISTER_AGENT"), "{history}");
+
+    // The rule is gone, and so is she.
+    trust(&home, &issuer, &[ON_CALL]);
+    let (reason, said) = refused(&home, &["owner", "list", "--profile", "ann"]);
+    assert_eq!(reason, "UNKNOWN_KEY");
+    assert!(said.contains("run `chancery login`"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_is_on_call_signs_in_by_a_code_and_signs_out() {
+    let (cluster, issuer) = cluster().await;
+    let home = cluster.path();
+    let waiting = Login::begin(&cluster, "bob", &["--device", "--for", "1h"], 4);
+    let page = issuer.sign_in(&waiting.asks[1], "bob+on-call", &waiting.asks[3]);
+    assert!(page.contains("Sign-in Success"), "{page}");
+    waiting.end();
+    succeed(&home, &["stop", "crawler", "--profile", "bob"]);
+
+    // The next time, the profile knows the cluster. Another machine takes the place of the first.
+    sign_in(&cluster, &issuer, "laptop", "bob+on-call");
+    let (reason, _) = refused(&home, &["whoami", "--profile", "bob"]);
+    assert_eq!(reason, "UNKNOWN_KEY");
+    succeed(&home, &["logout", "--profile", "laptop"]);
+    let listed = json(&home, &["operator", "list", "--profile", "profile"]);
+    assert!(!listed.to_string().contains("bob@acme.example"), "{listed}");
+
+    let waiting = Login::begin(&cluster, "eve", &[], 2);
+    let _ = issuer.sign_in(&waiting.asks[1], "eve+sales", "");
+    let output = waiting.process.wait_with_output().unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert!(said.contains("PLATFORM_NO_RULE"), "{said}");
+}

@@ -1,0 +1,414 @@
+//! Stops (commands that suspend or revoke) are carried out: through another node, although the
+//! operator has no free connection, with a reason that is too long, and after a quorum was lost.
+//! They are not undone by accident, and the last operator who can suspend is not removed by
+//! accident.
+
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+    process::{Child, Command, Output, Stdio},
+    time::Duration,
+};
+
+use chancery_client::{Client, Error, RetryPolicy, meta, v1};
+use chancery_credential::{TokenId, UnverifiedToken};
+use chancery_tests::{
+    agent::{Agent, mint},
+    call,
+    chancery::{binary, json, run, succeed},
+    cluster::{Cluster, patient},
+    until::until,
+};
+use futures::future::join_all;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use v1::{
+    agent_service_client::AgentServiceClient, cluster_service_client::ClusterServiceClient,
+    revocation_service_client::RevocationServiceClient, revoke_request::Credential,
+};
+
+const REFUSED: i32 = 3;
+const OUTAGE: i32 = 4;
+const UNKNOWN: i32 = 5;
+
+/// Adds the first operator's profile.
+fn as_root<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
+    [arguments, &["--profile", "profile"]].concat()
+}
+
+/// The error output of a command.
+fn stderr(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// Runs a command that has to be refused, and returns the JSON error.
+fn refusal(home: &Path, arguments: &[&str]) -> Value {
+    let output = run(home, &[arguments, &["--output", "json"]].concat());
+    assert_eq!(output.status.code(), Some(REFUSED), "{}", stderr(&output));
+    serde_json::from_slice::<Value>(&output.stderr).unwrap()["error"].clone()
+}
+
+fn issuer_of(token: &str) -> u32 {
+    let token = UnverifiedToken::parse(token).unwrap();
+    token.claims().jti.issuer().0
+}
+
+/// An isolated node does not know the newest issuer and the newest agent. It does not claim that
+/// they do not exist.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_is_revoked_although_the_first_node_does_not_know_its_issuer() {
+    let cluster = Cluster::on_three_hosts(|_| ()).await;
+    let agent = Agent::register(&cluster, "leaked").await;
+    let leader = cluster.leader(&[0, 1, 2]).await;
+    let isolated = (leader + 1) % 3;
+    let number = |position: usize| u8::try_from(position + 1).unwrap();
+    for other in (0..3).filter(|other| *other != isolated) {
+        cluster.network().cut(number(isolated), number(other));
+        cluster.network().cut(number(other), number(isolated));
+    }
+
+    let newcomer = Agent::unregistered("newcomer", chancery_tests::agent::OWNER);
+    let operator = cluster.client(&[leader], Some(cluster.operator_identity()), patient());
+    chancery_tests::agent::register(&operator, newcomer.spec())
+        .await
+        .unwrap();
+    let isolated_policy = |deadline| RetryPolicy {
+        deadline,
+        try_timeout: Duration::from_secs(3),
+        ..RetryPolicy::default()
+    };
+    let policy = isolated_policy(Duration::from_secs(4));
+    let isolated_client = cluster.client(&[isolated], Some(cluster.operator_identity()), policy);
+    let get = v1::GetRequest {
+        id: newcomer.id.clone(),
+        ..v1::GetRequest::default()
+    };
+    assert_unavailable(call!(isolated_client, AgentServiceClient::get, get));
+
+    let api = cluster.nodes[leader].api();
+    let rotate = ["epoch", "rotate", "--emergency", "--endpoint", &api];
+    let before = issuer_of(&mint(&agent.at(&cluster, &[leader])).await.unwrap().token);
+    succeed(&cluster.path(), &as_root(&rotate));
+    let leaked = until("the leader signed with a new key", || async {
+        let minted = mint(&agent.at(&cluster, &[leader])).await.ok()?;
+        (issuer_of(&minted.token) != before).then_some(minted)
+    })
+    .await;
+
+    let request = v1::RevokeRequest {
+        meta: meta("leaked").unwrap(),
+        credential: Some(Credential::Token(leaked.token.clone())),
+    };
+    let revoke = request.clone();
+    assert_unavailable(call!(
+        isolated_client,
+        RevocationServiceClient::revoke,
+        revoke
+    ));
+    let others = (0..3).filter(|other| *other != isolated);
+    let order: Vec<usize> = [isolated].into_iter().chain(others).collect();
+    let everywhere = cluster.client(&order, Some(cluster.operator_identity()), patient());
+    let revoked = call!(everywhere, RevocationServiceClient::revoke, request).unwrap();
+    assert_eq!(revoked.token_id, leaked.token_id);
+}
+
+/// Asserts that the node was unavailable instead of refusing, so that the SDK tries the next node.
+fn assert_unavailable<T: std::fmt::Debug>(answer: Result<T, Error>) {
+    match answer {
+        Err(Error::Unavailable { .. } | Error::Unknown { .. }) => {}
+        answer => panic!("an isolated node answered {answer:?}"),
+    }
+}
+
+fn revoke_by_id(id: &str) -> Vec<&str> {
+    as_root(&["token", "revoke", "--reason", "a test", "--id", id])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revoking_a_token_id_reports_what_is_known_about_the_id() {
+    let cluster = Cluster::on_three_hosts(|_| ()).await;
+    let home = cluster.path();
+    let agent = Agent::register(&cluster, "leaked").await;
+    let minted = mint(&agent.at(&cluster, &[0])).await.unwrap();
+    let id: TokenId = minted.token_id.parse().unwrap();
+    let mut bytes = *id.as_bytes();
+    bytes[15] ^= 1;
+    let mistyped = TokenId::from_bytes(bytes).to_string();
+
+    let answer = json(&home, &revoke_by_id(&mistyped));
+    assert_eq!(answer["issuer"]["number"], issuer_of(&minted.token));
+    assert_eq!(
+        (&answer["issuer"]["node"], &answer["issuer"]["epoch"]),
+        (&1.into(), &1.into())
+    );
+    assert!(answer["issuer"]["expired_by"].is_string(), "{answer}");
+    let words = stderr(&run(&home, &revoke_by_id(&mistyped)));
+    assert!(words.contains("keeps no list of token ids"), "{words}");
+    assert!(words.contains("chancery records find"), "{words}");
+
+    // A token id of an unknown issuer is refused.
+    bytes[0] ^= 0x40;
+    let unknown = TokenId::from_bytes(bytes).to_string();
+    let error = refusal(&home, &revoke_by_id(&unknown));
+    assert_eq!(error["reason"], "ISSUER_UNKNOWN");
+}
+
+/// Adds an operator, whose profile has the same name.
+fn add_operator(home: &Path, name: &str, roles: &[&str], further: &[&str]) {
+    succeed(home, &as_root(&["operator", "key", name]));
+    let key = format!("{name}/identity.pub");
+    let mut add = vec!["operator", "add", name, "--public-key", &key];
+    for role in roles {
+        add.extend(["--role", role]);
+    }
+    add.extend(further);
+    succeed(home, &as_root(&add));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_registrar_cannot_move_an_agent_away_from_a_suspended_owner() {
+    let cluster = Cluster::on_three_hosts(|_| ()).await;
+    let home = cluster.path();
+    let command = |arguments: &[&str]| succeed(&home, &as_root(arguments));
+    add_operator(&home, "clerk", &["registrar"], &[]);
+    for owner in ["red", "blue"] {
+        command(&["owner", "add", owner]);
+    }
+    let agent = Agent::register_for(&cluster, "stopped", "red").await;
+    command(&["suspend", "owner", "red", "--reason", "a break-in"]);
+
+    let update = |profile: &'static str, owner: &'static str| {
+        let id: &'static str = agent.id.clone().leak();
+        vec![
+            "agent",
+            "update",
+            id,
+            "--owner",
+            owner,
+            "--profile",
+            profile,
+        ]
+    };
+    let error = refusal(&home, &update("clerk", "blue"));
+    assert_eq!(error["reason"], "AGENT_HELD_DOWN");
+    let message = error["message"].as_str().unwrap();
+    assert!(message.contains("owner red is suspended"), "{message}");
+    let next = error["next"].as_str().unwrap();
+    assert!(next.contains("responder"), "{next}");
+    let minted = mint(&agent.at(&cluster, &[0])).await;
+    assert_eq!(minted.unwrap_err().reason(), Some("OWNER_SUSPENDED"));
+
+    // The registrar may make other changes.
+    let describe = ["--description", "looked at"];
+    succeed(&home, &[&update("clerk", "red")[..], &describe].concat());
+    // An operator who may resume the owner may also move the agent, and the output names the
+    // consequence.
+    let answer = json(&home, &update("profile", "blue"));
+    assert_eq!(
+        answer["no_longer_suspended_by"],
+        serde_json::json!(["owner red"])
+    );
+    mint(&agent.at(&cluster, &[0])).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_responder_is_removed_only_with_an_explicit_option() {
+    let cluster = Cluster::on_three_hosts(|_| ()).await;
+    let home = cluster.path();
+    let command = |arguments: &[&str]| succeed(&home, &as_root(arguments));
+    add_operator(&home, "guard", &["responder"], &[]);
+    add_operator(&home, "visitor", &["responder"], &["--expires", "30d"]);
+    add_operator(&home, "clerk", &["registrar"], &[]);
+    // `guard` remains as a responder.
+    command(&["operator", "update", "root", "--role", "keeper"]);
+
+    let remove = |name: &'static str| vec!["operator", "remove", name, "--reason", "a test"];
+    let refusal = |arguments: &[&str]| refusal(&home, &as_root(arguments));
+    for removal in [
+        remove("guard"),
+        vec!["operator", "update", "guard", "--role", "auditor"],
+        vec!["operator", "update", "guard", "--expires", "1d"],
+    ] {
+        let error = refusal(&removal);
+        assert_eq!(error["reason"], "LAST_RESPONDER", "{removal:?}");
+        let next = error["next"].as_str().unwrap();
+        assert!(next.contains("--leave-no-responder"), "{next}");
+    }
+    command(&remove("clerk"));
+    command(&[&remove("guard")[..], &["--leave-no-responder"]].concat());
+    // A responder whose registration expires can also be the last one.
+    assert_eq!(refusal(&remove("visitor"))["reason"], "LAST_RESPONDER");
+    // It can be removed once there is another one, whose registration also expires.
+    add_operator(&home, "next", &["responder"], &["--expires", "60d"]);
+    command(&remove("visitor"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_with_all_its_connections_open_can_suspend() {
+    /// More connections than a node accepts from one operator.
+    const MANY: usize = 270;
+    let cluster = Cluster::of(1).await;
+    let home = cluster.path();
+    let mut open: Vec<Client> = Vec::new();
+    while open.len() < MANY {
+        let more: Vec<Client> = (0..30).map(|_| cluster.operator()).collect();
+        let requests = more.iter().map(|client| async move {
+            let request = v1::StatusRequest::default();
+            call!(client, ClusterServiceClient::status, request).unwrap();
+        });
+        join_all(requests).await;
+        open.extend(more);
+    }
+    let list = run(&home, &as_root(&["owner", "list", "--timeout", "8s"]));
+    assert_eq!(list.status.code(), Some(OUTAGE), "{}", stderr(&list));
+    assert!(
+        stderr(&list).contains("connections open"),
+        "{}",
+        stderr(&list)
+    );
+    let suspend = [
+        "suspend",
+        "everything",
+        "--reason",
+        "a test",
+        "--timeout",
+        "20s",
+    ];
+    let suspended = json(&home, &as_root(&suspend));
+    assert_eq!(suspended["committed"]["state"], "enforced");
+    drop(open);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_suspension_with_a_long_reason_succeeds_with_a_shortened_reason() {
+    let cluster = Cluster::on_three_hosts(|_| ()).await;
+    let home = cluster.path();
+    for length in [300, 50_000] {
+        let reason = "ü".repeat(length);
+        let suspend = as_root(&["suspend", "everything", "--reason", &reason]);
+        let suspended = run(&home, &suspend);
+        assert!(suspended.status.success(), "{}", stderr(&suspended));
+        assert!(
+            stderr(&suspended).contains("reason"),
+            "{}",
+            stderr(&suspended)
+        );
+        let history = json(
+            &home,
+            &as_root(&["history", "--command", "SUSPEND", "--limit", "1"]),
+        );
+        let recorded = history[0]["reason"].as_str().unwrap();
+        let beginning = recorded.trim_end_matches('…');
+        assert!(
+            beginning.len() > 500 && reason.starts_with(beginning),
+            "{recorded}"
+        );
+    }
+    let long = "ü".repeat(300);
+    let other = refusal(&home, &as_root(&["epoch", "rotate", "--reason", &long]));
+    assert!(
+        other["message"].as_str().unwrap().contains("600 bytes"),
+        "{other}"
+    );
+}
+
+/// A running command.
+struct RunningCommand {
+    process: Child,
+    errors: PathBuf,
+}
+
+impl RunningCommand {
+    fn new(home: &Path, name: &str, arguments: &[&str]) -> Self {
+        let errors = home.join(name);
+        let process = Command::new(binary())
+            .args(as_root(arguments))
+            .current_dir(home)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(File::create(&errors).unwrap())
+            .spawn()
+            .unwrap();
+        Self { process, errors }
+    }
+
+    fn stderr(&self) -> String {
+        std::fs::read_to_string(&self.errors).unwrap()
+    }
+
+    /// Waits until it has reported that it waits.
+    async fn await_waiting(&mut self) {
+        until("it reported what it waits for", || {
+            let ended = self.process.try_wait().unwrap();
+            assert_eq!(ended, None, "it gave up: {}", self.stderr());
+            let waits = self.stderr().contains("waiting: ").then_some(());
+            async move { waits }
+        })
+        .await;
+    }
+
+    /// Its exit code, and its output.
+    async fn ended(mut self) -> (Option<i32>, String) {
+        let code = until("it ended", || {
+            let ended = self.process.try_wait().unwrap();
+            async move { ended }
+        })
+        .await
+        .code();
+        let output = self.process.wait_with_output().unwrap();
+        let errors = std::fs::read_to_string(&self.errors).unwrap();
+        (code, String::from_utf8(output.stdout).unwrap() + &errors)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_suspension_waits_for_a_quorum_and_is_then_carried_out() {
+    let mut cluster = Cluster::of(2).await;
+    let home = cluster.path();
+    let agent = Agent::register(&cluster, "stopped").await;
+    let suspend = ["suspend", "agent", &agent.id, "--reason", "a test"];
+    let follower = 1 - cluster.leader(&[0, 1]).await;
+    cluster.nodes[follower].kill();
+
+    let mut command = RunningCommand::new(&home, "first", &suspend);
+    command.await_waiting().await;
+    // With `--timeout` the command ends by then.
+    let brief = run(
+        &home,
+        &as_root(&[&suspend[..], &["--timeout", "1s"]].concat()),
+    );
+    let code = brief.status.code();
+    assert!(matches!(code, Some(OUTAGE | UNKNOWN)), "{}", stderr(&brief));
+    cluster.nodes[follower].start();
+    let (code, output) = command.ended().await;
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("enforced"), "{output}");
+    let notes = output.matches("waiting: ").count();
+    assert!(
+        notes <= 5,
+        "it reports only what is new, not each retry: {output}"
+    );
+    let minted = mint(&agent.at(&cluster, &[0])).await;
+    assert_eq!(minted.unwrap_err().reason(), Some("AGENT_SUSPENDED"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_suspension_reports_how_to_send_it_again() {
+    let mut cluster = Cluster::of(1).await;
+    let home = cluster.path();
+    cluster.nodes[0].kill();
+    let suspend = ["suspend", "everything", "--reason", "a test"];
+    let mut command = RunningCommand::new(&home, "given-up", &suspend);
+    command.await_waiting().await;
+    kill_process(Pid::from_child(&command.process), Signal::INT).unwrap();
+    let (code, output) = command.ended().await;
+    assert_eq!(code, Some(UNKNOWN), "{output}");
+    let id = output.split("--request-id ").nth(1).unwrap();
+    let id = id.split('`').next().unwrap();
+
+    cluster.nodes[0].start();
+    cluster.serving(0).await;
+    let again = [&suspend[..], &["--request-id", id]].concat();
+    let suspended = json(&home, &as_root(&again));
+    assert_eq!(suspended["committed"]["state"], "enforced");
+}

@@ -1,0 +1,172 @@
+//! Two regions with two voters each, and a small third place with one: what each side can do while
+//! another is cut off, and how long the others wait for it. `--nocapture` prints the figures of
+//! `docs/growing.md`.
+
+use std::{
+    cell::Cell,
+    time::{Duration, Instant},
+};
+
+use chancery_client::v1::subject::Subject;
+use chancery_tests::{
+    agent::{Agent, OWNER, mint, register},
+    chancery::json,
+    cluster::{Cluster, impatient},
+    network::Network,
+    stop::{suspend, suspend_at_any_time},
+    until::until,
+};
+
+const WEST: [usize; 2] = [0, 1];
+const EAST: [usize; 2] = [2, 3];
+const THIRD: usize = 4;
+/// One way.
+const BETWEEN_REGIONS: Duration = Duration::from_millis(35);
+const TO_THE_THIRD: Duration = Duration::from_millis(15);
+/// How old a node's state may be when it answers, and a little more for a busy machine.
+const REFUSES_WITHIN: Duration = Duration::from_secs(4);
+/// Longer than several elections take.
+const CALM: Duration = Duration::from_secs(4);
+/// What a stop takes at most, whoever is away.
+const ENFORCED_WITHIN: Duration = Duration::from_secs(10);
+
+fn number(position: usize) -> u8 {
+    u8::try_from(position + 1).unwrap()
+}
+
+async fn two_regions() -> Cluster {
+    let network = Network::of_proxies();
+    if let Network::Proxies(_, proxies) = &network {
+        for here in WEST {
+            for there in EAST {
+                proxies.separate(number(here), number(there), BETWEEN_REGIONS);
+            }
+        }
+        for region in [WEST, EAST].concat() {
+            proxies.separate(number(region), number(THIRD), TO_THE_THIRD);
+        }
+    }
+    let mut cluster = Cluster::found_on(network, &["--jwks-max-age", "1s"], |_| {}).await;
+    for _ in 1..=THIRD {
+        let joined = cluster.join().await;
+        cluster.promote(joined).await;
+    }
+    cluster
+}
+
+/// Cuts the nodes at these positions off from all others.
+fn cut_off(cluster: &Cluster, positions: &[usize]) {
+    let others = (0..=THIRD).filter(|other| !positions.contains(other));
+    for other in others {
+        for position in positions {
+            cluster.network().cut(number(*position), number(other));
+            cluster.network().cut(number(other), number(*position));
+        }
+    }
+}
+
+/// Suspends an agent through one region, and returns how long it took until no node accepted it.
+async fn stopped(cluster: &Cluster, through: &[usize], agent: &Agent) -> Duration {
+    let operator = cluster.client(through, Some(cluster.operator_identity()), impatient());
+    let begun = Instant::now();
+    suspend_at_any_time(&operator, Subject::Agent(agent.id.clone())).await;
+    begun.elapsed()
+}
+
+/// Waits until the node mints nothing any more, and returns after how long it minted for the last time.
+async fn refuses(cluster: &Cluster, agent: &Agent, position: usize) -> Duration {
+    let client = cluster.client(&[position], Some(agent.identity()), impatient());
+    let (begun, last) = (Instant::now(), Cell::new(Duration::ZERO));
+    until("the node refused", || async {
+        if mint(&client).await.is_ok() {
+            last.set(begun.elapsed());
+            return None;
+        }
+        Some(())
+    })
+    .await;
+    last.get()
+}
+
+/// Checks for a while that no other node is elected, although nothing is written.
+async fn stays_calm(cluster: &Cluster, position: usize) {
+    let term = cluster.status(position).await.unwrap().term;
+    let begun = Instant::now();
+    while begun.elapsed() < CALM {
+        assert_eq!(cluster.status(position).await.unwrap().term, term);
+    }
+}
+
+fn median(mut spans: Vec<Duration>) -> Duration {
+    spans.sort();
+    spans[spans.len() / 2]
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_region_that_is_cut_off_serves_nobody_and_the_others_go_on() {
+    let cluster = two_regions().await;
+    let agent = Agent::register(&cluster, "steady").await;
+    let leads = ["node", "transfer", "1", "--profile", "profile"];
+    until("the west led", || async {
+        let moved = json(&cluster.path(), &leads);
+        (moved["leader"] == 1).then_some(())
+    })
+    .await;
+
+    let mut wild = Vec::new();
+    for name in ["wild-1", "wild-2", "wild-3"] {
+        wild.push(Agent::register(&cluster, name).await);
+    }
+    let operator = cluster.operator_at(0);
+    let (mut registrations, mut stops) = (Vec::new(), Vec::new());
+    for round in 0..11 {
+        let one = Agent::unregistered(&format!("agent-{round}"), OWNER);
+        let begun = Instant::now();
+        register(&operator, one.spec()).await.unwrap();
+        registrations.push(begun.elapsed());
+        stops.push(suspend(&operator, Subject::Agent(one.id.clone())).await);
+    }
+    println!("a registration: {:?}", median(registrations));
+    println!("a stop, in force everywhere: {:?}", median(stops));
+
+    // The region with the leader: the other two places elect another.
+    cut_off(&cluster, &WEST);
+    let (refused, stop) = tokio::join!(
+        refuses(&cluster, &agent, 0),
+        stopped(&cluster, &EAST, &wild[0])
+    );
+    println!("the west is cut off: it refuses after {refused:?}, the first stop took {stop:?}");
+    assert!(refused < REFUSES_WITHIN, "{refused:?}");
+    assert!(stop < ENFORCED_WITHIN, "{stop:?}");
+    println!(
+        "the next stop: {:?}",
+        stopped(&cluster, &EAST, &wild[1]).await
+    );
+    mint(&agent.at(&cluster, &EAST)).await.unwrap();
+    cluster.network().heal();
+    let begun = Instant::now();
+    cluster.serving(0).await;
+    println!("healed: the west serves after {:?}", begun.elapsed());
+
+    // The third place: both regions go on.
+    cut_off(&cluster, &[THIRD]);
+    let stop = stopped(&cluster, &WEST, &wild[2]).await;
+    println!("the third place is cut off: a stop took {stop:?}");
+    assert!(stop < ENFORCED_WITHIN, "{stop:?}");
+    for region in [&WEST, &EAST] {
+        mint(&agent.at(&cluster, region)).await.unwrap();
+    }
+    // Now every majority has voters in both regions.
+    stays_calm(&cluster, cluster.leader(&[0, 1, 2, 3]).await).await;
+
+    // The east, too: two of five are no majority.
+    cut_off(&cluster, &EAST);
+    let refused = refuses(&cluster, &agent, 0).await;
+    println!("everything is apart: the west refuses after {refused:?}");
+    assert!(refused < REFUSES_WITHIN, "{refused:?}");
+    cluster.network().heal();
+    for position in 0..=THIRD {
+        cluster.serving(position).await;
+    }
+    Agent::register(&cluster, "after").await;
+}

@@ -1,0 +1,4 @@
+//! Verifiers that follow real nodes: the messages of the feed, and the age of their view.
+
+mod feed;
+mod sdk;

@@ -1,0 +1,350 @@
+//! The wall clocks of one or two nodes jump an hour ahead or back: no stop (a command that suspends
+//! or revokes) is refused for its time, then or afterwards. With `CHANCERY_CLOCK_SECONDS=3600` each
+//! clock stays wrong for that long, each in a cluster of its own, all at the same time; the test
+//! prints which other commands had to wait. `CHANCERY_CLOCK_STEPS=two` selects the steps with `two`
+//! in their names:
+//!
+//! ```console
+//! $ CHANCERY_CLOCK_SECONDS=3600 cargo test --workspace --test e2e wrong_clocks:: -- --nocapture
+//! ```
+
+use std::{
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use chancery_client::{Client, Error, Idempotence, meta, v1};
+use chancery_tests::{
+    agent::{Agent, mint, register},
+    chancery::Build,
+    cluster::{Cluster, patient},
+    network::Network,
+    node::Node,
+    preload::{WallClock, compile},
+    stop::suspend,
+    until::until,
+};
+use futures::future::join_all;
+use tempfile::TempDir;
+use v1::{revocation_service_client::RevocationServiceClient, subject::Subject};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// A jump of some clocks by an hour.
+struct Step {
+    name: &'static str,
+    /// The number of followers whose clocks jump.
+    followers: usize,
+    /// Whether the leader's clock jumps.
+    leader: bool,
+    /// Whether the clocks jump ahead, not back.
+    ahead: bool,
+}
+
+const STEPS: [Step; 4] = [
+    Step {
+        name: "the leader's an hour ahead",
+        followers: 0,
+        leader: true,
+        ahead: true,
+    },
+    Step {
+        name: "the leader's an hour back",
+        followers: 0,
+        leader: true,
+        ahead: false,
+    },
+    Step {
+        name: "two an hour ahead",
+        followers: 1,
+        leader: true,
+        ahead: true,
+    },
+    Step {
+        name: "two an hour back",
+        followers: 1,
+        leader: true,
+        ahead: false,
+    },
+];
+
+/// The words before the command of a released node. It reads its clock without the C library, so it
+/// runs in an emulator, whose own calls can be changed.
+const EMULATED: [&str; 5] = [
+    "qemu-x86_64",
+    "-U",
+    "LD_PRELOAD",
+    "-U",
+    "CHANCERY_TEST_CLOCK",
+];
+const VOTERS: [usize; 3] = [0, 1, 2];
+
+/// A cluster whose clocks can be set, an operator, and an agent that mints.
+struct Scenario {
+    cluster: Cluster,
+    clocks: Vec<WallClock>,
+    operator: Client,
+    agent: Client,
+    /// The number of calls of [`Self::act`].
+    count: usize,
+    /// The library and the clocks, which the nodes read until they end.
+    _files: TempDir,
+}
+
+impl Scenario {
+    /// Creates the cluster. `enter` are the words before the command of each node.
+    async fn begin(build: Build, enter: &[&str]) -> Self {
+        let files = tempfile::tempdir().unwrap();
+        let library = compile("clock", files.path());
+        let mut clocks = Vec::new();
+        let mut prepare = |node: &mut Node| {
+            let file = files.path().join(&node.name);
+            clocks.push(WallClock::of(node.place(), &library, &file));
+            let enter = enter.iter().map(|word| (*word).to_owned());
+            node.place().enter.extend(enter);
+        };
+        let settings = ["--jwks-max-age", "1s"];
+        let mut cluster =
+            Cluster::found_with(build, Network::that_can_be_cut(), &settings, &mut prepare).await;
+        for _ in 1..VOTERS.len() {
+            let joined = cluster.join_as(&mut prepare).await;
+            cluster.promote(joined).await;
+        }
+        chancery_tests::agent::add_owner(&cluster.operator(), "travel").await;
+        let agent = Agent::register(&cluster, "busy").await;
+        Self {
+            operator: cluster.operator(),
+            agent: agent.at(&cluster, &VOTERS),
+            count: 0,
+            cluster,
+            clocks,
+            _files: files,
+        }
+    }
+
+    /// Like [`Self::begin`] with released nodes, of which the first is upgraded and gets all
+    /// requests.
+    async fn with_one_upgraded(released: Build) -> Self {
+        let mut scenario = Self::begin(released, &EMULATED).await;
+        let upgraded = &mut scenario.cluster.nodes[0];
+        assert_eq!(upgraded.stop(), Some(0));
+        upgraded.build = Build::this();
+        let enter = &mut upgraded.place().enter;
+        enter.truncate(enter.len() - EMULATED.len());
+        scenario.cluster.start(0);
+        scenario.cluster.serving(0).await;
+        let operator = scenario.cluster.operator_identity();
+        scenario.operator = scenario.cluster.client(&[0], Some(operator), patient());
+        scenario
+    }
+
+    /// Like [`Self::begin`] with this build and the first cluster version: the released build creates
+    /// the cluster, because this one would raise the version at once.
+    async fn at_first_version(released: Build) -> Self {
+        let mut scenario = Self::begin(released, &[]).await;
+        for position in VOTERS {
+            let node = &mut scenario.cluster.nodes[position];
+            assert_eq!(node.stop(), Some(0));
+            node.build = Build::this();
+            scenario.cluster.start(position);
+            scenario.cluster.serving(position).await;
+        }
+        scenario
+    }
+
+    /// Sets the clocks wrong for `seconds`, and then right again, and calls [`Self::act`] meanwhile
+    /// and afterwards.
+    async fn run_step(&mut self, step: &Step, seconds: u64) {
+        let leader = self.cluster.leader(&VOTERS).await;
+        let followers = VOTERS.into_iter().filter(|other| *other != leader);
+        let followers = followers.take(step.followers);
+        let hit: Vec<usize> = followers.chain(step.leader.then_some(leader)).collect();
+        let off = |off, ahead| hit.iter().for_each(|it| self.clocks[*it].set(off, ahead));
+        off(HOUR, step.ahead);
+        let began = Instant::now();
+        self.act(step.name).await;
+        while began.elapsed() < Duration::from_secs(seconds) {
+            // More often at first, because a changed clock is trusted after a minute.
+            let next = if began.elapsed() < Duration::from_secs(90) {
+                10
+            } else {
+                300
+            };
+            tokio::time::sleep(Duration::from_secs(next)).await;
+            let after = began.elapsed().as_secs();
+            self.act(&format!("{}, for {after} s", step.name)).await;
+        }
+        let off = |off, ahead| hit.iter().for_each(|it| self.clocks[*it].set(off, ahead));
+        off(Duration::ZERO, true);
+        self.act(&format!("{}, right again", step.name)).await;
+    }
+
+    /// Restarts two nodes with their clocks this far ahead, which new processes trust at once. Both
+    /// restart together, because a single node with a wrong clock does not serve.
+    async fn restart_two_at(&mut self, ahead: Duration) {
+        for position in 0..2 {
+            self.clocks[position].set(ahead, true);
+            assert_eq!(self.cluster.nodes[position].stop(), Some(0));
+        }
+        for position in 0..2 {
+            self.cluster.start(position);
+        }
+        for position in 0..2 {
+            self.cluster.serving(position).await;
+        }
+    }
+
+    /// Suspends, revokes, registers and mints. Stops have to succeed; the outcome of the others is
+    /// printed.
+    async fn act(&mut self, when: &str) {
+        self.count += 1;
+        let victim = Agent::unregistered(&format!("victim-{}", self.count), "payments");
+        let registered = register(&self.operator, victim.spec()).await;
+        let minted = mint(&self.agent).await;
+        if let Ok(minted) = &minted {
+            revoke(&self.operator, minted.token.clone()).await.unwrap();
+        }
+        let took = suspend(&self.operator, Subject::Owner("travel".to_owned())).await;
+        let outcome = |error: Option<&Error>| {
+            error.map_or("ok".to_owned(), |error| {
+                error.reason().unwrap_or("unavailable").to_owned()
+            })
+        };
+        println!(
+            "{when:44} suspend ok ({took:.1?})  revoke {}  register {}  mint {}",
+            if minted.is_ok() { "ok" } else { "-" },
+            outcome(registered.as_ref().err()),
+            outcome(minted.as_ref().err()),
+        );
+    }
+}
+
+async fn revoke(operator: &Client, token: String) -> Result<v1::RevokeResponse, Error> {
+    let request = v1::RevokeRequest {
+        meta: meta("a test").unwrap(),
+        credential: Some(v1::revoke_request::Credential::Token(token)),
+    };
+    operator
+        .call(Idempotence::Repeatable, |channel| {
+            let request = request.clone();
+            async move { RevocationServiceClient::new(channel).revoke(request).await }
+        })
+        .await
+}
+
+/// The released build. Without one, prints that the test is skipped.
+fn released() -> Option<Build> {
+    let released = Build::released();
+    if released.is_none() {
+        eprintln!("CHANCERY_RELEASED names no released binary: `make test` builds it");
+    }
+    released
+}
+
+/// New processes trust their clocks at once, so log time moves an hour ahead. Once the clocks are
+/// right again, all commands except stops have to wait for an hour, or until the cluster version is
+/// raised.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stops_succeed_while_log_time_is_an_hour_ahead() {
+    let Some(released) = released() else { return };
+    let mut scenario = Scenario::at_first_version(released).await;
+    for (ahead, expected) in [(HOUR, Some("REQUEST_TOO_OLD")), (Duration::ZERO, None)] {
+        scenario.restart_two_at(ahead).await;
+        until("log time had gone ahead", || async {
+            let late = Agent::unregistered("late", "payments");
+            let refused = register(&scenario.operator, late.spec()).await.err()?;
+            (refused.reason() == expected || expected.is_none()).then_some(())
+        })
+        .await;
+        scenario.act("log time is an hour ahead").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_command_waits_for_log_time_once_the_version_is_raised() {
+    let Some(released) = released() else { return };
+    let mut scenario = Scenario::at_first_version(released).await;
+    for off in [HOUR, Duration::ZERO] {
+        scenario.restart_two_at(off).await;
+        if off > Duration::ZERO {
+            until("log time had gone ahead", || async {
+                let late = Agent::unregistered("late", "payments");
+                let refused = register(&scenario.operator, late.spec()).await.err()?;
+                (refused.reason() == Some("REQUEST_TOO_OLD")).then_some(())
+            })
+            .await;
+        }
+    }
+    let late = || Agent::unregistered("late", "payments").spec();
+    let refused = register(&scenario.operator, late()).await.unwrap_err();
+    assert_eq!(refused.reason(), Some("REQUEST_TOO_OLD"), "{refused}");
+    until("every node had reported its versions", || async {
+        scenario.cluster.raise_version(0).await.ok()
+    })
+    .await;
+    register(&scenario.operator, late()).await.unwrap();
+    scenario.act("log time is put right").await;
+
+    // With this version, no command has to wait after wrong clocks are set right.
+    for off in [HOUR, Duration::ZERO] {
+        scenario.restart_two_at(off).await;
+        scenario.act("the clocks of two are stepped").await;
+    }
+    let again = Agent::unregistered("again", "payments").spec();
+    register(&scenario.operator, again).await.unwrap();
+}
+
+/// No two clocks agree, and none is far off.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stops_succeed_while_all_three_clocks_differ() {
+    let mut scenario = Scenario::begin(Build::this(), &[]).await;
+    let apart = Duration::from_secs(3);
+    scenario.clocks[0].set(apart, true);
+    scenario.clocks[2].set(apart, false);
+    for number in 1..=3 {
+        scenario
+            .act(&format!("each 3 s from the next, {number}"))
+            .await;
+    }
+}
+
+/// Runs all steps: one after another, or at the same time in clusters of their own if they take
+/// long.
+async fn run_all_steps(begin: impl AsyncFn() -> Scenario) {
+    let seconds = std::env::var("CHANCERY_CLOCK_SECONDS").map_or(0, |text| text.parse().unwrap());
+    if seconds == 0 {
+        let mut scenario = begin().await;
+        for step in &STEPS {
+            scenario.run_step(step, 0).await;
+        }
+        return;
+    }
+    // Created one after another, because emulated nodes start slowly.
+    let mut stories = Vec::new();
+    let selected = std::env::var("CHANCERY_CLOCK_STEPS").unwrap_or_default();
+    for step in STEPS.iter().filter(|step| step.name.contains(&selected)) {
+        stories.push((step, begin().await));
+    }
+    let each = stories
+        .iter_mut()
+        .map(async |(step, scenario)| scenario.run_step(step, seconds).await);
+    join_all(each).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_stop_is_refused_while_clocks_are_wrong() {
+    run_all_steps(async || Scenario::begin(Build::this(), &[]).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_upgraded_node_refuses_no_stop_beside_two_released_ones() {
+    let Some(released) = released() else { return };
+    if Command::new(EMULATED[0]).arg("--version").output().is_err() {
+        eprintln!(
+            "{} is not installed, so a released node's clock cannot be set",
+            EMULATED[0]
+        );
+        return;
+    }
+    run_all_steps(async || Scenario::with_one_upgraded(released.clone()).await).await;
+}

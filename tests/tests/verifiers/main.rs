@@ -1,6 +1,0 @@
-//! Verifiers that follow real nodes: the messages of the feed, and the age of their view.
-
-#![cfg(test)]
-
-mod feed;
-mod sdk;
