@@ -1,23 +1,28 @@
-# What is typed here. `make` lists it.
+# The commands for building and testing Chancery. `make` lists them; CONTRIBUTING.md explains them.
 #
-# All of it builds the whole workspace's selection of packages, and so one set of
-# features: RocksDB is then compiled once, whatever was asked for first.
+# Every target selects the whole workspace, or one crate together with chancery-features. Cargo then
+# resolves one set of features, and compiles each third-party crate once.
 
 SHELL := /bin/sh
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo three-nodes test test-fast bench bench-growth bench-peers bench-steps bench-guard soak nemesis powercut revoke-report check deny mutants fix loom
-.PHONY: handbook interop interop-tools console clients oauth-clients examples conformance long-run attacks deploy-check package package-test simulation sim sim-soak sim-hunt sim-smoke
+# No target is a file.
+.PHONY: $(shell sed -n 's/^\([a-z][a-z -]*\):.*/\1/p' Makefile)
 
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
 # One C++ compiler process takes up to 1.2 GiB: cores, or memory, whichever ends first.
 export CARGO_BUILD_JOBS ?= $(shell awk -v cores="$$(nproc)" '/^MemTotal:/ { \
 	jobs = int($$2 / 1048576 / 1.2); if (jobs < 1) jobs = 1; print jobs < cores ? jobs : cores }' /proc/meminfo)
+TARGET := $(abspath $(CARGO_TARGET_DIR))
+# These are beside the target directory, so that `cargo clean` leaves them.
+export CHANCERY_RELEASED ?= $(TARGET)-released
+export CARGO_TOOLS := $(TARGET)-tools
+export PATH := $(PATH):$(CARGO_TOOLS)/bin
 
 CARGO := deploy/cargo-build.sh
 BINARIES := --bin chancery --bin demo
 
 help: ## This list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
 
 setup: ## Check Rust; install a C++ compiler and libclang, or say how
 	@deploy/setup.sh
@@ -31,18 +36,76 @@ demo: build ## Three nodes: mint, kill the leader under load, mint on, revoke, s
 three-nodes: build ## Three nodes on loopback to try things with, until Ctrl-C
 	@deploy/three-nodes.sh "$$CARGO_TARGET_DIR/debug/chancery"
 
-test: setup interop-tools ## Every test: models, real clusters under faults, interop (25 minutes on two cores, once built)
-	@$(CARGO) build --workspace $(BINARIES)
-	@released=$$(tests/released/build.sh 9d3fb3d) && \
-		CHANCERY_RELEASED="$$released" $(CARGO) test --workspace
-	@$(MAKE) --no-print-directory handbook
-	@$(MAKE) --no-print-directory interop
-	@$(MAKE) --no-print-directory loom
-	@$(MAKE) --no-print-directory sim-smoke
+# The steps of each run, in the notation of tests/steps.sh. Downloads overlap with compilation, and so do
+# tests that mostly wait on clocks. Suites that run side by side share no port and no directory.
+QUICK_CHECKS := check-format check-scripts check-dependencies
+SLOW_CHECKS := check-clippy check-docs
+INSTALL := install-test-tools,install-packages
+INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console
+SCRIPTED := beside:handbook beside:typescript python
+BOTH_TIERS := build-tests released wait idle:loom,simulation,lint-oauth test-rust test-extended test-docs \
+	$(SCRIPTED) wait test-oauth examples conformance sim-smoke
 
-test-fast: setup ## Each crate's own tests, and which crate uses which (2 minutes)
-	@$(CARGO) test --workspace --lib --bins
-	@$(CARGO) test --workspace --test arrows
+test: setup ## Rust tests, executed docs, and the Python and TypeScript packages
+	@tests/steps.sh beside:$(INSTALL) build-tests wait test-rust test-docs $(SCRIPTED)
+
+test-all: setup ## The same, and upgrades, interop, conformance, the browser, loom and the simulator
+	@tests/steps.sh beside:$(INSTALL_ALL) $(BOTH_TIERS)
+
+check: setup ## Format, lints, licences and API documentation; changes nothing
+	@tests/steps.sh $(QUICK_CHECKS) $(SLOW_CHECKS)
+
+# What .ci/run runs: check, test-all and bench-guard.
+ci:
+	@tests/steps.sh setup $(QUICK_CHECKS) beside:$(INSTALL_ALL) rocksdb $(SLOW_CHECKS) $(BOTH_TIERS) bench-guard
+
+# From the command line only: a variable of that name in the environment must not deselect tests.
+TEST =
+# The tests of these crates start `chancery`.
+STARTS_NODES := tests workload
+ONE_CRATE = -p chancery-$(or $(CRATE),$(error name a crate: make test-crate CRATE=authority)) -p chancery-features
+
+test-crate: $(if $(filter $(STARTS_NODES),$(CRATE)),build install-test-tools) ## The tests of one crate: CRATE=authority; TEST=text selects by name
+	@tests/rust.sh default "$(TEST)" $(ONE_CRATE)
+	@$(if $(TEST),,$(CARGO) test --quiet --doc $(ONE_CRATE))
+
+test-rust: build
+	@tests/rust.sh default "$(TEST)" --workspace
+
+test-extended: build released interop-tools install-console ## The Rust tests of the second tier; TEST=text selects by name
+	@tests/rust.sh extended "$(TEST)" --workspace
+
+test-docs:
+	@$(CARGO) test --quiet --doc --workspace
+
+build-tests: build
+	@$(CARGO) test --no-run --workspace
+
+binary: setup
+	@$(CARGO) build --workspace --bin chancery
+
+rocksdb:
+	@deploy/rocksdb.sh
+
+released:
+	@tests/released/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724
+
+install-test-tools:
+	@tests/need.sh curl:curl ip:iproute2 openssl:openssl sysctl:procps
+	@tests/cargo-tool.sh nextest || true
+
+install-packages:
+	@python/check.sh "$(TARGET)/clients/python" --install
+	@typescript/check.sh "$(TARGET)/clients/typescript" --install
+
+install-oauth:
+	@tests/interop/clients/install.sh "$(TARGET)/clients/oauth"
+
+install-conformance:
+	@tests/interop/conformance/install.sh "$(TARGET)/conformance"
+
+install-console:
+	@tests/interop/console/install.sh "$(TARGET)/interop/console"
 
 package: setup ## A .deb, a tarball, an image and a repository for apt, in target/package
 	@binary=$$(deploy/package/binary.sh) && deploy/package/build.sh "$$binary" "$$CARGO_TARGET_DIR/package"
@@ -93,60 +156,56 @@ bench-steps: setup ## Each step of a mint, a check and a write by itself; STEPS=
 	@$(CARGO) bench --workspace --bench micro -- "$(STEPS)"
 
 bench-guard: setup ## Instructions of the hot paths, held against benches/budgets.toml (needs valgrind)
-	@if command -v valgrind >/dev/null 2>&1; then \
+	@if tests/need.sh valgrind:valgrind; then \
 		$(CARGO) build --workspace --bin bench-guard && "$$CARGO_TARGET_DIR/debug/bench-guard"; \
-	else echo "valgrind is not installed: no instructions were counted"; fi
+	else tests/skip.sh "bench-guard: valgrind is not installed"; fi
 
 revoke-report: setup ## Measure and plot how long a revoked token is still accepted: docs/revocation-report.md
 	@$(CARGO) build --workspace --bin chancery --bin revoke-report
 	@"$$CARGO_TARGET_DIR/debug/revoke-report" --docs docs
 
-handbook: ## What the pages for operators show, typed on real nodes (a minute); REWRITE=1 corrects the pages
-	@$(CARGO) build --workspace --bin chancery
+WITH_BINARY := CHANCERY_BIN="$(TARGET)/debug/chancery"
+
+handbook: binary ## Run the commands of the operator guides on real nodes; REWRITE=1 corrects the pages
 	@python3 tests/handbook/test_handbook.py
-	@python3 tests/handbook "$$CARGO_TARGET_DIR/debug/chancery" docs/operating.md docs/agents.md docs/growing.md
+	@python3 tests/handbook "$(TARGET)/debug/chancery" docs/operating.md docs/agents.md docs/growing.md
 
-interop-tools: ## Install clients that share no code with Chancery beside the build, for the tests
-	@tests/interop/tools.sh "$$CARGO_TARGET_DIR/interop"
-	@crates/workload/tests/spiffe_and_envoy/tools.sh "$$CARGO_TARGET_DIR/interop/workload"
+clients: python typescript ## Lint, types and tests of the Python and TypeScript packages
 
-interop: clients oauth-clients examples conformance console ## Programs of other people and all examples, against real nodes
+python typescript: binary
+	@$(WITH_BINARY) $@/check.sh "$(TARGET)/clients/$@"
 
-clients: ## Lint, types and tests of the packages for Python and TypeScript
-	@$(CARGO) build --workspace --bin chancery
-	@CHANCERY_BIN="$$CARGO_TARGET_DIR/debug/chancery" python/check.sh "$$CARGO_TARGET_DIR/clients/python"
-	@CHANCERY_BIN="$$CARGO_TARGET_DIR/debug/chancery" typescript/check.sh "$$CARGO_TARGET_DIR/clients/typescript"
+long-run: binary ## Python and TypeScript programs on five-minute tokens, for HOURS=2
+	@$(WITH_BINARY) HOURS="$(or $(HOURS),2)" python/check.sh "$(TARGET)/clients/python" long_run
+	@$(WITH_BINARY) HOURS="$(or $(HOURS),2)" typescript/check.sh "$(TARGET)/clients/typescript" long-run
 
-long-run: ## Programs in Python and TypeScript on tokens of five minutes, for HOURS=2
-	@$(CARGO) build --workspace --bin chancery
-	@CHANCERY_BIN="$$CARGO_TARGET_DIR/debug/chancery" HOURS="$(or $(HOURS),2)" \
-		python/check.sh "$$CARGO_TARGET_DIR/clients/python" long_run
-	@CHANCERY_BIN="$$CARGO_TARGET_DIR/debug/chancery" HOURS="$(or $(HOURS),2)" \
-		typescript/check.sh "$$CARGO_TARGET_DIR/clients/typescript" long-run
+interop-tools: ## Install the third-party programs that the Rust tests of the second tier run
+	@tests/interop/tools.sh "$(TARGET)/interop"
+	@crates/workload/tests/spiffe_and_envoy/tools.sh "$(TARGET)/interop/workload"
 
-oauth-clients: ## Lint of programs with OAuth clients of other people, and these against a node: docs/clients.md
-	@$(CARGO) build --workspace --bin chancery
-	@tests/interop/clients/install.sh "$$CARGO_TARGET_DIR/clients/oauth"
-	@tests/interop/clients/lint.sh "$$CARGO_TARGET_DIR/clients/oauth"
-	@CHANCERY_BIN="$$CARGO_TARGET_DIR/debug/chancery" tests/interop/clients/run.sh "$$CARGO_TARGET_DIR/clients/oauth"
+interop: setup ## Third-party programs and all examples, against real nodes
+	@tests/steps.sh test-interop clients oauth-clients examples conformance console
 
-examples: interop-tools ## The examples, nginx's and Envoy's too, against a node
-	@$(CARGO) build --workspace --bin chancery
-	@tests/interop/clients/install.sh "$$CARGO_TARGET_DIR/clients/oauth"
-	@PATH="$$PATH:/usr/sbin:$$CARGO_TARGET_DIR/interop/nginx/usr/sbin:$$CARGO_TARGET_DIR/interop/workload/python/bin" \
-		CHANCERY_BIN="$$CARGO_TARGET_DIR/debug/chancery" \
-		tests/interop/examples/run.sh "$$CARGO_TARGET_DIR/clients/oauth"
+test-interop: build interop-tools
+	@tests/rust.sh extended interop:: --workspace
 
-conformance: ## MCP's conformance suite, FAPI 2.0, the JOSE cookbook and OCSF, against a node: docs/conformance.md
-	@$(CARGO) build --workspace --bin chancery
-	@tests/interop/conformance/install.sh "$$CARGO_TARGET_DIR/conformance"
-	@CHANCERY_BIN="$$CARGO_TARGET_DIR/debug/chancery" tests/interop/conformance/run.sh "$$CARGO_TARGET_DIR/conformance"
+oauth-clients: lint-oauth test-oauth ## Third-party OAuth clients against a node, and lint of these programs: docs/clients.md
 
-console: ## The console's pages in Chromium: PICTURES=docs replaces those of docs/console.md
-	@$(CARGO) build --workspace --bin chancery
-	@tests/interop/console/install.sh "$$CARGO_TARGET_DIR/interop/console"
-	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" \
-		$(CARGO) test --workspace --test console -- --ignored --nocapture --test-threads 1
+lint-oauth: install-oauth
+	@tests/interop/clients/lint.sh "$(TARGET)/clients/oauth"
+
+test-oauth: binary install-oauth
+	@$(WITH_BINARY) tests/interop/clients/run.sh "$(TARGET)/clients/oauth"
+
+examples: binary interop-tools install-oauth ## The examples, including those for nginx and Envoy, against a node
+	@PATH="$$PATH:/usr/sbin:$(TARGET)/interop/nginx/usr/sbin:$(TARGET)/interop/workload/python/bin" \
+		$(WITH_BINARY) tests/interop/examples/run.sh "$(TARGET)/clients/oauth"
+
+conformance: binary install-conformance ## MCP's conformance suite, FAPI 2.0, the JOSE cookbook and OCSF: docs/conformance.md
+	@$(WITH_BINARY) tests/interop/conformance/run.sh "$(TARGET)/conformance"
+
+console: binary install-console ## The console's pages in Chromium; PICTURES=docs replaces those of docs/console.md
+	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" tests/rust.sh extended console:: --workspace
 
 loom: ## The order of publication, under every interleaving
 	@CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/loom" RUSTFLAGS="--cfg loom" \
@@ -176,15 +235,24 @@ sim-smoke: simulation
 	@$(SIMULATOR) same --seconds 6 1 2 3
 	@$(SIMULATOR) soak --seeds 8 --seconds 15 --hours 0.01
 
-check: setup ## Format, lints, arrows, documentation; changes nothing
+check-format:
 	@cargo fmt --all --check
+
+check-scripts:
 	@deploy/check-scripts.sh
+
+check-dependencies:
+	@if tests/cargo-tool.sh deny; then cargo deny check licenses bans sources; \
+	else tests/skip.sh "licences, bans and sources: cargo-deny is missing (cargo install --locked cargo-deny)"; fi
+
+check-clippy:
 	@$(CARGO) clippy --workspace --all-targets -- -D warnings
-	@$(CARGO) test --workspace --test arrows
+
+check-docs:
 	@RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps
 
-deny: ## Licences, sources, bans and advisories of what is in the tree (needs cargo-deny and the network)
-	@cargo deny --version >/dev/null 2>&1 || { echo "cargo install --locked cargo-deny" >&2; exit 1; }
+deny: ## What `make check` asks of cargo-deny, and security advisories (needs the network)
+	@tests/cargo-tool.sh deny || { echo "cargo install --locked cargo-deny" >&2; exit 1; }
 	@cargo deny check
 
 mutants: setup ## Change the judging code line by line: does a test notice? ARGS="-p chancery-revocation"

@@ -1,12 +1,13 @@
 #!/bin/sh
-# python/check.sh DIR [TEST]: lint, types and tests of the Python package, or one file of tests in
-# both lines of the MCP SDK. Its tools are installed into DIR, once. The tests start a node:
-# CHANCERY_BIN names the binary, or the workspace's debug build is taken.
+# python/check.sh DIR [TEST | --install]: lint, types and tests of the Python package, or one file of tests
+# in both lines of the MCP SDK. Its tools are installed into DIR, once; --install does only that. The tests
+# start a node: CHANCERY_BIN names the binary, or the workspace's debug build is taken.
 set -eu
 tools=${1:?usage: python/check.sh DIRECTORY-FOR-TOOLS}
 mkdir -p "$tools"
 tools=$(cd "$tools" && pwd)
 cd "$(dirname "$0")"
+../tests/need.sh venv:python3-venv
 
 # The MCP SDK has two lines, and LangChain's adapters take the first.
 for line in mcp1 mcp2; do
@@ -17,6 +18,7 @@ for line in mcp1 mcp2; do
     "$tools/$line/bin/pip" install --quiet --disable-pip-version-check -r "tests/requirements-$line.txt" -e .
     printf '%s\n' "$wanted" >"$installed"
 done
+[ "${2:-}" != --install ] || exit 0
 
 if [ $# -gt 1 ]; then
     for line in mcp1 mcp2; do "$tools/$line/bin/pytest" --quiet -s "tests/$2.py" & done

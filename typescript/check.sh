@@ -1,10 +1,11 @@
 #!/bin/sh
-# typescript/check.sh DIR [TEST]: lint, types and tests of the TypeScript package, or one file of tests.
-# It works in DIR, where its tools are installed once. The tests start a node: CHANCERY_BIN names the
-# binary, or the workspace's debug build is taken.
+# typescript/check.sh DIR [TEST | --install]: lint, types and tests of the TypeScript package, or one file of
+# tests. It works in DIR, where its tools are installed once; --install does only that. The tests start a node:
+# CHANCERY_BIN names the binary, or the workspace's debug build is taken.
 set -eu
 tools=${1:?usage: typescript/check.sh DIRECTORY-FOR-TOOLS}
 cd "$(dirname "$0")"
+../tests/need.sh npm:npm
 export CHANCERY_BIN="${CHANCERY_BIN:-$(cd .. && pwd)/target/debug/chancery}"
 
 mkdir -p "$tools"
@@ -27,6 +28,7 @@ if [ "$(node -p '!!process.features.typescript')" != true ]; then
         npm install --no-save --no-audit --no-fund --loglevel=error "$node@22.24.0"
     PATH=$PWD/node_modules/$node/bin:$PATH
 fi
+[ "${2:-}" != --install ] || exit 0
 
 if [ $# -gt 1 ]; then
     exec node --test "test/$2.ts"

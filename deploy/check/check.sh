@@ -32,6 +32,8 @@ if command -v systemd-analyze >/dev/null 2>&1; then
     for unit in ../systemd/*.service; do
         systemd-analyze security --offline=true --threshold=20 --no-pager "$unit" | tail -n 1
     done
+else
+    ../../tests/skip.sh "systemd units: systemd-analyze is not installed"
 fi
 
 # The nodes of the tests have a loopback of their own, and so their usual ports.
@@ -45,5 +47,5 @@ if [ "$(id -u)" -eq 0 ]; then
     ./night.sh "$chancery" "$tools"
     ./overload.sh "$chancery"
 else
-    echo "three hosts need root: not tried" >&2
+    ../../tests/skip.sh "three hosts: network namespaces need root"
 fi

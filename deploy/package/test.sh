@@ -150,6 +150,8 @@ tar -C "$image/layout" -xf "$packages"/chancery-*-image.tar
 if command -v skopeo >/dev/null 2>&1; then
     skopeo inspect "oci-archive:$(ls "$packages"/chancery-*-image.tar)" >/dev/null
     ok "skopeo reads the image"
+else
+    "$(dirname "$0")/../../tests/skip.sh" "image format: skopeo is not installed"
 fi
 grep -o '"blobs/sha256/[0-9a-f]*"' "$image/layout/manifest.json" | tr -d '"' | tail -n +2 |
     while read -r layer; do tar -C "$image/root" -xf "$image/layout/$layer"; done

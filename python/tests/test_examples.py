@@ -1,4 +1,4 @@
-"""The examples, as they stand in examples/python, on another port."""
+"""The examples, as they stand in examples/python, on another port. They need version 1 of the MCP SDK."""
 
 from __future__ import annotations
 
@@ -6,11 +6,7 @@ import os
 import sys
 from pathlib import Path
 
-import pytest
-
 from authority import CHANCERY, ROOT, Authority, Process, free_port, wait_for
-
-pytest.importorskip("langchain_mcp_adapters", reason="it needs version 1 of the MCP SDK")
 
 
 def test_a_langchain_agent_pays_until_it_is_stopped(authority: Authority, tmp_path: Path) -> None:

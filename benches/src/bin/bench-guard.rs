@@ -34,8 +34,7 @@ fn main() -> ExitCode {
 
 fn guard() -> ExitCode {
     if !is_comparable() {
-        println!("the budgets are for x86-64 with AVX2: nothing was counted");
-        return ExitCode::SUCCESS;
+        return skip("bench-guard: the budgets are for x86-64 with AVX2");
     }
     let budgets: BTreeMap<String, f64> = toml::from_str(BUDGETS).unwrap();
     let mut over = false;
@@ -53,6 +52,16 @@ fn guard() -> ExitCode {
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
+}
+
+/// Reports that nothing was counted, which is a failure in CI.
+fn skip(reason: &str) -> ExitCode {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/skip.sh");
+    if Command::new(script).arg(reason).status().unwrap().success() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 fn is_comparable() -> bool {

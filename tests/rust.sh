@@ -1,0 +1,23 @@
+#!/bin/sh
+# Runs one tier of the Rust tests, without doctests: rust.sh default|extended FILTER CARGO-ARGUMENT…
+# FILTER is a part of the names of the tests to run, or empty.
+#
+# cargo-nextest runs the tests of all executables in parallel. Without it, `cargo test` runs the same tests.
+set -eu
+cd "$(dirname "$0")/.."
+tier=$1 filter=$2
+shift 2
+
+if tests/cargo-tool.sh nextest; then
+    exec deploy/cargo-build.sh nextest run --profile "$tier" "$@" ${filter:+"$filter"}
+fi
+echo "cargo-nextest is not installed: using cargo test, which is slower" >&2
+# The modules of the second tier, as in .config/nextest.toml.
+extended='upgrades:: interop:: console::'
+# shellcheck disable=SC2086
+case $tier in
+default) selection="$filter $(printf -- '--skip %s ' $extended)" ;;
+extended) selection=${filter:-$extended} ;;
+esac
+# shellcheck disable=SC2086
+exec deploy/cargo-build.sh test --tests --no-fail-fast "$@" -- $selection
