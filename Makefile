@@ -43,8 +43,8 @@ SLOW_CHECKS := check-clippy check-docs
 INSTALL := install-test-tools,install-packages
 INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console
 SCRIPTED := beside:handbook beside:typescript python
-BOTH_TIERS := build-tests released wait idle:loom,simulation,lint-oauth test-rust test-extended test-docs \
-	$(SCRIPTED) wait test-oauth examples conformance sim-smoke
+BOTH_TIERS := build-tests released wait idle:loom,simulation test-rust test-extended test-docs \
+	oauth-clients examples conformance $(SCRIPTED) wait sim-smoke
 
 test: setup ## Rust tests, executed docs, and the Python and TypeScript packages
 	@tests/steps.sh beside:$(INSTALL) build-tests wait test-rust test-docs $(SCRIPTED)
@@ -61,18 +61,21 @@ ci:
 
 # From the command line only: a variable of that name in the environment must not deselect tests.
 TEST =
-# The tests of these crates start `chancery`.
-STARTS_NODES := tests workload
 ONE_CRATE = -p chancery-$(or $(CRATE),$(error name a crate: make test-crate CRATE=authority)) -p chancery-features
+# The programs that the tests of a crate start.
+NEEDS_internals := binary
+NEEDS_workload := binary
+NEEDS_tests := binary sdk-example install-test-tools
 
-test-crate: $(if $(filter $(STARTS_NODES),$(CRATE)),build install-test-tools) ## The tests of one crate: CRATE=authority; TEST=text selects by name
+# Doctests are selected by their names: --doc would compile chancery-features, and with it every crate.
+test-crate: $(NEEDS_$(CRATE)) ## The tests of one crate: CRATE=authority; TEST=text selects by name
 	@tests/rust.sh default "$(TEST)" $(ONE_CRATE)
-	@$(if $(TEST),,$(CARGO) test --quiet --doc $(ONE_CRATE))
+	@$(if $(TEST),,$(CARGO) test --quiet $(ONE_CRATE) -- '(line')
 
-test-rust: build
+test-rust: binary
 	@tests/rust.sh default "$(TEST)" --workspace
 
-test-extended: build released interop-tools install-console ## The Rust tests of the second tier; TEST=text selects by name
+test-extended: binary released interop-tools install-console ## The Rust tests of the second tier; TEST=text selects by name
 	@tests/rust.sh extended "$(TEST)" --workspace
 
 test-docs:
@@ -83,6 +86,9 @@ build-tests: build
 
 binary: setup
 	@$(CARGO) build --workspace --bin chancery
+
+sdk-example:
+	@$(CARGO) build --workspace --example mint_and_verify
 
 rocksdb:
 	@deploy/rocksdb.sh
@@ -186,15 +192,11 @@ interop-tools: ## Install the third-party programs that the Rust tests of the se
 interop: setup ## Third-party programs and all examples, against real nodes
 	@tests/steps.sh test-interop clients oauth-clients examples conformance console
 
-test-interop: build interop-tools
+test-interop: binary interop-tools
 	@tests/rust.sh extended interop:: --workspace
 
-oauth-clients: lint-oauth test-oauth ## Third-party OAuth clients against a node, and lint of these programs: docs/clients.md
-
-lint-oauth: install-oauth
+oauth-clients: binary install-oauth ## Third-party OAuth clients against a node, and lint of these programs: docs/clients.md
 	@tests/interop/clients/lint.sh "$(TARGET)/clients/oauth"
-
-test-oauth: binary install-oauth
 	@$(WITH_BINARY) tests/interop/clients/run.sh "$(TARGET)/clients/oauth"
 
 examples: binary interop-tools install-oauth ## The examples, including those for nginx and Envoy, against a node

@@ -25,9 +25,14 @@ if [ $# -gt 1 ]; then
     wait %1 && wait %2
     exit
 fi
+
+# These tests mostly wait on clocks, so they run beside the rest.
+"$tools/mcp2/bin/pytest" --quiet -p no:cacheprovider tests/test_mcp.py >"$tools/mcp2.log" 2>&1 &
+mcp2=$!
+trap 'wait; cat "$tools/mcp2.log"' EXIT
 bin=$tools/mcp1/bin
 "$bin/ruff" check . ../examples/python
 "$bin/ruff" format --check . ../examples/python
 "$bin/mypy" --cache-dir "$tools/mypy" src tests ../examples/python
 "$bin/pytest" --quiet
-"$tools/mcp2/bin/pytest" --quiet tests/test_mcp.py
+wait "$mcp2"
