@@ -70,7 +70,7 @@ NEEDS_tests := binary sdk-example install-test-tools
 # Doctests are selected by their names: --doc would compile chancery-features, and with it every crate.
 test-crate: $(NEEDS_$(CRATE)) ## The tests of one crate: CRATE=authority; TEST=text selects by name
 	@tests/rust.sh default "$(TEST)" $(ONE_CRATE)
-	@$(if $(TEST),,$(CARGO) test --quiet $(ONE_CRATE) -- '(line')
+	@[ -n "$(TEST)" ] || $(CARGO) test --quiet $(ONE_CRATE) -- '(line'
 
 test-rust: binary
 	@tests/rust.sh default "$(TEST)" --workspace
