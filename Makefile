@@ -211,7 +211,7 @@ console: binary install-console ## The console's pages in Chromium; PICTURES=doc
 
 loom: ## The order of publication, under every interleaving
 	@CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/loom" RUSTFLAGS="--cfg loom" \
-		cargo test -p chancery-revocation --test publication_loom
+		cargo test -p chancery-revocation --test revocation publication_loom
 
 # A build of its own, without RocksDB and with deliberate mistakes: docs/simulation.md.
 SIMULATION := CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/simulation" RUSTFLAGS="--cfg simulation --cfg tokio_unstable"

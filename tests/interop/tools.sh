@@ -4,9 +4,9 @@
 # - grpcurl (Go), grpcio and a validator of OpenAPI (Python), for `tests/tests/e2e/interop/unrelated_clients.rs`;
 # - TLS peers in Go and Java, nginx, and the linters zlint and pkilint, for
 #   `tests/tests/e2e/certificates`;
-# - an OpenID Connect issuer (JavaScript), for `tests/tests/e2e/platforms.rs` and `sign_ins.rs`;
+# - an OpenID Connect issuer (JavaScript), for `tests/tests/e2e/platforms.rs` and `interop/sign_ins.rs`;
 # - SoftHSM, for `tests/tests/e2e/private_keys.rs`;
-# - PyJWT, for `tests/tests/e2e/status_lists.rs`.
+# - PyJWT, for `tests/tests/e2e/interop/status_lists.rs`.
 # Go 1.26 comes from PyPI unless the machine has it. When Python, Java or Node.js is missing, it installs them as root
 # on Debian or Ubuntu; otherwise it prints the command to run.
 set -eu

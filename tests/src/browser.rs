@@ -24,6 +24,19 @@ pub struct Browser {
 }
 
 impl Browser {
+    /// Whether Chromium's driver is installed. If not, reports that the test is skipped.
+    #[must_use]
+    pub fn is_installed() -> bool {
+        let found = Command::new("chromedriver")
+            .arg("--version")
+            .output()
+            .is_ok();
+        if !found {
+            chancery_testing::skip("chromedriver is not installed: `make console` installs it");
+        }
+        found
+    }
+
     /// Starts a browser that finds nothing but this machine's loopback.
     ///
     /// # Panics

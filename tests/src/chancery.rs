@@ -2,14 +2,14 @@
 
 use std::{
     ffi::OsString,
+    fs::File,
+    io::Write,
+    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     process::{Command, Output},
 };
 
 use serde_json::Value;
-
-/// The path of the first released build, for tests that run it beside this one.
-const RELEASED: &str = "CHANCERY_RELEASED";
 
 /// The path of a build that benchmarks measure in place of their own.
 const MEASURED: &str = "CHANCERY_MEASURED";
@@ -28,7 +28,7 @@ impl Build {
         Self::at(binary())
     }
 
-    const fn at(path: PathBuf) -> Self {
+    pub(crate) const fn at(path: PathBuf) -> Self {
         Self {
             path,
             environment: Vec::new(),
@@ -42,16 +42,16 @@ impl Build {
         self
     }
 
+    /// Like [`Self::with`], for several variables.
+    #[must_use]
+    pub fn with_all(mut self, all: impl IntoIterator<Item = (&'static str, OsString)>) -> Self {
+        self.environment.extend(all);
+        self
+    }
+
     /// What its commands and nodes have in their environment besides that of the tests.
     pub fn environment(&self) -> impl Iterator<Item = (&'static str, &OsString)> {
         self.environment.iter().map(|(name, value)| (*name, value))
-    }
-
-    /// The first released build, if `CHANCERY_RELEASED` names it.
-    #[must_use]
-    pub fn released() -> Option<Self> {
-        let named = std::env::var_os(RELEASED).filter(|path| !path.is_empty());
-        named.map(|path| Self::at(path.into()))
     }
 
     /// The path of the binary.
@@ -132,4 +132,11 @@ pub fn json(directory: &Path, arguments: &[&str]) -> Value {
 /// When it fails, with its output.
 pub fn succeed(directory: &Path, arguments: &[&str]) {
     Build::this().succeed(directory, arguments);
+}
+
+/// Writes a new file that only its owner can read, as the binary requires of secrets.
+pub fn write_secret(path: &Path, text: &str) {
+    let mut options = File::options();
+    let file = options.write(true).create_new(true).mode(0o600).open(path);
+    file.unwrap().write_all(text.as_bytes()).unwrap();
 }

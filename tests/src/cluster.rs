@@ -1,6 +1,6 @@
 //! A cluster of real processes, set up as an operator does it.
 
-use std::{net::Ipv4Addr, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use chancery_client::{Client, Config, Error, Idempotence, Identity, RetryPolicy, v1};
 use tempfile::TempDir;
@@ -190,10 +190,10 @@ impl Cluster {
     pub fn request(&mut self) -> usize {
         let number = self.nodes.len() + 1;
         let name = format!("n{number}");
-        let Network::Loopback([process, cluster]) = self.network else {
+        let Network::Loopback(subnet) = &self.network else {
             panic!("{name} needs a network connection: use `join_as`");
         };
-        let address = Ipv4Addr::new(127, process, cluster, u8::try_from(number).unwrap());
+        let address = subnet.address(u8::try_from(number).unwrap());
         let place = (address, Place::default());
         let node = Node::request_at(&self.path(), &name, place, self.build.clone());
         self.nodes.push(node);

@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{chancery::binary, cluster::ISSUER};
+use crate::{cluster::ISSUER, interop::tool};
 
 /// A real issuer, which ends with its standard input. Its certificate is `issuer.pem` in its home.
 #[derive(Debug)]
@@ -29,12 +29,7 @@ impl Issuer {
     /// When it is not installed, or does not start.
     #[must_use]
     pub fn start(home: &Path) -> Self {
-        let installed = binary().parent().unwrap().join("../interop/issuer");
-        assert!(
-            installed.exists(),
-            "`{}` is missing: run the tests with `make test`, which installs it first",
-            installed.display()
-        );
+        let installed = tool("issuer");
         let key = rcgen::KeyPair::generate().unwrap();
         let certificate = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]);
         let certificate = certificate.unwrap().self_signed(&key).unwrap();

@@ -2,8 +2,7 @@
 //! it, nodes that can be killed and started again, and callers that use the SDK.
 //!
 //! Everything goes through the command line, the public API and the files that an operator sees.
-//! There is one exception: the tests choose the entropy of the signing keys of a node that runs in
-//! the test's own process or in `serve-given-seeds`.
+//! Tests that need a node's internals are in `tests/internals`.
 
 pub mod agent;
 pub mod attacks;
@@ -21,12 +20,11 @@ pub mod history;
 pub mod http;
 pub mod https;
 pub mod https_server;
-pub mod inside;
+pub mod interop;
 pub mod issuer;
 pub mod jwks;
 pub mod ledger;
 pub mod load;
-pub mod memory;
 pub mod method;
 pub mod nemesis;
 pub mod network;
@@ -38,6 +36,7 @@ pub mod peer;
 pub mod platform;
 pub mod powercut;
 pub mod preload;
+pub mod released;
 pub mod service;
 pub mod small_disk;
 pub mod soft_token;

@@ -1,5 +1,4 @@
-//! One node on a loopback address of its own, either as a process or inside the test's own process
-//! with signing keys that the test chose.
+//! One node on an address of its own: its files and its process.
 
 use std::{
     collections::BTreeMap,
@@ -10,9 +9,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use chancery_server::DrawSeed;
-
-use crate::{chancery::Build, inside::Inside};
+use crate::chancery::Build;
 
 /// Every node of every test has an address of its own, so that fixed ports never collide.
 const API_PORT: u16 = 7411;
@@ -20,13 +17,6 @@ pub(crate) const PEER_PORT: u16 = 7412;
 const ADMIN_PORT: u16 = 7413;
 /// The port of the proxy in front of a node, if there is one.
 pub(crate) const PROXY_PORT: u16 = 7422;
-
-/// How a node runs.
-#[derive(Debug)]
-enum Running {
-    Process(Child),
-    Inside(Inside),
-}
 
 /// A node's files, and how it runs.
 #[derive(Debug)]
@@ -39,7 +29,7 @@ pub struct Node {
     pub build: Build,
     home: PathBuf,
     place: Place,
-    running: Option<Running>,
+    running: Option<Child>,
 }
 
 /// Where the processes of a node run.
@@ -214,7 +204,7 @@ impl Node {
             .stderr(log)
             .spawn()
             .unwrap();
-        self.running = Some(Running::Process(child));
+        self.running = Some(child);
     }
 
     /// Starts another program in place of the node, with the configuration, `arguments` and
@@ -237,27 +227,13 @@ impl Node {
             .stderr(log)
             .spawn()
             .unwrap();
-        self.running = Some(Running::Process(child));
+        self.running = Some(child);
     }
 
-    /// Starts the node inside this process. Only one node at a time, since metrics are global to a
-    /// process.
-    ///
-    /// # Panics
-    /// When it runs already.
-    pub fn start_inside(&mut self, draw_seed: DrawSeed) {
-        assert!(self.running.is_none(), "{} runs already", self.name);
-        let inside = Inside::start(&self.configuration(), draw_seed);
-        self.running = Some(Running::Inside(inside));
-    }
-
-    /// Its process id; `None` when it does not run as a process.
+    /// Its process id; `None` when it does not run.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
-        match &self.running {
-            Some(Running::Process(child)) => Some(child.id()),
-            Some(Running::Inside(_)) | None => None,
-        }
+        self.running.as_ref().map(Child::id)
     }
 
     /// A field of its process's status that is in KiB, such as `VmRSS` (proc(5)).
@@ -281,37 +257,26 @@ impl Node {
             .is_some_and(|(_, rest)| rest.starts_with('T'))
     }
 
-    /// Kills the process with `kill -9`, and waits until it has ended. A node inside this process
-    /// is drained instead, since threads cannot be killed.
+    /// Kills the process with `kill -9`, and waits until it has ended.
     pub fn kill(&mut self) {
-        match self.running.take() {
-            Some(Running::Process(mut child)) => {
-                let _ = child.kill();
-                child.wait().unwrap();
-            }
-            Some(Running::Inside(inside)) => inside.stop(),
-            None => {}
+        if let Some(mut child) = self.running.take() {
+            let _ = child.kill();
+            child.wait().unwrap();
         }
     }
 
     /// Sends SIGTERM, and returns the exit code once the node has drained.
     ///
     /// # Panics
-    /// When it does not run as a process.
+    /// When it does not run.
     pub fn stop(&mut self) -> Option<i32> {
         self.signal(rustix::process::Signal::TERM);
-        match self.running.take() {
-            Some(Running::Process(mut child)) => child.wait().unwrap().code(),
-            Some(Running::Inside(_)) | None => None,
-        }
+        self.running.take()?.wait().unwrap().code()
     }
 
     /// The exit code of a process that ended by itself; `None` while it runs.
     pub fn ended(&mut self) -> Option<i32> {
-        let Some(Running::Process(child)) = &mut self.running else {
-            return None;
-        };
-        let status = child.try_wait().unwrap()?;
+        let status = self.running.as_mut()?.try_wait().unwrap()?;
         self.running = None;
         status.code()
     }
@@ -319,10 +284,10 @@ impl Node {
     /// Sends a signal to its process.
     ///
     /// # Panics
-    /// When it does not run as a process.
+    /// When it does not run.
     pub fn signal(&self, signal: rustix::process::Signal) {
-        let Some(Running::Process(child)) = &self.running else {
-            panic!("{} does not run as a process", self.name);
+        let Some(child) = &self.running else {
+            panic!("{} does not run", self.name);
         };
         let pid = rustix::process::Pid::from_child(child);
         rustix::process::kill_process(pid, signal).unwrap();

@@ -7,6 +7,8 @@ use std::{
     process::Command,
 };
 
+use chancery_testing::skip;
+
 /// A disk in memory, mounted over a directory. Unmounted when this is dropped.
 #[derive(Debug)]
 pub struct SmallDisk {
@@ -14,7 +16,8 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Moves the directory's files to a disk of `mib` MiB. `None` without permission to mount.
+    /// Moves the directory's files to a disk of `mib` MiB. Without permission to mount, reports a
+    /// skip and returns `None`.
     #[must_use]
     pub fn under(at: &Path, mib: u32) -> Option<Self> {
         let size = format!("size={mib}m,mode=700");
@@ -26,7 +29,7 @@ impl SmallDisk {
             .arg(at)
             .output();
         if !mounted.is_ok_and(|output| output.status.success()) {
-            eprintln!("no permission to mount a disk here: the test runs without a full disk");
+            skip("no permission to mount a small disk");
             fs::remove_dir(at).unwrap();
             fs::rename(&beside, at).unwrap();
             return None;

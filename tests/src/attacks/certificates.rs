@@ -3,7 +3,6 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use chancery_admission::ISSUING_CA_KEY_FILE;
 use chancery_client::{
     CertifiedKey, Client, Error, Identity, Rejected, Verifier, VerifierConfig, WorkloadRoots, meta,
     v1,
@@ -220,7 +219,7 @@ async fn verified(scene: &Scene, report: &mut Report, certified: &CertifiedKey) 
         .await
         .unwrap();
 
-    let key = scene.cluster.nodes[0].directory().join(ISSUING_CA_KEY_FILE);
+    let key = scene.cluster.nodes[0].directory().join("issuing-ca.key");
     let key = KeyPair::from_pem(&std::fs::read_to_string(key).unwrap()).unwrap();
     let ca = chain(&first.chain).remove(1);
     let thief = Issuer::from_ca_cert_der(&ca, key).unwrap();

@@ -14,6 +14,9 @@ const HOUR: Duration = Duration::from_secs(3_600);
 impl Rig {
     pub(super) async fn lose_large_packets(&self, leader: usize, hold: Duration) -> String {
         let Network::Namespaces(namespaces) = self.cluster.network() else {
+            chancery_testing::skip(
+                "network namespaces are not permitted: no large packets are lost",
+            );
             return "no: network namespaces are not permitted".to_owned();
         };
         namespaces.lose_large_packets(number(leader));

@@ -2,29 +2,25 @@
 
 mod namespaces;
 mod proxy;
+mod subnet;
 
-use std::{
-    net::Ipv4Addr,
-    sync::atomic::{AtomicU8, Ordering},
-};
+use std::net::Ipv4Addr;
 
 pub use namespaces::Namespaces;
 pub use proxy::Proxies;
+pub use subnet::Subnet;
 
 use crate::node::{PEER_PORT, PROXY_PORT, Place};
-
-/// The number of clusters of this process, which their addresses contain.
-static CLUSTERS: AtomicU8 = AtomicU8::new(1);
 
 /// The network between the nodes.
 #[derive(Debug)]
 pub enum Network {
     /// The machine's own loopback, which cannot be cut.
-    Loopback([u8; 2]),
+    Loopback(Subnet),
     /// The loopback; peers use names (`n1.nodes.test`), which the test has to resolve.
-    Names([u8; 2]),
+    Names(Subnet),
     /// The loopback, with a proxy in front of each node.
-    Proxies([u8; 2], Proxies),
+    Proxies(Subnet, Proxies),
     /// A network of namespaces.
     Namespaces(Namespaces),
 }
@@ -33,13 +29,13 @@ impl Network {
     /// Loopback addresses that no other cluster uses.
     #[must_use]
     pub fn loopback() -> Self {
-        Self::Loopback(bytes())
+        Self::Loopback(Subnet::lease())
     }
 
     /// Like [`Self::loopback`], with names for peers.
     #[must_use]
     pub fn of_names() -> Self {
-        Self::Names(bytes())
+        Self::Names(Subnet::lease())
     }
 
     /// A network whose links can be cut: of namespaces, or of proxies where namespaces are not
@@ -55,7 +51,7 @@ impl Network {
     /// A network of proxies.
     #[must_use]
     pub fn of_proxies() -> Self {
-        Self::Proxies(bytes(), Proxies::default())
+        Self::Proxies(Subnet::lease(), Proxies::default())
     }
 
     /// Cuts the link from one node to another, by their numbers, in this direction only.
@@ -80,15 +76,13 @@ impl Network {
     pub(crate) async fn connect(&mut self, number: u8) -> (Ipv4Addr, Place) {
         let mut place = Place::default();
         match self {
-            Self::Loopback([process, cluster]) => {
-                (Ipv4Addr::new(127, *process, *cluster, number), place)
-            }
-            Self::Names([process, cluster]) => {
+            Self::Loopback(subnet) => (subnet.address(number), place),
+            Self::Names(subnet) => {
                 place.peer_name = Some(format!("n{number}.nodes.test"));
-                (Ipv4Addr::new(127, *process, *cluster, number), place)
+                (subnet.address(number), place)
             }
-            Self::Proxies([process, cluster], proxies) => {
-                let address = Ipv4Addr::new(127, *process, *cluster, number);
+            Self::Proxies(subnet, proxies) => {
+                let address = subnet.address(number);
                 place.behind_proxy = true;
                 let (front, behind) = ((address, PROXY_PORT).into(), (address, PEER_PORT).into());
                 proxies.listen_in_front_of(number, front, behind).await;
@@ -101,9 +95,4 @@ impl Network {
             }
         }
     }
-}
-
-fn bytes() -> [u8; 2] {
-    let process = u8::try_from(std::process::id() % 250).unwrap() + 2;
-    [process, CLUSTERS.fetch_add(1, Ordering::Relaxed)]
 }

@@ -9,16 +9,9 @@
 //!
 //! Needs permission to create namespaces. Without it, [`super::Proxies`] are used.
 
-use std::{
-    collections::BTreeSet,
-    net::Ipv4Addr,
-    path::Path,
-    process::Command,
-    sync::{
-        Mutex,
-        atomic::{AtomicU32, Ordering},
-    },
-};
+use std::{collections::BTreeSet, net::Ipv4Addr, path::Path, process::Command, sync::Mutex};
+
+use chancery_testing::Lease;
 
 /// The harness's number on the network; the nodes count from 1.
 pub const HARNESS: u8 = 200;
@@ -28,10 +21,11 @@ const SWITCH: u8 = 254;
 /// The largest packet that a narrow link carries, bytes.
 const NARROW_MTU: u32 = 1_300;
 
-/// The names of links must be short, so they contain process ids modulo this.
-const PROCESSES: u32 = 100_000;
-
-static NETWORKS: AtomicU32 = AtomicU32::new(0);
+/// The kind of the leases on subnets.
+const SUBNET: &str = "namespace subnet";
+/// The beginning of the names of namespaces and links; the subnet follows. A link's name has at
+/// most 15 bytes.
+const PREFIX: &str = "chanc";
 
 /// A switch and the links to it. Removed when this is dropped.
 #[derive(Debug)]
@@ -42,21 +36,28 @@ pub struct Namespaces {
     cuts: Mutex<BTreeSet<(u8, u8)>>,
     /// The nodes whose large packets are lost.
     narrow: Mutex<BTreeSet<u8>>,
+    /// Reserves the subnet, and with it the names.
+    _lease: Lease,
 }
 
 impl Namespaces {
     /// Creates a network with the harness on it; `None` where that is not permitted.
     #[must_use]
     pub fn set_up() -> Option<Self> {
-        let (process, number) = (std::process::id(), NETWORKS.fetch_add(1, Ordering::Relaxed));
         sweep();
+        let (subnet, lease) = lease_subnet()?;
         let network = Self {
-            name: format!("ch{}x{number}", process % PROCESSES),
-            subnet: free_subnet(process + number * 37),
+            name: format!("{PREFIX}{subnet}"),
+            subnet,
             cuts: Mutex::default(),
             narrow: Mutex::default(),
+            _lease: lease,
         };
-        if !run("ip", &["netns", "add", &network.namespace(SWITCH)]) {
+        // The first `ip netns add` on a machine mounts /run/netns; two at once can hide each other's.
+        let adding = Lease::take("first namespace");
+        let is_added = run("ip", &["netns", "add", &network.namespace(SWITCH)]);
+        drop(adding);
+        if !is_added {
             eprintln!("network namespaces are not permitted here: links are cut by proxies");
             return None;
         }
@@ -240,36 +241,34 @@ fn table(from: u8) -> String {
     (100 + u32::from(from)).to_string()
 }
 
-/// The third byte of a subnet that this machine does not use.
-fn free_subnet(wish: u32) -> u8 {
-    let routes = Command::new("ip").args(["-4", "route"]).output().unwrap();
+/// Reserves the third byte of a subnet that this machine does not use. `None` without `ip`.
+fn lease_subnet() -> Option<(u8, Lease)> {
+    let routes = Command::new("ip").args(["-4", "route"]).output().ok()?;
     let routes = String::from_utf8_lossy(&routes.stdout);
-    let wish = u8::try_from(wish % 256).unwrap();
-    (0..=u8::MAX)
-        .map(|step| wish.wrapping_add(step))
-        .find(|subnet| !routes.contains(&format!("198.18.{subnet}.")))
-        .expect("a subnet that is free")
+    let (subnet, lease) = Lease::any(SUBNET, 0..256, |subnet| {
+        !routes.contains(&format!("198.18.{subnet}."))
+            && namespaces().all(|(other, _)| other != subnet)
+    });
+    Some((u8::try_from(subnet).unwrap(), lease))
+}
+
+/// The subnet and the name of each namespace of any test.
+fn namespaces() -> impl Iterator<Item = (u16, String)> {
+    let entries = std::fs::read_dir("/run/netns")
+        .into_iter()
+        .flatten()
+        .flatten();
+    entries.filter_map(|entry| {
+        let name = entry.file_name().into_string().ok()?;
+        let (subnet, _) = name.strip_prefix(PREFIX)?.split_once('n')?;
+        Some((subnet.parse().ok()?, name))
+    })
 }
 
 /// Removes the namespaces of processes that were killed before they could.
 fn sweep() {
-    let names = |directory: &str| -> Vec<String> {
-        let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-        entries
-            .filter_map(|entry| entry.file_name().into_string().ok())
-            .collect()
-    };
-    let running: BTreeSet<u32> = names("/proc")
-        .iter()
-        .filter_map(|name| name.parse::<u32>().ok())
-        .map(|process| process % PROCESSES)
-        .collect();
-    for name in names("/run/netns") {
-        let owner = name
-            .strip_prefix("ch")
-            .and_then(|name| name.split('x').next());
-        let owner = owner.and_then(|owner| owner.parse::<u32>().ok());
-        if owner.is_some_and(|owner| !running.contains(&owner)) {
+    for (subnet, name) in namespaces() {
+        if let Some(_abandoned) = Lease::try_take(&format!("{SUBNET}/{subnet}")) {
             run("ip", &["netns", "del", &name]);
         }
     }

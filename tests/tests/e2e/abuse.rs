@@ -4,10 +4,7 @@
 //! `make soak` does the same with thousands of them, and measures the effect on other clients.
 
 use std::{
-    fs::{self, Permissions},
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    os::unix::fs::PermissionsExt,
-    process::Stdio,
     sync::Arc,
 };
 
@@ -15,7 +12,6 @@ use chancery_client::{Client, meta, v1};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, mint, register},
     call,
-    chancery::binary,
     cluster::Cluster,
     http,
     until::until,
@@ -152,14 +148,9 @@ async fn a_node_with_few_open_files_keeps_serving_registered_clients() {
     let mut cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "paying").await;
     assert_eq!(cluster.nodes[0].stop(), Some(0));
-    let program = cluster.path().join("few-files");
-    let script = format!(
-        "#!/bin/sh\nulimit -n {FILES}\nexec {} serve --config \"$1\"\n",
-        binary().display()
-    );
-    fs::write(&program, script).unwrap();
-    fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
-    cluster.nodes[0].start_as(&program, &[], Stdio::null());
+    let script = format!("ulimit -n {FILES} && exec \"$@\"");
+    cluster.nodes[0].place().enter = ["sh", "-c", &script, "sh"].map(str::to_owned).to_vec();
+    cluster.start(0);
     cluster.serving(0).await;
 
     let idle = connect_idle(&cluster, IDLE).await;

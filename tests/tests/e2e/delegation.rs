@@ -8,7 +8,7 @@ use chancery_client::{
 };
 use chancery_tests::{
     agent::{AUDIENCE, OWNER, add_owner},
-    chancery::{Build, json, run, succeed},
+    chancery::{json, run, succeed},
     cluster::Cluster,
     delegation::{signed_in, trust_people},
     platform::Platform,
@@ -216,26 +216,4 @@ async fn shows_the_chain(story: &Story, first: &str) {
         );
         assert_eq!(token["ancestors"].as_array().unwrap().len(), position);
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_of_an_older_release_takes_no_condition_from_a_grant() {
-    let Some(released) = Build::released() else {
-        return;
-    };
-    let cluster = Cluster::of(1).await;
-    let home = cluster.path();
-    let grant = format!("{AUDIENCE} ledger:read until=1h tool=ledger.find(amount<=500)");
-    succeed(&home, &["allow", "billing", &grant, "--profile", "profile"]);
-    let id = "spiffe://test.example/billing";
-    let get = ["agent", "get", id, "--profile", "profile"];
-    let before = json(&home, &get);
-    for change in [
-        vec!["agent", "update", id, "--rate", "5", "--reason", "a test"],
-        vec!["allow", id, "https://ledger.example/v2 ledger:read"],
-    ] {
-        let changed = released.run(&home, &[&change[..], &["--profile", "profile"]].concat());
-        assert!(!changed.status.success(), "{change:?}");
-    }
-    assert_eq!(json(&home, &get), before);
 }

@@ -218,7 +218,7 @@ async fn each_of_some_thousand_mints_has_a_record() {
     compare_records(4_000).await;
 }
 
-/// To run only this test and see its figures: `cargo test --workspace --test e2e every_mint::a_million --
+/// To run only this test and see its figures: `cargo test --workspace --test e2e a_million_mints --
 /// --ignored --nocapture`. `CHANCERY_MINTS` sets another number.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes minutes and half a gigabyte"]

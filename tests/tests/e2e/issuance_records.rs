@@ -12,6 +12,7 @@ use std::{
 
 use chancery_client::Client;
 use chancery_credential::TokenId;
+use chancery_testing::skip;
 use chancery_tests::{
     agent::{AUDIENCE, Agent, mint, wanted},
     chancery::{json, run},
@@ -264,8 +265,7 @@ impl SmallDisk {
         let mounted = Command::new("mount").args(options).output();
         let mounted = mounted.is_ok_and(|output| output.status.success());
         if !mounted {
-            let by = "crates/server/src/records/tests/disk_faults.rs";
-            eprintln!("nothing can be mounted here: a full disk is shown by {by} only");
+            skip("no permission to mount a small disk");
         }
         mounted.then_some(Self(at))
     }

@@ -1,4 +1,7 @@
 //! End-to-end tests: real `chancery` processes, driven through the SDK and the command line.
+//!
+//! Modules named `upgrades`, `interop` or `console`, at any depth, need released binaries,
+//! third-party programs or Chromium. Only `make test-all` runs them (`.config/nextest.toml`).
 
 #![cfg(test)]
 
@@ -17,7 +20,6 @@ mod disk_model;
 mod enforcement;
 mod every_mint;
 mod flipped_bits;
-mod forged_tokens;
 mod full_disks;
 mod grant_sets;
 mod history;
@@ -27,9 +29,9 @@ mod issuance_records;
 mod key_sets;
 mod large_answers;
 mod laws_of_histories;
+mod leases;
 mod limits;
 mod membership;
-mod memory;
 mod names;
 mod nemesis;
 mod oauth;
@@ -49,10 +51,7 @@ mod reviews;
 mod rotation;
 mod runs_wild;
 mod second_person;
-mod secrets;
 mod sessions;
-mod sign_ins;
-mod status_lists;
 mod stops;
 mod strangers;
 mod traces;

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use chancery_testing::{Lease, skip};
 use chancery_tests::{chancery::binary, cluster::Cluster, network::Network, until::until};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -61,9 +62,10 @@ async fn an_unresponsive_address_does_not_block_the_others_of_a_name() {
     let files = tempfile::tempdir().unwrap();
     let path = files.path().join("hosts");
     let mut hosts = File::create(&path).unwrap();
+    let _ports = Lease::take("ports of ::1");
     let unresponsive = (Unresponsive::at(7411).await, Unresponsive::at(7412).await);
     let (Some(enter), (Some(_), Some(_))) = (resolving_by(&path), &unresponsive) else {
-        eprintln!("nothing can be mounted here, or there is no IPv6: this test is skipped");
+        skip("no permission to mount, or no IPv6");
         return;
     };
     let mut prepare = |node: &mut chancery_tests::node::Node| {

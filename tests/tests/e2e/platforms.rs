@@ -13,7 +13,6 @@ use chancery_tests::{
     chancery::{binary, json, succeed},
     cluster::{Cluster, ISSUER, TRUST_DOMAIN, patient},
     https,
-    issuer::Issuer,
     network::Network,
     platform::{NODE_TOKEN, Platform, now_s},
 };
@@ -212,30 +211,6 @@ async fn a_job_of_a_repository_is_an_agent_whatever_form_its_subject_has() {
     assert!(message.contains("`66`"), "{message}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_openid_connect_issuer_is_a_platform() {
-    let cluster = cluster_on(&Platform::start().await).await;
-    let issuer = Issuer::start(&cluster.path());
-    operate(
-        &cluster,
-        &[
-            "platform",
-            "put",
-            "jobs",
-            "--issuer",
-            &issuer.url,
-            "--roots",
-            "issuer.pem",
-            "--rule",
-            "billing client_id=nightly",
-        ],
-    );
-    let job = process(&cluster);
-    let enrolled = job.enrol_by_platform(&issuer.token, "a job").await.unwrap();
-    assert_eq!(enrolled.agent, format!("spiffe://{TRUST_DOMAIN}/billing"));
-    mint(&job).await.unwrap();
-}
-
 /// Runs `chancery agent run` in `directory`, as a container does that has no profile.
 fn run_agent(directory: &Path, script: &str) -> Output {
     Command::new(binary())
@@ -377,4 +352,34 @@ async fn what_a_pod_gets_by_its_token_alone_ends_with_that_and_with_the_pod() {
     trust_pods(&cluster, &platform, "billing prod/payments");
     let (_, said) = ask_by_platform(&cluster, 0, &other).await;
     assert_eq!(said["error"], "invalid_grant", "{said}");
+}
+
+mod interop {
+    use chancery_tests::issuer::Issuer;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn any_openid_connect_issuer_is_a_platform() {
+        let cluster = cluster_on(&Platform::start().await).await;
+        let issuer = Issuer::start(&cluster.path());
+        operate(
+            &cluster,
+            &[
+                "platform",
+                "put",
+                "jobs",
+                "--issuer",
+                &issuer.url,
+                "--roots",
+                "issuer.pem",
+                "--rule",
+                "billing client_id=nightly",
+            ],
+        );
+        let job = process(&cluster);
+        let enrolled = job.enrol_by_platform(&issuer.token, "a job").await.unwrap();
+        assert_eq!(enrolled.agent, format!("spiffe://{TRUST_DOMAIN}/billing"));
+        mint(&job).await.unwrap();
+    }
 }

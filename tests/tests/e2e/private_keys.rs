@@ -3,11 +3,9 @@
 use std::{fs, path::Path, process::Command};
 
 use chancery_tests::{
-    agent::{Agent, mint},
-    chancery::Build,
+    chancery::{Build, write_secret},
     cluster::Cluster,
     network::Network,
-    soft_token::SoftToken,
     until::until,
 };
 
@@ -38,100 +36,11 @@ async fn certify_nodes(cluster: &Cluster, build: &Build) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_whose_roots_are_in_a_token_works_as_any_other() {
-    let token = SoftToken::new("operators");
-    let build = token.connected(Build::this());
-    let settings = [
-        "--jwks-max-age",
-        "1s",
-        "--key-token",
-        &token.uri("operators"),
-    ];
-    let mut cluster =
-        Cluster::found_with(build.clone(), Network::loopback(), &settings, |_| {}).await;
-    let second = cluster.join().await;
-    cluster.promote(second).await;
-    certify_nodes(&cluster, &build).await;
-    for (file, name) in [
-        ("root.key", "object=chancery-root?"),
-        ("workload-root.key", "object=chancery-root-workload?"),
-    ] {
-        let text = read(cluster.path().join("ca").join(file));
-        assert!(text.starts_with("pkcs11:") && text.contains(name), "{text}");
-    }
-    let agent = Agent::register(&cluster, "billing").await;
-    let client = agent.at(&cluster, &[1]);
-    mint(&client).await.unwrap();
-    until("the node certified the agent", || async {
-        client.certify(&[]).await.ok()
-    })
-    .await;
-
-    // With another token, or another PIN, nobody is certified.
-    let renew = [&RENEW[..], &["ca"]].concat();
-    let other = SoftToken::new("another");
-    let said = refused(&other.connected(Build::this()), &cluster, &renew);
-    assert!(said.contains("there are `another`"), "{said}");
-    fs::write(token.pin_file(), "1234").unwrap();
-    let said = refused(&build, &cluster, &renew);
-    assert!(said.contains("the PIN is wrong"), "{said}");
-    assert!(!said.contains("1234"), "{said}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_keeps_its_keys_in_a_token_and_never_reads_them() {
-    let token = SoftToken::new("rack 7");
-    let uri = token.uri("rack%207");
-    let build = token.connected(Build::this());
-    let mut cluster = Cluster::found_with(
-        build.clone(),
-        Network::loopback(),
-        &["--jwks-max-age", "1s"],
-        |_| {},
-    )
-    .await;
-    let second = cluster.join().await;
-    cluster.promote(second).await;
-    certify_nodes(&cluster, &build).await;
-
-    // One node after the other moves its keys.
-    for position in [0, 1] {
-        let node = &mut cluster.nodes[position];
-        node.stop();
-        let uri = uri.replace('?', &format!(";object={}?", node.name));
-        let keys =
-            ["peer.key", "server.key", "issuing-ca.key"].map(|key| node.directory().join(key));
-        let files = keys.each_ref().map(|key| key.to_str().unwrap());
-        let protect = [&["key", "protect", "--key-token", &uri][..], &files].concat();
-        build.succeed(&cluster.path(), &protect);
-        for key in &keys {
-            assert!(read(key).starts_with("pkcs11:"), "{}", key.display());
-        }
-        cluster.start(position);
-        cluster.serving(position).await;
-    }
-    cluster.settled().await;
-    let agent = Agent::register(&cluster, "billing").await;
-    for position in [0, 1] {
-        let client = agent.at(&cluster, &[position]);
-        mint(&client).await.unwrap();
-        until("the node certified the agent", || async {
-            client.certify(&[]).await.ok()
-        })
-        .await;
-    }
-    let server = cluster.nodes[0].directory().join("server.key");
-    let back = ["key", "protect", server.to_str().unwrap()];
-    let said = refused(&build, &cluster, &back);
-    assert!(said.contains("cannot leave"), "{said}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_root_with_a_passphrase_signs_for_whoever_knows_it() {
     let home = tempfile::tempdir().unwrap();
     let (right, wrong) = (home.path().join("right"), home.path().join("wrong"));
     for (file, passphrase) in [(&right, "correct horse\n"), (&wrong, "battery staple\n")] {
-        chancery_admission::write_new_private(file, passphrase.as_bytes()).unwrap();
+        write_secret(file, passphrase);
     }
     let build = Build::this().with(PASSPHRASE_FILE, &right);
     let settings = ["--key-passphrase"];
@@ -186,4 +95,103 @@ async fn a_root_with_a_passphrase_signs_for_whoever_knows_it() {
     build.succeed(&cluster.path(), &["key", "protect", "ca/root.key"]);
     assert!(read(&root).starts_with("-----BEGIN PRIVATE KEY-----"));
     certify_nodes(&cluster, &build).await;
+}
+
+/// With SoftHSM.
+mod interop {
+    use chancery_tests::{
+        agent::{Agent, mint},
+        soft_token::SoftToken,
+    };
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_cluster_whose_roots_are_in_a_token_works_as_any_other() {
+        let token = SoftToken::new("operators");
+        let build = token.connected(Build::this());
+        let settings = [
+            "--jwks-max-age",
+            "1s",
+            "--key-token",
+            &token.uri("operators"),
+        ];
+        let mut cluster =
+            Cluster::found_with(build.clone(), Network::loopback(), &settings, |_| {}).await;
+        let second = cluster.join().await;
+        cluster.promote(second).await;
+        certify_nodes(&cluster, &build).await;
+        for (file, name) in [
+            ("root.key", "object=chancery-root?"),
+            ("workload-root.key", "object=chancery-root-workload?"),
+        ] {
+            let text = read(cluster.path().join("ca").join(file));
+            assert!(text.starts_with("pkcs11:") && text.contains(name), "{text}");
+        }
+        let agent = Agent::register(&cluster, "billing").await;
+        let client = agent.at(&cluster, &[1]);
+        mint(&client).await.unwrap();
+        until("the node certified the agent", || async {
+            client.certify(&[]).await.ok()
+        })
+        .await;
+
+        // With another token, or another PIN, nobody is certified.
+        let renew = [&RENEW[..], &["ca"]].concat();
+        let other = SoftToken::new("another");
+        let said = refused(&other.connected(Build::this()), &cluster, &renew);
+        assert!(said.contains("there are `another`"), "{said}");
+        fs::write(token.pin_file(), "1234").unwrap();
+        let said = refused(&build, &cluster, &renew);
+        assert!(said.contains("the PIN is wrong"), "{said}");
+        assert!(!said.contains("1234"), "{said}");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_keeps_its_keys_in_a_token_and_never_reads_them() {
+        let token = SoftToken::new("rack 7");
+        let uri = token.uri("rack%207");
+        let build = token.connected(Build::this());
+        let mut cluster = Cluster::found_with(
+            build.clone(),
+            Network::loopback(),
+            &["--jwks-max-age", "1s"],
+            |_| {},
+        )
+        .await;
+        let second = cluster.join().await;
+        cluster.promote(second).await;
+        certify_nodes(&cluster, &build).await;
+
+        // One node after the other moves its keys.
+        for position in [0, 1] {
+            let node = &mut cluster.nodes[position];
+            node.stop();
+            let uri = uri.replace('?', &format!(";object={}?", node.name));
+            let keys =
+                ["peer.key", "server.key", "issuing-ca.key"].map(|key| node.directory().join(key));
+            let files = keys.each_ref().map(|key| key.to_str().unwrap());
+            let protect = [&["key", "protect", "--key-token", &uri][..], &files].concat();
+            build.succeed(&cluster.path(), &protect);
+            for key in &keys {
+                assert!(read(key).starts_with("pkcs11:"), "{}", key.display());
+            }
+            cluster.start(position);
+            cluster.serving(position).await;
+        }
+        cluster.settled().await;
+        let agent = Agent::register(&cluster, "billing").await;
+        for position in [0, 1] {
+            let client = agent.at(&cluster, &[position]);
+            mint(&client).await.unwrap();
+            until("the node certified the agent", || async {
+                client.certify(&[]).await.ok()
+            })
+            .await;
+        }
+        let server = cluster.nodes[0].directory().join("server.key");
+        let back = ["key", "protect", server.to_str().unwrap()];
+        let said = refused(&build, &cluster, &back);
+        assert!(said.contains("cannot leave"), "{said}");
+    }
 }

@@ -1,24 +1,17 @@
 //! Programs that were written for a released build still work: its API, commands, options, reasons,
 //! metrics and paths all still exist.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, fs, path::Path};
 
-use chancery_tests::chancery::{Build, run};
+use chancery_tests::{
+    chancery::{Build, run},
+    released,
+};
 use chancery_wire::{FILE_DESCRIPTOR_SET, PEER_FILE_DESCRIPTOR_SET};
 use prost::Message;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
-const COMMITS: [&str; 3] = ["9d3fb3d", "12fe71e5", "4b39d5ea"];
-
-/// A file of a released commit.
-fn released_file(commit: &str, file: &str) -> PathBuf {
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
-    released.join(commit).join(file)
-}
+const COMMITS: [&str; 4] = ["9d3fb3d", "12fe71e5", "4b39d5ea", "def14724"];
 
 /// The parts of an API by their names or numbers, each with the properties on which programs rely.
 #[derive(Default)]
@@ -88,7 +81,7 @@ fn every_message_field_and_method_is_still_there() {
         .read(FILE_DESCRIPTOR_SET)
         .read(PEER_FILE_DESCRIPTOR_SET);
     for commit in COMMITS {
-        let released = Api::default().read(&fs::read(released_file(commit, "api.binpb")).unwrap());
+        let released = Api::default().read(&fs::read(released::file(commit, "api.binpb")).unwrap());
         assert!(released.0.len() > 400, "{}", released.0.len());
         for (name, shape) in &released.0 {
             assert_eq!(now.0.get(name), Some(shape), "{name} of {commit}");
@@ -101,7 +94,7 @@ fn every_message_field_and_method_is_still_there() {
 fn every_command_still_accepts_its_options() {
     let home = tempfile::tempdir().unwrap();
     for commit in COMMITS {
-        let commands = fs::read_to_string(released_file(commit, "cli.txt")).unwrap();
+        let commands = fs::read_to_string(released::file(commit, "cli.txt")).unwrap();
         for line in commands.lines() {
             let (command, options) = line.split_once(':').unwrap();
             let words = command.split(' ').filter(|word| *word != "(top)");
@@ -138,7 +131,7 @@ fn every_reason_metric_and_path_still_exists() {
         }
     }
     for commit in COMMITS {
-        for word in fs::read_to_string(released_file(commit, "words.txt"))
+        for word in fs::read_to_string(released::file(commit, "words.txt"))
             .unwrap()
             .lines()
         {

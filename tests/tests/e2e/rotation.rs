@@ -13,7 +13,6 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use chancery_authority::KEPT_EPOCHS;
 use chancery_client::{Client, v1};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, wanted},
@@ -34,6 +33,8 @@ use v1::{
 const EPOCH: Duration = Duration::from_secs(10);
 /// The shortest test in which issuers also expire.
 const LONG: Duration = Duration::from_secs(240);
+/// The most epochs that scheduled rotations keep alive.
+const KEPT_EPOCHS: u64 = 14;
 /// How long a verifier caches the published keys.
 const MAX_AGE: Duration = Duration::from_secs(2);
 /// One of this many tokens is revoked.
@@ -403,7 +404,7 @@ async fn tokens_verify_until_they_expire_while_keys_rotate_and_leaders_are_kille
         "{refetched} keys were not known in time, {restarts} processes began"
     );
     // An issuer for each node in each epoch that is kept, and one for each restart, with two keys each.
-    let bound = 2 * (3 * KEPT_EPOCHS as u64 + restarts);
+    let bound = 2 * (3 * KEPT_EPOCHS + restarts);
     let most = Counts::get(&counts.most_keys);
     assert!(
         most <= bound,

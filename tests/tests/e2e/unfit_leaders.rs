@@ -7,6 +7,7 @@ use std::{
 };
 
 use chancery_client::v1;
+use chancery_testing::skip;
 use chancery_tests::{
     agent::{Agent, mint, register},
     cluster::{Cluster, impatient},
@@ -52,7 +53,7 @@ async fn assert_stopped(cluster: &Cluster, agent: &Agent) {
 async fn a_suspension_succeeds_although_the_leaders_large_packets_are_lost() {
     let cluster = Cluster::on_three_hosts(|_| ()).await;
     let Network::Namespaces(namespaces) = cluster.network() else {
-        eprintln!("network namespaces are not permitted here: this test is skipped");
+        skip("network namespaces are not permitted");
         return;
     };
     let agent = Agent::register(&cluster, "busy").await;

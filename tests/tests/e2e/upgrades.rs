@@ -1,16 +1,16 @@
-//! A cluster of the first released build is upgraded to this build under load, node by node.
-//! `CHANCERY_RELEASED` names the released binary, which `make test` builds from its commit.
+//! Clusters of the first and of the latest released build are upgraded to this build under load,
+//! node by node. `make test-all` provides the released binaries.
 
 use std::{cell::RefCell, fs, sync::atomic::Ordering, time::Instant};
 
-use chancery_authority::CLUSTER_VERSION;
 use chancery_client::v1::subject::Subject;
 use chancery_tests::{
-    agent::{Agent, add_owner},
-    chancery::Build,
+    agent::{AUDIENCE, Agent, add_owner},
+    chancery::{Build, json, succeed},
     cluster::Cluster,
     load::Load,
     network::Network,
+    released::Release,
     stop::suspend,
     until::until,
 };
@@ -19,15 +19,6 @@ const VOTERS: [usize; 3] = [0, 1, 2];
 const SETTINGS: [&str; 2] = ["--jwks-max-age", "1s"];
 /// The number of mints per second at each node.
 const RATE: u32 = 200;
-
-/// The released build. Without one, prints that the test is skipped.
-fn released() -> Option<Build> {
-    let released = Build::released();
-    if released.is_none() {
-        eprintln!("CHANCERY_RELEASED names no released binary: `make test` builds it");
-    }
-    released
-}
 
 /// Three nodes under load.
 struct Upgrade {
@@ -98,6 +89,13 @@ impl Upgrade {
     }
 }
 
+/// The newest cluster version that the build of a node supports.
+async fn newest_version(cluster: &Cluster, position: usize) -> u32 {
+    let status = cluster.status(position).await.unwrap();
+    let own = status.nodes.iter().find(|node| node.number == status.node);
+    own.unwrap().knows_version.unwrap()
+}
+
 /// Waits until all nodes have applied the same revision, and compares their states.
 async fn assert_same_state(cluster: &Cluster, positions: &[usize]) {
     until("all nodes had applied the same revision", || async {
@@ -116,14 +114,19 @@ async fn assert_same_state(cluster: &Cluster, positions: &[usize]) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_is_upgraded_under_load_without_a_failed_request() {
-    let Some(released) = released() else { return };
+async fn roll_followers_first(release: Release) {
+    let Some(released) = release.build() else {
+        return;
+    };
     let mut upgrade = Upgrade::begin(released.clone()).await;
     let order = upgrade.order(false).await;
     upgrade.run_as(order[0], &Build::this()).await;
-    let refused = upgrade.cluster.raise_version(order[0]).await.unwrap_err();
-    assert_eq!(refused.reason(), Some("VERSION_UNKNOWN"), "{refused}");
+    let newest = newest_version(&upgrade.cluster, order[0]).await;
+    let is_outdated = release.cluster_version < newest;
+    if is_outdated {
+        let refused = upgrade.cluster.raise_version(order[0]).await.unwrap_err();
+        assert_eq!(refused.reason(), Some("VERSION_UNKNOWN"), "{refused}");
+    }
 
     // An upgraded node can go back until the cluster version is raised.
     upgrade.run_as(order[0], &released).await;
@@ -135,10 +138,15 @@ async fn a_cluster_is_upgraded_under_load_without_a_failed_request() {
         || async { upgrade.cluster.raise_version(order[0]).await.ok() },
     )
     .await;
-    assert_eq!(version, CLUSTER_VERSION);
+    assert_eq!(version, newest);
 
-    // Now a node with the released binary ends and logs the reason. The other nodes continue.
     let last = order[2];
+    if !is_outdated {
+        // The release supports the newest version, so a node can still go back.
+        upgrade.run_as(last, &released).await;
+        return upgrade.end().await;
+    }
+    // Now a node with the released binary ends and logs the reason. The other nodes continue.
     assert_eq!(upgrade.cluster.nodes[last].stop(), Some(0));
     upgrade.cluster.nodes[last].build = released;
     upgrade.cluster.start(last);
@@ -154,9 +162,10 @@ async fn a_cluster_is_upgraded_under_load_without_a_failed_request() {
     upgrade.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_is_upgraded_first_and_a_node_is_killed_in_between() {
-    let Some(released) = released() else { return };
+async fn roll_leader_first_with_a_crash(release: Release) {
+    let Some(released) = release.build() else {
+        return;
+    };
     let mut upgrade = Upgrade::begin(released.clone()).await;
     let order = upgrade.order(true).await;
     upgrade.run_as(order[0], &Build::this()).await;
@@ -170,9 +179,10 @@ async fn the_leader_is_upgraded_first_and_a_node_is_killed_in_between() {
 
 /// Each build replays the whole log of the other. The released build creates the clusters: this one
 /// would raise the cluster version at once.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_builds_replay_a_log_to_the_same_state() {
-    let Some(released) = released() else { return };
+async fn replay_both_ways(release: Release) {
+    let Some(released) = release.build() else {
+        return;
+    };
     for (first, second) in [
         (released.clone(), Build::this()),
         (Build::this(), released.clone()),
@@ -203,4 +213,56 @@ async fn both_builds_replay_a_log_to_the_same_state() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_the_first_release_is_upgraded_under_load_without_a_failed_request() {
+    roll_followers_first(Release::FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_the_latest_release_is_upgraded_under_load_without_a_failed_request() {
+    roll_followers_first(Release::LATEST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_of_the_first_release_is_upgraded_first_and_a_node_is_killed_in_between() {
+    roll_leader_first_with_a_crash(Release::FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_of_the_latest_release_is_upgraded_first_and_a_node_is_killed_in_between() {
+    roll_leader_first_with_a_crash(Release::LATEST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_release_and_this_build_replay_a_log_to_the_same_state() {
+    replay_both_ways(Release::FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_latest_release_and_this_build_replay_a_log_to_the_same_state() {
+    replay_both_ways(Release::LATEST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_of_an_older_release_takes_no_condition_from_a_grant() {
+    let Some(released) = Release::FIRST.build() else {
+        return;
+    };
+    let cluster = Cluster::of(1).await;
+    let home = cluster.path();
+    let grant = format!("{AUDIENCE} ledger:read until=1h tool=ledger.find(amount<=500)");
+    succeed(&home, &["allow", "billing", &grant, "--profile", "profile"]);
+    let id = "spiffe://test.example/billing";
+    let get = ["agent", "get", id, "--profile", "profile"];
+    let before = json(&home, &get);
+    for change in [
+        vec!["agent", "update", id, "--rate", "5", "--reason", "a test"],
+        vec!["allow", id, "https://ledger.example/v2 ledger:read"],
+    ] {
+        let changed = released.run(&home, &[&change[..], &["--profile", "profile"]].concat());
+        assert!(!changed.status.success(), "{change:?}");
+    }
+    assert_eq!(json(&home, &get), before);
 }

@@ -13,6 +13,9 @@ const BYTES_EACH: u64 = 50;
 
 #[test]
 fn millions_of_revocations_take_no_more_than_the_last_two_sets_of_them() {
+    if !chancery_testing::in_own_process() {
+        return;
+    }
     let view = View::new(Lineage {
         generation: 1,
         random: 1,

@@ -199,6 +199,29 @@ fn pure_crates_use_no_io_clocks_or_random_numbers() {
     }
 }
 
+/// Otherwise a change to the server would rebuild them.
+#[test]
+fn the_end_to_end_tests_depend_on_the_sdk_only() {
+    let metadata = metadata();
+    let crates = crates(&metadata);
+    let allowed = ["client", "load", "testing", "tests"].map(|name| format!("chancery-{name}"));
+    for package in metadata.workspace_packages() {
+        if package.name != "chancery-tests" && package.name != "chancery-tools" {
+            continue;
+        }
+        let ours = package.dependencies.iter().filter(|it| it.path.is_some());
+        for name in ours.map(|dependency| &dependency.name) {
+            assert!(
+                allowed.contains(name)
+                    || crates["client"].contains(name)
+                    || name == "chancery-features",
+                "`{}` depends on `{name}`: ask the binary, or move the test to tests/internals",
+                package.name
+            );
+        }
+    }
+}
+
 #[test]
 fn only_the_simulator_depends_on_deliberate_mistakes() {
     for package in metadata().workspace_packages() {

@@ -5,4 +5,5 @@
 mod arrows;
 mod fuzz_targets;
 mod parsers;
+mod targets;
 mod tree;

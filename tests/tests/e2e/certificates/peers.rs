@@ -5,13 +5,13 @@ use std::{
     fs,
     io::{Read, Write},
     net::{Ipv4Addr, TcpStream},
-    path::{Path, PathBuf},
+    path::Path,
     process::{Child, Command, Output, Stdio},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use chancery_tests::chancery::binary;
+use chancery_tests::{chancery::binary, interop::tool};
 use rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
     client::WebPkiServerVerifier,
@@ -32,17 +32,6 @@ pub const PEERS: [(&str, Connect); 6] = [
     ("rustls", by_rustls),
     ("nginx", nginx),
 ];
-
-/// A program that `tests/interop/tools.sh` installed.
-pub fn tool(name: &str) -> PathBuf {
-    let path = binary().parent().unwrap().join("../interop").join(name);
-    assert!(
-        path.exists(),
-        "`{}` is missing: run the tests with `make test`, which installs it first",
-        path.display()
-    );
-    path
-}
 
 fn outcome(output: &Output) -> Result<(), String> {
     let said = [&*output.stdout, &*output.stderr].concat();

@@ -4,38 +4,27 @@
 //! one object of each kind, and in `expected` its answer to each command.
 
 use std::{
-    collections::BTreeSet,
     fs,
     path::Path,
-    process::Command,
     time::{Duration, SystemTime},
 };
 
-use chancery_authority::Table;
-use chancery_consensus::Survivor;
+use chancery_testing::Lease;
 use chancery_tests::{
     chancery::Build,
     preload::{WallClock, compile},
+    released::unpack,
 };
 use serde_json::Value;
-use tempfile::TempDir;
 
 use super::{dev::Dev, shell::stderr};
 
 const PROFILE: [&str; 2] = ["--profile", "cluster/profile"];
 const DATA: [&str; 2] = ["--data-dir", "cluster/node"];
 
-/// The data of a released commit, in a directory of its own.
-fn unpack(commit: &str) -> TempDir {
-    let home = tempfile::tempdir().unwrap();
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
-    let unpacked = Command::new("tar")
-        .arg("-xzf")
-        .arg(released.join(commit).join("data.tar.gz"))
-        .current_dir(home.path())
-        .status();
-    assert!(unpacked.unwrap().success());
-    home
+/// The data of each commit has fixed ports of its own, which concurrent runs of the tests share.
+fn lease_ports(commit: &str) -> Lease {
+    Lease::take(&format!("ports of {commit}"))
 }
 
 /// A time shortly after the node stopped, when none of its tokens and registrations had expired.
@@ -91,29 +80,9 @@ fn command(name: &str) -> Vec<&str> {
     words
 }
 
-/// Every row is read, and there is one in each table that the build knew.
-#[test]
-fn a_row_of_each_kind_is_kept() {
-    for (commit, newest) in [
-        ("9d3fb3d", Table::Request),
-        ("12fe71e5", Table::Pending),
-        ("4b39d5ea", Table::Pending),
-    ] {
-        let home = unpack(commit);
-        let survivor = Survivor::open(&home.path().join("cluster/node/data")).unwrap();
-        let kept: BTreeSet<Table> = survivor
-            .state()
-            .rows()
-            .map(|row| row.key().table())
-            .collect();
-        let known = Table::ALL.into_iter().filter(|table| *table <= newest);
-        let missing: Vec<Table> = known.filter(|table| !kept.contains(table)).collect();
-        assert_eq!(missing, [], "of {commit}");
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_data_of_the_first_release_can_be_read() {
+    let _ports = lease_ports("9d3fb3d");
     let home = unpack("9d3fb3d");
     let (mut dev, build) = open(home.path()).await;
     assert_answers(home.path(), &build);
@@ -130,7 +99,13 @@ async fn all_data_of_the_third_release_can_be_read_and_what_it_began_goes_on() {
     goes_on("4b39d5ea").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_data_of_the_fourth_release_can_be_read_and_what_it_began_goes_on() {
+    goes_on("def14724").await;
+}
+
 async fn goes_on(commit: &str) {
+    let _ports = lease_ports(commit);
     let home = unpack(commit);
     let home = home.path();
     let (mut dev, build) = open(home).await;
@@ -164,13 +139,7 @@ async fn open(home: &Path) -> (Dev, Build) {
         off.is_err(),
     );
     let dev = Dev::start_with(home, Some("./cluster"), &place.environment).await;
-    let build = place.environment.into_iter();
-    (
-        dev,
-        build.fold(Build::this(), |build, (name, value)| {
-            build.with(name, value)
-        }),
-    )
+    (dev, Build::this().with_all(place.environment))
 }
 
 /// Types the same commands as were typed at the released build.

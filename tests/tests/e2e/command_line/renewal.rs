@@ -1,17 +1,13 @@
 //! A server certificate is renewed while its node serves, and a node rejoins with a new admission.
 
-use std::{
-    fs,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{fs, sync::Arc, time::Duration};
 
-use chancery_admission::{Admission, Root};
 use chancery_tests::{
-    chancery::{json, run, succeed},
+    chancery::{Build, json, run, succeed},
     cluster::Cluster,
-    node::Node,
+    node::{Node, Place},
     peer::handshake,
+    preload::{WallClock, compile},
     until::until,
 };
 use rustls::{
@@ -143,12 +139,12 @@ async fn certificates_that_end_soon_are_renewed_for_all_nodes_over_the_network()
     cluster.join().await;
     let (home, root) = (cluster.path(), cluster.root());
     // The second node's certificate was signed forty days ago.
-    let ca = Root::load(&home.join("ca")).unwrap();
-    let former = Admission::load(&home.join("n2")).unwrap();
-    let names = [cluster.nodes[1].address.to_string().parse().unwrap()];
-    let then = SystemTime::now() - Duration::from_secs(40 * 86_400);
-    let old = ca.renew(&former, &names, then).unwrap();
-    old.write_new(&home.join("n2.old")).unwrap();
+    let mut place = Place::default();
+    let clock = WallClock::of(&mut place, &compile("clock", &home), &home.join("clock"));
+    clock.set(Duration::from_secs(40 * 86_400), false);
+    let san = cluster.nodes[1].address.to_string();
+    let in_the_past = Build::this().with_all(place.environment);
+    in_the_past.succeed(&home, &renew(&san, "n2.admission", "n2.old"));
     succeed(&home, &["join", "--dir", "n2", "n2.old"]);
 
     let all = [
@@ -177,8 +173,8 @@ async fn certificates_that_end_soon_are_renewed_for_all_nodes_over_the_network()
     .await;
 
     // The root of another cluster signs nothing for this one.
-    let domain = "other.example".parse().unwrap();
-    Root::create(&home.join("other"), &domain, SystemTime::now()).unwrap();
+    let other = Cluster::of(1).await;
+    fs::rename(other.path().join("ca"), home.join("other")).unwrap();
     let other = [
         "node",
         "renew",

@@ -57,7 +57,7 @@ const WEBHOOK_KEY: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n";
 fn save(home: &Path, files: &[&str], form: fn(&str) -> Vec<u8>) {
     for file in files {
         let file = home.join(file);
-        let text = chancery_admission::read(&file).unwrap();
+        let text = chancery_files::read(&file, 1 << 20).unwrap();
         fs::write(file, form(&text)).unwrap();
     }
 }

@@ -2,11 +2,12 @@
 
 use std::{
     collections::BTreeMap,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::{Ipv4Addr, SocketAddr},
     path::Path,
     process::Output,
 };
 
+use chancery_testing::free_port;
 use chancery_tests::chancery::{json, run};
 use serde_json::Value;
 
@@ -106,6 +107,5 @@ fn cell_text(value: &Value) -> String {
 
 /// Free loopback addresses.
 pub fn free_addresses<const N: usize>() -> [SocketAddr; N] {
-    let listeners = [(); N].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap())
+    [(); N].map(|()| (Ipv4Addr::LOCALHOST, free_port()).into())
 }

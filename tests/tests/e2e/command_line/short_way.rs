@@ -132,7 +132,7 @@ async fn an_agent_elsewhere_enrols_with_a_file_that_works_once() {
     let made = succeed(home, &[&make[..], &["--output", "json"]].concat());
     let made: serde_json::Value = serde_json::from_str(&made).unwrap();
     let secret = made["secret"].as_str().unwrap();
-    chancery_admission::write_new_private(&home.join("other.secret"), secret.as_bytes()).unwrap();
+    chancery_tests::chancery::write_secret(&home.join("other.secret"), secret);
     let enrolled = elsewhere(&["agent", "enrol", "other.secret", "other"]);
     assert!(enrolled.status.success(), "{}", stderr(&enrolled));
 

@@ -1,6 +1,7 @@
 //! How a node reacts to signals, and what the systemd unit assumes about that.
 
 use std::{
+    cell::RefCell,
     fs,
     path::Path,
     process::{Command, Stdio},
@@ -88,7 +89,14 @@ async fn the_systemd_unit_allows_for_the_longest_drain() {
     let file = cluster.nodes[0].configuration();
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, format!("drain_seconds = {waits}\n{text}")).unwrap();
-    let refused = chancery_server::Config::from_file(&file).unwrap_err();
-    let refused = refused.to_string();
+    cluster.start(0);
+    let node = RefCell::new(&mut cluster.nodes[0]);
+    let code = until("the node had refused its configuration", || async {
+        node.borrow_mut().ended()
+    })
+    .await;
+    assert_ne!(code, 0);
+    let log = fs::read_to_string(cluster.nodes[0].log()).unwrap();
+    let refused = log.lines().last().unwrap();
     assert!(refused.contains("drain_seconds"), "{refused}");
 }

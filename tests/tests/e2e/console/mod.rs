@@ -97,8 +97,10 @@ fn picture(browser: &Browser, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Chromium: `make console`"]
 async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alone() {
+    if !Browser::is_installed() {
+        return;
+    }
     let mut cluster = three_nodes().await;
     let billing = register_agents(&cluster).await;
     run_wild(&cluster, &billing).await;
@@ -193,8 +195,10 @@ async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alon
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Chromium: `make console`"]
 async fn an_auditor_is_told_why_there_is_nothing_to_press_and_a_link_counts_once() {
+    if !Browser::is_installed() {
+        return;
+    }
     let cluster = Cluster::of(1).await;
     Agent::register(&cluster, "billing").await;
     let home = cluster.path();
@@ -233,8 +237,10 @@ async fn an_auditor_is_told_why_there_is_nothing_to_press_and_a_link_counts_once
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Chromium: `make console`"]
 async fn pages_are_quick_with_a_hundred_thousand_agents() {
+    if !Browser::is_installed() {
+        return;
+    }
     const AGENTS: usize = 100_000;
     const LOADED_MS: &str = "Math.round(performance.getEntriesByType('navigation')[0].duration)";
     let cluster = Cluster::of(1).await;

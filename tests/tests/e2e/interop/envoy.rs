@@ -1,8 +1,6 @@
 //! Envoy in front of services, under load, while the cluster that issues the tokens has a bad day.
 
 use std::{
-    net::TcpListener,
-    path::PathBuf,
     process::{Child, Command, Stdio},
     sync::{
         Arc,
@@ -11,11 +9,14 @@ use std::{
 };
 
 use chancery_client::{Client, v1};
+use chancery_testing::free_port;
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, add_owner, register, wanted},
     chancery::{binary, json, run, succeed},
     cluster::{Cluster, ISSUER, patient},
-    http, jwks,
+    http,
+    interop::tool,
+    jwks,
     until::until,
 };
 use tokio::{
@@ -31,24 +32,6 @@ impl Drop for Running {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
-}
-
-/// Envoy, which `make test` installs.
-fn envoy() -> PathBuf {
-    let target = binary().parent().unwrap().parent().unwrap().to_owned();
-    let path = target.join("interop/workload/python/bin/envoy");
-    assert!(
-        path.exists(),
-        "`{}` is missing: run the tests with `make test`",
-        path.display()
-    );
-    path
-}
-
-/// Ports that were free a moment ago.
-fn free_ports<const N: usize>() -> [u16; N] {
-    let listeners = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().port())
 }
 
 /// The status of a request with a token.
@@ -148,7 +131,7 @@ async fn no_good_token_is_refused_on_a_bad_day_and_none_passes_after_a_suspensio
         .arg(&socket);
     let endpoint = endpoint.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     let _endpoint = Running(endpoint.unwrap());
-    let [by_key_set, by_endpoint] = free_ports();
+    let (by_key_set, by_endpoint) = (free_port(), free_port());
     let (_, keys) = jwks::fetch(&cluster.nodes[0].api(), &cluster.root()).await;
     let configuration = include_str!("envoy.yaml")
         .replace("KEY_SET_PORT", &by_key_set.to_string())
@@ -157,7 +140,7 @@ async fn no_good_token_is_refused_on_a_bad_day_and_none_passes_after_a_suspensio
         .replace("AUDIENCE", AUDIENCE)
         .replace("JWKS", &keys)
         .replace("SOCKET", socket.to_str().unwrap());
-    let mut envoy = Command::new(envoy());
+    let mut envoy = Command::new(tool("workload/python/bin/envoy"));
     envoy.args([
         "--concurrency",
         "1",

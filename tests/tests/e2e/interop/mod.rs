@@ -1,4 +1,6 @@
 //! Tests that need third-party programs, which `make interop-tools` installs.
 
 mod envoy;
+mod sign_ins;
+mod status_lists;
 mod unrelated_clients;

@@ -4,29 +4,20 @@
 
 use std::{
     io::Write,
-    path::{Path, PathBuf},
+    path::Path,
     process::{Command, Output, Stdio},
 };
 
 use chancery_tests::{
     agent::{AUDIENCE, OWNER, add_owner},
-    chancery::{binary, succeed},
+    chancery::succeed,
     cluster::{Cluster, TRUST_DOMAIN},
-    https, method,
+    https,
+    interop::tool,
+    method,
     until::until,
 };
 use serde_json::{Value, json};
-
-/// A tool that `tests/interop/tools.sh` installed.
-fn tool(name: &str) -> PathBuf {
-    let path = binary().parent().unwrap().join("../interop").join(name);
-    assert!(
-        path.exists(),
-        "`{}` is missing: run the tests with `make test`, which installs it first",
-        path.display()
-    );
-    path
-}
 
 /// One node, and a registered agent whose key is in `agent/`.
 async fn one_node_and_an_agent() -> Cluster {

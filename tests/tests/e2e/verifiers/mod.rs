@@ -1,4 +1,5 @@
 //! Verifiers that follow real nodes: the messages of the feed, and the age of their view.
 
+mod examples;
 mod feed;
 mod sdk;

@@ -1,32 +1,19 @@
-//! The SDK's verifier and the example service that uses it, with real nodes.
+//! The SDK's verifier with real nodes.
 
 use std::time::Duration;
 
-use axum::body::Body;
 use chancery_client::{
-    Client, ClientCertificate, Expectations, Minted, Proof, Rejected, Verifier, VerifierConfig,
-    meta, v1,
+    Client, Expectations, Minted, Proof, Rejected, Verifier, VerifierConfig, meta, v1,
 };
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, OWNER, add_owner, mint, register},
+    agent::{AUDIENCE, Agent, mint},
     call,
-    cluster::{Cluster, ISSUER},
+    cluster::Cluster,
     service::Service,
     until::until,
 };
-use http::{Request, StatusCode};
 use rustix::process::Signal;
-use tower::ServiceExt;
-use v1::{
-    agent_service_client::AgentServiceClient, revocation_service_client::RevocationServiceClient,
-};
-
-#[path = "../../../../crates/client/examples/ledger.rs"]
-#[allow(dead_code)]
-mod ledger;
-#[path = "../../../../crates/client/examples/mcp_server.rs"]
-#[allow(dead_code)]
-mod mcp_server;
+use v1::revocation_service_client::RevocationServiceClient;
 
 /// How long a verifier may take until it is ready, on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -192,120 +179,4 @@ async fn a_verifier_becomes_stale_when_its_node_has_no_quorum() {
         judged.ok()
     })
     .await;
-}
-
-/// Registers an agent with a grant for bearer tokens, and mints one.
-async fn mint_bearer_token(cluster: &Cluster) -> (Agent, Minted) {
-    add_owner(&cluster.operator(), OWNER).await;
-    let agent = Agent::unregistered("bearer", OWNER);
-    let mut spec = agent.spec();
-    spec.grants[0].bearer = true;
-    register(&cluster.operator(), spec).await.unwrap();
-    let request = v1::MintRequest {
-        bearer: true,
-        ..chancery_tests::agent::wanted()
-    };
-    let token = agent.at(cluster, &[0]).mint(request).await.unwrap();
-    (agent, token)
-}
-
-/// The status code of a request to the example service.
-async fn status(app: &axum::Router, token: Option<&str>, certificate: bool) -> StatusCode {
-    let mut request = Request::get("/balance");
-    if let Some(token) = token {
-        request = request.header("authorization", format!("Bearer {token}"));
-    }
-    let mut request = request.body(Body::empty()).unwrap();
-    if certificate {
-        let other = ClientCertificate::of(b"another");
-        request.extensions_mut().insert(other);
-    }
-    app.clone().oneshot(request).await.unwrap().status()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_example_service_answers_only_authorized_requests() {
-    let cluster = Cluster::of(1).await;
-    let (agent, token) = mint_bearer_token(&cluster).await;
-    let verifier = verifier(&service(&cluster, "ledger", &[0]).await).await;
-    let app = ledger::app(verifier.clone()).unwrap();
-
-    assert_eq!(
-        status(&app, Some(&token.token), false).await,
-        StatusCode::OK
-    );
-    assert_eq!(status(&app, None, false).await, StatusCode::UNAUTHORIZED);
-    let bound = mint(&agent.at(&cluster, &[0])).await.unwrap();
-    let answer = status(&app, Some(&bound.token), true).await;
-    assert_eq!(answer, StatusCode::UNAUTHORIZED, "it is bound to another");
-
-    // The verifier's node is paused.
-    cluster.nodes[0].signal(Signal::STOP);
-    until("the service failed closed", || async {
-        let answer = status(&app, Some(&token.token), false).await;
-        (answer == StatusCode::SERVICE_UNAVAILABLE).then_some(())
-    })
-    .await;
-    cluster.nodes[0].signal(Signal::CONT);
-    until("the service served again", || async {
-        let answer = status(&app, Some(&token.token), false).await;
-        (answer == StatusCode::OK).then_some(())
-    })
-    .await;
-
-    let subject = v1::subject::Subject::Agent(agent.id.clone());
-    let request = v1::SuspendRequest {
-        meta: meta("a test").unwrap(),
-        subject: Some(v1::Subject {
-            subject: Some(subject),
-        }),
-    };
-    call!(cluster.operator(), AgentServiceClient::suspend, request).unwrap();
-    until("the suspended agent was refused", || async {
-        let answer = status(&app, Some(&token.token), false).await;
-        (answer == StatusCode::UNAUTHORIZED).then_some(())
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_of_the_example_mcp_server_is_told_where_tokens_are_to_be_had() {
-    let cluster = Cluster::of(1).await;
-    let verifier = verifier(&service(&cluster, "tools", &[0]).await).await;
-    let app = mcp_server::app(verifier).unwrap();
-    let send = async |request| app.clone().oneshot(request).await.unwrap();
-
-    let refused = send(Request::post("/mcp").body(Body::empty()).unwrap()).await;
-    assert_eq!(refused.status(), StatusCode::UNAUTHORIZED);
-    let challenge = refused.headers()["www-authenticate"].to_str().unwrap();
-    let (_, page) = challenge.split_once("resource_metadata=\"").unwrap();
-    let (page, _) = page.split_once('"').unwrap();
-
-    let answer = send(Request::get(page).body(Body::empty()).unwrap()).await;
-    let metadata = axum::body::to_bytes(answer.into_body(), 1 << 16).await;
-    let metadata: serde_json::Value = serde_json::from_slice(&metadata.unwrap()).unwrap();
-    assert_eq!(metadata["resource"], "https://tools.example/mcp");
-    assert_eq!(metadata["authorization_servers"][0], ISSUER);
-}
-
-/// The documentation shows lines of the examples, which are compiled and run.
-#[test]
-fn the_lines_of_the_documentation_are_those_of_the_examples() {
-    let documentation = include_str!("../../../../docs/verifying.md");
-    let examples = [
-        include_str!("../../../../crates/client/examples/ledger.rs"),
-        include_str!("../../../../crates/client/examples/mcp_server.rs"),
-    ];
-    let lines = |text: &str| -> Vec<String> {
-        let trimmed = text.lines().map(|line| line.trim().to_owned());
-        trimmed.filter(|line| !line.is_empty()).collect()
-    };
-    for (shown, example) in documentation.split("```rust\n").skip(1).zip(examples) {
-        let (shown, _) = shown.split_once("```").unwrap();
-        let (shown, example) = (lines(shown), lines(example));
-        assert_eq!(shown.len(), 5, "five lines: {shown:?}");
-        for line in shown {
-            assert!(example.contains(&line), "the example has no {line:?}");
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! Programs ask a local endpoint, which asks a real node. The programs are curl and nginx.
+//! Programs ask a local endpoint, which asks a real node. The program is curl.
 
 // Helpers of tests fail as tests do.
 #![allow(
@@ -9,12 +9,11 @@
 )]
 
 mod bad_days;
-mod client;
+pub mod client;
 mod following;
-mod node;
-mod proxy;
+pub mod node;
 mod tokens;
 mod verifying;
 
-const LEDGER: &str = "https://ledger.example/v1";
-const LEDGER_GRANT: &str = "https://ledger.example/* ledger:read ledger:write bearer";
+pub const LEDGER: &str = "https://ledger.example/v1";
+pub const LEDGER_GRANT: &str = "https://ledger.example/* ledger:read ledger:write bearer";

@@ -1,16 +1,13 @@
 //! A node of a cluster, run as people run it: `chancery dev`.
 
 use std::{
-    net::TcpListener,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
 
+use chancery_testing::free_port;
 use serde_json::Value;
 use tempfile::TempDir;
-
-/// How often a node is started, if another process takes one of its ports.
-const TRIES: usize = 5;
 
 /// A node, with a directory for the profiles of a test.
 pub struct Node {
@@ -37,33 +34,23 @@ fn binary() -> PathBuf {
     path
 }
 
-fn free_ports() -> [String; 3] {
-    let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().port().to_string())
-}
-
 impl Node {
     pub fn start() -> Self {
         let mut node = Self {
             process: None,
             home: TempDir::new().unwrap(),
         };
-        for _ in 0..TRIES {
-            let [api, peer, admin] = free_ports();
-            let ports = [
-                "--api-port",
-                &api,
-                "--peer-port",
-                &peer,
-                "--admin-port",
-                &admin,
-            ];
-            if node.run(&ports) {
-                return node;
-            }
-            let _ = std::fs::remove_dir_all(node.path("cluster"));
-        }
-        panic!("no node could be started: {}", node.log());
+        let [api, peer, admin] = [(); 3].map(|()| free_port().to_string());
+        let ports = [
+            "--api-port",
+            &api,
+            "--peer-port",
+            &peer,
+            "--admin-port",
+            &admin,
+        ];
+        assert!(node.run(&ports), "{}", node.log());
+        node
     }
 
     /// Whether it serves.

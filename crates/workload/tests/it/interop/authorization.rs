@@ -248,6 +248,10 @@ impl Write for Log {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_rotate_and_a_node_restarts_unnoticed_and_a_suspension_counts_at_once() {
+    // The log is that of the whole process.
+    if !chancery_testing::in_own_process() {
+        return;
+    }
     let log = Log::begin();
     let mesh = Arc::new(Mesh::with_grant(SERVICE, SHORT).await);
     let source = mesh.source(AUDIENCE, "ledger:read");

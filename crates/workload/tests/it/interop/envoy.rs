@@ -12,7 +12,9 @@ use hyper_util::{
 use serde_json::Value;
 use tokio::net::TcpListener;
 
-use super::node::{Process, free_port, tool, until};
+use chancery_testing::free_port;
+
+use super::node::{Process, tool, until};
 
 pub const SERVICE: &str = include_str!("../../../../../examples/envoy/service.yaml");
 pub const AGENT: &str = include_str!("../../../../../examples/envoy/agent.yaml");

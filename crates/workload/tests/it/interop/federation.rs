@@ -6,11 +6,12 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
+use chancery_testing::free_port;
 use serde_json::Value;
 
 use super::{
     envoy::{AGENT, Envoy, SERVICE, get, service},
-    node::{AUDIENCE, Endpoint, Node, Process, free_port, tool, until},
+    node::{AUDIENCE, Endpoint, Node, Process, tool, until},
     workload_api::{ask, refusal},
 };
 

@@ -1,8 +1,9 @@
-//! The local endpoint with clients that we did not write: SPIFFE's libraries for Python and Go, and Envoy.
+//! The local endpoint with clients that we did not write: SPIFFE's libraries for Python and Go, Envoy and nginx.
 
 mod authorization;
 mod envoy;
 mod federation;
+mod nginx;
 mod node;
 mod secrets;
 mod workload_api;

@@ -5,14 +5,12 @@ use std::{
     future::Future,
     path::{Path, PathBuf},
     process::{Child, ChildStdout, Command, Output, Stdio},
-    sync::{
-        Arc,
-        atomic::{AtomicU16, Ordering},
-    },
+    sync::Arc,
     time::Duration,
 };
 
 use chancery_client::{Client, Idempotence, Verifier, VerifierConfig, v1};
+use chancery_testing::free_port;
 use chancery_workload::{Access, Agent, Identities, serve};
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -281,19 +279,6 @@ pub async fn until<T, F: Future<Output = Option<T>>>(what: &str, look: impl Fn()
     };
     let found = tokio::time::timeout(Duration::from_secs(60), looking).await;
     found.unwrap_or_else(|_| panic!("it took a minute until {what}"))
-}
-
-/// A port that nobody else gets: below those that the system gives out, and counted among the tests.
-pub fn free_port() -> u16 {
-    static TAKEN: AtomicU16 = AtomicU16::new(0);
-    // Another run of these tests has another process id.
-    let first = 20_000 + u16::try_from(std::process::id() % 50).unwrap() * 200;
-    loop {
-        let port = first + TAKEN.fetch_add(1, Ordering::Relaxed) % 200;
-        if std::net::TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
 }
 
 /// The node's program: `CHANCERY_BIN`, or the one that was built with the tests.

@@ -8,21 +8,19 @@
 //! $ CHANCERY_CLOCK_SECONDS=3600 cargo test --workspace --test e2e wrong_clocks:: -- --nocapture
 //! ```
 
-use std::{
-    process::Command,
-    time::{Duration, Instant},
-};
+mod upgrades;
+
+use std::time::{Duration, Instant};
 
 use chancery_client::{Client, Error, Idempotence, meta, v1};
 use chancery_tests::{
     agent::{Agent, mint, register},
     chancery::Build,
-    cluster::{Cluster, patient},
+    cluster::Cluster,
     network::Network,
     node::Node,
     preload::{WallClock, compile},
     stop::suspend,
-    until::until,
 };
 use futures::future::join_all;
 use tempfile::TempDir;
@@ -68,15 +66,6 @@ const STEPS: [Step; 4] = [
     },
 ];
 
-/// The words before the command of a released node. It reads its clock without the C library, so it
-/// runs in an emulator, whose own calls can be changed.
-const EMULATED: [&str; 5] = [
-    "qemu-x86_64",
-    "-U",
-    "LD_PRELOAD",
-    "-U",
-    "CHANCERY_TEST_CLOCK",
-];
 const VOTERS: [usize; 3] = [0, 1, 2];
 
 /// A cluster whose clocks can be set, an operator, and an agent that mints.
@@ -122,36 +111,6 @@ impl Scenario {
         }
     }
 
-    /// Like [`Self::begin`] with released nodes, of which the first is upgraded and gets all
-    /// requests.
-    async fn with_one_upgraded(released: Build) -> Self {
-        let mut scenario = Self::begin(released, &EMULATED).await;
-        let upgraded = &mut scenario.cluster.nodes[0];
-        assert_eq!(upgraded.stop(), Some(0));
-        upgraded.build = Build::this();
-        let enter = &mut upgraded.place().enter;
-        enter.truncate(enter.len() - EMULATED.len());
-        scenario.cluster.start(0);
-        scenario.cluster.serving(0).await;
-        let operator = scenario.cluster.operator_identity();
-        scenario.operator = scenario.cluster.client(&[0], Some(operator), patient());
-        scenario
-    }
-
-    /// Like [`Self::begin`] with this build and the first cluster version: the released build creates
-    /// the cluster, because this one would raise the version at once.
-    async fn at_first_version(released: Build) -> Self {
-        let mut scenario = Self::begin(released, &[]).await;
-        for position in VOTERS {
-            let node = &mut scenario.cluster.nodes[position];
-            assert_eq!(node.stop(), Some(0));
-            node.build = Build::this();
-            scenario.cluster.start(position);
-            scenario.cluster.serving(position).await;
-        }
-        scenario
-    }
-
     /// Sets the clocks wrong for `seconds`, and then right again, and calls [`Self::act`] meanwhile
     /// and afterwards.
     async fn run_step(&mut self, step: &Step, seconds: u64) {
@@ -177,21 +136,6 @@ impl Scenario {
         let off = |off, ahead| hit.iter().for_each(|it| self.clocks[*it].set(off, ahead));
         off(Duration::ZERO, true);
         self.act(&format!("{}, right again", step.name)).await;
-    }
-
-    /// Restarts two nodes with their clocks this far ahead, which new processes trust at once. Both
-    /// restart together, because a single node with a wrong clock does not serve.
-    async fn restart_two_at(&mut self, ahead: Duration) {
-        for position in 0..2 {
-            self.clocks[position].set(ahead, true);
-            assert_eq!(self.cluster.nodes[position].stop(), Some(0));
-        }
-        for position in 0..2 {
-            self.cluster.start(position);
-        }
-        for position in 0..2 {
-            self.cluster.serving(position).await;
-        }
     }
 
     /// Suspends, revokes, registers and mints. Stops have to succeed; the outcome of the others is
@@ -230,68 +174,6 @@ async fn revoke(operator: &Client, token: String) -> Result<v1::RevokeResponse, 
             async move { RevocationServiceClient::new(channel).revoke(request).await }
         })
         .await
-}
-
-/// The released build. Without one, prints that the test is skipped.
-fn released() -> Option<Build> {
-    let released = Build::released();
-    if released.is_none() {
-        eprintln!("CHANCERY_RELEASED names no released binary: `make test` builds it");
-    }
-    released
-}
-
-/// New processes trust their clocks at once, so log time moves an hour ahead. Once the clocks are
-/// right again, all commands except stops have to wait for an hour, or until the cluster version is
-/// raised.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stops_succeed_while_log_time_is_an_hour_ahead() {
-    let Some(released) = released() else { return };
-    let mut scenario = Scenario::at_first_version(released).await;
-    for (ahead, expected) in [(HOUR, Some("REQUEST_TOO_OLD")), (Duration::ZERO, None)] {
-        scenario.restart_two_at(ahead).await;
-        until("log time had gone ahead", || async {
-            let late = Agent::unregistered("late", "payments");
-            let refused = register(&scenario.operator, late.spec()).await.err()?;
-            (refused.reason() == expected || expected.is_none()).then_some(())
-        })
-        .await;
-        scenario.act("log time is an hour ahead").await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_command_waits_for_log_time_once_the_version_is_raised() {
-    let Some(released) = released() else { return };
-    let mut scenario = Scenario::at_first_version(released).await;
-    for off in [HOUR, Duration::ZERO] {
-        scenario.restart_two_at(off).await;
-        if off > Duration::ZERO {
-            until("log time had gone ahead", || async {
-                let late = Agent::unregistered("late", "payments");
-                let refused = register(&scenario.operator, late.spec()).await.err()?;
-                (refused.reason() == Some("REQUEST_TOO_OLD")).then_some(())
-            })
-            .await;
-        }
-    }
-    let late = || Agent::unregistered("late", "payments").spec();
-    let refused = register(&scenario.operator, late()).await.unwrap_err();
-    assert_eq!(refused.reason(), Some("REQUEST_TOO_OLD"), "{refused}");
-    until("every node had reported its versions", || async {
-        scenario.cluster.raise_version(0).await.ok()
-    })
-    .await;
-    register(&scenario.operator, late()).await.unwrap();
-    scenario.act("log time is put right").await;
-
-    // With this version, no command has to wait after wrong clocks are set right.
-    for off in [HOUR, Duration::ZERO] {
-        scenario.restart_two_at(off).await;
-        scenario.act("the clocks of two are stepped").await;
-    }
-    let again = Agent::unregistered("again", "payments").spec();
-    register(&scenario.operator, again).await.unwrap();
 }
 
 /// No two clocks agree, and none is far off.
@@ -334,17 +216,4 @@ async fn run_all_steps(begin: impl AsyncFn() -> Scenario) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_stop_is_refused_while_clocks_are_wrong() {
     run_all_steps(async || Scenario::begin(Build::this(), &[]).await).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_upgraded_node_refuses_no_stop_beside_two_released_ones() {
-    let Some(released) = released() else { return };
-    if Command::new(EMULATED[0]).arg("--version").output().is_err() {
-        eprintln!(
-            "{} is not installed, so a released node's clock cannot be set",
-            EMULATED[0]
-        );
-        return;
-    }
-    run_all_steps(async || Scenario::with_one_upgraded(released.clone()).await).await;
 }

@@ -8,7 +8,6 @@ use chancery_tests::{
     agent::{Agent, wanted},
     call,
     cluster::Cluster,
-    inside::ChosenSeeds,
     until::until,
     verify::verdict,
 };
@@ -17,27 +16,25 @@ use v1::{
     revoke_key_request::Keys,
 };
 
-/// The node whose memory is stolen: it runs inside the test.
+use crate::seeds::Seeds;
+
+/// The node whose memory is stolen.
 const STOLEN: usize = 1;
 
-/// Three nodes, one of which makes its signing keys from `seeds`.
-async fn cluster(seeds: &ChosenSeeds) -> Cluster {
-    let mut cluster = Cluster::found(&["--jwks-max-age", "1s"]).await;
-    for position in 1..=2 {
-        assert_eq!(cluster.admit(), position);
-        if position == STOLEN {
-            cluster.nodes[position].start_inside(seeds.draw());
-        } else {
-            cluster.nodes[position].start();
-        }
-        cluster.serving(position).await;
-        cluster.promote(position).await;
-    }
-    cluster
+/// Three nodes, and the seeds of the signing keys of one of them.
+async fn cluster() -> (Cluster, Seeds) {
+    let mut cluster = Cluster::of(1).await;
+    assert_eq!(cluster.admit(), STOLEN);
+    let seeds = Seeds::start(&mut cluster.nodes[STOLEN], &[]);
+    cluster.serving(STOLEN).await;
+    cluster.promote(STOLEN).await;
+    let third = cluster.join().await;
+    cluster.promote(third).await;
+    (cluster, seeds)
 }
 
 /// The current issuer of the stolen node, and its private key.
-async fn stolen_issuer(cluster: &Cluster, seeds: &ChosenSeeds) -> (IssuerNumber, SigningKey) {
+async fn stolen_issuer(cluster: &Cluster, seeds: &Seeds) -> (IssuerNumber, SigningKey) {
     let number = cluster.status(STOLEN).await.unwrap().issuer.unwrap();
     let request = v1::ListKeysRequest::default();
     let keys = call!(cluster.operator(), KeyServiceClient::list, request).unwrap();
@@ -46,7 +43,7 @@ async fn stolen_issuer(cluster: &Cluster, seeds: &ChosenSeeds) -> (IssuerNumber,
         .into_iter()
         .find(|issuer| issuer.number == number)
         .unwrap();
-    let key = seeds.stolen(&issuer.ed25519).expect("its seed was chosen");
+    let key = SigningKey::from_seed(&seeds.all[seeds.position(&issuer.ed25519)]);
     (IssuerNumber(number), key)
 }
 
@@ -82,8 +79,7 @@ async fn expect_everywhere(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_token_of_a_revoked_issuer_is_accepted_whatever_its_claims_are() {
-    let seeds = ChosenSeeds::default();
-    let cluster = cluster(&seeds).await;
+    let (cluster, seeds) = cluster().await;
     let agent = Agent::register(&cluster, "impersonated").await;
     let (number, key) = stolen_issuer(&cluster, &seeds).await;
 

@@ -18,7 +18,6 @@ use chancery_tests::{
     chancery::binary,
     cluster::{Cluster, TRUST_DOMAIN, patient},
     collector::{Collector, trace_to},
-    inside::ChosenSeeds,
     node::Node,
     trace::{Search, Secret, Trace},
     until::until,
@@ -27,6 +26,10 @@ use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustls::pki_types::{PrivateKeyDer, pem::PemObject};
 use sha2::{Digest, Sha512};
 
+use crate::seeds::Seeds;
+
+/// The position of the node whose signing keys the test knows.
+const SEEDED: usize = 3;
 /// The most detailed log of our own crates, and much of the others'.
 const EVERYTHING: &str = "debug,h2=info,openraft=info,chancery=trace,chancery_server=trace,\
                           chancery_consensus=trace,chancery_client=trace";
@@ -197,8 +200,8 @@ fn signing_key(number: usize, seed: [u8; 32]) -> [Secret; 2] {
     [secret("seed", &seed), secret("expanded", &expanded[1..31])]
 }
 
-/// Three nodes with the most detailed logs, which trace each request, and one node inside this process.
-async fn cluster(seeds: &ChosenSeeds, collector: &Collector) -> Cluster {
+/// Three nodes with the most detailed logs, which trace each request, and a fourth whose seeds are known.
+async fn cluster(collector: &Collector) -> (Cluster, Seeds) {
     let mut cluster = Cluster::of(3).await;
     for position in 0..3 {
         snapshot_often(&cluster.nodes[position]);
@@ -207,16 +210,10 @@ async fn cluster(seeds: &ChosenSeeds, collector: &Collector) -> Cluster {
         cluster.nodes[position].start_with(&["--log", EVERYTHING]);
         cluster.serving(position).await;
     }
-    let inside = cluster.admit();
-    let log = File::create(cluster.path().join("inside.log")).unwrap();
-    tracing_subscriber::fmt()
-        .with_env_filter(tracing_subscriber::EnvFilter::new(EVERYTHING))
-        .with_ansi(false)
-        .with_writer(Mutex::new(log))
-        .init();
-    cluster.nodes[inside].start_inside(seeds.draw());
-    cluster.serving(inside).await;
-    cluster
+    assert_eq!(cluster.admit(), SEEDED);
+    let seeds = Seeds::start(&mut cluster.nodes[SEEDED], &["--log", EVERYTHING]);
+    cluster.serving(SEEDED).await;
+    (cluster, seeds)
 }
 
 fn snapshot_often(node: &Node) {
@@ -335,9 +332,9 @@ fn keys(cluster: &Cluster) -> Vec<Secret> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_and_tokens_are_only_in_the_files_of_their_holders() {
-    let seeds = ChosenSeeds::default();
     let collector = Collector::start().await;
-    let mut cluster = cluster(&seeds, &collector).await;
+    let (mut cluster, seeds) = cluster(&collector).await;
+    let first_issuer = cluster.status(SEEDED).await.unwrap().issuer;
     let home = cluster.path();
     let printed = Printed::default();
     let mut secrets = by_command_line(&printed, &home);
@@ -347,8 +344,11 @@ async fn keys_and_tokens_are_only_in_the_files_of_their_holders() {
     };
     secrets.extend(by_sdk(&cluster, agent).await);
     until(
-        "the node inside this process had opened another issuer",
-        || async { (seeds.drawn().len() >= 2).then_some(()) },
+        "the node with known seeds had opened another issuer",
+        || async {
+            let issuer = cluster.status(SEEDED).await.ok()?.issuer;
+            (issuer.is_some() && issuer != first_issuer).then_some(())
+        },
     )
     .await;
     // One node is killed and restarted.
@@ -359,10 +359,11 @@ async fn keys_and_tokens_are_only_in_the_files_of_their_holders() {
     secrets.extend(by_sdk(&cluster, agent).await);
 
     let shown: Vec<u8> = cluster.nodes[..3].iter().flat_map(node_info).collect();
-    for position in 0..3 {
-        assert_eq!(cluster.nodes[position].stop(), Some(0));
+    let all_seeds = seeds.all.clone();
+    drop(seeds);
+    for node in &mut cluster.nodes {
+        assert_eq!(node.stop(), Some(0));
     }
-    cluster.nodes[3].kill();
 
     let keys = keys(&cluster);
     for home in keys.iter().flat_map(|key| &key.homes) {
@@ -370,7 +371,7 @@ async fn keys_and_tokens_are_only_in_the_files_of_their_holders() {
         assert_eq!(mode, 0o600, "{}", home.display());
     }
     secrets.extend(keys);
-    for (number, seed) in seeds.drawn().into_iter().enumerate() {
+    for (number, seed) in all_seeds.iter().copied().enumerate() {
         secrets.extend(signing_key(number, seed));
     }
     let search = Search::of(secrets);
@@ -389,7 +390,7 @@ async fn keys_and_tokens_are_only_in_the_files_of_their_holders() {
 
     // Check that the search would find a secret in the nodes' files, in any form.
     let data = cluster.nodes[2].directory().join("data");
-    let seed = seeds.drawn()[0];
+    let seed = all_seeds[0];
     let planted = data.join("planted");
     for (form, text) in forms(&seed) {
         fs::write(&planted, text).unwrap();

@@ -314,6 +314,9 @@ mod tests {
 
     #[test]
     fn a_key_that_lies_in_this_process_is_found_in_each_form() {
+        if !chancery_testing::in_own_process() {
+            return;
+        }
         let seed: [u8; 32] = Sha512::digest("planted in memory")[..32]
             .try_into()
             .unwrap();

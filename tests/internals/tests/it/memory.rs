@@ -4,38 +4,33 @@
 
 use std::{
     fs,
-    io::{PipeWriter, Read, Write},
+    io::{Read, Write},
     net::TcpStream,
-    path::Path,
 };
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use chancery_client::Client;
-use chancery_credential::SigningKey;
 use chancery_tests::{
     agent::{Agent, mint, wanted},
     chancery::{json, succeed},
     cluster::Cluster,
     jwks,
-    memory::{Found, KeyParts, search},
     until::until,
 };
-use sha2::{Digest, Sha256};
 
-/// A node that makes its signing keys from the seeds that this test gives it.
-const PROGRAM: &str = env!("CARGO_BIN_EXE_serve-given-seeds");
-const SEEDS: usize = 8;
+use crate::{
+    memory_search::{Found, KeyParts, search},
+    seeds::Seeds,
+};
 
 /// A node whose keys this test can look for, and an agent that mints there.
 struct Node {
     cluster: Cluster,
     client: Client,
     agent: Agent,
-    seeds: Vec<[u8; 32]>,
+    seeds: Seeds,
     /// The last signed messages, whose nonces are also searched for.
     signed: Vec<Vec<u8>>,
-    /// Keeps the pipe open: when it closes, the process ends.
-    _giving: PipeWriter,
 }
 
 impl Node {
@@ -43,13 +38,7 @@ impl Node {
     async fn with(arguments: &[&str]) -> Self {
         let mut cluster = Cluster::of(1).await;
         assert_eq!(cluster.nodes[0].stop(), Some(0));
-        let entropy = cluster.path().display().to_string();
-        let seeds: Vec<[u8; 32]> = (0..SEEDS)
-            .map(|number| Sha256::digest(format!("{entropy} {number}")).into())
-            .collect();
-        let (given, mut giving) = std::io::pipe().unwrap();
-        giving.write_all(seeds.as_flattened()).unwrap();
-        cluster.nodes[0].start_as(Path::new(PROGRAM), arguments, given);
+        let seeds = Seeds::start(&mut cluster.nodes[0], arguments);
         cluster.serving(0).await;
         let agent = Agent::register(&cluster, "agent").await;
         Self {
@@ -58,7 +47,6 @@ impl Node {
             agent,
             seeds,
             signed: Vec::new(),
-            _giving: giving,
         }
     }
 
@@ -109,14 +97,7 @@ impl Node {
             .map(|key| URL_SAFE_NO_PAD.decode(key["x"].as_str().unwrap()).unwrap())
             .next()
             .expect("the issuer's key is published");
-        let seed = self
-            .seeds
-            .iter()
-            .position(|seed| SigningKey::from_seed(seed).public().as_bytes()[..] == published);
-        (
-            issuer,
-            seed.expect("the key was made of a seed that was given"),
-        )
+        (issuer, self.seeds.position(&published))
     }
 
     /// Waits until another issuer than `former` signs.
@@ -132,7 +113,7 @@ impl Node {
     /// Finds all parts of a key, and of the nonces of its signatures.
     fn found(&self, seed: usize) -> Vec<Found> {
         let signed: Vec<&[u8]> = self.signed.iter().map(Vec::as_slice).collect();
-        let parts = KeyParts::of(&self.seeds[seed], &signed);
+        let parts = KeyParts::of(&self.seeds.all[seed], &signed);
         search(self.cluster.nodes[0].pid().unwrap(), &parts)
     }
 

@@ -7,10 +7,11 @@ use chancery_client::Client;
 use chancery_client::v1::subject::Subject;
 use chancery_tests::{
     agent::{AUDIENCE, Agent, mint},
-    chancery::{binary, json, succeed},
+    chancery::{json, succeed},
     cluster::{Cluster, ISSUER},
     delegation::{exchange, wanted_for},
     https::{self, Answer},
+    interop::tool,
     jwks,
     stop::suspend,
     until::until,
@@ -63,10 +64,7 @@ async fn status(cluster: &Cluster, position: usize, token: &str) -> String {
     let node = &cluster.nodes[position];
     write("jwks", &jwks::fetch(&node.api(), &cluster.root()).await.1);
     write("token", token);
-    let python = binary()
-        .parent()
-        .unwrap()
-        .join("../interop/python/bin/python");
+    let python = tool("python/bin/python");
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("interop/status.py");
     let mut service = Command::new(python);
     let service = service.arg(script).args(["jwks", "token", "list"]);

@@ -20,10 +20,16 @@ const DRAINED: &str = "drained, and waiting to be looked at";
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
     let configuration = PathBuf::from(arguments.next().unwrap());
-    if arguments.any(|argument| argument == "--no-locked-memory") {
-        forbid_locked_memory();
+    let mut filter = "info".to_owned();
+    while let Some(argument) = arguments.next() {
+        match argument.as_str() {
+            "--no-locked-memory" => forbid_locked_memory(),
+            "--log" => filter = arguments.next().unwrap(),
+            other => panic!("unknown argument `{other}`"),
+        }
     }
     tracing_subscriber::fmt()
+        .with_env_filter(filter)
         .with_ansi(false)
         .with_writer(io::stderr)
         .init();

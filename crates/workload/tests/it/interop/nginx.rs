@@ -6,7 +6,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use super::{
+use crate::endpoint::{
     LEDGER, LEDGER_GRANT,
     client::{Answer, Endpoint, curl},
     node::Node,

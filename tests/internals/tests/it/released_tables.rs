@@ -1,0 +1,29 @@
+//! The data of each released commit covers all tables that its build knew.
+
+use std::collections::BTreeSet;
+
+use chancery_authority::Table;
+use chancery_consensus::Survivor;
+use chancery_tests::released::unpack;
+
+/// Every row is read, and there is one in each table that the build knew.
+#[test]
+fn a_row_of_each_kind_is_kept() {
+    for (commit, newest) in [
+        ("9d3fb3d", Table::Request),
+        ("12fe71e5", Table::Pending),
+        ("4b39d5ea", Table::Pending),
+        ("def14724", Table::Pending),
+    ] {
+        let home = unpack(commit);
+        let survivor = Survivor::open(&home.path().join("cluster/node/data")).unwrap();
+        let kept: BTreeSet<Table> = survivor
+            .state()
+            .rows()
+            .map(|row| row.key().table())
+            .collect();
+        let known = Table::ALL.into_iter().filter(|table| *table <= newest);
+        let missing: Vec<Table> = known.filter(|table| !kept.contains(table)).collect();
+        assert_eq!(missing, [], "of {commit}");
+    }
+}

@@ -1,0 +1,71 @@
+//! What released commits left in `tests/released`, and their binaries.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use chancery_testing::skip;
+use tempfile::TempDir;
+
+use crate::chancery::Build;
+
+/// A directory that has `<commit>/chancery` for each [`Release`].
+const BINARIES: &str = "CHANCERY_RELEASED";
+
+/// A released commit whose binary runs beside this build.
+#[derive(Debug, Clone, Copy)]
+pub struct Release {
+    /// Its abbreviated hash.
+    pub commit: &'static str,
+    /// The newest cluster version that it supports.
+    pub cluster_version: u32,
+}
+
+impl Release {
+    /// The first release.
+    pub const FIRST: Self = Self {
+        commit: "9d3fb3d",
+        cluster_version: 1,
+    };
+    /// The latest release.
+    pub const LATEST: Self = Self {
+        commit: "def14724",
+        cluster_version: 11,
+    };
+
+    /// Its binary. Without one, reports that the test is skipped.
+    #[must_use]
+    pub fn build(self) -> Option<Build> {
+        let directory = std::env::var_os(BINARIES).filter(|path| !path.is_empty());
+        let binary = directory.map(|path| Path::new(&path).join(self.commit).join("chancery"));
+        let binary = binary.filter(|binary| binary.exists());
+        if binary.is_none() {
+            let commit = self.commit;
+            skip(&format!(
+                "there is no ${BINARIES}/{commit}/chancery: run `make test-all`"
+            ));
+        }
+        binary.map(Build::at)
+    }
+}
+
+/// A file of a released commit.
+#[must_use]
+pub fn file(commit: &str, name: &str) -> PathBuf {
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
+    released.join(commit).join(name)
+}
+
+/// The data of a released commit, in a directory of its own.
+#[must_use]
+pub fn unpack(commit: &str) -> TempDir {
+    let home = tempfile::tempdir().unwrap();
+    let unpacked = Command::new("tar")
+        .arg("-xzf")
+        .arg(file(commit, "data.tar.gz"))
+        .current_dir(home.path())
+        .status();
+    assert!(unpacked.unwrap().success());
+    home
+}
