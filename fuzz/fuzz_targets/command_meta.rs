@@ -1,5 +1,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    chancery_server::fuzz_targets::command_meta(input);
+    chancery_server_api::fuzz_targets::command_meta(input);
 });

@@ -1,5 +1,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    chancery_server::fuzz_targets::dns_name(input);
+    chancery_server_minting::fuzz_targets::dns_name(input);
 });

@@ -1,5 +1,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    chancery_server::fuzz_targets::request_deadline(input);
+    chancery_server_listener::fuzz_targets::request_deadline(input);
 });

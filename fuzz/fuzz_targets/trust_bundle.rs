@@ -1,5 +1,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    chancery_server::fuzz_targets::trust_bundle(input);
+    chancery_server_federation::fuzz_targets::trust_bundle(input);
 });

@@ -4,11 +4,11 @@ use std::hint::black_box;
 
 use chancery_benches::{claims, key};
 use chancery_credential::{Audience, Grant, Scopes, UnverifiedToken};
-use chancery_server::LoneMinter;
+use chancery_server_minting::tokens::test_support::MinterFixture;
 use criterion::Criterion;
 
 pub fn bench(criterion: &mut Criterion) {
-    let minter = LoneMinter::default();
+    let minter = MinterFixture::default();
     criterion.bench_function("mint, in process", |bencher| {
         bencher.iter(|| minter.token());
     });

@@ -5,12 +5,12 @@ use std::hint::black_box;
 use chancery_benches::revoked::Revoked;
 use chancery_client::v1;
 use chancery_revocation::{Change, Snapshot, View};
-use chancery_server::LoneMinter;
+use chancery_server_minting::tokens::test_support::MinterFixture;
 use criterion::{BatchSize, Criterion};
 use prost::Message as _;
 
 pub fn bench(criterion: &mut Criterion) {
-    let (mut minter, mut number) = (LoneMinter::default(), 0_u64);
+    let (mut minter, mut number) = (MinterFixture::default(), 0_u64);
     criterion.bench_function("apply a registration, and publish it", |bencher| {
         bencher.iter(|| {
             number += 1;

@@ -11,7 +11,7 @@ use std::{
 
 use chancery_benches::{claims, expected, key, now, revoked::Revoked, view};
 use chancery_revocation::{Facts, Proof, Verdict, judge, judge_facts};
-use chancery_server::LoneMinter;
+use chancery_server_minting::tokens::test_support::MinterFixture;
 
 const BUDGETS: &str = include_str!("../../budgets.toml");
 /// How often each operation is repeated.
@@ -110,7 +110,7 @@ fn prepared(work: &str) -> Box<dyn FnMut(u64)> {
 }
 
 fn minted() -> Box<dyn FnMut(u64)> {
-    let minter = LoneMinter::default();
+    let minter = MinterFixture::default();
     Box::new(move |_| assert!(!minter.token().is_empty()))
 }
 
@@ -137,6 +137,6 @@ fn judged() -> Box<dyn FnMut(u64)> {
 }
 
 fn applied() -> Box<dyn FnMut(u64)> {
-    let mut minter = LoneMinter::default();
+    let mut minter = MinterFixture::default();
     Box::new(move |number| minter.register(&format!("worker-{number}")))
 }

@@ -1,4 +1,5 @@
-//! What a node reads from its machine: the clocks, and the free space on a disk.
+//! What a node reads from its machine: the clocks, the free space on a disk, and the CPU time and
+//! memory of its process.
 //!
 //! Freshness and everything else that safety depends on is measured with CLOCK_BOOTTIME, which
 //! is never set and counts while the machine sleeps. The wall clock is for `iat`, `exp` and the
@@ -8,11 +9,19 @@
 #![forbid(unsafe_code)]
 
 mod clocks;
+mod process_usage;
 mod room;
+#[cfg(simulation)]
+pub mod simulated;
 mod steady_clock;
+#[cfg(not(simulation))]
 mod system_clock;
 
 pub use clocks::{Clocks, SystemClocks};
+pub use process_usage::{cpu_time, resident_bytes};
 pub use room::{Disk, Room};
+#[cfg(simulation)]
+pub use simulated::SystemClock;
 pub use steady_clock::SteadyClock;
+#[cfg(not(simulation))]
 pub use system_clock::SystemClock;

@@ -8,11 +8,11 @@ use chancery_consensus::{
     ChangeError, MembershipChange, Outcome, Progress, Proposal, ProposeError, Wait,
 };
 use chancery_credential::{NodeNumber, Revision};
+use chancery_machine::SystemClock;
 use parking_lot::Mutex;
 
 use crate::{
     board::{Board, Phase},
-    clock::SystemClock,
     cluster::operator_key,
     oracle::Oracle,
     service::subject,

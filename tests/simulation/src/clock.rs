@@ -1,12 +1,9 @@
 //! The clocks of a machine. Only the simulation knows true time; a machine's CLOCK_BOOTTIME runs at
 //! its own rate, and its wall clock is set from outside.
 
-use std::{
-    cell::RefCell,
-    sync::{
-        Arc,
-        atomic::{AtomicI64, AtomicU64, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicI64, AtomicU64, Ordering},
 };
 
 use chancery_machine::{Clocks, SteadyClock};
@@ -16,10 +13,6 @@ use tokio::time::Instant;
 
 /// The wall time at which a simulation begins, milliseconds since the Unix epoch.
 pub const BEGIN_MS: u64 = 1_800_000_000_000;
-
-thread_local! {
-    static RUNNING: RefCell<Option<Arc<MachineClock>>> = const { RefCell::new(None) };
-}
 
 /// A machine's clocks. Within the machine's runtime the boot clock follows that runtime; outside it
 /// shows the time at which the machine ran last.
@@ -70,10 +63,7 @@ impl MachineClock {
 
     /// Runs `work` with this as the clock of the running machine.
     pub fn running<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
-        RUNNING.set(Some(self.clone()));
-        let done = work();
-        RUNNING.set(None);
-        done
+        chancery_machine::simulated::running(self.clone(), work)
     }
 }
 
@@ -104,28 +94,4 @@ impl Clock for MachineClock {
             boot: self.boot(),
         }
     }
-}
-
-/// Replaces the server's clock of the same name by that of the running machine.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct SystemClock;
-
-impl SystemClock {
-    pub fn boot() -> BootTime {
-        of_running(|clock| clock.boot())
-    }
-
-    pub fn wall_ms() -> u64 {
-        of_running(|clock| clock.wall_ms())
-    }
-}
-
-impl Clock for SystemClock {
-    fn now(&self) -> Now {
-        of_running(|clock| clock.now())
-    }
-}
-
-fn of_running<T>(read: impl FnOnce(&MachineClock) -> T) -> T {
-    RUNNING.with_borrow(|running| read(running.as_ref().expect("a machine runs")))
 }

@@ -19,8 +19,6 @@
 #[cfg(simulation)]
 mod board;
 #[cfg(simulation)]
-mod caller;
-#[cfg(simulation)]
 mod client;
 #[cfg(simulation)]
 mod clock;
@@ -40,9 +38,6 @@ mod instances;
 mod machine;
 #[cfg(simulation)]
 mod membership;
-#[cfg(simulation)]
-#[allow(dead_code, reason = "the server has more uses of it")]
-mod minting;
 #[cfg(simulation)]
 mod network;
 #[cfg(simulation)]
@@ -69,19 +64,6 @@ mod verifier;
 mod watching;
 #[cfg(simulation)]
 mod world;
-
-// These are the server's own files, which read the time from `crate::clock`.
-#[cfg(simulation)]
-#[allow(dead_code, reason = "the server has more uses of it")]
-#[path = "../../../crates/server/src/followers/mod.rs"]
-mod followers;
-#[cfg(simulation)]
-#[allow(dead_code, unused_imports, reason = "the server has more uses of it")]
-#[path = "../../../crates/server/src/issuance/mod.rs"]
-mod issuance;
-#[cfg(simulation)]
-#[path = "../../../crates/server/src/maintenance/mod.rs"]
-mod maintenance;
 
 /// A simulated cluster allocates memory all the time.
 #[cfg(simulation)]

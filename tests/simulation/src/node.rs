@@ -14,23 +14,30 @@ use chancery_consensus::{
     NoActivity, NoSealingKeys, NoStatusLists, Options, Timing,
 };
 use chancery_credential::{NodeNumber, Revision};
+use chancery_machine::SystemClock;
 use chancery_revocation::{BootTime, View};
+use chancery_server_listener::scheduler::FairScheduler;
+use chancery_server_minting::{
+    signing_keys::{IssuerCommands, IssuerManager, Signer},
+    tokens::SingleUse,
+};
+use chancery_server_replica::{
+    Replica,
+    feed::{RevocationFeed, recent::Recent, subscriptions::Subscriptions},
+    maintenance,
+};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     board::Board,
-    clock::{MachineClock, SystemClock},
+    clock::MachineClock,
     cluster::{LINEAGE, peer_identity, peer_signer},
-    followers::{recent::Recent, subscriptions::Subscriptions},
-    issuance::{IssuerCommands, IssuerManager, Signer},
-    maintenance,
-    minting::SingleUse,
     network::{Network, Port},
     oracle::Oracle,
     service::Service,
-    watching::{self, NodeContext},
+    watching,
 };
 
 /// Work that the process of a node does for a client.
@@ -71,7 +78,7 @@ pub async fn run(setup: Setup) {
     let followers = Followers {
         watcher: watcher.clone(),
         recent: Arc::default(),
-        subscriptions: Arc::new(Subscriptions::new()),
+        subscriptions: Arc::default(),
     };
     let single_use = Arc::new(SingleUse::new(SystemClock));
     {
@@ -98,9 +105,16 @@ pub async fn run(setup: Setup) {
     let (jobs, mut work) = mpsc::unbounded_channel();
     setup.board.came_up(number, consensus.clone(), jobs);
     begin_service(&setup, &consensus, single_use);
-    let context = NodeContext::new(consensus.clone(), followers.recent, followers.subscriptions);
+    let feed = RevocationFeed {
+        replica: Replica {
+            consensus: consensus.clone(),
+        },
+        scheduler: FairScheduler::new(2),
+        recent: followers.recent,
+        subscriptions: followers.subscriptions,
+    };
     let listener = setup.network.listen(number, Port::Api);
-    tokio::spawn(watching::serve(context, listener));
+    tokio::spawn(watching::serve(feed, listener));
     let mut ended = Box::pin(consensus.fatal());
     let mut removed = Box::pin(consensus.removed());
     loop {
@@ -182,7 +196,7 @@ fn begin_service(setup: &Setup, consensus: &Consensus, single_use: Arc<SingleUse
         started: BootTime(setup.clock.boot_ns()),
     };
     tokio::spawn(manager.run(CancellationToken::new()));
-    tokio::spawn(maintenance::keep(consensus.clone()));
+    tokio::spawn(maintenance::run(consensus.clone()));
     let service = Service {
         node: setup.number,
         consensus: consensus.clone(),

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use chancery_authority::{CLUSTER_VERSION, Command, RequestId};
+use chancery_machine::SystemClock;
 
 use crate::{
     board::Phase,
     client::Client,
-    clock::SystemClock,
     cluster::{self, AGENTS, STOPPED},
     instances, membership,
     plan::Plan,

@@ -6,16 +6,19 @@ use std::{sync::Arc, time::Duration};
 use chancery_authority::Principal;
 use chancery_consensus::Consensus;
 use chancery_credential::{Claims, Restrictions, Scopes, Subject, TokenId};
+use chancery_machine::SystemClock;
 use chancery_revocation::{
     Clock as _, Expectations, Facts, Limits, Serving, Stale, Standing, Verdict, check, judge_facts,
+};
+use chancery_server_minting::{
+    signing_keys::{ActiveIssuer, Signer},
+    tokens::{SingleUse, TokenRequest, act_by, authorize, check_length},
 };
 use parking_lot::Mutex;
 
 use crate::{
-    clock::{MachineClock, SystemClock},
+    clock::MachineClock,
     cluster::{AGENTS, agent_id, agent_key},
-    issuance::{ActiveIssuer, Signer},
-    minting::{SingleUse, Wanted, act_by, authorise, check_length},
     oracle::{Minted, Moments, Oracle},
 };
 
@@ -152,7 +155,7 @@ impl Service {
         };
         let settings = directory.settings().ok_or(Refused::Other)?;
         let now = self.clock.now().wall.max(serving.time());
-        let wanted = Wanted {
+        let wanted = TokenRequest {
             audience: "https://api.example.org".parse().expect("an audience"),
             scopes: Scopes::default(),
             ttl_seconds: 0,
@@ -162,7 +165,7 @@ impl Service {
             narrowed: Restrictions::default(),
         };
         let allowed =
-            authorise(&wanted, &entry, directory, &settings, now).map_err(|_| Refused::Other)?;
+            authorize(&wanted, &entry, directory, &settings, now).map_err(|_| Refused::Other)?;
         let mut random = [0; 12];
         getrandom::fill(&mut random).expect("entropy");
         let mut claims = Claims {

@@ -8,7 +8,7 @@ use chancery_benches::{
     ratio::{Bound::AtMost, Ratio},
     resident::{resident_bytes, settle},
 };
-use chancery_server::LoneMinter;
+use chancery_server_minting::tokens::test_support::MinterFixture;
 
 use crate::{ROUNDS, SHORT};
 
@@ -51,7 +51,7 @@ pub async fn with_many_agents() -> Vec<Ratio> {
 /// The registry of a node, in this process.
 pub fn with_many_instances() -> Vec<Ratio> {
     println!("{INSTANCES} instances of one agent");
-    let mut minter = LoneMinter::default();
+    let mut minter = MinterFixture::default();
     settle();
     let before = resident_bytes("self");
     minter.enrol(INSTANCES);

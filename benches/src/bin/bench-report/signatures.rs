@@ -6,7 +6,7 @@ use chancery_benches::{
     ratio::{Bound::AtMost, Ratio},
     raw,
 };
-use chancery_server::{LoneCertifier, LoneMinter};
+use chancery_server_minting::tokens::test_support::{CertifierFixture, MinterFixture};
 
 use crate::ROUNDS;
 
@@ -15,8 +15,8 @@ pub fn signed() -> Vec<Ratio> {
     println!("signatures");
     let home = tempfile::tempdir().unwrap();
     let (minter, certifier) = (
-        LoneMinter::default(),
-        LoneCertifier::in_directory(home.path()),
+        MinterFixture::default(),
+        CertifierFixture::in_directory(home.path()),
     );
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let request = rcgen::CertificateParams::default().serialize_request(&key);
@@ -56,7 +56,7 @@ pub fn signed() -> Vec<Ratio> {
 /// Tokens that come from others, and tokens that count once, each by itself on one core.
 pub fn exchanged() -> Vec<Ratio> {
     println!("exchanges and uses");
-    let minter = LoneMinter::default();
+    let minter = MinterFixture::default();
     let parent = minter.token();
     let each_once = |make: &dyn Fn() -> String, judge: &dyn Fn(&str)| {
         let tokens: Vec<String> = (0..raw::OPERATIONS).map(|_| make()).collect();

@@ -1,5 +1,6 @@
 //! Every metric of a node, as `docs/observing.md` lists them.
 
+use chancery_server_api::{IN_FORCE, REFUSED};
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -104,10 +105,6 @@ const SERVICE: &[Metric] = &[
     .by("reason", &[]),
     metric(Gauge, "chancery_agents", "Agents registered."),
 ];
-
-/// The results of `chancery_checks_total`.
-pub(crate) const IN_FORCE: &str = "in_force";
-pub(crate) const REFUSED: &str = "refused";
 
 const REVOCATION: &[Metric] = &[
     metric(

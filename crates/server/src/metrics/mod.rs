@@ -8,18 +8,15 @@ use std::{sync::Arc, time::Duration};
 use chancery_authority::IssuerStanding;
 use chancery_consensus::Consensus;
 use chancery_credential::Subject;
+use chancery_machine::SystemClock;
 use chancery_revocation::Clock;
+use chancery_server_api::health::NodeStatus;
+use chancery_server_replica::feed::{recent::Recent, subscriptions::Subscriptions};
 use metrics::{counter, gauge};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use thiserror::Error;
 
-pub(crate) use descriptions::{IN_FORCE, REFUSED};
-
-use crate::{
-    clock::SystemClock,
-    followers::{recent::Recent, subscriptions::Subscriptions},
-    node::{start::broken_rules, status::NodeStatus},
-};
+use crate::node::start::broken_rules;
 
 /// The recorder of metrics cannot be installed, usually because the process has one already.
 #[derive(Debug, Error)]

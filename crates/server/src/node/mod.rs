@@ -7,29 +7,24 @@
 //!      ─► consensus
 //! ```
 
-pub(crate) mod former_issuers;
 pub(crate) mod running;
 pub(crate) mod serve_error;
 pub(crate) mod start;
-pub(crate) mod status;
 
 use std::{future::Future, pin::Pin, sync::Arc};
 
 use chancery_admission::InstalledNode;
 use chancery_authority::MAX_NODES;
+use chancery_machine::SystemClock;
+use chancery_server_minting::{
+    persistent_keys::Escrow, signing_keys::DrawSeed, status_lists::StatusLists, tokens::SingleUse,
+};
+use chancery_server_replica::feed::recent::Recent;
 use tokio::runtime::Runtime;
 use tracing::{error, info};
 
 use self::{running::Running, serve_error::ServeError, start::Followers};
-use crate::{
-    clock::SystemClock,
-    config::Config,
-    followers::{recent::Recent, subscriptions::Subscriptions},
-    issuance::DrawSeed,
-    lasting::Escrow,
-    minting::SingleUse,
-    status_lists::StatusLists,
-};
+use crate::config::Config;
 
 /// Runs a node until `shutdown` resolves, then drains it. The seeds of its signing keys are
 /// drawn from the system's entropy.
@@ -119,7 +114,7 @@ async fn run(
         status_lists: Arc::new(StatusLists::new(recent.clone())),
         activity: Arc::default(),
         recent,
-        subscriptions: Arc::new(Subscriptions::new()),
+        subscriptions: Arc::default(),
         single_use: Arc::new(SingleUse::new(SystemClock)),
         escrow: Arc::new(Escrow::new(SystemClock)),
     };

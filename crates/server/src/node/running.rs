@@ -1,83 +1,63 @@
 //! The tasks of a node besides consensus, which are started in order and stopped in an order in
 //! which nothing is lost.
 
-use std::{
-    future::Future,
-    path::PathBuf,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{future::Future, path::PathBuf, sync::Arc, time::Duration};
 
 use chancery_admission::{AdmissionError, InstalledNode};
 use chancery_authority::WhenBehind;
 use chancery_consensus::Consensus;
+use chancery_machine::SystemClock;
 use chancery_records::{Author, BootId, RECORDS_DIRECTORY, Records, RecordsError};
-use chancery_revocation::SignedTokens;
+use chancery_server_activity::AgentsActivity;
+use chancery_server_api::{
+    Components, bundle_routes,
+    health::{self, Draining, EstablishedIssuers, NodeStatus},
+    router,
+};
+use chancery_server_federation::{
+    identity_providers::{KubernetesAccess, ProviderKeys, TokenReviewer},
+    suspensions::{FederatedClusters, propagate_suspensions},
+    trust_domains::{EndpointIdentity, refresh_bundles},
+};
+use chancery_server_listener::{
+    caller::Callers,
+    listener::{Limits, Listener},
+    rate_limit::Rates,
+    scheduler::FairScheduler,
+    tls,
+};
+use chancery_server_minting::{
+    certificates::Certificates,
+    checkpoint_key::CheckpointKey,
+    log_heads::{LogHeads, Urgency},
+    persistent_keys::{PersistentIssuers, Sealing},
+    signing_keys::{DrawSeed, IssuerCommands, IssuerManager, Signer},
+    tokens::{Minter, SingleUse, throttle::Throttles},
+};
+use chancery_server_replica::{Replica, instance_renewal, maintenance};
 use tokio::{net::TcpListener, runtime::Runtime};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{error, info, warn};
 
 use crate::{
-    activity::AgentsActivity,
-    caller::{
-        Callers,
-        published::{self, Principals},
-    },
-    certificates::Certificates,
-    checkpoint_key::CheckpointKey,
-    clock::SystemClock,
+    admin::{self, Admin},
     config::Config,
-    issuance::{DrawSeed, IssuerCommands, IssuerManager, Signer},
-    lasting::{LastingIssuers, Sealing},
-    listener::{Limits, Listener},
-    maintenance,
     metrics::{self, Gauges},
-    minting::{FairScheduler, Minter, SingleUse, rate::Rates, slowing::Slowing},
     node::{
         Threads,
-        former_issuers::FormerIssuers,
         serve_error::ServeError,
         start::{self, Followers},
-        status::NodeStatus,
     },
-    passed_stops::{OtherClusters, keep_stopped},
-    platforms::{KubernetesAccess, PlatformKeys, Reviewer},
     process::open_files,
-    records_heads::{Haste, RecordsHeads},
-    renewals,
-    service::{NodeContext, oauth::Assertions},
-    tls, traces,
-    trust_domains::{EndpointIdentity, keep_bundles},
-    web::{
-        admin::{self, Admin},
-        bundle, health, routes,
-    },
+    registry::{self, Principals},
+    traces,
 };
 
-/// About how many bytes the tokens whose signatures were verified lately may take.
-const SIGNED_TOKENS_BYTES: usize = 16 << 20;
 /// How long the last records may take to be written. The writer gives up earlier.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long the issuer may take to stop after the listener has drained, and the other tasks
 /// after that.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Whether the node is stopping.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Draining(Arc<AtomicBool>);
-
-impl Draining {
-    fn begin(&self) {
-        self.0.store(true, Ordering::Release);
-    }
-
-    pub(crate) fn is_draining(&self) -> bool {
-        self.0.load(Ordering::Acquire)
-    }
-}
 
 /// The tasks besides consensus, and the means to stop them in order.
 pub(crate) struct Running {
@@ -92,7 +72,7 @@ pub(crate) struct Running {
     issuer: TaskTracker,
     rest: TaskTracker,
     records: Records,
-    records_heads: Arc<RecordsHeads>,
+    records_heads: Arc<LogHeads>,
     activity: Arc<AgentsActivity>,
     records_directory: PathBuf,
     single_use: Arc<SingleUse<SystemClock>>,
@@ -117,7 +97,7 @@ impl Running {
     ) -> Result<Self, ServeError> {
         let task_ended = CancellationToken::new();
         let records = start_records(config, process, consensus, &task_ended)?;
-        let records_heads = RecordsHeads::of(
+        let records_heads = LogHeads::of(
             consensus.clone(),
             records.recorder().clone(),
             config.data_dir.join(RECORDS_DIRECTORY),
@@ -145,7 +125,7 @@ impl Running {
             records: running.records.recorder().clone(),
             records_keep: Duration::from_secs(config.records.keep_seconds),
             draining: running.draining.clone(),
-            former_issuers: FormerIssuers::default(),
+            established_issuers: EstablishedIssuers::default(),
         };
         let identity = tls::ServerIdentity::load(installed.server_identity_files())?;
         let (limits, bounds) = open_files::bounds();
@@ -161,40 +141,41 @@ impl Running {
             server: config.kubernetes_server.clone(),
             token_file: config.kubernetes_token.clone(),
         });
-        let platform_keys = Arc::new(PlatformKeys::new(kubernetes.clone()));
+        let provider_keys = Arc::new(ProviderKeys::new(kubernetes.clone()));
         let records_directory = config.data_dir.join(RECORDS_DIRECTORY);
         let certificates = Arc::new(Certificates::new(&config.data_dir, consensus)?);
-        let other_clusters = OtherClusters::default();
-        let has_new_key = other_clusters.has_new_key.clone();
-        let context = Arc::new(NodeContext {
-            consensus: consensus.clone(),
-            minter: Minter {
+        let federated_clusters = Arc::new(FederatedClusters::default());
+        let has_new_key = federated_clusters.has_new_key.clone();
+        let components = Components {
+            replica: Replica {
+                consensus: consensus.clone(),
+            },
+            minter: Arc::new(Minter {
                 view: consensus.view().clone(),
                 directory: consensus.directory().clone(),
                 signer: signer.clone(),
                 records: running.records.recorder().clone(),
                 rates: Rates::new(SystemClock),
-                slowing: Slowing::default(),
+                throttles: Throttles::default(),
                 single_use: single_use.clone(),
                 status_lists: status_lists.clone(),
                 clock: SystemClock,
-            },
-            signed_tokens: SignedTokens::with_capacity(SIGNED_TOKENS_BYTES),
+            }),
             scheduler: FairScheduler::new(config.api_threads),
             shedding: callers.shedding(),
             status: status.clone(),
             recent: recent.clone(),
             subscriptions: subscriptions.clone(),
-            platform_keys: platform_keys.clone(),
-            reviewer: Reviewer(kubernetes),
-            assertions: Assertions::new(config.assertions_for_endpoints),
-            other_clusters,
+            provider_keys: provider_keys.clone(),
+            reviewer: TokenReviewer(kubernetes),
+            assertions_for_endpoints: config.assertions_for_endpoints,
+            federated_clusters,
             certificates: certificates.clone(),
             directory: config.data_dir.clone(),
             activity,
             records_heads: running.records_heads.clone(),
             checkpoint_key: CheckpointKey::load(&config.data_dir)?,
-        });
+        };
         let prometheus = metrics::install()?;
         running.spawn(api, metrics::run_upkeep(prometheus.clone()));
         let name = &installed.admission().name;
@@ -213,9 +194,9 @@ impl Running {
             },
         };
         running
-            .serve_bundle(config, context.clone(), callers.clone(), api)
+            .serve_bundle(config, &components, callers.clone(), api)
             .await?;
-        let (routes, reporter) = routes::all(context, admin.clone())?;
+        let (routes, reporter) = router(components, admin::routes(admin.clone()))?;
         running.serve_admin(config, admin, api).await?;
 
         let commands = || -> Result<_, AdmissionError> {
@@ -230,7 +211,7 @@ impl Running {
             outside_key: config.sealing_key()?,
         };
         let seeds = start::seeds();
-        let lasting = LastingIssuers::new(commands()?, signer.clone(), escrow, seeds, sealing);
+        let lasting = PersistentIssuers::new(commands()?, signer.clone(), escrow, seeds, sealing);
         let lasting = running.guarded(lasting.run(running.stop_issuer.clone()));
         running.issuer.spawn_on(lasting, api.handle());
         let manager = IssuerManager {
@@ -241,29 +222,33 @@ impl Running {
         };
         let issuing = running.guarded(manager.run(running.stop_issuer.clone()));
         running.issuer.spawn_on(issuing, raft.handle());
-        running.spawn(raft, maintenance::keep(consensus.clone()));
-        running.spawn(api, renewals::keep(consensus.clone()));
-        running.spawn(api, running.records_heads.clone().keep());
-        let following = running.activity.clone().keep(
+        running.spawn(raft, maintenance::run(consensus.clone()));
+        running.spawn(api, instance_renewal::run(consensus.clone()));
+        running.spawn(api, running.records_heads.clone().run());
+        let following = running.activity.clone().run(
             consensus.clone(),
             running.records.recorder().clone(),
             process,
             running.records_directory.clone(),
         );
         running.spawn(api, following);
-        let stopping = keep_stopped(consensus.clone(), stops_signer, platform_keys.clone());
+        let stopping =
+            propagate_suspensions(consensus.clone(), stops_signer, provider_keys.clone());
         running.spawn(api, stopping);
-        running.spawn(api, platform_keys.keep(consensus.clone()));
-        let recalled = status_lists.keep(records_directory.clone(), consensus.clone());
+        running.spawn(api, provider_keys.run(consensus.clone()));
+        let recalled = status_lists.run(records_directory.clone(), consensus.clone());
         running.spawn(api, recalled);
-        running.spawn(api, keep_bundles(consensus.clone(), has_new_key));
-        running.spawn(api, certificates.keep(records_directory, consensus.clone()));
+        running.spawn(api, refresh_bundles(consensus.clone(), has_new_key));
+        running.spawn(api, certificates.run(records_directory, consensus.clone()));
         running.spawn(
             api,
-            published::revalidate_streams(consensus.clone(), callers.clone()),
+            registry::revalidate_streams(consensus.clone(), callers.clone()),
         );
-        running.spawn(api, status.former_issuers.clone().keep(consensus.clone()));
-        running.spawn(api, health::report(status, reporter));
+        running.spawn(
+            api,
+            status.established_issuers.clone().run(consensus.clone()),
+        );
+        running.spawn(api, health::grpc::report(status, reporter));
         running.spawn(api, tls::follow_files(identity));
         let stop = running.stop_listener.clone();
         let listening = running.guarded(async move {
@@ -330,7 +315,7 @@ impl Running {
     async fn serve_bundle(
         &self,
         config: &Config,
-        context: Arc<NodeContext>,
+        components: &Components,
         callers: Callers,
         api: &Runtime,
     ) -> Result<(), ServeError> {
@@ -349,11 +334,14 @@ impl Running {
             address,
             source,
         })?;
-        let (consensus, certificates) = (context.consensus.clone(), context.certificates.clone());
-        self.spawn(api, identity.keep(consensus, certificates));
+        let (consensus, certificates) = (
+            components.replica.consensus.clone(),
+            components.certificates.clone(),
+        );
+        let routes = tonic::service::Routes::from(bundle_routes(consensus.clone()));
+        self.spawn(api, identity.run(consensus, certificates));
         let stop = self.stop_listener.clone();
         let serving = self.guarded(async move {
-            let routes = tonic::service::Routes::from(bundle::routes(context));
             let _drained = listener.serve(routes, callers, stop).await;
         });
         self.listener.spawn_on(serving, api.handle());
@@ -371,7 +359,8 @@ impl Running {
         self.listener.wait().await;
         let recorder = self.records.recorder().clone();
         let _ = tokio::time::timeout(RECORDS_TIMEOUT, self.records.close()).await;
-        let noting = tokio::time::timeout(RECORDS_TIMEOUT, self.records_heads.note(Haste::Awaited));
+        let noting =
+            tokio::time::timeout(RECORDS_TIMEOUT, self.records_heads.note(Urgency::Awaited));
         if let Ok(Err(why)) | Err(why) = noting.await.map_err(|late| late.to_string()) {
             warn!(
                 why,

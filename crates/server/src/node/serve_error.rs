@@ -5,9 +5,12 @@ use std::io;
 use chancery_admission::AdmissionError;
 use chancery_consensus::StartError;
 use chancery_records::RecordsError;
+use chancery_server_api::ReflectionError;
+use chancery_server_listener::tls;
+use chancery_server_minting::checkpoint_key::CheckpointKeyError;
 use thiserror::Error;
 
-use crate::{config::ConfigError, metrics::MetricsError, tls, web::routes::ReflectionError};
+use crate::{config::ConfigError, metrics::MetricsError};
 
 /// Why a node does not serve.
 #[derive(Debug, Error)]
@@ -49,12 +52,9 @@ pub enum ServeError {
         /// The system's error.
         source: io::Error,
     },
-    /// The key for checkpoints is none.
-    #[error(
-        "`{0}` is not the Ed25519 private key that this node made: put it back, or remove the file, and the node \
-         makes another one, which auditors have to add to theirs"
-    )]
-    CheckpointKey(String),
+    /// The file of the checkpoint key holds something else.
+    #[error(transparent)]
+    CheckpointKey(CheckpointKeyError),
     /// Mints cannot be recorded.
     #[error(transparent)]
     Records(#[from] RecordsError),
@@ -70,6 +70,16 @@ pub enum ServeError {
     /// Raft or its storage failed: the state of this node can no longer be trusted.
     #[error("the node had to stop: {0}")]
     Fatal(String),
+}
+
+impl From<CheckpointKeyError> for ServeError {
+    fn from(error: CheckpointKeyError) -> Self {
+        match error {
+            CheckpointKeyError::File(error) => Self::Admission(error),
+            CheckpointKeyError::System { what, source } => Self::System { what, source },
+            CheckpointKeyError::Invalid(_) => Self::CheckpointKey(error),
+        }
+    }
 }
 
 impl ServeError {
@@ -117,4 +127,20 @@ fn is_damage(error: &io::Error) -> bool {
         error.kind(),
         io::ErrorKind::InvalidData | io::ErrorKind::NotFound
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invalid_checkpoint_key_is_final_and_a_lack_of_memory_is_not() {
+        let invalid = CheckpointKeyError::Invalid("checkpoint.key".to_owned());
+        assert!(ServeError::from(invalid).is_final());
+        let no_memory = CheckpointKeyError::System {
+            what: "memory",
+            source: io::ErrorKind::OutOfMemory.into(),
+        };
+        assert!(!ServeError::from(no_memory).is_final());
+    }
 }

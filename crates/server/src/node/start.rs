@@ -9,20 +9,16 @@ use chancery_consensus::{
     Admission, Clocks, Compaction, Consensus, Entropy, HistoryBounds, Options, PeerIdentity,
     PeerRecord, Proposal, SystemClocks, TcpTransport, Timing,
 };
+use chancery_machine::SystemClock;
+use chancery_server_activity::AgentsActivity;
+use chancery_server_minting::{
+    persistent_keys::Escrow, signing_keys::DrawSeed, status_lists::StatusLists, tokens::SingleUse,
+};
+use chancery_server_replica::feed::{recent::Recent, subscriptions::Subscriptions};
 use tokio::runtime::Runtime;
 use tracing::{error, info, warn};
 
-use crate::{
-    activity::AgentsActivity,
-    clock::SystemClock,
-    config::Config,
-    followers::{recent::Recent, subscriptions::Subscriptions},
-    issuance::DrawSeed,
-    lasting::Escrow,
-    minting::SingleUse,
-    node::serve_error::ServeError,
-    status_lists::StatusLists,
-};
+use crate::{config::Config, node::serve_error::ServeError};
 
 /// How many steps of the log the tasks that follow it in this process may be behind, before
 /// they have to read the state instead: several batches. Watchers read from `recent`.

@@ -2,11 +2,13 @@
 
 use std::io;
 
-use rustix::process::{
-    DumpableBehavior, Resource, Rlimit, dumpable_behavior, getrlimit, set_dumpable_behavior,
-    setrlimit,
+use rustix::{
+    process::{
+        DumpableBehavior, Resource, Rlimit, dumpable_behavior, getrlimit, set_dumpable_behavior,
+        setrlimit,
+    },
+    time::{ClockId, clock_gettime},
 };
-use rustix::time::{ClockId, clock_gettime};
 use thiserror::Error;
 
 /// Why a process could not be protected from dumps. The cause is outside of it: usually a

@@ -1,5 +1,4 @@
-//! What a node asks of its process: no core dumps, enough open files, and what it uses.
+//! What a node asks of its process: no core dumps, and enough open files.
 
 pub(crate) mod hardening;
 pub(crate) mod open_files;
-pub(crate) mod usage;

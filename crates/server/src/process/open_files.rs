@@ -1,13 +1,12 @@
 //! The limit of open files, and the number of connections that it allows: some files are
 //! reserved for the databases, and some connections for callers that are registered.
 
-use rustix::process::{Resource, getrlimit, setrlimit};
-use tracing::warn;
-
-use crate::{
+use chancery_server_listener::{
     caller::{Bounds, Share},
     listener::Limits,
 };
+use rustix::process::{Resource, getrlimit, setrlimit};
+use tracing::warn;
 
 /// Files that are reserved for everything but connections of callers: two databases with their
 /// tables and logs, records, the peers, a snapshot in transfer.

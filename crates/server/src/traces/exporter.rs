@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use chancery_server_federation::fetch;
 use hyper_rustls::HttpsConnectorBuilder;
 use metrics::counter;
 use opentelemetry::Context;
@@ -24,8 +25,6 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint};
 use tracing::{info, warn};
-
-use crate::fetch;
 
 /// The most spans that wait for the collector: a few MiB.
 const WAITING: usize = 8_192;

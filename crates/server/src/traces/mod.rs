@@ -10,25 +10,19 @@
 //! keys and proofs in these.
 
 mod exporter;
-mod request;
 mod settings;
 
-use std::sync::OnceLock;
-
+use chancery_server_listener::spans;
 use opentelemetry::{KeyValue, global, trace::TracerProvider as _};
 use opentelemetry_sdk::{
     Resource,
     propagation::TraceContextPropagator,
-    trace::{Sampler, SdkTracer, SdkTracerProvider},
+    trace::{Sampler, SdkTracerProvider},
 };
 use tracing::error;
 
 pub(crate) use exporter::Exporter;
-pub(crate) use request::{RequestSpan, StreamedRequest, note_caller};
 pub use settings::TraceSettings;
-
-/// Makes the spans of requests; empty while this node traces nothing.
-static TRACER: OnceLock<SdkTracer> = OnceLock::new();
 
 /// Begins to trace the requests of this process, if the settings name a collector. `node` is the
 /// name of the node. It serves without traces when the collector cannot be called.
@@ -53,7 +47,7 @@ pub(crate) fn install(settings: &TraceSettings, node: &str) -> Option<Exporter> 
         .with_resource(resource)
         .with_span_processor(queue)
         .build();
-    let _ = TRACER.set(provider.tracer("chancery-server"));
+    spans::install(provider.tracer("chancery-server"));
     // The work in Raft makes its spans by these.
     global::set_text_map_propagator(TraceContextPropagator::new());
     global::set_tracer_provider(provider);

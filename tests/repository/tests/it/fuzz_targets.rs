@@ -31,6 +31,9 @@ fn targets() -> BTreeMap<String, BTreeSet<String>> {
                 line.split_once('(').unwrap().0.to_owned()
             })
             .collect();
+        if names.is_empty() {
+            continue; // It only re-exports the targets of the crate's modules.
+        }
         let run = exercised(&text);
         assert_eq!(
             names, run,
@@ -74,6 +77,7 @@ fn every_target_of_a_library_is_wrapped_for_cargo_fuzz() {
         if crate_name == "cli" {
             continue; // A binary, which the wrappers cannot use.
         }
+        let crate_name = crate_name.replace('-', "_");
         for name in names {
             let call = format!("chancery_{crate_name}::fuzz_targets::{name}(input);");
             let wrapper = fuzz.join(format!("fuzz_targets/{name}.rs"));

@@ -109,11 +109,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "Algorithm",
         Not("one of two words"),
     ),
-    (
-        "server/src/service/oauth/form.rs",
-        "parse",
-        By("oauth_form"),
-    ),
+    ("server-api/src/oauth/form.rs", "parse", By("oauth_form")),
     (
         "workload/src/http/parameters.rs",
         "parse",
@@ -131,19 +127,27 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ),
     ("credential/src/p256_key.rs", "parse", By("p256_public_key")),
     (
-        "server/src/certificates/signing_request.rs",
+        "server-minting/src/certificates/signing_request.rs",
         "parse",
         By("signing_request"),
     ),
-    ("server/src/certificates/svid.rs", "DnsName", By("dns_name")),
-    ("server/src/lasting/sealed.rs", "parse", By("sealed_key")),
     (
-        "server/src/platforms/key_set.rs",
+        "server-minting/src/certificates/svid.rs",
+        "DnsName",
+        By("dns_name"),
+    ),
+    (
+        "server-minting/src/persistent_keys/sealed.rs",
+        "parse",
+        By("sealed_key"),
+    ),
+    (
+        "server-federation/src/identity_providers/jwks.rs",
         "parse",
         By("platform_key_set"),
     ),
     (
-        "server/src/trust_domains/bundle.rs",
+        "server-federation/src/trust_domains/bundle.rs",
         "parse",
         By("trust_bundle"),
     ),
@@ -341,7 +345,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
         By("address"),
     ),
     (
-        "server/src/caller/deadline.rs",
+        "server-listener/src/caller/deadline.rs",
         "parse",
         By("request_deadline"),
     ),
@@ -371,20 +375,28 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ),
     ("records/src/format/sums.rs", "decode", By("sums_header")),
     ("records/src/sums/file.rs", "parse", By("sums")),
-    ("server/src/service/changes.rs", "Since", By("poll_place")),
     (
-        "server/src/service/changes.rs",
+        "server-replica/src/feed/polling.rs",
+        "Since",
+        By("poll_place"),
+    ),
+    (
+        "server-replica/src/feed/polling.rs",
         "parse_place",
         By("poll_place"),
     ),
-    ("server/src/service/facts.rs", "parse", By("token_facts")),
     (
-        "server/src/service/principals.rs",
+        "server-api/src/revocation/facts.rs",
+        "parse",
+        By("token_facts"),
+    ),
+    (
+        "server-api/src/registry/principals.rs",
         "parse",
         Not("a word and a colon, and then what `name` reads"),
     ),
     (
-        "server/src/service/history_filter.rs",
+        "server-api/src/audit/history_filter.rs",
         "parsed",
         Not("what other targets read"),
     ),

@@ -1,0 +1,98 @@
+//! The table on the disk, beside the records, for when all nodes start anew. Nothing that is in force depends on it.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, BufWriter, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::Path,
+};
+
+use chancery_activity::AgentActivity;
+use chancery_credential::SpiffeId;
+use chancery_machine::Room;
+use chancery_wire::peer as pb;
+use prost::Message;
+
+use crate::messages;
+
+const FILE: &str = "activity";
+const STAGED: &str = "activity.tmp";
+
+/// What a file has.
+#[derive(Debug, Default)]
+pub(crate) struct Saved {
+    pub times: Option<pb::ActivityTimes>,
+    pub agents: Vec<(SpiffeId, AgentActivity)>,
+}
+
+/// Gives the agents after one, a page at a time.
+type Pages<'a> = &'a mut dyn FnMut(Option<&SpiffeId>) -> Vec<(SpiffeId, pb::AgentActivity)>;
+
+/// Writes the whole table, or leaves the former file.
+///
+/// # Errors
+/// The system's error; also when there is no room but for suspensions and revocations.
+pub(crate) fn save(
+    directory: &Path,
+    times: &pb::ActivityTimes,
+    pages: Pages<'_>,
+) -> io::Result<()> {
+    let staged = directory.join(STAGED);
+    let saved = write(&staged, directory, times, pages).and_then(|()| {
+        fs::rename(&staged, directory.join(FILE))?;
+        File::open(directory)?.sync_all()
+    });
+    if saved.is_err() {
+        let _ = fs::remove_file(&staged);
+    }
+    saved
+}
+
+fn write(
+    staged: &Path,
+    directory: &Path,
+    times: &pb::ActivityTimes,
+    pages: Pages<'_>,
+) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    let mut out = BufWriter::new(options.open(staged)?);
+    out.write_all(&times.encode_length_delimited_to_vec())?;
+    let mut after = None;
+    loop {
+        if !matches!(Room::at(directory)?, Room::Enough) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let page = pages(after.as_ref());
+        for (_, agent) in &page {
+            out.write_all(&agent.encode_length_delimited_to_vec())?;
+        }
+        let Some((last, _)) = page.into_iter().next_back() else {
+            break;
+        };
+        after = Some(last);
+    }
+    out.into_inner()?.sync_all()
+}
+
+/// Reads the file; nothing if there is none.
+///
+/// # Errors
+/// The system's error, or that the file ends within a message.
+pub(crate) fn load(directory: &Path) -> io::Result<Saved> {
+    let bytes = match fs::read(directory.join(FILE)) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Saved::default()),
+        Err(error) => return Err(error),
+    };
+    let mut rest = bytes.as_slice();
+    let mut saved = Saved {
+        times: Some(pb::ActivityTimes::decode_length_delimited(&mut rest)?),
+        agents: Vec::new(),
+    };
+    while !rest.is_empty() {
+        let message = pb::AgentActivity::decode_length_delimited(&mut rest)?;
+        saved.agents.extend(messages::read_agent(&message));
+    }
+    Ok(saved)
+}

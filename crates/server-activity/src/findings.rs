@@ -1,0 +1,259 @@
+//! Raises findings from what was noticed, while this node leads. All nodes notice the same, so another leader goes on.
+
+use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
+
+use chancery_activity::{AgentActivity, Kind, Level, Noticed, Signal, Span};
+use chancery_authority::{
+    Actor, Command, Evidence, FINDINGS_SINCE, FindingSpec, MAX_FINDING_BYTES, Slowing, State,
+};
+use chancery_consensus::{Consensus, HistoryQuery, Proposal};
+use chancery_credential::{Revision, SpiffeId};
+use tracing::warn;
+
+use crate::AgentsActivity;
+
+/// Who leads next has so long to raise what a former leader did not.
+const KEEP_S: u64 = 60;
+/// Signals of one kind within this time belong together.
+const TOGETHER_S: u64 = 600;
+/// So many agents at once, or one in a hundred of all, are one finding.
+const MANY: usize = 20;
+/// The most findings that are raised at a time.
+const AT_ONCE: usize = 50;
+const SLOWED_FOR: Duration = Duration::from_secs(3_600);
+/// An agent that is slowed may always mint so many tokens within five minutes.
+const LEAST_TOKENS: u64 = 10;
+const PROPOSAL_WAIT: Duration = Duration::from_secs(2);
+const DAY_S: u64 = 86_400;
+
+/// What was noticed and not raised yet, and when.
+type Waiting = Vec<(u64, Noticed)>;
+
+/// Decides what becomes a finding.
+#[derive(Default)]
+pub(crate) struct Detector {
+    waiting: Waiting,
+    /// The agents of each kind of signal, and when they last gave it.
+    recent: BTreeMap<&'static str, BTreeMap<SpiffeId, u64>>,
+}
+
+impl Detector {
+    /// Raises what there is to raise. `now`: seconds since the Unix epoch.
+    pub(crate) async fn raise(
+        &mut self,
+        consensus: &Consensus,
+        known: &AgentsActivity,
+        noticed: Vec<Noticed>,
+        now: u64,
+    ) {
+        self.waiting.extend(noticed.into_iter().map(|it| (now, it)));
+        let status = consensus.status();
+        let leads = status.leader == Some(status.node);
+        if !leads || consensus.read_state(State::version) < FINDINGS_SINCE {
+            self.waiting
+                .retain(|(at, _)| now.saturating_sub(*at) < KEEP_S);
+            self.recent.clear();
+            return;
+        }
+        let waiting = std::mem::take(&mut self.waiting);
+        let specs = self.specs(known, waiting, now);
+        let is_news = |spec: &FindingSpec| {
+            consensus.read_state(|state| state.said_before(spec, state.calendar_ms()).is_none())
+        };
+        for mut spec in specs.into_iter().filter(is_news).take(AT_ONCE) {
+            if let Some(agent) = &spec.agent
+                && let Some(changed) = changed_lately(consensus, agent, now).await
+                && spec.what.len() + changed.len() <= MAX_FINDING_BYTES
+            {
+                spec.what = format!("{}{changed}", spec.what).into();
+            }
+            propose(consensus, spec).await;
+        }
+    }
+
+    fn specs(&mut self, known: &AgentsActivity, waiting: Waiting, now: u64) -> Vec<FindingSpec> {
+        let mut strongest: BTreeMap<(&'static str, SpiffeId), Noticed> = BTreeMap::new();
+        for (at, noticed) in waiting {
+            let name = noticed.signal.name();
+            let of_kind = self.recent.entry(name).or_default();
+            of_kind.insert(noticed.agent.clone(), at);
+            let key = (name, noticed.agent.clone());
+            let is_weaker = strongest.get(&key).is_some_and(|other| {
+                let rank = |it: &Noticed| (it.signal.level(), it.signal.strength());
+                rank(other) > rank(&noticed)
+            });
+            if !is_weaker {
+                strongest.insert(key, noticed);
+            }
+        }
+        for of_kind in self.recent.values_mut() {
+            of_kind.retain(|_, at| now.saturating_sub(*at) < TOGETHER_S);
+        }
+        let many = known.read(|table| table.len() / 100).max(MANY);
+        let is_fleets = |name: &str| self.recent.get(name).is_some_and(|it| it.len() >= many);
+        let mut specs: Vec<FindingSpec> = Vec::new();
+        for ((name, agent), noticed) in &strongest {
+            if !is_fleets(name) {
+                let of_agent = known.read(|table| table.agent(agent).cloned());
+                specs.push(of_one(noticed, &of_agent.unwrap_or_default(), now));
+            } else if specs
+                .iter()
+                .all(|spec| spec.agent.is_some() || *spec.signal != **name)
+            {
+                let agents = self.recent.get(name).map_or(0, BTreeMap::len);
+                specs.push(of_many(&noticed.signal, agents));
+            }
+        }
+        specs
+    }
+}
+
+/// Who changed an agent's registration within the last day: that may be why it does something new.
+async fn changed_lately(consensus: &Consensus, agent: &SpiffeId, now: u64) -> Option<String> {
+    let changed_at = consensus.read_state(|state| Some(state.agent(agent)?.changed_at))?;
+    let query = HistoryQuery {
+        before: Some(Revision(changed_at.0 + 1)),
+        most: 1,
+        ..HistoryQuery::default()
+    };
+    let page = consensus.history(query).await.ok()?;
+    let entry = page
+        .entries
+        .first()
+        .filter(|it| it.revision == changed_at)?;
+    let at_s = entry.time_ms() / 1_000;
+    let since = instant(at_s);
+    (now.saturating_sub(at_s) < DAY_S)
+        .then(|| format!("; {} set its registration at {since}", entry.meta.actor))
+}
+
+/// A time as findings write it.
+fn instant(seconds: u64) -> impl std::fmt::Display {
+    // The last moment that can be written so.
+    let seconds = seconds.min(253_402_300_799);
+    humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + Duration::from_secs(seconds))
+}
+
+fn of_one(noticed: &Noticed, agent: &AgentActivity, now: u64) -> FindingSpec {
+    let mut what = noticed.signal.describe();
+    // Writing to a string does not fail.
+    if let Some((audience, percent)) = &noticed.mostly {
+        let _ = write!(what, "; {percent} % were for {audience}");
+    }
+    let is_new = |first: u64| {
+        now.saturating_sub(first) < DAY_S && first.saturating_sub(agent.first) >= DAY_S
+    };
+    let mut networks = agent.of(Kind::Network).filter(|used| is_new(used.first));
+    if let Some(used) = networks.next() {
+        let since = instant(used.first);
+        let _ = write!(what, "; it called from {} since {since}", used.thing.name);
+    }
+    let mut end = what.len().min(MAX_FINDING_BYTES);
+    while !what.is_char_boundary(end) {
+        end -= 1;
+    }
+    what.truncate(end);
+    let is_pace = matches!(noticed.signal, Signal::Pace { .. });
+    let is_alert = noticed.signal.level() == Level::Alert;
+    FindingSpec {
+        agent: Some(noticed.agent.clone()),
+        signal: noticed.signal.name().into(),
+        is_alert,
+        what: what.into(),
+        strength: noticed.signal.strength(),
+        slow: (is_pace && is_alert).then(|| Slowing {
+            tokens: agent.pace.busiest(Span::Minutes).max(LEAST_TOKENS),
+            lasts_ms: SLOWED_FOR.as_millis() as u64,
+        }),
+        hold: false,
+    }
+}
+
+fn of_many(signal: &Signal, agents: usize) -> FindingSpec {
+    let what = format!(
+        "{agents} agents did so within ten minutes: the cause is probably theirs together, such as a release; one of them {}",
+        signal.describe()
+    );
+    FindingSpec {
+        agent: None,
+        signal: signal.name().into(),
+        is_alert: true,
+        what: what.into(),
+        strength: agents as u64,
+        slow: None,
+        hold: false,
+    }
+}
+
+pub(crate) async fn propose(consensus: &Consensus, spec: FindingSpec) {
+    let Ok(request) = consensus.new_request() else {
+        return;
+    };
+    let proposal = Proposal {
+        command: Command::RaiseFinding(spec),
+        actor: Actor::Node(consensus.node()),
+        evidence: Evidence::Nothing,
+        authorised_at: consensus.view().revision(),
+        reason: "noticed".to_owned(),
+        request,
+        retried: false,
+        awaited: false,
+    };
+    let why = match consensus.propose(proposal, PROPOSAL_WAIT).await {
+        Ok(outcome) => outcome.verdict.err().map(|rejection| rejection.to_string()),
+        Err(error) => Some(error.to_string()),
+    };
+    if let Some(why) = why {
+        warn!(
+            why,
+            "what an agent did was noticed, and not raised as a finding"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn noticed(agent: usize) -> Noticed {
+        Noticed {
+            agent: format!("spiffe://example.org/{agent}").parse().unwrap(),
+            signal: Signal::Pace {
+                span: Span::Hour,
+                minted: 900,
+                busiest: 100,
+                level: Level::Alert,
+            },
+            mostly: Some(("https://ledger.example".into(), 97)),
+        }
+    }
+
+    #[test]
+    fn a_few_agents_are_a_finding_each_and_many_are_one() {
+        let (mut judge, known) = (Detector::default(), AgentsActivity::default());
+        let few = judge.specs(
+            &known,
+            (0..3).map(|it| (1_000, noticed(it))).collect(),
+            1_000,
+        );
+        assert_eq!(few.len(), 3);
+        assert_eq!(
+            &*few[0].what,
+            "minted 900 tokens within an hour; the most in four weeks was 100; 97 % were for \
+             https://ledger.example"
+        );
+        assert_eq!(few[0].slow.unwrap().tokens, LEAST_TOKENS);
+        let many = judge.specs(
+            &known,
+            (3..40).map(|it| (1_100, noticed(it))).collect(),
+            1_100,
+        );
+        let [fleet] = &many[..] else {
+            panic!("{many:?}");
+        };
+        assert_eq!(
+            (&fleet.agent, fleet.strength, fleet.slow),
+            (&None, 40, None)
+        );
+    }
+}

@@ -1,0 +1,146 @@
+//! Suspends agents that nobody uses, where the settings have it, and says so a third of the time before.
+
+use std::sync::Arc;
+
+use chancery_activity::Activity;
+use chancery_authority::{AgentRecord, FindingSpec, IDLE, State};
+use chancery_consensus::Consensus;
+use chancery_credential::{SpiffeId, Subject};
+
+use crate::{AgentsActivity, findings::propose};
+
+const LOOK_EVERY_S: u64 = 3_600;
+const DAY_S: u64 = 86_400;
+/// The agents that are read from the state at a time.
+const PAGE: usize = 1_000;
+/// So many agents that will be suspended are one finding.
+const MANY: usize = 20;
+
+/// Looks for agents that nobody uses, while this node leads.
+#[derive(Default)]
+pub(crate) struct IdleAgents {
+    /// When it looked last, seconds since the Unix epoch, and the setting by then.
+    looked: (u64, u64),
+}
+
+impl IdleAgents {
+    /// Looks once an hour, and when the setting was changed. `now`: seconds since the Unix epoch.
+    pub(crate) async fn hold(&mut self, consensus: &Consensus, known: &AgentsActivity, now: u64) {
+        let status = consensus.status();
+        let days = consensus.read_state(|state| state.settings().map_or(0, |it| it.hold_idle_days));
+        let (looked_at, former_days) = self.looked;
+        let is_due = days != former_days || now.saturating_sub(looked_at) >= LOOK_EVERY_S;
+        if days == 0 || status.leader != Some(status.node) || !is_due {
+            return;
+        }
+        self.looked = (now, days);
+        let idle_s = days.saturating_mul(DAY_S);
+        let mut idle = idle(consensus, known, now, idle_s / 3 * 2);
+        consensus.read_state(|state| idle.retain(|it| !state.is_template(&it.agent)));
+        let (over, soon): (Vec<_>, Vec<_>) = idle.into_iter().partition(|it| it.idle_s >= idle_s);
+        let most = consensus.read_state(|state| state.holds_left(state.calendar_ms()));
+        let is_news = |spec: &FindingSpec| {
+            consensus.read_state(|state| state.said_before(spec, state.calendar_ms()).is_none())
+        };
+        for spec in over.iter().map(Idle::held).filter(is_news).take(most) {
+            propose(consensus, spec).await;
+        }
+        let warnings = match soon.len() {
+            0..MANY => soon.iter().map(|it| it.warned(days)).collect(),
+            many => vec![of_many(many, days)],
+        };
+        for spec in warnings.into_iter().filter(is_news) {
+            propose(consensus, spec).await;
+        }
+    }
+}
+
+/// An agent that got no token for so long.
+struct Idle {
+    agent: SpiffeId,
+    idle_s: u64,
+}
+
+impl Idle {
+    fn finding(&self, what: String, hold: bool) -> FindingSpec {
+        FindingSpec {
+            agent: Some(self.agent.clone()),
+            signal: IDLE.into(),
+            is_alert: hold,
+            what: what.into(),
+            strength: 1,
+            slow: None,
+            hold,
+        }
+    }
+
+    fn held(&self) -> FindingSpec {
+        let idle = self.idle_s / DAY_S;
+        self.finding(
+            format!("got no token for {idle} days, and is suspended until somebody resumes it"),
+            true,
+        )
+    }
+
+    fn warned(&self, days: u64) -> FindingSpec {
+        let idle = self.idle_s / DAY_S;
+        self.finding(
+            format!(
+                "got no token for {idle} days, and is suspended after {days}, unless this is closed as safe"
+            ),
+            false,
+        )
+    }
+}
+
+fn of_many(agents: usize, days: u64) -> FindingSpec {
+    let what = format!(
+        "{agents} agents got no token for long, and are suspended after {days} days, a few a day: `chancery activity` lists them"
+    );
+    FindingSpec {
+        agent: None,
+        signal: IDLE.into(),
+        is_alert: false,
+        what: what.into(),
+        strength: agents as u64,
+        slow: None,
+        hold: false,
+    }
+}
+
+/// The agents that are not suspended and got no token for `least_s`.
+fn idle(consensus: &Consensus, known: &AgentsActivity, now: u64, least_s: u64) -> Vec<Idle> {
+    let by = now.saturating_sub(least_s);
+    let since = known.read(Activity::since);
+    let (mut idle, mut after) = (Vec::new(), None);
+    loop {
+        let page = |state: &State| -> Vec<(Arc<AgentRecord>, bool)> {
+            let agents = state.agents_after(after.as_ref()).take(PAGE);
+            let is_held = |agent: &AgentRecord| {
+                let subject = Subject::Agent(agent.id.clone());
+                state.suspended_since(&subject).is_some()
+            };
+            agents.map(|it| (Arc::clone(it), is_held(it))).collect()
+        };
+        let page = consensus.read_state(page);
+        let Some((last, _)) = page.last() else {
+            return idle;
+        };
+        after = Some(last.id.clone());
+        known.read(|table| {
+            for (agent, is_held) in page {
+                let last = table
+                    .agent(&agent.id)
+                    .map_or(0, |known| known.last)
+                    .max(since);
+                // Whoever changed a registration wants it.
+                if !is_held && last <= by && table.was_registered_by(agent.changed_at.0, by) {
+                    idle.push(Idle {
+                        agent: agent.id.clone(),
+                        idle_s: now.saturating_sub(last),
+                    });
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,385 @@
+//! What the agents of the whole cluster did, a few seconds old. Every node reports to all others what it minted and refused,
+//! and all keep the same table. A node that starts, or that missed something, asks another for the whole of it.
+//!
+//! The table is locked for moments only, and by no thread that consensus needs: what other nodes report waits in a queue.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+mod file;
+mod findings;
+mod idle;
+mod messages;
+mod outbox;
+#[cfg(test)]
+mod tests;
+mod unknown_keys;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    net::IpAddr,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use chancery_activity::{Activity, Noticed, Uses};
+use chancery_consensus::{Consensus, SharedActivity};
+use chancery_credential::{KeyThumbprint, NodeNumber, SpiffeId};
+use chancery_machine::SystemClock;
+use chancery_records::Recorder;
+use chancery_revocation::{BootTime, Clock as _};
+use chancery_wire::peer as pb;
+use futures::future::join_all;
+use parking_lot::{Mutex, RwLock};
+use tokio::time::MissedTickBehavior;
+use tracing::{info, warn};
+
+use self::{findings::Detector, idle::IdleAgents, outbox::Outbox, unknown_keys::UnknownKeys};
+
+const REPORT_EVERY: Duration = Duration::from_secs(3);
+/// How long another node has to take the reports, or to give a page of its table.
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// How long a node that asks waits for the table at most.
+const LOCK_LIMIT: Duration = Duration::from_millis(20);
+/// A table is asked for again after so long at the earliest.
+const ASK_EVERY: Duration = Duration::from_secs(300);
+const SAVE_EVERY: Duration = Duration::from_secs(3_600);
+/// Agents that did nothing for so long are forgotten.
+const KEEP_S: u64 = 400 * 86_400;
+/// The agents on a page of the table.
+const PAGE: usize = 500;
+/// The most reports that wait. Of a node whose report is dropped the whole table is asked for.
+const MAX_WAITING: usize = 256;
+
+/// The last report of another node.
+#[derive(Debug, Clone, Copy)]
+struct LastPoll {
+    process: u64,
+    number: u64,
+    at: BootTime,
+    /// One before it is missing here.
+    lacks: bool,
+}
+
+/// What this node knows of agents.
+#[derive(Default)]
+pub struct AgentsActivity {
+    table: RwLock<Activity>,
+    heard: Mutex<BTreeMap<NodeNumber, LastPoll>>,
+    /// This process, and the number of its last report.
+    own: Mutex<(u64, u64)>,
+    /// What other nodes reported since the last look.
+    waiting: Mutex<VecDeque<(NodeNumber, pb::ShareActivityRequest)>>,
+    /// What agents never did before, until the leader has seen it.
+    noticed: Mutex<Vec<Noticed>>,
+    strangers: Mutex<UnknownKeys>,
+    /// The cluster's time at the last look, seconds since the Unix epoch. No single clock can change it much.
+    now: AtomicU64,
+}
+
+impl AgentsActivity {
+    /// Reads the table. Never while the state is locked.
+    pub fn read<T>(&self, read: impl FnOnce(&Activity) -> T) -> T {
+        read(&self.table.read())
+    }
+
+    /// Notes that a key called which nobody has registered.
+    pub fn note_unknown(&self, key: KeyThumbprint, address: IpAddr) {
+        self.strangers.lock().add(key, address);
+    }
+
+    /// Seconds since the Unix epoch.
+    pub fn now(&self) -> u64 {
+        match self.now.load(Ordering::Relaxed) {
+            0 => SystemClock.now().wall,
+            now => now,
+        }
+    }
+
+    /// How long ago another node last reported.
+    pub fn reported(&self, node: NodeNumber) -> Option<Duration> {
+        let heard = self.heard.lock();
+        SystemClock::boot().since(heard.get(&node)?.at)
+    }
+
+    fn take_waiting(&self) {
+        let waiting = std::mem::take(&mut *self.waiting.lock());
+        for (from, report) in waiting {
+            if self.is_new(from, &report) {
+                let uses = report.uses.iter().filter_map(messages::read_uses);
+                self.add(&uses.collect::<Vec<_>>());
+            }
+        }
+    }
+
+    /// Notes a report. Whether it is not in the table yet.
+    fn is_new(&self, from: NodeNumber, report: &pb::ShareActivityRequest) -> bool {
+        let mut heard = self.heard.lock();
+        let known = heard.get(&from).copied();
+        let former = known.filter(|known| known.process == report.process);
+        let last = former.map_or(0, |former| former.number);
+        if report.number <= last {
+            return false;
+        }
+        // What a former process did last is in the node's own table only.
+        let is_another = known.is_some() && former.is_none();
+        let now = LastPoll {
+            process: report.process,
+            number: report.number,
+            at: SystemClock::boot(),
+            lacks: is_another
+                || report.number != last + 1
+                || known.is_some_and(|known| known.lacks),
+        };
+        heard.insert(from, now);
+        true
+    }
+
+    fn add(&self, uses: &[Uses]) {
+        let noticed = self.table.write().add(uses, self.now());
+        self.noticed.lock().extend(noticed);
+    }
+
+    /// Adds what was done since the last look, when the node stops. Others ask for it once the node is back.
+    pub fn add_last(&self, recorder: &Recorder) {
+        self.add(&recorder.take_uses());
+    }
+
+    /// Follows what happens, here and elsewhere. Never returns.
+    pub async fn run(
+        self: Arc<Self>,
+        consensus: Consensus,
+        recorder: Arc<Recorder>,
+        process: u64,
+        directory: PathBuf,
+    ) {
+        self.load(&directory).await;
+        let (mut outbox, mut judge) = (Outbox::new(process), Detector::default());
+        let mut unused = IdleAgents::default();
+        let mut interval = tokio::time::interval(REPORT_EVERY);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut saved = SystemClock::boot();
+        let mut asked: BTreeMap<NodeNumber, BootTime> = BTreeMap::new();
+        let mut is_whole = false;
+        loop {
+            interval.tick().await;
+            let now_s = consensus.read_state(chancery_authority::State::calendar_ms) / 1_000;
+            self.now.store(now_s, Ordering::Relaxed);
+            {
+                let revision = consensus.view().revision().0;
+                let mut table = self.table.write();
+                table.known_since(now_s);
+                table.note_revision(now_s, revision);
+            }
+            let mut uses = recorder.take_uses();
+            uses.extend(unknown_keys::former_keys(&self, now_s));
+            self.add(&uses);
+            let peers = consensus.peers();
+            *self.own.lock() = (process, outbox.add(&uses, &peers));
+            self.take_waiting();
+            let noticed = std::mem::take(&mut *self.noticed.lock());
+            judge.raise(&consensus, &self, noticed, now_s).await;
+            unused.hold(&consensus, &self, now_s).await;
+            let sending = outbox.queues().map(|(peer, queue)| async {
+                let all = async {
+                    while let Some(report) = queue.front() {
+                        let report = report.as_ref().clone();
+                        let sent = consensus.share_activity(*peer, report, ANSWER_LIMIT).await;
+                        if sent.is_err() {
+                            return;
+                        }
+                        queue.pop_front();
+                    }
+                };
+                // The rest is sent next time.
+                let _ = tokio::time::timeout(ANSWER_LIMIT, all).await;
+            });
+            join_all(sending).await;
+            let now = SystemClock::boot();
+            for peer in peers {
+                let lacks = (self.heard.lock().get(&peer)).is_some_and(|heard| heard.lacks);
+                let is_due = asked
+                    .get(&peer)
+                    .is_none_or(|at| is_past(*at, now, ASK_EVERY));
+                if (lacks || !is_whole) && is_due {
+                    asked.insert(peer, now);
+                    is_whole |= self.fetch(&consensus, peer).await;
+                }
+            }
+            self.table.write().make_room(now_s);
+            if is_past(saved, now, SAVE_EVERY) {
+                saved = now;
+                self.table
+                    .write()
+                    .forget_before(now_s.saturating_sub(KEEP_S));
+                self.save(&directory).await;
+            }
+        }
+    }
+
+    /// Merges the whole table of another node. Returns whether it came whole.
+    async fn fetch(&self, consensus: &Consensus, peer: NodeNumber) -> bool {
+        let mut after = String::new();
+        loop {
+            let request = pb::ShareActivityRequest {
+                agents_after: Some(after.clone()),
+                ..pb::ShareActivityRequest::default()
+            };
+            let answer = consensus.share_activity(peer, request, ANSWER_LIMIT).await;
+            let Ok(page) = answer else {
+                return false;
+            };
+            if after.is_empty() {
+                self.note_included(peer, &page);
+            }
+            let agents = page.agents.iter().filter_map(messages::read_agent);
+            let (agents, now) = (agents.collect::<Vec<_>>(), self.now());
+            {
+                let mut table = self.table.write();
+                for (id, agent) in agents {
+                    table.merge(id, agent, now);
+                }
+                messages::read_times(page.times.as_ref(), &mut table);
+            }
+            match page.agents.last() {
+                Some(last) if page.more => after.clone_from(&last.agent),
+                last => return last.is_some() || !page.more,
+            }
+        }
+    }
+
+    /// Notes the reports that the table of another node includes: those that come later must not count twice.
+    fn note_included(&self, peer: NodeNumber, page: &pb::ShareActivityResponse) {
+        let mut heard = self.heard.lock();
+        for report in &page.heard {
+            // It does not name itself.
+            let node = match report.node {
+                0 => peer,
+                number => NodeNumber(number),
+            };
+            let included = LastPoll {
+                process: report.process,
+                number: report.number,
+                at: SystemClock::boot(),
+                lacks: false,
+            };
+            let known = heard.entry(node).or_insert(included);
+            if known.process == report.process && known.number < report.number {
+                known.number = report.number;
+            }
+            if node == peer {
+                known.lacks = false;
+            }
+        }
+    }
+
+    fn page(&self, after: Option<&SpiffeId>) -> pb::ShareActivityResponse {
+        let busy = pb::ShareActivityResponse {
+            more: true,
+            ..pb::ShareActivityResponse::default()
+        };
+        let Some(table) = self.table.try_read_for(LOCK_LIMIT) else {
+            return busy;
+        };
+        let mut agents = table.after(after);
+        let page = agents.by_ref().take(PAGE);
+        pb::ShareActivityResponse {
+            agents: page.map(|(id, agent)| messages::agent(id, agent)).collect(),
+            more: agents.next().is_some(),
+            heard: self.reports(),
+            times: after.is_none().then(|| messages::times(&table)),
+        }
+    }
+
+    /// The reports that the table includes. This node's own are named when they are sent.
+    fn reports(&self) -> Vec<pb::ActivityReport> {
+        let heard = self.heard.lock();
+        let others = heard.iter().map(|(node, heard)| pb::ActivityReport {
+            node: node.0,
+            process: heard.process,
+            number: heard.number,
+        });
+        others.collect()
+    }
+
+    async fn load(self: &Arc<Self>, directory: &Path) {
+        let directory = directory.to_owned();
+        let loaded = tokio::task::spawn_blocking(move || file::load(&directory)).await;
+        let saved = match loaded {
+            Ok(Ok(saved)) => saved,
+            Ok(Err(error)) => {
+                warn!(%error, "what agents did before cannot be read; other nodes are asked");
+                return;
+            }
+            Err(_) => return,
+        };
+        info!(
+            agents = saved.agents.len(),
+            "what agents did before is known"
+        );
+        let now = SystemClock.now().wall;
+        let mut table = self.table.write();
+        messages::read_times(saved.times.as_ref(), &mut table);
+        for (id, agent) in saved.agents {
+            table.merge(id, agent, now);
+        }
+    }
+
+    /// Writes the table to the disk.
+    pub async fn save(self: &Arc<Self>, directory: &Path) {
+        let (own, directory) = (Arc::clone(self), directory.to_owned());
+        let saving = tokio::task::spawn_blocking(move || {
+            let times = own.read(messages::times);
+            file::save(&directory, &times, &mut |after| {
+                own.read(|table| {
+                    let page = table.after(after).take(PAGE);
+                    page.map(|(id, agent)| (id.clone(), messages::agent(id, agent)))
+                        .collect()
+                })
+            })
+        });
+        if let Ok(Err(error)) = saving.await {
+            warn!(%error, "what agents did cannot be saved; other nodes know it");
+        }
+    }
+}
+
+impl SharedActivity for AgentsActivity {
+    fn share(
+        &self,
+        from: NodeNumber,
+        request: pb::ShareActivityRequest,
+    ) -> pb::ShareActivityResponse {
+        let mut answer = match request.agents_after.as_deref() {
+            None => pb::ShareActivityResponse::default(),
+            Some("") => self.page(None),
+            // An id that is none is after all.
+            Some(after) => (after.parse().ok())
+                .map(|after| self.page(Some(&after)))
+                .unwrap_or_default(),
+        };
+        if !answer.agents.is_empty() {
+            let (process, number) = *self.own.lock();
+            answer.heard.push(pb::ActivityReport {
+                node: 0,
+                process,
+                number,
+            });
+        }
+        if request.number != 0 {
+            let mut waiting = self.waiting.lock();
+            if waiting.len() < MAX_WAITING {
+                waiting.push_back((from, request));
+            }
+        }
+        answer
+    }
+}
+
+fn is_past(at: BootTime, now: BootTime, span: Duration) -> bool {
+    now.since(at).unwrap_or_default() >= span
+}

@@ -1,0 +1,89 @@
+//! Keys that are not registered, and call. Some were an agent's once: whoever still has one should not.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use chancery_activity::{Activity, Kind, Thing, Uses};
+use chancery_credential::{KeyThumbprint, SpiffeId};
+use chancery_records::Network;
+
+use crate::AgentsActivity;
+
+/// The most keys that wait to be looked up. What calls again is noted again.
+const MAX_WAITING: usize = 256;
+/// The most keys that are remembered.
+const MAX_LOOKED_UP: usize = 10_000;
+/// A key is looked up again after so long.
+const AGAIN_S: u64 = 600;
+/// The agents that are searched while the table is locked.
+const PAGE: usize = 1_000;
+
+#[derive(Default)]
+pub(crate) struct UnknownKeys {
+    waiting: BTreeMap<KeyThumbprint, IpAddr>,
+    /// When each was looked up last, seconds since the Unix epoch.
+    looked_up: BTreeMap<KeyThumbprint, u64>,
+}
+
+impl UnknownKeys {
+    pub(crate) fn add(&mut self, key: KeyThumbprint, address: IpAddr) {
+        if self.waiting.len() < MAX_WAITING {
+            self.waiting.insert(key, address);
+        }
+    }
+
+    /// The keys to look up. `now`: seconds since the Unix epoch.
+    fn take(&mut self, now: u64) -> BTreeMap<Thing, IpAddr> {
+        if self.looked_up.len() > MAX_LOOKED_UP {
+            self.looked_up.clear();
+        }
+        let mut waiting = std::mem::take(&mut self.waiting);
+        waiting.retain(|key, _| {
+            let last = self.looked_up.get(key);
+            last.is_none_or(|last| now.saturating_sub(*last) >= AGAIN_S)
+        });
+        (self.looked_up).extend(waiting.keys().map(|key| (*key, now)));
+        let things = waiting.into_iter().map(|(key, address)| {
+            let name = key.to_string().into();
+            let kind = Kind::Key;
+            (Thing { kind, name }, address)
+        });
+        things.collect()
+    }
+}
+
+/// What there is to report of former keys. `now`: seconds since the Unix epoch.
+pub(crate) fn former_keys(known: &AgentsActivity, now: u64) -> Vec<Uses> {
+    let keys = known.strangers.lock().take(now);
+    let mut all = Vec::new();
+    let mut after = None;
+    while !keys.is_empty() {
+        let (found, last) = known.read(|table| search(table, after.as_ref(), &keys, now));
+        all.extend(found);
+        if last.is_none() {
+            break;
+        }
+        after = last;
+    }
+    all
+}
+
+/// Searches a page of the table. Returns its last agent, too.
+fn search(
+    table: &Activity,
+    after: Option<&SpiffeId>,
+    keys: &BTreeMap<Thing, IpAddr>,
+    now: u64,
+) -> (Vec<Uses>, Option<SpiffeId>) {
+    let mut last = None;
+    let mut found = Vec::new();
+    for (id, agent) in table.after(after).take(PAGE) {
+        last = Some(id);
+        for used in agent.of(Kind::Key) {
+            if let Some(address) = keys.get(&used.thing) {
+                let network = Network::of(*address).to_string().into();
+                found.push(Uses::by_former_key(id.clone(), network, now));
+            }
+        }
+    }
+    (found, last.cloned())
+}

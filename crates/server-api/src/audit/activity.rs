@@ -1,0 +1,209 @@
+//! `ActivityService`: what agents did lately.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use chancery_activity::{Activity, AgentActivity, Kind, Span, Thing};
+use chancery_authority::{AgentRecord, State};
+use chancery_credential::{Grant, OwnerName, SpiffeId};
+use chancery_records::GrantUsed;
+use chancery_server_activity::AgentsActivity;
+use chancery_server_listener::{caller::QuotaKey, scheduler::FairScheduler};
+use chancery_server_replica::{Replica, parse};
+use chancery_wire::v1::{self, activity_service_server::ActivityService};
+use tonic::{Request, Response, Status};
+
+use crate::{
+    page::{self, PAGE_BYTES},
+    split,
+};
+
+/// The agents on a page that are looked at, whether or not they are listed.
+const MAX_LOOKED_AT: usize = 1_000;
+
+/// The `ActivityService` of a node.
+pub(crate) struct Activities {
+    pub replica: Replica,
+    pub scheduler: FairScheduler,
+    pub activity: Arc<AgentsActivity>,
+}
+
+/// An agent, and the things of its registration that it can use.
+struct Registered {
+    record: Arc<AgentRecord>,
+    held: Vec<Thing>,
+}
+
+#[tonic::async_trait]
+impl ActivityService for Activities {
+    async fn list(
+        &self,
+        request: Request<v1::ListActivityRequest>,
+    ) -> Result<Response<v1::ListActivityResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let size = parse::page_size(message.page_size)?;
+        let one: Option<SpiffeId> = optional("agent", &message.agent)?;
+        let owner: Option<OwnerName> = optional("owner", &message.owner)?;
+        let after: Option<SpiffeId> = optional("page_token", &message.page_token)?;
+        let unused_s = match message.unused_for {
+            Some(span) => Duration::try_from(span)
+                .map_err(|error| parse::invalid("unused_for", error))?
+                .as_secs(),
+            None => 0,
+        };
+        let now = self.activity.now();
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let is_listed = |record: &Arc<AgentRecord>| {
+            (owner.as_ref()).is_none_or(|owner| record.terms.owners.contains(owner))
+        };
+        // They are looked at when the state is not locked any more, so a page may be short.
+        let size = if unused_s == 0 { size } else { MAX_LOOKED_AT };
+        let name = |record: &Arc<AgentRecord>| record.id.to_string();
+        let find = |state: &State| match &one {
+            Some(id) => page::find(state.agent(id).cloned().into_iter(), size, is_listed, name)
+                .map(|record| Registered {
+                    held: held(state, &record),
+                    record,
+                }),
+            None => {
+                let records = state.agents_after(after.as_ref()).cloned();
+                page::find(records, size, is_listed, name).map(|record| Registered {
+                    record,
+                    held: Vec::new(),
+                })
+            }
+        };
+        let (found, revision) = self.replica.read_state(find).await?;
+        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let name = |agent: &Registered| agent.record.id.to_string();
+        let entry = |agent: &Registered| self.entry(agent, one.is_some(), now);
+        let (mut agents, next_page_token) = found.page(PAGE_BYTES, name, entry);
+        let since = self.activity.read(Activity::since);
+        // An agent that was registered since then is new, and not unused.
+        let by = now.saturating_sub(unused_s);
+        agents.retain(|agent| {
+            let is_older = |table: &Activity| table.was_registered_by(agent.registered_at, by);
+            let last = agent.last_at.unwrap_or(0).max(since);
+            unused_s == 0 || last <= by && self.activity.read(is_older)
+        });
+        Ok(Response::new(v1::ListActivityResponse {
+            consistency_token: self.replica.token_for(revision),
+            agents,
+            next_page_token,
+            nodes: self.nodes(),
+            known_since: since,
+        }))
+    }
+}
+
+impl Activities {
+    fn entry(&self, agent: &Registered, has_uses: bool, now: u64) -> v1::AgentActivity {
+        let known = self
+            .activity
+            .read(|table| table.agent(&agent.record.id).cloned());
+        let known = known.unwrap_or_default();
+        let at = |seconds: u64| (seconds != 0).then_some(seconds);
+        v1::AgentActivity {
+            agent: agent.record.id.to_string(),
+            owners: (agent.record.terms.owners.iter())
+                .map(ToString::to_string)
+                .collect(),
+            registered_at: agent.record.registered_at.0,
+            last_at: at(known.last),
+            known_since: at(known.first),
+            minted_hour: known.pace.present(Span::Hour, now),
+            minted_day: known.pace.present(Span::Day, now),
+            busiest_hour: known.pace.busiest(Span::Hour),
+            busiest_day: known.pace.busiest(Span::Day),
+            refused: known.refused,
+            changed_by: (self.activity)
+                .read(|table| table.reached_by(agent.record.changed_at.0))
+                .filter(|_| has_uses),
+            uses: match has_uses {
+                true => uses(&known, &agent.held),
+                false => Vec::new(),
+            },
+        }
+    }
+
+    fn nodes(&self) -> Vec<v1::ReportingNode> {
+        let own = self.replica.consensus.node();
+        let members = self.replica.consensus.read_state(|state| {
+            let members = state
+                .nodes()
+                .filter(|node| node.stands() && node.number != own);
+            members.cloned().collect::<Vec<_>>()
+        });
+        let reported = |number| {
+            let ago = self.activity.reported(number)?;
+            u64::try_from(ago.as_millis()).ok()
+        };
+        let node = members.into_iter().map(|node| v1::ReportingNode {
+            number: node.number.0,
+            name: node.name.to_string(),
+            reported_ms: reported(node.number),
+        });
+        node.collect()
+    }
+}
+
+/// The keys and grants of a registration, under the names by which they are counted.
+fn held(state: &State, record: &AgentRecord) -> Vec<Thing> {
+    let grant = |set: Option<_>, grant: &Grant| Thing {
+        kind: Kind::Grant,
+        name: GrantUsed {
+            set,
+            audience: grant.audience.clone(),
+        }
+        .to_string()
+        .into(),
+    };
+    let own = record.terms.grants.iter().map(|it| grant(None, it));
+    let sets = record.terms.grant_sets.iter();
+    let shared = sets
+        .filter_map(|name| state.grant_set(name))
+        .flat_map(|set| {
+            let name = Some(set.name.clone());
+            set.grants.iter().map(move |it| grant(name.clone(), it))
+        });
+    let keys = record.keys.iter().map(|key| Thing {
+        kind: Kind::Key,
+        name: key.to_string().into(),
+    });
+    own.chain(shared).chain(keys).collect()
+}
+
+/// What an agent used, and what it holds and never used.
+fn uses(known: &AgentActivity, held: &[Thing]) -> Vec<v1::AgentUse> {
+    let mut uses: BTreeMap<&Thing, v1::AgentUse> = BTreeMap::new();
+    let entry = |thing: &Thing| v1::AgentUse {
+        kind: thing.kind.as_str().to_owned(),
+        name: thing.name.to_string(),
+        held: held.contains(thing),
+        ..v1::AgentUse::default()
+    };
+    for thing in held {
+        uses.insert(thing, entry(thing));
+    }
+    for used in &known.uses {
+        let entry = uses
+            .entry(&used.thing)
+            .or_insert_with(|| entry(&used.thing));
+        entry.first_at = Some(used.first);
+        entry.last_at = Some(used.last);
+        entry.minted = used.minted;
+    }
+    uses.into_values().collect()
+}
+
+fn optional<T>(field: &'static str, text: &str) -> Result<Option<T>, Status>
+where
+    T: std::str::FromStr,
+    T::Err: std::fmt::Display,
+{
+    match text {
+        "" => Ok(None),
+        text => parse::field(field, text).map(Some),
+    }
+}

@@ -1,0 +1,110 @@
+//! `FindingService`: what agents never did before.
+
+use std::{sync::Arc, time::Duration};
+
+use chancery_activity::Span;
+use chancery_authority::{Command, FindingRecord, Slowing, State};
+use chancery_credential::{Revision, SpiffeId};
+use chancery_server_activity::AgentsActivity;
+use chancery_server_replica::{Replica, parse};
+use chancery_wire::v1::{self, finding_service_server::FindingService};
+use tonic::{Request, Response, Status};
+
+use crate::split;
+
+const SLOWED_FOR: Duration = Duration::from_secs(3_600);
+/// An agent that is slowed to its usual pace may always mint so many tokens within five minutes.
+const LEAST_TOKENS: u64 = 10;
+
+/// The `FindingService` of a node.
+pub(crate) struct Findings {
+    pub replica: Replica,
+    pub activity: Arc<AgentsActivity>,
+}
+
+#[tonic::async_trait]
+impl FindingService for Findings {
+    async fn list(
+        &self,
+        request: Request<v1::ListFindingsRequest>,
+    ) -> Result<Response<v1::ListFindingsResponse>, Status> {
+        let message = request.into_inner();
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let list = |state: &State| {
+            let newest = state.findings().rev();
+            let wanted = newest.filter(|finding| message.closed || finding.closed.is_none());
+            wanted.cloned().collect::<Vec<_>>()
+        };
+        let (findings, revision) = self.replica.read_state(list).await?;
+        Ok(Response::new(v1::ListFindingsResponse {
+            consistency_token: self.replica.token_for(revision),
+            findings: findings.iter().map(|finding| entry(finding)).collect(),
+        }))
+    }
+
+    async fn close(
+        &self,
+        request: Request<v1::CloseFindingRequest>,
+    ) -> Result<Response<v1::CloseFindingResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let command = Command::CloseFinding {
+            number: Revision(message.number),
+            safe: message.safe,
+        };
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::CloseFindingResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn slow(
+        &self,
+        request: Request<v1::SlowAgentRequest>,
+    ) -> Result<Response<v1::SlowAgentResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let agent: SpiffeId = parse::field("agent", &message.agent)?;
+        let lasts = match message.lasts {
+            Some(lasts) => {
+                Duration::try_from(lasts).map_err(|error| parse::invalid("lasts", error))?
+            }
+            None => SLOWED_FOR,
+        };
+        let tokens = match message.tokens {
+            0 => self.activity.read(|table| {
+                let known = table.agent(&agent);
+                let usual = known.map_or(0, |agent| agent.pace.busiest(Span::Minutes));
+                usual.max(LEAST_TOKENS)
+            }),
+            tokens => tokens,
+        };
+        let slow = Slowing {
+            tokens,
+            lasts_ms: u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX),
+        };
+        let command = Command::SlowAgent { agent, slow };
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::SlowAgentResponse {
+            committed: Some(self.replica.committed(&done)),
+            tokens,
+        }))
+    }
+}
+
+fn entry(finding: &FindingRecord) -> v1::Finding {
+    v1::Finding {
+        number: finding.number.0,
+        agent: (finding.agent.as_ref()).map_or_else(String::new, ToString::to_string),
+        signal: finding.signal.to_string(),
+        alert: finding.is_alert,
+        what: finding.what.to_string(),
+        raised_ms: finding.raised_ms,
+        slowed_to: finding.slowed.map(|slowed| slowed.tokens),
+        slowed_until_ms: finding.slowed.map(|slowed| slowed.until_ms),
+        closed_ms: finding.closed.map(|closed| closed.at_ms),
+        safe: finding.closed.is_some_and(|closed| closed.safe),
+    }
+}

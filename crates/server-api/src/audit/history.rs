@@ -1,0 +1,219 @@
+//! `HistoryService`: which commands were requested, and by which callers.
+
+use std::{sync::Arc, time::Duration};
+
+use chancery_authority::Command;
+use chancery_consensus::{HistoryEntry, HistoryQuery};
+use chancery_credential::{NodeNumber, Revision};
+use chancery_server_listener::{
+    caller::{Identity, QuotaKey, QuotaSlot, Refusal, Tally, refuse},
+    scheduler::FairScheduler,
+};
+use chancery_server_replica::{Replica, parse};
+use chancery_wire::{
+    reasons,
+    v1::{self, history_service_server::HistoryService},
+};
+use tonic::{Code, Request, Response, Status};
+
+use super::history_filter;
+use crate::split;
+
+/// The most pages that are read, or wait to be read, for one principal at a time: no principal
+/// alone keeps the others waiting.
+const PER_PRINCIPAL: u32 = 2;
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The `HistoryService` of a node.
+pub(crate) struct Histories {
+    replica: Replica,
+    scheduler: FairScheduler,
+    readers: Readers,
+}
+
+impl Histories {
+    pub(crate) fn new(replica: Replica, scheduler: FairScheduler) -> Self {
+        Self {
+            replica,
+            scheduler,
+            readers: Readers(Tally::new()),
+        }
+    }
+}
+
+/// The slots for reading the history, counted by principal.
+struct Readers(Arc<Tally>);
+
+impl Readers {
+    /// A slot for `reader`.
+    fn slot(&self, reader: &Identity) -> Result<QuotaSlot, Status> {
+        self.0
+            .take(QuotaKey::of(reader), PER_PRINCIPAL)
+            .map_err(|_| {
+                Refusal::new(
+                    Code::ResourceExhausted,
+                    reasons::HISTORY_BUSY,
+                    format!(
+                        "this node already reads {PER_PRINCIPAL} history pages for this caller"
+                    ),
+                    "request one page after another, or use another node",
+                )
+                .retry_after(RETRY_AFTER)
+                .into()
+            })
+    }
+}
+
+#[tonic::async_trait]
+impl HistoryService for Histories {
+    async fn list(
+        &self,
+        request: Request<v1::ListHistoryRequest>,
+    ) -> Result<Response<v1::ListHistoryResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let query = query(&message)?;
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        // Fails when this node's state is not recent. The history that is read next is at least as
+        // new.
+        self.replica.read(|| ())?;
+        let _slot = self.readers.slot(&caller.identity)?;
+        let page = self
+            .replica
+            .consensus
+            .history(query)
+            .await
+            .map_err(|error| {
+                refuse(
+                    Code::Unavailable,
+                    "HISTORY_UNREADABLE",
+                    format!("this node's history cannot be read: {error}"),
+                    "use another node; an operator has to check this one",
+                )
+            })?;
+        // The caller was authorized by this node's state, and the newest entries are those of this
+        // state: it still has to be recent.
+        let ((), current) = self.replica.read(|| ())?;
+        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        Ok(Response::new(v1::ListHistoryResponse {
+            consistency_token: self.replica.token_for(current.revision),
+            entries: page.entries.iter().map(entry).collect(),
+            next_page_token: page
+                .next
+                .map(|revision| revision.0.to_string())
+                .unwrap_or_default(),
+        }))
+    }
+}
+
+fn query(message: &v1::ListHistoryRequest) -> Result<HistoryQuery, Status> {
+    let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let before = match message.page_token.as_str() {
+        "" => None,
+        token => {
+            let why = "it is not from an answer of this service";
+            let revision = token
+                .parse()
+                .map_err(|_| parse::invalid("page_token", why))?;
+            Some(Revision(revision))
+        }
+    };
+    history_filter::check(message)?;
+    Ok(HistoryQuery {
+        actor: non_empty(&message.actor),
+        about: non_empty(&message.about),
+        via: (message.via != 0).then_some(NodeNumber(message.via)),
+        command: non_empty(&message.command),
+        since_ms: message.since_ms,
+        until_ms: (message.until_ms != 0).then_some(message.until_ms),
+        before,
+        most: parse::page_size(message.page_size)?,
+    })
+}
+
+fn entry(entry: &HistoryEntry) -> v1::HistoryEntry {
+    let HistoryEntry {
+        revision,
+        log_time_ms: _,
+        ahead_ms: _,
+        command,
+        named,
+        meta,
+        verdict,
+        decided_at,
+    } = entry;
+    let rejection = match verdict {
+        Ok(answer) => answer.pending(),
+        Err(rejection) => Some(rejection.clone()),
+    };
+    v1::HistoryEntry {
+        revision: revision.0,
+        log_time_ms: entry.time_ms(),
+        actor: meta.actor.to_string(),
+        key_thumbprint: meta
+            .evidence
+            .key()
+            .map(|key| key.to_string())
+            .unwrap_or_default(),
+        via: meta.via.0,
+        request_id: Some(v1::RequestId {
+            time_ms: meta.request.time_ms,
+            random: meta.request.random.to_vec(),
+        }),
+        reason: meta.reason.clone(),
+        command: command.name().to_owned(),
+        about: command.about().into_iter().chain(named.clone()).collect(),
+        details: command.details(),
+        done: rejection.is_none(),
+        rejection: (rejection.as_ref())
+            .map(|it| it.code().to_owned())
+            .unwrap_or_default(),
+        rejection_message: rejection.map_or_else(String::new, |it| it.to_string()),
+        decided_at: decided_at.0,
+        records_head: match command {
+            Command::NoteRecords(head) => Some(v1::RecordsHead {
+                node: head.node.0,
+                segment: head.segment,
+                length: head.length,
+                records: head.records,
+                hash: head.hash.to_vec(),
+                lineage_generation: head.lineage.generation,
+                lineage_random: head.lineage.random,
+                sums: head.sums.map(|sums| v1::SumsHead {
+                    file: sums.file,
+                    hash: sums.hash.to_vec(),
+                }),
+            }),
+            _ => None,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tonic_types::StatusExt;
+
+    fn service(name: &str) -> Identity {
+        Identity::Service {
+            name: name.parse().unwrap(),
+        }
+    }
+
+    #[test]
+    fn a_principal_that_reads_much_leaves_slots_to_others() {
+        let readers = Readers(Tally::new());
+        let slot = |name: &str| readers.slot(&service(name));
+        let mut held: Vec<_> = (0..PER_PRINCIPAL)
+            .map(|_| slot("greedy").unwrap())
+            .collect();
+        let status = slot("greedy").err().unwrap();
+        assert_eq!(status.code(), Code::ResourceExhausted);
+        let details = status.get_error_details();
+        assert_eq!(details.error_info().unwrap().reason, "HISTORY_BUSY");
+        assert!(slot("another").is_ok());
+        drop(held.pop());
+        assert!(slot("greedy").is_ok());
+    }
+}

@@ -1,0 +1,199 @@
+//! `ProofService`: checkpoints of the heads' tree, and proofs that a head has a mint.
+
+use std::{io, sync::Arc, time::Duration};
+
+use chancery_authority::{RECORDS_HEADS_SINCE, State};
+use chancery_credential::TokenId;
+use chancery_records::Recorder;
+use chancery_server_listener::caller::{Refusal, refuse};
+use chancery_server_minting::{
+    checkpoint_key::CheckpointKey,
+    log_heads::{LogHeads, Urgency},
+};
+use chancery_server_replica::{Replica, parse};
+use chancery_transparency::{Checkpoint, Hash, TreeHead, origin};
+use chancery_wire::v1::{self, proof_service_server::ProofService};
+use tokio::sync::Semaphore;
+use tonic::{Code, Request, Response, Status};
+
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The `ProofService` of a node.
+pub(crate) struct Proofs {
+    replica: Replica,
+    records: Arc<Recorder>,
+    records_heads: Arc<LogHeads>,
+    checkpoint_key: CheckpointKey,
+    /// A proof reads a segment of records, and has its tree in memory.
+    one_at_a_time: Semaphore,
+}
+
+impl Proofs {
+    pub(crate) fn new(
+        replica: Replica,
+        records: Arc<Recorder>,
+        records_heads: Arc<LogHeads>,
+        checkpoint_key: CheckpointKey,
+    ) -> Self {
+        Self {
+            replica,
+            records,
+            records_heads,
+            checkpoint_key,
+            one_at_a_time: Semaphore::new(1),
+        }
+    }
+}
+
+/// What a checkpoint is made from.
+struct Tree {
+    head: TreeHead,
+    consistency: Vec<Hash>,
+    inclusion: Vec<Hash>,
+}
+
+#[tonic::async_trait]
+impl ProofService for Proofs {
+    async fn get_checkpoint(
+        &self,
+        request: Request<v1::GetCheckpointRequest>,
+    ) -> Result<Response<v1::GetCheckpointResponse>, Status> {
+        let message = request.into_inner();
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let ((), current) = self.replica.read(|| ())?;
+        let read = self.replica.consensus.heads(move |tree, _| {
+            let all = tree.size()?;
+            let size = if message.size == 0 { all } else { message.size };
+            let asked = [
+                message.extends,
+                message.head.map_or(0, |head| head.saturating_add(1)),
+            ];
+            if size > all || asked.iter().any(|asked| *asked > size) {
+                return Ok(Err(all));
+            }
+            Ok(Ok(Tree {
+                head: tree.head(size)?,
+                consistency: tree.consistency(message.extends, size)?,
+                inclusion: match message.head {
+                    Some(head) => tree.inclusion(head, size)?,
+                    None => Vec::new(),
+                },
+            }))
+        });
+        let tree = read.await.map_err(|error| unreadable(&error))?;
+        let tree = tree.map_err(|all| {
+            refuse(
+                Code::OutOfRange,
+                "LOG_SHORTER",
+                format!("the log has {all} heads at this node, and more were asked for"),
+                "if a checkpoint with more was signed by this cluster, its past was rewritten: keep that checkpoint",
+            )
+        })?;
+        let settings = self.replica.consensus.directory().settings();
+        let trust_domain = settings.map(|settings| settings.trust_domain.to_string());
+        let lineage = self.replica.consensus.view().lineage();
+        let checkpoint = Checkpoint {
+            origin: origin(&trust_domain.unwrap_or_default(), lineage),
+            tree: tree.head,
+        };
+        let signed = self.checkpoint_key.sign(&checkpoint);
+        let (note, key) = signed.ok_or_else(|| {
+            let why = "the name of this trust domain cannot stand in a signed note";
+            refuse(Code::Unimplemented, "LOG_UNNAMED", why, "")
+        })?;
+        let path = |path: Vec<Hash>| path.into_iter().map(|hash| hash.to_vec()).collect();
+        Ok(Response::new(v1::GetCheckpointResponse {
+            consistency_token: self.replica.token_for(current.revision),
+            checkpoint: note.to_string(),
+            key: key.to_string(),
+            consistency: path(tree.consistency),
+            inclusion: path(tree.inclusion),
+        }))
+    }
+
+    async fn prove_mint(
+        &self,
+        request: Request<v1::ProveMintRequest>,
+    ) -> Result<Response<v1::ProveMintResponse>, Status> {
+        let token: TokenId = parse::field("token_id", &request.into_inner().token_id)?;
+        self.replica.read(|| ())?;
+        if self.replica.consensus.read_state(State::version) < RECORDS_HEADS_SINCE {
+            return Err(refuse(
+                Code::FailedPrecondition,
+                "VERSION_TOO_LOW",
+                format!("mints are proved from cluster version {RECORDS_HEADS_SINCE} on"),
+                "upgrade every node, then raise the version with `chancery cluster upgrade`",
+            ));
+        }
+        let _turn = self.one_at_a_time.try_acquire().map_err(|_| {
+            Status::from(
+                Refusal::new(
+                    Code::ResourceExhausted,
+                    "PROOFS_BUSY",
+                    "this node is proving another mint",
+                    "ask again",
+                )
+                .retry_after(RETRY_AFTER),
+            )
+        })?;
+        // The token may be a moment old.
+        let synced = self.records.synced().await;
+        synced.map_err(|error| not_noted(&error.to_string()))?;
+        let noted = self.records_heads.note(Urgency::Awaited).await;
+        noted.map_err(|error| not_noted(&error))?;
+        let node = self.replica.consensus.node();
+        let directory = self.records_heads.directory().to_owned();
+        let read = self.replica.consensus.heads(move |tree, is_wanted| {
+            let issuer = token.issuer().0;
+            let (mut places, mut heads) = (Vec::new(), Vec::new());
+            tree.heads_of(node, |place, head| {
+                let issuers = head.tree.map(|tree| tree.issuers);
+                if issuers.is_some_and(|(lowest, highest)| (lowest..=highest).contains(&issuer)) {
+                    places.push(place);
+                    heads.push(head);
+                }
+                is_wanted()
+            })?;
+            let place = |head: usize| places.get(head).copied().ok_or(io::ErrorKind::NotFound);
+            let text = |head| tree.text(place(head)?);
+            let proved = chancery_records::prove(&directory, &heads, &text, token, is_wanted)?;
+            let proved = proved.map(|(head, proof)| Ok::<_, io::Error>((place(head)?, proof)));
+            proved.transpose()
+        });
+        let proved = read.await.map_err(|error| unreadable(&error))?;
+        let (head, proof) = proved.ok_or_else(|| {
+            refuse(
+                Code::NotFound,
+                "MINT_UNKNOWN",
+                format!("node {node} has no record of this token"),
+                "ask the other nodes; records that are too old were deleted",
+            )
+        })?;
+        let ((), current) = self.replica.read(|| ())?;
+        Ok(Response::new(v1::ProveMintResponse {
+            consistency_token: self.replica.token_for(current.revision),
+            head,
+            proof: serde_json::to_string(&proof).map_err(|error| unreadable(&error.into()))?,
+        }))
+    }
+}
+
+fn unreadable(error: &io::Error) -> Status {
+    refuse(
+        Code::Unavailable,
+        "PROOF_UNREADABLE",
+        format!("this node cannot read what it has to prove: {error}"),
+        "use another node; an operator has to look at this one with `chancery records verify --log`",
+    )
+}
+
+fn not_noted(why: &str) -> Status {
+    refuse(
+        Code::Unavailable,
+        "RECORDS_NOT_NOTED",
+        format!("the newest records are not in the cluster's log yet: {why}"),
+        "ask again in a minute",
+    )
+}

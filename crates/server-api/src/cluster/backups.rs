@@ -1,0 +1,149 @@
+//! `BackupService`: the registry and the history, for a backup.
+
+use std::{io, sync::Arc, time::Duration};
+
+use chancery_consensus::{Export, ExportHead, Row};
+use chancery_server_listener::caller::{Refusal, refuse};
+use chancery_server_replica::Replica;
+use chancery_wire::{
+    reasons,
+    v1::{self, backup_part::Part, backup_service_server::BackupService},
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Request, Response, Status};
+
+/// The form of the backup.
+const FORMAT: u32 = 1;
+/// Parts that wait to be sent, of a mebibyte each.
+const PARTS_AHEAD: usize = 4;
+/// How long the proof may take that this node has every acknowledged change.
+const PROOF_LIMIT: Duration = Duration::from_secs(10);
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// The `BackupService` of a node.
+pub(crate) struct Backups {
+    replica: Replica,
+    /// A copy keeps files on the disk that the node would remove.
+    one_at_a_time: Arc<Semaphore>,
+}
+
+impl Backups {
+    pub(crate) fn new(replica: Replica) -> Self {
+        Self {
+            replica,
+            one_at_a_time: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    fn turn(&self) -> Result<OwnedSemaphorePermit, Status> {
+        let turn = self.one_at_a_time.clone().try_acquire_owned();
+        turn.map_err(|_| {
+            Refusal::new(
+                Code::ResourceExhausted,
+                reasons::BACKUP_BUSY,
+                "this node is giving somebody a backup",
+                "use another node, or wait until that one is complete",
+            )
+            .retry_after(RETRY_AFTER)
+            .into()
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl BackupService for Backups {
+    type CreateStream = ReceiverStream<Result<v1::BackupPart, Status>>;
+
+    async fn create(
+        &self,
+        _: Request<v1::CreateBackupRequest>,
+    ) -> Result<Response<Self::CreateStream>, Status> {
+        let turn = self.turn()?;
+        let consensus = &self.replica.consensus;
+        let proved = consensus.next_proof(PROOF_LIMIT).await;
+        proved.map_err(|unproved| {
+            refuse(
+                Code::Unavailable,
+                reasons::STALE,
+                format!("this node cannot tell whether it has all changes: {unproved}"),
+                "use another node",
+            )
+        })?;
+        let export = consensus.export().await.map_err(|error| {
+            refuse(
+                Code::Unavailable,
+                "BACKUP_UNREADABLE",
+                format!("this node's disk gives no copy: {error}"),
+                "use another node; an operator has to check this one",
+            )
+        })?;
+        let (parts, receiver) = mpsc::channel(PARTS_AHEAD);
+        tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            if let Err(error) = send(export, &parts) {
+                let unreadable = refuse(
+                    Code::Unavailable,
+                    "BACKUP_UNREADABLE",
+                    format!("this node's disk cannot be read: {error}"),
+                    "use another node; an operator has to check this one",
+                );
+                // A caller that hung up hears of nothing.
+                let _ = parts.blocking_send(Err(unreadable));
+            }
+        });
+        Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+}
+
+/// Sends a copy as long as the caller takes it.
+fn send(
+    mut export: Export,
+    parts: &mpsc::Sender<Result<v1::BackupPart, Status>>,
+) -> io::Result<()> {
+    let send = |part| {
+        let part = v1::BackupPart { part: Some(part) };
+        parts.blocking_send(Ok(part)).is_ok()
+    };
+    if !send(Part::Head(head(export.head()))) {
+        return Ok(());
+    }
+    loop {
+        let rows = export.next_rows()?;
+        if rows.is_empty() {
+            break;
+        }
+        let rows = rows.into_iter().map(row).collect();
+        if !send(Part::Rows(v1::BackupRows { rows })) {
+            return Ok(());
+        }
+    }
+    let tally = export.tally();
+    send(Part::End(v1::BackupEnd {
+        rows: tally.rows,
+        sha256: tally.digest.to_vec(),
+    }));
+    Ok(())
+}
+
+fn head(head: &ExportHead) -> v1::BackupHead {
+    v1::BackupHead {
+        format: FORMAT,
+        lineage_generation: head.lineage.generation,
+        lineage_random: head.lineage.random,
+        revision: head.revision.0,
+        time_ms: head.time_ms,
+        cluster_version: head.version,
+        next_node: head.next_node,
+        trust_domain: head.trust_domain.clone(),
+        rows: head.rows,
+    }
+}
+
+fn row(row: Row) -> v1::BackupRow {
+    v1::BackupRow {
+        table: u32::from(row.table),
+        key: row.key.into(),
+        value: row.value.into(),
+    }
+}

@@ -1,0 +1,298 @@
+//! Membership changes on behalf of a caller. A change is checked first, so that only possible
+//! changes are recorded; then it is recorded; then it is made. It can be requested again after any
+//! of these steps.
+
+use std::time::Duration;
+
+use chancery_authority::{Command, NodeRecord, Reason, Rejection, Seat};
+use chancery_consensus::{ChangeError, Departure, MembershipChange, Progress};
+use chancery_credential::NodeNumber;
+use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_replica::{Replica, command::rejected};
+use chancery_wire::{reasons, v1};
+use tonic::{Code, Status};
+
+/// How long to wait for a membership change.
+const MEMBERSHIP_WAIT: Duration = Duration::from_secs(10);
+
+/// The parts that every request for a membership change has.
+pub(super) struct MembershipRequest<'a> {
+    pub caller: &'a Caller,
+    pub(crate) meta: Option<v1::CommandMeta>,
+    /// What did not happen when the change is refused, human-readable.
+    pub(super) not_done: &'static str,
+}
+
+/// Changes the cluster's membership.
+pub(crate) struct Membership {
+    pub replica: Replica,
+}
+
+impl Membership {
+    /// Makes a node a voter, a learner or the leader. Returns that node: for a transfer that names
+    /// none, the one that was chosen.
+    pub(super) async fn seat(
+        &self,
+        request: MembershipRequest<'_>,
+        change: MembershipChange,
+        seat: Seat,
+    ) -> Result<NodeNumber, Status> {
+        let MembershipRequest {
+            caller,
+            meta,
+            not_done,
+        } = request;
+        if let MembershipChange::Promote(node)
+        | MembershipChange::Demote(node)
+        | MembershipChange::Transfer(Some(node)) = change
+        {
+            // Checked first: otherwise this would wait for a node that may never vote to catch up.
+            self.check_seat(node, seat).await?;
+        }
+        let expected = self.may_change(change, not_done).await?;
+        let (node, done) = match (expected, change) {
+            (Progress::Possible(node), _) => (node, false),
+            (
+                _,
+                MembershipChange::Promote(node)
+                | MembershipChange::Demote(node)
+                | MembershipChange::Transfer(Some(node)),
+            ) => (node, true),
+            (_, _) => (self.leader(not_done)?, true),
+        };
+        // The record has to include every command that was answered before this request.
+        if done {
+            self.replica.prove().await?;
+        }
+        if done && self.is_recorded(node, seat) {
+            return Ok(node);
+        }
+        let command = Command::SeatNode { node, seat };
+        self.replica.command(caller, meta, command).await?;
+        // An opposite request may have changed the membership since the check. The last command
+        // decides what the membership becomes.
+        let change = match change {
+            MembershipChange::Transfer(None) => MembershipChange::Transfer(Some(node)),
+            change => change,
+        };
+        self.change(change, not_done).await?;
+        Ok(node)
+    }
+
+    /// Whether the record already agrees with this seat. If not, it still has an earlier command
+    /// that was never carried out, and a new command has to replace that.
+    fn is_recorded(&self, node: NodeNumber, seat: Seat) -> bool {
+        let votes = |record: &std::sync::Arc<NodeRecord>| record.votes == (seat != Seat::Learner);
+        (self.replica.consensus).read_state(|state| state.node(node).is_some_and(votes))
+    }
+
+    /// Takes the removal of a node as far as is possible now.
+    pub(super) async fn remove(
+        &self,
+        request: MembershipRequest<'_>,
+        node: NodeNumber,
+        how: Departure,
+    ) -> Result<Progress, Status> {
+        let MembershipRequest {
+            caller,
+            meta,
+            not_done,
+        } = request;
+        let record = self.node_record(node).await?;
+        let change = MembershipChange::Remove(node, how);
+        if record.removed_at.is_some() {
+            return self.change(change, not_done).await;
+        }
+        let bars = how == Departure::Compromised && !record.barred;
+        let begun = record.retiring && !bars;
+        if !begun {
+            self.may_change(change, not_done).await?;
+        }
+        if node == self.replica.consensus.node() {
+            return Err(use_another_node(node));
+        }
+        let reason = meta.as_ref().map(|meta| meta.reason.clone());
+        let wait = meta
+            .as_ref()
+            .map_or(v1::Wait::Unspecified, v1::CommandMeta::wait);
+        // For the further commands of the same request, each under a request id of its own.
+        let next_meta = || {
+            Some(v1::CommandMeta {
+                wait: wait.into(),
+                reason: reason.clone().unwrap_or_default(),
+                ..v1::CommandMeta::default()
+            })
+        };
+        if !begun {
+            self.transfer_leadership_from(node, caller, next_meta())
+                .await?;
+            // The second of the two commands never uses the request id of the first: a retry may
+            // find the first one carried out, and sends the second then.
+            if bars {
+                self.replica
+                    .command(caller, meta.clone(), Command::RevokeNode(node))
+                    .await?;
+            }
+            let meta = match how {
+                Departure::Compromised => next_meta(),
+                Departure::Graceful | Departure::Lost => meta,
+            };
+            if !record.retiring {
+                self.replica
+                    .command(caller, meta, Command::RetireNode(node))
+                    .await?;
+            }
+        }
+        match self.change(change, not_done).await? {
+            Progress::Done => {
+                let key = record.peer_key.thumbprint();
+                let command = Command::RemoveNode { node, key };
+                self.replica.command(caller, next_meta(), command).await?;
+                Ok(Progress::Done)
+            }
+            unfinished => Ok(unfinished),
+        }
+    }
+
+    /// Makes an admitted node a learner, or adopts the new record of a member.
+    pub(super) async fn enrol(
+        &self,
+        node: NodeNumber,
+        not_done: &'static str,
+    ) -> Result<(), Status> {
+        let change = MembershipChange::Enrol(node);
+        self.change(change, not_done).await.map(drop)
+    }
+
+    /// The record of a node.
+    pub(super) async fn node_record(
+        &self,
+        node: NodeNumber,
+    ) -> Result<std::sync::Arc<NodeRecord>, Status> {
+        let find = || (self.replica.consensus).read_state(|state| state.node(node).cloned());
+        let record = self.replica.find(find).await?;
+        record.ok_or_else(|| rejected(&Rejection::new(Reason::NodeUnknown, node)))
+    }
+
+    /// Refuses a seat for which the command would be rejected whatever the membership is.
+    async fn check_seat(&self, node: NodeNumber, seat: Seat) -> Result<(), Status> {
+        let record = self.node_record(node).await?;
+        let refused = |reason| Err(rejected(&Rejection::new(reason, node)));
+        if record.removed_at.is_some() {
+            return refused(Reason::NodeRemoved);
+        }
+        if record.check_only && seat != Seat::Learner {
+            return refused(Reason::CheckOnlyVoter);
+        }
+        Ok(())
+    }
+
+    /// A leader that is removed hands over before anything else: it may stop serving at the next
+    /// step.
+    async fn transfer_leadership_from(
+        &self,
+        node: NodeNumber,
+        caller: &Caller,
+        meta: Option<v1::CommandMeta>,
+    ) -> Result<(), Status> {
+        if self.replica.consensus.status().leader != Some(node) {
+            return Ok(());
+        }
+        let request = MembershipRequest {
+            caller,
+            meta,
+            not_done: "the leadership was not transferred",
+        };
+        let change = MembershipChange::Transfer(None);
+        let handed_over = self.seat(request, change, Seat::Leader).await;
+        handed_over.map(drop).map_err(|status| {
+            refuse(
+                Code::FailedPrecondition,
+                "LEADER_HOLDS_ON",
+                format!(
+                    "node {node} is the leader, and does not hand over: {}",
+                    status.message()
+                ),
+                "stop it, or block its peer address, so that another leader is elected; then \
+                 send the request again",
+            )
+        })
+    }
+
+    /// Whether a member may come back with another key.
+    pub(super) async fn may_enrol(
+        &self,
+        node: NodeNumber,
+        not_done: &'static str,
+    ) -> Result<(), Status> {
+        let change = MembershipChange::Enrol(node);
+        self.may_change(change, not_done).await.map(drop)
+    }
+
+    fn leader(&self, not_done: &'static str) -> Result<NodeNumber, Status> {
+        let leader = self.replica.consensus.status().leader;
+        leader.ok_or_else(|| change_refused(not_done, &ChangeError::NotLeader(None)))
+    }
+
+    async fn may_change(
+        &self,
+        change: MembershipChange,
+        not_done: &'static str,
+    ) -> Result<Progress, Status> {
+        let progress = self
+            .replica
+            .consensus
+            .may_change_membership(change, MEMBERSHIP_WAIT)
+            .await;
+        progress.map_err(|error| change_refused(not_done, &error))
+    }
+
+    async fn change(
+        &self,
+        change: MembershipChange,
+        not_done: &'static str,
+    ) -> Result<Progress, Status> {
+        let changed = self
+            .replica
+            .consensus
+            .change_membership(change, MEMBERSHIP_WAIT)
+            .await;
+        changed.map_err(|error| change_refused(not_done, &error))
+    }
+}
+
+/// A node can carry out its own removal only until it has left.
+fn use_another_node(node: NodeNumber) -> Status {
+    refuse(
+        Code::Unavailable,
+        "ASK_ANOTHER_NODE",
+        format!("node {node} is to be removed, and cannot complete its own removal"),
+        "send the request to another node",
+    )
+}
+
+fn change_refused(not_done: &str, error: &ChangeError) -> Status {
+    let (code, reason, remedy) = match error {
+        ChangeError::Refused(_) => (
+            Code::FailedPrecondition,
+            "MEMBERSHIP_REFUSED",
+            "send the same request again once that is mended",
+        ),
+        ChangeError::NotYet(_) => (
+            Code::FailedPrecondition,
+            reasons::CATCHING_UP,
+            "send the same request again in a moment",
+        ),
+        ChangeError::NotLeader(_) => (
+            Code::Unavailable,
+            "NO_LEADER",
+            "send the same request again, to any node",
+        ),
+        ChangeError::Unknown(_) => (
+            Code::Unavailable,
+            reasons::OUTCOME_UNKNOWN,
+            "send the same request again: it continues where it stopped",
+        ),
+    };
+    refuse(code, reason, format!("{not_done}: {error}"), remedy)
+}

@@ -1,0 +1,502 @@
+//! `ClusterService`: the nodes of the cluster, their state and their membership.
+
+pub(crate) mod backups;
+pub(crate) mod jwks;
+pub(crate) mod keys;
+pub(crate) mod membership;
+pub(crate) mod settings;
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use chancery_admission::{Admission, AdmissionError, NodeKeys};
+use chancery_authority::{Answer, CLUSTER_VERSION, Command, NodeRecord, NodeSpec, Seat, State};
+use chancery_consensus::{
+    Departure, Enforcement, EnforcementState, MembershipChange, Progress, SnapshotProgress, Wait,
+};
+use chancery_credential::{NodeNumber, PeerPublicKey, Revision};
+use chancery_machine::{cpu_time, resident_bytes};
+use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_replica::{Replica, command, enforcement, parse, reason};
+use chancery_wire::v1::{self, cluster_service_server::ClusterService};
+use tonic::{Code, Request, Response, Status};
+
+use self::membership::{Membership, MembershipRequest};
+use crate::{health::NodeStatus, split};
+
+/// The `ClusterService` of a node.
+pub(crate) struct Clusters {
+    pub replica: Replica,
+    pub(crate) membership: Membership,
+    pub status: NodeStatus,
+    /// The node's directory, with its keys and its admission.
+    pub directory: PathBuf,
+}
+
+#[tonic::async_trait]
+impl ClusterService for Clusters {
+    /// Answers even on a node that cannot prove that its state is fresh: that is when operators
+    /// need it. `fresh` and `age_ms` say so.
+    async fn status(
+        &self,
+        request: Request<v1::StatusRequest>,
+    ) -> Result<Response<v1::StatusResponse>, Status> {
+        let message = request.into_inner();
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let raft = self.replica.consensus.status();
+        let health = self.status.health();
+        let settings = self.replica.consensus.directory().settings();
+        let state = self.replica.consensus.read_state(|state| {
+            let nodes = state.nodes().map(|record| node(record, &raft)).collect();
+            (
+                state.version(),
+                state.revision(),
+                state.registry_digest(),
+                state.agent_count(),
+                state.epoch(),
+                nodes,
+            )
+        });
+        let (cluster_version, revision, digest, agents, epoch, nodes) = state;
+        Ok(Response::new(v1::StatusResponse {
+            cluster_version,
+            consistency_token: self.replica.token_for(revision),
+            node: self.replica.consensus.node().0,
+            leader: raft.leader.map_or(0, |leader| leader.0),
+            term: raft.term,
+            revision: revision.0,
+            nodes,
+            age_ms: self.replica.age_ms(),
+            fresh: health.fresh,
+            issuer: health.issuer.map(|issuer| issuer.0),
+            settling: health.settling,
+            draining: health.draining,
+            epoch: epoch.map_or(0, |epoch| epoch.number.0),
+            trust_domain: settings
+                .map(|settings| settings.trust_domain.to_string())
+                .unwrap_or_default(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            state_digest: hex::encode(digest),
+            agents: agents as u64,
+            behind: raft.behind,
+            receiving: raft.receiving.map(progress),
+            records_behind: health.records_behind,
+            records_reach: (self.status.records.reach_ms())
+                .and_then(|reach| Duration::from_millis(reach).try_into().ok()),
+            open_alerts: self.replica.consensus.read_state(|state| {
+                let open = state
+                    .findings()
+                    .filter(|it| it.is_alert && it.closed.is_none());
+                u32::try_from(open.count()).unwrap_or(u32::MAX)
+            }),
+            records_keep: self.status.records_keep.try_into().ok(),
+            membership_changing: raft.joint,
+            cpu_time: cpu_time().try_into().ok(),
+            resident_bytes: resident_bytes().unwrap_or(0),
+        }))
+    }
+
+    async fn renew_certificate(
+        &self,
+        request: Request<v1::RenewCertificateRequest>,
+    ) -> Result<Response<v1::RenewCertificateResponse>, Status> {
+        let chain = request.into_inner().chain;
+        let directory = self.directory.clone();
+        let renewing = tokio::task::spawn_blocking(move || renew(&directory, chain));
+        let admission = renewing
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?
+            .map_err(|error| {
+                refuse(
+                    Code::InvalidArgument,
+                    "CERTIFICATE_UNUSABLE",
+                    format!("the certificate cannot replace this node's: {error}"),
+                    "sign one with the cluster's root, for the same key and address",
+                )
+            })?;
+        Ok(Response::new(v1::RenewCertificateResponse {
+            chain: admission.server_certificate_chain,
+            name: admission.name.to_string(),
+            api_address: admission.api_address,
+        }))
+    }
+
+    /// Takes two steps: a command assigns the number, then the node joins the membership as a
+    /// learner. A retry for the same node with the same key finds the first step done, and takes
+    /// the second.
+    async fn add_node(
+        &self,
+        request: Request<v1::AddNodeRequest>,
+    ) -> Result<Response<v1::AddNodeResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let peer_key = PeerPublicKey::from_spki(&message.peer_public_key)
+            .map_err(|error| parse::invalid("peer_public_key", error))?;
+        let spec = NodeSpec {
+            name: message.name.clone(),
+            api_address: message.api_address.clone(),
+            peer_address: message.peer_address.clone(),
+            peer_key,
+            check_only: message.check_only,
+        };
+        self.replica.prove().await?;
+        let number = match self.admitted_before(&spec)? {
+            Some(number) => number,
+            None => self.admit(&caller, meta, spec).await?,
+        };
+        let not_done = "the node is admitted, but is not a learner yet";
+        self.membership.enrol(number, not_done).await?;
+        let committed = self.committed_now().await?;
+        Ok(Response::new(self.admitted(number, committed)))
+    }
+
+    async fn promote(
+        &self,
+        request: Request<v1::PromoteRequest>,
+    ) -> Result<Response<v1::PromoteResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let change_request = MembershipRequest {
+            caller: &caller,
+            meta: message.meta,
+            not_done: "the node was not promoted",
+        };
+        let change = MembershipChange::Promote(NodeNumber(message.number));
+        self.membership
+            .seat(change_request, change, Seat::Voter)
+            .await?;
+        let committed = Some(self.committed_now().await?);
+        Ok(Response::new(v1::PromoteResponse { committed }))
+    }
+
+    async fn demote(
+        &self,
+        request: Request<v1::DemoteRequest>,
+    ) -> Result<Response<v1::DemoteResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let change_request = MembershipRequest {
+            caller: &caller,
+            meta: message.meta,
+            not_done: "the node was not demoted",
+        };
+        let change = MembershipChange::Demote(NodeNumber(message.number));
+        self.membership
+            .seat(change_request, change, Seat::Learner)
+            .await?;
+        let committed = Some(self.committed_now().await?);
+        Ok(Response::new(v1::DemoteResponse { committed }))
+    }
+
+    async fn transfer(
+        &self,
+        request: Request<v1::TransferRequest>,
+    ) -> Result<Response<v1::TransferResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let change_request = MembershipRequest {
+            caller: &caller,
+            meta: message.meta,
+            not_done: "the leadership was not transferred",
+        };
+        let to = (message.number != 0).then_some(NodeNumber(message.number));
+        let change = MembershipChange::Transfer(to);
+        self.membership
+            .seat(change_request, change, Seat::Leader)
+            .await?;
+        // Confirmed by the leader of this moment, which is another node than the requested one if
+        // there was a further election.
+        let committed = Some(self.committed_now().await?);
+        let leader = self.replica.consensus.status().leader;
+        Ok(Response::new(v1::TransferResponse {
+            committed,
+            leader: leader.map_or(0, |leader| leader.0),
+        }))
+    }
+
+    async fn remove_node(
+        &self,
+        request: Request<v1::RemoveNodeRequest>,
+    ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
+        use v1::remove_node_request::Departure as Wire;
+        let (caller, message) = split(request)?;
+        let how = match Wire::try_from(message.how) {
+            Ok(Wire::Graceful) => Departure::Graceful,
+            Ok(Wire::Lost) => Departure::Lost,
+            Ok(Wire::Compromised) => Departure::Compromised,
+            Err(_) => {
+                return Err(parse::invalid(
+                    "how",
+                    "expected graceful, lost or compromised",
+                ));
+            }
+        };
+        // Cut here, once for all commands of a removal.
+        let (reason, reason_cut) = reason::cut(
+            (message.meta.as_ref()).map_or_else(String::new, |meta| meta.reason.clone()),
+        );
+        let change_request = MembershipRequest {
+            caller: &caller,
+            meta: message.meta.map(|meta| v1::CommandMeta { reason, ..meta }),
+            not_done: "the node was not taken out",
+        };
+        let requested_wait = change_request.meta.as_ref().map_or(0, |meta| meta.wait);
+        let wait = enforcement::read_wait(requested_wait)?.unwrap_or(Wait::Nodes);
+        let progress = self
+            .membership
+            .remove(change_request, NodeNumber(message.number), how)
+            .await?;
+        let again_after = match progress {
+            Progress::Waits(wait) => wait.try_into().ok(),
+            Progress::Done | Progress::Possible(_) => None,
+        };
+        Ok(Response::new(v1::RemoveNodeResponse {
+            committed: Some(v1::Committed {
+                reason_cut,
+                ..self.enforced_now(wait, &caller).await?
+            }),
+            done: progress == Progress::Done,
+            again_after,
+        }))
+    }
+
+    async fn upgrade(
+        &self,
+        request: Request<v1::UpgradeRequest>,
+    ) -> Result<Response<v1::UpgradeResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let version = match message.version {
+            0 => CLUSTER_VERSION,
+            version => version,
+        };
+        let command = Command::RaiseVersion(version);
+        let done = self.replica.command(&caller, message.meta, command).await?;
+        Ok(Response::new(v1::UpgradeResponse {
+            committed: Some(self.replica.committed(&done)),
+            version: self.replica.consensus.read_state(State::version),
+        }))
+    }
+
+    /// Takes two steps, as admitting does: a command records the new key, then the membership
+    /// adopts it. A retry with another request id finds the first step done.
+    async fn readmit_node(
+        &self,
+        request: Request<v1::ReadmitNodeRequest>,
+    ) -> Result<Response<v1::ReadmitNodeResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let number = NodeNumber(message.number);
+        let peer_key = PeerPublicKey::from_spki(&message.peer_public_key)
+            .map_err(|error| parse::invalid("peer_public_key", error))?;
+        let record = self.membership.node_record(number).await?;
+        if !(record.stands() && record.peer_key == peer_key) {
+            let not_done = "the node was not readmitted";
+            self.membership.may_enrol(number, not_done).await?;
+            let command = Command::ReadmitNode {
+                node: number,
+                peer_key,
+            };
+            self.replica.command(&caller, message.meta, command).await?;
+        }
+        let not_done = "the node is readmitted, but its peers do not know its new key yet";
+        self.membership.enrol(number, not_done).await?;
+        let committed = self.committed_now().await?;
+        Ok(Response::new(v1::ReadmitNodeResponse {
+            admitted: Some(self.admitted(number, committed)),
+        }))
+    }
+}
+
+impl Clusters {
+    async fn admit(
+        &self,
+        caller: &Caller,
+        meta: Option<v1::CommandMeta>,
+        spec: NodeSpec,
+    ) -> Result<NodeNumber, Status> {
+        let done = self
+            .replica
+            .command(caller, meta, Command::AdmitNode(spec))
+            .await?;
+        match done.answer {
+            Answer::Node(number) => Ok(number),
+            _ => Err(refuse(
+                Code::Internal,
+                "ANSWER_UNEXPECTED",
+                "the command's answer is not a node number",
+                "report this as a defect of Chancery",
+            )),
+        }
+    }
+
+    /// The number of this node if it was admitted before and is still a member: the client may have
+    /// missed the answer.
+    fn admitted_before(&self, spec: &NodeSpec) -> Result<Option<NodeNumber>, Status> {
+        self.replica.consensus.read_state(|state| {
+            let named =
+                |node: &&Arc<NodeRecord>| node.name == spec.name && node.removed_at.is_none();
+            let Some(node) = state.nodes().find(named) else {
+                return Ok(None);
+            };
+            if node.peer_key != spec.peer_key {
+                return Err(name_taken(node));
+            }
+            let same = *node.api_address == *spec.api_address
+                && *node.peer_address == *spec.peer_address
+                && node.check_only == spec.check_only;
+            match (same, node.stands()) {
+                (true, true) => Ok(Some(node.number)),
+                (false, _) => Err(admitted_differently(node)),
+                (true, false) => Err(refuse(
+                    Code::FailedPrecondition,
+                    "NODE_LEAVING",
+                    format!(
+                        "this node was admitted before as node {}, which is being removed or \
+                         was revoked",
+                        node.number
+                    ),
+                    "finish its removal with `chancery node remove`, or bring it back with new \
+                     keys with `chancery node readmit`",
+                )),
+            }
+        })
+    }
+
+    /// The revision that is committed by now. It includes a membership change made before this
+    /// call, since the proof of freshness begins after it.
+    async fn committed_now(&self) -> Result<v1::Committed, Status> {
+        self.replica.prove().await?;
+        let revision = self.replica.consensus.view().revision();
+        Ok(self.committed_message(revision, &Enforcement::only(EnforcementState::Committed)))
+    }
+
+    /// The same, after it is enforced as far as `wait` says.
+    async fn enforced_now(&self, wait: Wait, caller: &Caller) -> Result<v1::Committed, Status> {
+        self.replica.prove().await?;
+        let revision = self.replica.consensus.view().revision();
+        let within = command::answered_within(caller);
+        let enforcement = self.replica.wait_enforced(revision, wait, within).await;
+        Ok(self.committed_message(revision, &enforcement))
+    }
+
+    fn committed_message(&self, revision: Revision, enforcement: &Enforcement) -> v1::Committed {
+        v1::Committed {
+            consistency_token: self.replica.token_for(revision),
+            enforcement: Some(enforcement::message(enforcement)),
+            reason_cut: false,
+        }
+    }
+
+    /// The answer for a node that joins: all that it has to know.
+    fn admitted(&self, number: NodeNumber, committed: v1::Committed) -> v1::AddNodeResponse {
+        let lineage = self.replica.consensus.view().lineage();
+        let settings = self.replica.consensus.directory().settings();
+        v1::AddNodeResponse {
+            committed: Some(committed),
+            number: number.0,
+            peers: self.peers(number),
+            lineage_generation: lineage.generation,
+            lineage_random: lineage.random,
+            trust_domain: settings
+                .map(|settings| settings.trust_domain.to_string())
+                .unwrap_or_default(),
+        }
+    }
+
+    /// All other nodes but those that are revoked or being removed: their keys must not be trusted.
+    fn peers(&self, except: NodeNumber) -> Vec<v1::Peer> {
+        self.replica.consensus.read_state(|state| {
+            state
+                .nodes()
+                .filter(|record| record.number != except && record.stands())
+                .map(|record| v1::Peer {
+                    number: record.number.0,
+                    peer_address: record.peer_address.to_string(),
+                    peer_public_key: record.peer_key.spki().to_vec(),
+                })
+                .collect()
+        })
+    }
+}
+
+fn name_taken(node: &NodeRecord) -> Status {
+    refuse(
+        Code::AlreadyExists,
+        "NODE_EXISTS",
+        format!(
+            "node {} already has the name {}, with another peer key ({})",
+            node.number,
+            node.name,
+            node.peer_key.thumbprint()
+        ),
+        "choose another name; or, if that node's keys are lost, remove it first, with `chancery \
+         node remove`",
+    )
+}
+
+fn admitted_differently(node: &NodeRecord) -> Status {
+    let checks = if node.check_only { ", check-only" } else { "" };
+    refuse(
+        Code::AlreadyExists,
+        "NODE_EXISTS",
+        format!(
+            "this node was admitted before as node {}, with the addresses {} and {}{checks}",
+            node.number, node.api_address, node.peer_address
+        ),
+        "send the same values as before; or remove the node with `chancery node remove`, and \
+         admit the machine again with new keys",
+    )
+}
+
+/// Installs a certificate for the node in `directory`, unless `chain` is empty.
+fn renew(directory: &Path, chain: String) -> Result<Admission, AdmissionError> {
+    let present = Admission::load(directory)?;
+    if chain.is_empty() {
+        return Ok(present);
+    }
+    let now = SystemTime::now();
+    let renewed = present.with_chain(chain, now)?;
+    renewed.install(directory, &NodeKeys::load(directory)?, now)?;
+    Ok(renewed)
+}
+
+fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> v1::Node {
+    use v1::node::Standing;
+    let member = raft
+        .members
+        .iter()
+        .find(|member| member.number == record.number);
+    let standing = match member {
+        _ if record.removed_at.is_some() => Standing::Removed,
+        Some(member) if member.voter => Standing::Voter,
+        Some(_) => Standing::Learner,
+        None => Standing::Admitted,
+    };
+    let heard = member.and_then(|member| member.heard);
+    v1::Node {
+        number: record.number.0,
+        name: record.name.clone(),
+        api_address: record.api_address.clone(),
+        peer_address: record.peer_address.clone(),
+        standing: standing.into(),
+        peer_key_thumbprint: record.peer_key.thumbprint().to_string(),
+        barred: record.barred,
+        peer_public_key: record.peer_key.spki().to_vec(),
+        retiring: record.retiring,
+        check_only: record.check_only,
+        lag: member.and_then(|member| member.lag),
+        heard_ms: heard.map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
+        sending: member.and_then(|member| member.sending).map(progress),
+        knows_version: member.and_then(|member| member.knows_version),
+        clock_ahead_ms: member.and_then(|member| member.clock_ahead_ms),
+    }
+}
+
+fn progress(progress: SnapshotProgress) -> v1::SnapshotProgress {
+    v1::SnapshotProgress {
+        rows: progress.rows,
+        bytes: progress.bytes,
+        of_rows: progress.of_rows,
+    }
+}

@@ -1,0 +1,93 @@
+//! Hands a request to the service that its path names.
+//!
+//! The path of a gRPC call is the name of a service and a method, so one look-up finds it. axum's
+//! router, with the boxes that it puts around each request and answer, is for plain HTTP only.
+
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use chancery_server_replica::Replica;
+use foldhash::HashMap;
+use futures::future::BoxFuture;
+use http::{Request, Response};
+use tonic::{body::Body, server::NamedService, service::Routes};
+use tower::{Service, ServiceExt as _};
+
+type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+type Handler = Box<dyn Fn(Request<Body>) -> Answer + Send + Sync>;
+
+/// A server that tonic has generated. Those are always ready.
+pub(crate) trait GrpcServer:
+    Service<Request<Body>, Future = Answer> + NamedService + Clone + Send + Sync + 'static
+{
+}
+
+impl<S> GrpcServer for S where
+    S: Service<Request<Body>, Future = Answer> + NamedService + Clone + Send + Sync + 'static
+{
+}
+
+/// gRPC services by their path, and single methods by theirs.
+#[derive(Default)]
+pub(crate) struct GrpcServices(HashMap<String, Handler>);
+
+impl GrpcServices {
+    pub(crate) fn add_service<S: GrpcServer>(&mut self, server: S) -> &mut Self {
+        self.add_at(&format!("/{}", S::NAME), server)
+    }
+
+    /// A method's path goes before that of its service.
+    pub(crate) fn add_at(&mut self, path: &str, server: impl GrpcServer) -> &mut Self {
+        let handler = move |request| server.clone().call(request);
+        self.0.insert(path.to_owned(), Box::new(handler));
+        self
+    }
+
+    fn find(&self, path: &str) -> Option<&Handler> {
+        (self.0.get(path)).or_else(|| self.0.get(path.rsplit_once('/')?.0))
+    }
+}
+
+/// Everything that the public listener answers. Cheap to clone.
+#[derive(Clone)]
+pub struct Dispatcher(Arc<Targets>);
+
+struct Targets {
+    replica: Replica,
+    grpc: GrpcServices,
+    http: Routes,
+}
+
+impl Dispatcher {
+    pub(crate) fn new(replica: Replica, grpc: GrpcServices, http: axum::Router) -> Self {
+        let http = Routes::from(http).prepare();
+        Self(Arc::new(Targets {
+            replica,
+            grpc,
+            http,
+        }))
+    }
+}
+
+impl Service<Request<Body>> for Dispatcher {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Answer;
+
+    fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Answer {
+        let targets = self.0.clone();
+        Box::pin(async move {
+            match targets.grpc.find(request.uri().path()) {
+                Some(handler) => targets.replica.enforce_consistency(request, handler).await,
+                None => targets.http.clone().oneshot(request).await,
+            }
+        })
+    }
+}

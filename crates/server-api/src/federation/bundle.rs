@@ -1,0 +1,93 @@
+//! `GET /v1/bundle.json`: what verifies this cluster's certificates and JWT-SVIDs, in the form in which trust
+//! domains exchange it (SPIFFE Trust Domain and Bundle §4). It is served here by the profile `https_web`, and
+//! by `https_spiffe` at an address of its own (`trust_domains/endpoint`).
+
+use axum::{
+    Router,
+    extract::State,
+    http::{HeaderValue, StatusCode, header},
+    response::{IntoResponse, Response},
+    routing::get,
+};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use chancery_authority::WorkloadRootRecord;
+use chancery_consensus::Consensus;
+use chancery_credential::{Algorithm, Jwk, P256PublicKey, TokenKey};
+use chancery_machine::SystemClock;
+use chancery_revocation::{Issuer, Stale};
+use chancery_server_listener::caller::route::BUNDLE_PATH;
+use serde_json::{Value, json};
+
+/// The longest time until others should read it again, seconds.
+const LONGEST_REFRESH_HINT_S: u64 = 300;
+
+/// The route, over the node's state.
+pub fn routes(consensus: Consensus) -> Router {
+    Router::new()
+        .route(BUNDLE_PATH, get(serve))
+        .with_state(consensus)
+}
+
+async fn serve(State(consensus): State<Consensus>) -> Response {
+    let view = consensus.view();
+    let Ok((issuers, current)) = view.answer(&SystemClock, |_| Ok::<_, Stale>(view.issuers()))
+    else {
+        let why = "this node cannot prove that its state is recent: ask another node\n";
+        let later = HeaderValue::from_static("1");
+        return (
+            StatusCode::SERVICE_UNAVAILABLE,
+            [(header::RETRY_AFTER, later)],
+            why,
+        )
+            .into_response();
+    };
+    let root = consensus.read_state(|state| state.workload_root().cloned());
+    let kind = HeaderValue::from_static("application/json");
+    let settings = consensus.directory().settings();
+    // A new key signs only when whoever keeps the key set for as long as it may has read it again.
+    let max_age_s = settings.map_or(LONGEST_REFRESH_HINT_S, |it| it.jwks_max_age_s);
+    let refresh_hint_s = max_age_s.clamp(1, LONGEST_REFRESH_HINT_S);
+    let revision = current.revision.0;
+    let body = document(root.as_deref(), &issuers, revision, refresh_hint_s);
+    ([(header::CONTENT_TYPE, kind)], body.to_string()).into_response()
+}
+
+fn document(
+    root: Option<&WorkloadRootRecord>,
+    issuers: &[Issuer],
+    revision: u64,
+    refresh_hint_s: u64,
+) -> Value {
+    let certificates = root.and_then(|root| authority(&root.certificate));
+    let verify = issuers.iter().filter(|issuer| issuer.verifies());
+    // The only algorithm of the cluster that SPIFFE knows.
+    let keys = verify.flat_map(|issuer| issuer.keys.iter());
+    let keys = keys.filter(|key| key.algorithm() == Algorithm::Es256);
+    let tokens = keys.filter_map(|key| jwk(key, "jwt-svid"));
+    json!({
+        "keys": certificates.into_iter().chain(tokens).collect::<Vec<_>>(),
+        "spiffe_sequence": revision,
+        "spiffe_refresh_hint": refresh_hint_s,
+    })
+}
+
+/// The workload root, which certifies the nodes' issuing CAs.
+fn authority(certificate: &[u8]) -> Option<Value> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let point = &parsed.public_key().subject_public_key.data;
+    let key = TokenKey::P256(P256PublicKey::parse(point).ok()?);
+    let mut jwk = jwk(key, "x509-svid")?;
+    let members = jwk.as_object_mut()?;
+    // They are for signatures of tokens.
+    members.remove("kid");
+    members.remove("alg");
+    members.insert("x5c".to_owned(), json!([STANDARD.encode(certificate)]));
+    Some(jwk)
+}
+
+fn jwk(key: TokenKey, purpose: &str) -> Option<Value> {
+    let mut jwk: Value = serde_json::from_str(&Jwk::from(key).to_json()).ok()?;
+    let members = jwk.as_object_mut()?;
+    members.insert("use".to_owned(), purpose.into());
+    Some(jwk)
+}

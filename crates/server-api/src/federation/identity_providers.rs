@@ -1,0 +1,215 @@
+//! `PlatformService`: the platforms whose tokens enrol instances.
+
+use std::{sync::Arc, time::Duration};
+
+use chancery_authority::{
+    Command, Operators, People, PlatformClaim, PlatformKeys, PlatformRecord, PlatformRule,
+    PlatformSpec, State,
+};
+use chancery_credential::SpiffeId;
+use chancery_server_federation::identity_providers::{ProviderJwks, ProviderKeys};
+use chancery_server_replica::{Replica, parse};
+use chancery_wire::v1::{self, platform::Keys, platform_service_server::PlatformService};
+use tonic::{Request, Response, Status};
+
+use crate::{
+    registry::{
+        instances::{DEFAULT_LASTS, milliseconds},
+        principals::{roles, wire_role},
+    },
+    split,
+};
+
+/// How long operators stay signed in when their rule does not say.
+const WORKING_DAY: Duration = Duration::from_secs(10 * 3_600);
+
+/// The `PlatformService` of a node.
+pub(crate) struct Platforms {
+    pub replica: Replica,
+    pub provider_keys: Arc<ProviderKeys>,
+}
+
+#[tonic::async_trait]
+impl PlatformService for Platforms {
+    async fn put(
+        &self,
+        request: Request<v1::PutPlatformRequest>,
+    ) -> Result<Response<v1::PutPlatformResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let platform = parse::required("platform", message.platform)?;
+        let spec = self.spec(platform)?;
+        let done = self
+            .replica
+            .command(&caller, meta, Command::PutPlatform(spec))
+            .await?;
+        Ok(Response::new(v1::PutPlatformResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListPlatformsRequest>,
+    ) -> Result<Response<v1::ListPlatformsResponse>, Status> {
+        let message = request.into_inner();
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let list = |state: &State| state.platforms().cloned().collect::<Vec<_>>();
+        let (platforms, revision) = self.replica.read_state(list).await?;
+        let status = |record: &Arc<PlatformRecord>| {
+            let (keys, problem) = self.provider_keys.status(&record.spec.name);
+            v1::PlatformStatus {
+                platform: Some(platform_message(&record.spec)),
+                keys: u32::try_from(keys).unwrap_or(u32::MAX),
+                problem,
+            }
+        };
+        Ok(Response::new(v1::ListPlatformsResponse {
+            consistency_token: self.replica.token_for(revision),
+            platforms: platforms.iter().map(status).collect(),
+        }))
+    }
+
+    async fn remove(
+        &self,
+        request: Request<v1::RemovePlatformRequest>,
+    ) -> Result<Response<v1::RemovePlatformResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let name = parse::field("name", &message.name)?;
+        let done = self
+            .replica
+            .command(&caller, meta, Command::RemovePlatform(name))
+            .await?;
+        Ok(Response::new(v1::RemovePlatformResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+}
+
+impl Platforms {
+    fn spec(&self, platform: v1::Platform) -> Result<PlatformSpec, Status> {
+        let settings = self.replica.consensus.directory().settings();
+        let audience = match platform.audience {
+            empty if empty.is_empty() => settings.map_or(empty, |it| it.issuer_url.clone()),
+            given => given,
+        };
+        let keys = match platform.keys {
+            Some(Keys::KeySet(keys)) => {
+                ProviderJwks::parse(&keys)
+                    .map_err(|why| parse::invalid("platform.key_set", why))?;
+                PlatformKeys::Given(keys)
+            }
+            Some(Keys::KeysUrl(url)) => PlatformKeys::Fetched {
+                url,
+                roots: platform.roots,
+            },
+            None => PlatformKeys::Fetched {
+                url: String::new(),
+                roots: platform.roots,
+            },
+        };
+        let rules = platform.rules.into_iter().map(rule);
+        Ok(PlatformSpec {
+            name: parse::field("platform.name", &platform.name)?,
+            issuer: platform.issuer,
+            audience,
+            keys,
+            review_url: platform.review_url,
+            rules: rules.collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+fn rule(rule: v1::PlatformRule) -> Result<PlatformRule, Status> {
+    let claims = rule.claims.into_iter();
+    let mut claims: Vec<_> = claims
+        .map(|(name, value)| PlatformClaim { name, value })
+        .collect();
+    claims.sort();
+    let like = Some(rule.like).filter(|id| !id.is_empty());
+    let default_lasts = match rule.operators {
+        Some(_) => WORKING_DAY,
+        None => DEFAULT_LASTS,
+    };
+    Ok(PlatformRule {
+        claims,
+        agent: rule.agent,
+        like: like
+            .map(|id| parse::field("platform.rules.like", &id))
+            .transpose()?,
+        lifetime_ms: milliseconds(
+            "platform.rules.instance_lasts",
+            rule.instance_lasts,
+            default_lasts,
+        )?,
+        people: rule.people.map(people).transpose()?.map(Box::new),
+        operators: rule.operators.map(operators).transpose()?.map(Box::new),
+    })
+}
+
+fn people(people: v1::People) -> Result<People, Status> {
+    Ok(People {
+        grant_set: parse::field("platform.rules.people.grant_set", &people.grant_set)?,
+        agents: parse::list("platform.rules.people.agents", &people.agents)?,
+    })
+}
+
+fn operators(operators: v1::OperatorRule) -> Result<Operators, Status> {
+    Ok(Operators {
+        roles: roles(&operators.roles)?,
+        owners: parse::list("platform.rules.operators.owners", &operators.owners)?,
+    })
+}
+
+fn platform_message(spec: &PlatformSpec) -> v1::Platform {
+    let PlatformSpec {
+        name,
+        issuer,
+        audience,
+        keys,
+        review_url,
+        rules,
+    } = spec;
+    let (keys, roots) = match keys {
+        PlatformKeys::Given(keys) => (Some(Keys::KeySet(keys.clone())), String::new()),
+        PlatformKeys::Fetched { url, roots } => {
+            let url = Some(url).filter(|url| !url.is_empty()).cloned();
+            (url.map(Keys::KeysUrl), roots.clone())
+        }
+    };
+    v1::Platform {
+        name: name.to_string(),
+        issuer: issuer.clone(),
+        audience: audience.clone(),
+        keys,
+        roots,
+        review_url: review_url.clone(),
+        rules: rules.iter().map(rule_message).collect(),
+    }
+}
+
+fn rule_message(rule: &PlatformRule) -> v1::PlatformRule {
+    let claim = |claim: &PlatformClaim| (claim.name.clone(), claim.value.clone());
+    v1::PlatformRule {
+        claims: rule.claims.iter().map(claim).collect(),
+        agent: rule.agent.clone(),
+        like: rule
+            .like
+            .as_ref()
+            .map_or_else(String::new, SpiffeId::to_string),
+        instance_lasts: Duration::from_millis(rule.lifetime_ms).try_into().ok(),
+        people: rule.people.as_ref().map(|people| v1::People {
+            grant_set: people.grant_set.to_string(),
+            agents: people.agents.iter().map(SpiffeId::to_string).collect(),
+        }),
+        operators: rule.operators.as_ref().map(|operators| v1::OperatorRule {
+            roles: (operators.roles.iter())
+                .map(|role| wire_role(role).into())
+                .collect(),
+            owners: operators.owners.iter().map(ToString::to_string).collect(),
+        }),
+    }
+}

@@ -1,0 +1,113 @@
+//! Signing in as an operator, by the ID token of a platform. Whatever the token itself shows to be wrong is
+//! answered without the log, which a caller without a good token must not fill.
+
+use std::{sync::Arc, time::Duration};
+
+use chancery_authority::{
+    Actor, Command, Evidence, Holder, LONGEST_SIGN_IN_MS, PlatformClaim, PlatformKeys,
+    PlatformRecord, PlatformSpec, Reason, Rejection, SignIn, State,
+};
+use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_replica::command::rejected;
+use chancery_wire::v1;
+use tonic::{Code, Status};
+
+use super::provider_tokens::{ProviderTokens, no_rule};
+use crate::registry::{instances::milliseconds, principals::operator_message};
+
+const LONGEST: Duration = Duration::from_millis(LONGEST_SIGN_IN_MS);
+
+impl ProviderTokens {
+    /// Where operators sign in.
+    pub(crate) async fn sign_in_places(&self) -> Result<v1::ListSignInsResponse, Status> {
+        let places = |state: &State| {
+            let platforms = state.platforms().filter(|it| it.spec.has_operators());
+            let place = |platform: &Arc<PlatformRecord>| v1::SignInPlace {
+                platform: platform.spec.name.to_string(),
+                issuer: platform.spec.issuer.clone(),
+                client_id: platform.spec.audience.clone(),
+                roots: match &platform.spec.keys {
+                    PlatformKeys::Fetched { roots, .. } => roots.clone(),
+                    PlatformKeys::Given(_) => String::new(),
+                },
+            };
+            platforms.map(place).collect()
+        };
+        let (places, _) = self.replica.read_state(places).await?;
+        Ok(v1::ListSignInsResponse { places })
+    }
+
+    /// Makes the caller's key that of the operator whom the ID token names.
+    pub(crate) async fn sign_in(
+        &self,
+        caller: &Caller,
+        message: v1::SignInRequest,
+    ) -> Result<v1::SignInResponse, Status> {
+        let key = *caller.evidence.key().ok_or_else(no_key)?;
+        let lasts_ms = milliseconds("lasts", message.lasts, LONGEST)?;
+        let (platform, shown) = self.shown(message.token.trim(), signs_in).await?;
+        let terms = platform.spec.sign_in_terms(&shown.claims);
+        let terms = terms.map_err(|rejection| rejected(&rejection))?;
+        let terms = terms.ok_or_else(|| no_rule(&platform, &shown.claims))?;
+        let present = |state: &State| {
+            let is_own = state.holder(&key) == Some(Holder::Operator(terms.name.clone()));
+            let used = state.platform_token(&shown.hash).is_some();
+            (
+                used,
+                state.operator(&terms.name).filter(|_| is_own).cloned(),
+            )
+        };
+        let done = match self.replica.consensus.read_state(present) {
+            // The answer to an earlier attempt was lost.
+            (true, Some(_)) => None,
+            (true, None) => {
+                let rejection = Rejection::new(Reason::SignInTokenUsed, &terms.name);
+                return Err(rejected(&rejection));
+            }
+            (false, _) => {
+                let command = Command::SignIn(SignIn {
+                    name: terms.name.clone(),
+                    platform_changed_at: platform.changed_at,
+                    claims: shown.claims,
+                    valid_ms: shown.valid_ms,
+                    key,
+                    lasts_ms,
+                });
+                let actor = Actor::Platform(platform.spec.name.clone());
+                let evidence = Evidence::PlatformToken(shown.hash);
+                let done = self
+                    .replica
+                    .command_of(caller, actor, evidence, message.meta, command);
+                Some(done.await?)
+            }
+        };
+        let operator = |state: &State| state.operator(&terms.name).cloned();
+        let (operator, revision) = self.replica.find_in_state(operator).await?;
+        let committed = match &done {
+            Some(done) => self.replica.committed(done),
+            None => v1::Committed {
+                consistency_token: self.replica.token_for(revision),
+                enforcement: None,
+                reason_cut: false,
+            },
+        };
+        Ok(v1::SignInResponse {
+            committed: Some(committed),
+            operator: operator.map(|record| operator_message(&record)),
+        })
+    }
+}
+
+fn signs_in(platform: &PlatformSpec, claims: &[PlatformClaim]) -> bool {
+    // A name that cannot be one is told, and not that no rule matches.
+    !matches!(platform.sign_in_terms(claims), Ok(None))
+}
+
+fn no_key() -> Status {
+    refuse(
+        Code::Unauthenticated,
+        "NO_CERTIFICATE",
+        "no client certificate was presented, and a person signs in with a new key",
+        "sign in with `chancery login`, which makes one",
+    )
+}

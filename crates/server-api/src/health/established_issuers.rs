@@ -1,0 +1,128 @@
+//! Whether other nodes have issuers that verifiers have known for long. After a power cut of all
+//! nodes none has, and a load balancer must not wait for one.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use chancery_authority::{IssuerRecord, IssuerStanding, NodeRecord, State};
+use chancery_consensus::{Consensus, HistoryQuery, Status};
+use chancery_credential::{IssuerNumber, Revision};
+use chancery_machine::SystemClock;
+use chancery_revocation::BootTime;
+use parking_lot::Mutex;
+
+/// How often it looks for issuers of which it does not know since when they are open.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// A leader that has not heard from a node for this long does not count on it.
+const HEARD_WITHIN: Duration = Duration::from_secs(5);
+/// How long a new leader waits for a first word from every node that answers.
+const FIRST_WORD_WITHIN: Duration = Duration::from_secs(1);
+
+/// How far this node's log time may be behind when it has just started.
+const BEHIND_MS: u64 = 2_000;
+
+#[derive(Clone, Default)]
+pub struct EstablishedIssuers(Arc<Mutex<Seen>>);
+
+#[derive(Default)]
+struct Seen {
+    /// The log times at which the other nodes' issuers were opened, milliseconds, from the history.
+    opened: BTreeMap<IssuerNumber, u64>,
+    /// Since when this node leads.
+    leads_since: Option<BootTime>,
+}
+
+impl Seen {
+    /// Whether a node of which this leader has not heard may still answer.
+    fn awaits_first_word(&self) -> bool {
+        self.leads_since
+            .and_then(|since| SystemClock::boot().since(since))
+            .is_none_or(|led_for| led_for < FIRST_WORD_WITHIN)
+    }
+}
+
+impl EstablishedIssuers {
+    /// Whether another node that serves has an issuer which has been open for `lead_ms`. One whose
+    /// time is not known yet counts as such.
+    pub(crate) fn are_there(&self, consensus: &Consensus, lead_ms: u64) -> bool {
+        let status = consensus.status();
+        let seen = self.0.lock();
+        consensus.read_state(|state| {
+            let since = (state.log_time_ms() + BEHIND_MS).saturating_sub(lead_ms);
+            others(state, &status, seen.awaits_first_word()).any(|issuer| {
+                let opened = seen.opened.get(&issuer.number);
+                opened.is_none_or(|opened| *opened <= since)
+            })
+        })
+    }
+
+    /// Looks up when each issuer was opened.
+    pub async fn run(self, consensus: Consensus) {
+        let mut interval = tokio::time::interval(LOOK_EVERY);
+        loop {
+            interval.tick().await;
+            for (issuer, opened_at) in self.unknown(&consensus) {
+                let Some(opened_ms) = opening_time(&consensus, opened_at).await else {
+                    break;
+                };
+                self.0.lock().opened.insert(issuer, opened_ms);
+            }
+        }
+    }
+
+    /// Forgets issuers that are gone, and returns those that it does not know.
+    fn unknown(&self, consensus: &Consensus) -> Vec<(IssuerNumber, Revision)> {
+        let status = consensus.status();
+        let present: BTreeMap<IssuerNumber, Revision> = consensus.read_state(|state| {
+            let others = others(state, &status, true);
+            others
+                .map(|issuer| (issuer.number, issuer.opened_at))
+                .collect()
+        });
+        let mut seen = self.0.lock();
+        seen.leads_since = (status.leader == Some(status.node))
+            .then(|| seen.leads_since.unwrap_or_else(SystemClock::boot));
+        let known = &mut seen.opened;
+        known.retain(|issuer, _| present.contains_key(issuer));
+        let unknown = present.into_iter();
+        unknown
+            .filter(|(issuer, _)| !known.contains_key(issuer))
+            .collect()
+    }
+}
+
+/// The issuers with which other nodes sign, without lasting ones, which verifiers know before they
+/// sign, and without those of nodes that cannot take a caller. `unheard`: a leader counts nodes from which it has
+/// never heard.
+fn others<'a>(
+    state: &'a State,
+    status: &'a Status,
+    unheard: bool,
+) -> impl Iterator<Item = &'a Arc<IssuerRecord>> {
+    let leads = status.leader == Some(status.node);
+    let answers = move |number| {
+        let member = status.members.iter().find(|member| member.number == number);
+        let heard = member.and_then(|member| member.heard);
+        !leads || heard.map_or(unheard, |ago| ago <= HEARD_WITHIN)
+    };
+    state.issuers().filter(move |issuer| {
+        let serves =
+            |node: &Arc<NodeRecord>| !node.barred && !node.retiring && node.removed_at.is_none();
+        issuer.standing == IssuerStanding::Open
+            && issuer.lasts_until_ms.is_none()
+            && issuer.node != status.node
+            && state.node(issuer.node).is_some_and(serves)
+            && answers(issuer.node)
+    })
+}
+
+/// The log time of the newest entry of the history up to `revision`.
+async fn opening_time(consensus: &Consensus, revision: Revision) -> Option<u64> {
+    let query = HistoryQuery {
+        before: Some(Revision(revision.0 + 1)),
+        most: 1,
+        ..HistoryQuery::default()
+    };
+    let page = consensus.history(query).await.ok()?;
+    let entry = page.entries.first();
+    Some(entry.map_or(0, |entry| entry.log_time_ms))
+}

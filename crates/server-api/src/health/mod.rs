@@ -1,0 +1,157 @@
+//! Whether this node serves, as operators, balancers and probes see it.
+
+mod established_issuers;
+pub mod grpc;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use chancery_authority::NodeRecord;
+use chancery_consensus::Consensus;
+use chancery_credential::IssuerNumber;
+use chancery_machine::SystemClock;
+use chancery_records::Recorder;
+use chancery_revocation::Clock;
+use chancery_server_minting::signing_keys::{ActiveIssuer, Signer};
+
+pub use self::established_issuers::EstablishedIssuers;
+
+/// Whether the node is stopping.
+#[derive(Debug, Clone, Default)]
+pub struct Draining(Arc<AtomicBool>);
+
+impl Draining {
+    /// Marks the node as stopping.
+    pub fn begin(&self) {
+        self.0.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+/// Reads the node's health.
+#[derive(Clone)]
+pub struct NodeStatus {
+    pub consensus: Consensus,
+    pub signer: Arc<Signer>,
+    pub records: Arc<Recorder>,
+    /// For how long they are to be kept.
+    pub records_keep: Duration,
+    pub draining: Draining,
+    pub established_issuers: EstablishedIssuers,
+}
+
+/// The health of the node at one moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Health {
+    /// Its state is proved to be recent.
+    pub fresh: bool,
+    /// The issuer that signs.
+    pub issuer: Option<IssuerNumber>,
+    /// The issuer is younger than the rotation lead: verifiers that know keys only from a
+    /// cached JWKS may not know it yet.
+    pub settling: bool,
+    /// The issuers of all other nodes that serve are as young: each node got a new one in an
+    /// emergency rotation, or all of them have just started.
+    pub all_settle: bool,
+    /// Its records of mints are written too late.
+    pub records_behind: bool,
+    pub draining: bool,
+    /// It only checks: it has no issuer, and needs none.
+    pub check_only: bool,
+    /// It is being removed.
+    pub leaving: bool,
+}
+
+impl Health {
+    /// Whether it serves requests.
+    pub(crate) const fn serving(self) -> bool {
+        self.fresh && !self.lacks_issuer() && !self.draining && !self.leaving
+    }
+
+    /// Whether it should sign and cannot.
+    pub const fn lacks_issuer(self) -> bool {
+        self.issuer.is_none() && !self.check_only
+    }
+
+    /// Whether new callers should prefer other nodes, whose issuers have been known for longer.
+    /// That is not so when all nodes are settling: a load balancer must not take away the last
+    /// node.
+    pub const fn is_avoidable(self) -> bool {
+        self.settling && !self.all_settle
+    }
+
+    /// Whether the node is ready for new callers.
+    pub const fn ready(self) -> bool {
+        self.serving() && !self.is_avoidable() && !self.records_behind
+    }
+}
+
+impl NodeStatus {
+    pub fn health(&self) -> Health {
+        let view = self.consensus.view();
+        let fresh = view.begin().finish(&SystemClock).is_ok();
+        let active = self
+            .signer
+            .active()
+            .filter(|issuer| issuer.is_open_in(view));
+        let settling = active.as_ref().filter(|issuer| self.settles(issuer));
+        Health {
+            fresh,
+            settling: settling.is_some(),
+            all_settle: settling.is_some_and(|issuer| {
+                self.is_of_an_emergency(issuer)
+                    || !(self.established_issuers).are_there(&self.consensus, self.lead_ms())
+            }),
+            issuer: active.map(|issuer| issuer.number),
+            records_behind: self.records.is_behind(SystemClock::boot()),
+            draining: self.draining.is_draining(),
+            check_only: self.is_check_only(),
+            leaving: self.own_record(|node| node.retiring || node.removed_at.is_some()),
+        }
+    }
+
+    /// Whether this node answers checks and never mints.
+    pub(crate) fn is_check_only(&self) -> bool {
+        self.own_record(|node| node.check_only)
+    }
+
+    fn own_record(&self, is: impl FnOnce(&NodeRecord) -> bool) -> bool {
+        let own = self.consensus.node();
+        (self.consensus).read_state(|state| state.node(own).is_some_and(|node| is(node)))
+    }
+
+    /// [`Health::settling`] alone, cheap enough for every mint.
+    pub(crate) fn is_settling(&self) -> bool {
+        self.signer
+            .active()
+            .is_some_and(|issuer| self.settles(&issuer))
+    }
+
+    /// Whether `issuer` was opened in an emergency rotation. Every process that signed at that
+    /// time switched at once, as this one did.
+    fn is_of_an_emergency(&self, issuer: &ActiveIssuer) -> bool {
+        let newest = self.consensus.read_state(chancery_authority::State::epoch);
+        let of_newest =
+            newest.is_some_and(|newest| newest.emergency && newest.number == issuer.epoch);
+        issuer.follows_another && of_newest
+    }
+
+    fn settles(&self, issuer: &ActiveIssuer) -> bool {
+        let age = SystemClock.now().boot.since(issuer.known_since);
+        age.is_none_or(|age| age.as_millis() < u128::from(self.lead_ms()))
+    }
+
+    /// The rotation lead, milliseconds.
+    fn lead_ms(&self) -> u64 {
+        let settings = self.consensus.directory().settings();
+        settings.map_or(0, |settings| settings.rotation_lead_ms())
+    }
+}

@@ -1,0 +1,59 @@
+//! The public API of a node: its gRPC services and HTTP endpoints, grouped by feature.
+//!
+//! | module | services and endpoints |
+//! |---|---|
+//! | `tokens` | `TokenService`, `CertificateService` |
+//! | `revocation` | `RevocationService`, polling, the certificate revocation list |
+//! | `oauth` | the OAuth endpoints |
+//! | `registry` | agents, instances, grant sets, audiences, principals, approvals |
+//! | `federation` | identity providers, sign-in, trust domains, the SPIFFE bundle |
+//! | `cluster` | membership, settings, signing keys and the JWKS, backups |
+//! | `audit` | the audit log, proofs, activity, findings |
+//! | [`health`] | readiness, `grpc.health.v1` |
+//!
+//! A service parses its request into the model's types, reads the node's state or proposes a
+//! command, and writes the answer. The caller layer has authorized the call before; a command is
+//! authorized again when it is applied. [`router()`] gives each service the [`Components`] that it needs.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+mod audit;
+mod cluster;
+mod components;
+mod dispatch;
+mod federation;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+#[allow(
+    missing_docs,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing
+)]
+pub mod fuzz_targets;
+pub mod health;
+mod oauth;
+mod openapi;
+mod page;
+mod registry;
+mod revocation;
+mod router;
+mod stream_refusal;
+mod tokens;
+
+use chancery_server_listener::caller::Caller;
+use tonic::{Request, Status};
+
+pub use components::Components;
+pub use dispatch::Dispatcher;
+pub use federation::bundle::routes as bundle_routes;
+pub use revocation::check_metrics::{IN_FORCE, REFUSED};
+pub use router::{ReflectionError, router};
+
+/// The caller that the caller layer identified, and the message.
+fn split<T>(mut request: Request<T>) -> Result<(Caller, T), Status> {
+    let caller = Caller::take(&mut request)?;
+    Ok((caller, request.into_inner()))
+}

@@ -1,0 +1,353 @@
+//! Statements by which a client proves its key without a TLS handshake (`private_key_jwt`, RFC 7523).
+
+use std::sync::Arc;
+
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use chancery_authority::{PublicKeyRecord, State};
+use chancery_credential::{DpopError, KeyThumbprint, SeenProofs};
+use chancery_machine::SystemClock;
+use chancery_revocation::Clock;
+use chancery_server_listener::caller::{
+    refuse,
+    route::{INTROSPECTION_PATH, REVOCATION_PATH, TOKEN_PATH},
+};
+use chancery_server_replica::consistency::stale;
+use jsonwebtoken::{Algorithm, DecodingKey, crypto::verify};
+use parking_lot::Mutex;
+use serde_json::Value;
+use tonic::{Code, Status};
+use x509_parser::{prelude::FromDer, public_key::PublicKey, x509::SubjectPublicKeyInfo};
+
+use super::{
+    OauthContext, client::invalid_client, metadata::CLIENT_ALGORITHMS, request::OauthRequest,
+};
+
+/// How old a statement may be, and how far the clocks may be apart, seconds.
+const MAX_AGE: u64 = 60;
+const KIND: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
+
+/// What a node accepts of clients that sign statements, and those that it has accepted.
+#[derive(Debug)]
+pub(crate) struct Assertions {
+    /// Whether the URL of an endpoint counts as audience, and not the issuer alone (RFC 10070). Many clients name
+    /// that which they call.
+    pub(crate) for_endpoints: bool,
+    seen: Mutex<SeenProofs>,
+    /// When this process began, seconds since the Unix epoch: it has not seen those from before.
+    began_s: u64,
+}
+
+impl Assertions {
+    pub(crate) fn new(for_endpoints: bool) -> Self {
+        Self {
+            for_endpoints,
+            seen: Mutex::default(),
+            began_s: SystemClock.now().wall,
+        }
+    }
+}
+
+impl OauthRequest {
+    /// The key that signed the client's assertion, if there is one. `id`: what the client calls itself
+    /// elsewhere.
+    pub(super) async fn asserted_key(
+        &mut self,
+        id: Option<&str>,
+    ) -> Result<Option<KeyThumbprint>, Status> {
+        let kind = self.form.take("client_assertion_type");
+        let Some(assertion) = self.form.take("client_assertion") else {
+            return Ok(None);
+        };
+        if kind.as_deref() != Some(KIND) {
+            return Err(invalid_client(
+                "`client_assertion_type` is missing, or another than this server knows",
+                "send the assertion with the type that RFC 7523 names",
+            ));
+        }
+        let context = self.context.clone();
+        let may_wait = || self.caller.check_rejections_of(&self.connection);
+        let key = context.asserted_key(assertion.trim(), id, may_wait);
+        key.await.map(Some)
+    }
+}
+
+impl OauthContext {
+    /// `may_wait`: whether the client may wait until this node knows the newest keys.
+    async fn asserted_key(
+        &self,
+        assertion: &str,
+        id: Option<&str>,
+        may_wait: impl FnOnce() -> Result<(), Status>,
+    ) -> Result<KeyThumbprint, Status> {
+        let (algorithm, said) = read(assertion)?;
+        let name = |claim: &str| said.get(claim).and_then(Value::as_str);
+        let client = name("sub").ok_or_else(|| refused("it has no `sub`"))?;
+        if name("iss") != Some(client) || id.is_some_and(|id| id != client) {
+            return Err(refused("`iss`, `sub` and `client_id` differ"));
+        }
+        let keys = || (self.replica.consensus).read_state(|state| self.keys_of(state, client));
+        let signer = || {
+            let keys = keys();
+            let mut signers =
+                (keys.iter()).filter(|record| is_signed(assertion, algorithm, &record.spki));
+            signers.next().map(|record| record.key)
+        };
+        let mut key = signer();
+        if key.is_none() {
+            may_wait()?;
+            // The key may have been registered a moment ago, through another node.
+            self.replica.next_proof().await?;
+            key = signer();
+        }
+        let key = key.ok_or_else(|| match &*keys() {
+            [] => invalid_client(
+                format!(
+                    "no client `{}` is registered, or the cluster has only the fingerprints of its keys",
+                    client.escape_default()
+                ),
+                "a registrar gives the cluster the public key: `chancery agent public-key FILE`",
+            ),
+            _ => refused("no key of the client signed it"),
+        })?;
+        let now_s = SystemClock
+            .now()
+            .wall
+            .max(self.replica.consensus.view().time());
+        self.check_addressed(&said)?;
+        let issued = check_times(&said, now_s)?;
+        if issued <= self.assertions.began_s {
+            return Err(refuse(
+                Code::Unavailable,
+                "JUST_STARTED",
+                "this node started after the assertion was signed, and does not know whether it was used",
+                "sign another, or ask another node",
+            ));
+        }
+        self.take_once(&key, assertion)?;
+        Ok(key)
+    }
+
+    /// The public keys of an agent or a service.
+    fn keys_of(&self, state: &State, client: &str) -> Vec<Arc<PublicKeyRecord>> {
+        let agent = client
+            .parse()
+            .ok()
+            .or_else(|| self.replica.agent_named(client));
+        let agent = agent.and_then(|id| state.agent(&id));
+        let service = client.parse().ok().and_then(|name| state.service(&name));
+        // An agent and a service may have the same name.
+        let of_agent = agent.into_iter().flat_map(|agent| agent.keys.iter());
+        let of_service = service.into_iter().flat_map(|service| service.keys.iter());
+        (of_agent.chain(of_service))
+            .filter_map(|key| state.public_key(key).cloned())
+            .collect()
+    }
+
+    /// A statement for another server could be replayed by it.
+    fn check_addressed(&self, said: &Value) -> Result<(), Status> {
+        let settings = self
+            .replica
+            .consensus
+            .directory()
+            .settings()
+            .ok_or_else(stale)?;
+        let issuer = settings.issuer_url.trim_end_matches('/');
+        let audience = match said.get("aud") {
+            // RFC 10070 wants a text.
+            Some(Value::Array(all)) if self.assertions.for_endpoints => match &**all {
+                [only] => only.as_str(),
+                _ => None,
+            },
+            only => only.and_then(Value::as_str),
+        };
+        let audience = audience.unwrap_or_default();
+        let endpoints = [TOKEN_PATH, INTROSPECTION_PATH, REVOCATION_PATH];
+        let is_endpoint = || {
+            let path = audience.strip_prefix(issuer).unwrap_or_default();
+            endpoints.contains(&path)
+        };
+        if audience.trim_end_matches('/') == issuer
+            || self.assertions.for_endpoints && is_endpoint()
+        {
+            return Ok(());
+        }
+        Err(refused(format!(
+            "its `aud` is `{}`, and expected is `{issuer}`",
+            audience.escape_default()
+        )))
+    }
+
+    fn take_once(&self, key: &KeyThumbprint, assertion: &str) -> Result<(), Status> {
+        let (signed, _) = assertion.rsplit_once('.').unwrap_or_default();
+        let now_s = SystemClock::boot().0 / 1_000_000_000;
+        let mut seen = self.assertions.seen.lock();
+        match seen.take_signed(key.as_bytes(), signed.as_bytes(), now_s) {
+            Ok(()) => Ok(()),
+            Err(DpopError::TooMany) => Err(refuse(
+                Code::Unavailable,
+                "TOO_MANY_ASSERTIONS",
+                "more assertions came than this node can remember",
+                "ask another node, or again in a minute",
+            )),
+            Err(_) => Err(refused("it was used before")),
+        }
+    }
+}
+
+/// Returns when the statement was signed, seconds since the Unix epoch.
+fn check_times(said: &Value, now_s: u64) -> Result<u64, Status> {
+    let time = |claim: &str| said.get(claim).and_then(Value::as_f64).map(|at| at as u64);
+    let expires = time("exp").ok_or_else(|| refused("it has no `exp` that is a number"))?;
+    let issued = time("iat").unwrap_or_else(|| expires.saturating_sub(MAX_AGE));
+    let begins = time("nbf").unwrap_or(issued).max(issued);
+    let wrong = if expires.saturating_add(MAX_AGE) <= now_s {
+        "it has expired"
+    } else if issued.saturating_add(MAX_AGE) < now_s {
+        "it is more than a minute old"
+    } else if time("iat").is_none() && issued > now_s.saturating_add(MAX_AGE) {
+        "it has no `iat`, and its `exp` is more than two minutes ahead"
+    } else if begins > now_s.saturating_add(MAX_AGE) {
+        "it is from the future"
+    } else {
+        return Ok(issued);
+    };
+    Err(invalid_client(
+        format!("the client's assertion is not accepted: {wrong}, by the clock here ({now_s})"),
+        "sign a new one for each request, with `iat`; if that is refused too, compare your clock (`date +%s`)",
+    ))
+}
+
+fn refused(why: impl Into<String>) -> Status {
+    invalid_client(
+        format!("the client's assertion is not accepted: {}", why.into()),
+        "sign a new one for each request, for this issuer",
+    )
+}
+
+/// The JSON of a part of a JWT: its header is 0, and its payload 1.
+pub(super) fn part_of(jwt: &str, at: usize) -> Option<Value> {
+    let part = BASE64_URL_SAFE_NO_PAD.decode(jwt.split('.').nth(at)?);
+    serde_json::from_slice(&part.ok()?).ok()
+}
+
+/// The algorithm and the claims of a JWT, whose signature is not checked.
+pub(super) fn read(jwt: &str) -> Result<(Algorithm, Value), Status> {
+    let parts = (part_of(jwt, 0), part_of(jwt, 1), jwt.split('.').count());
+    let (Some(header), Some(claims), 3) = parts else {
+        return Err(refused("it is no JWT"));
+    };
+    let name = header
+        .get("alg")
+        .and_then(Value::as_str)
+        .unwrap_or_default();
+    // The newer name of the same (RFC 9864).
+    let known = if name == "Ed25519" { "EdDSA" } else { name };
+    let algorithm = known.parse().ok();
+    let algorithm = algorithm.filter(|_| CLIENT_ALGORITHMS.contains(&name));
+    let algorithm = algorithm.ok_or_else(|| {
+        refused(format!(
+            "its algorithm is `{}`, and none of {}",
+            name.escape_default(),
+            CLIENT_ALGORITHMS.join(", ")
+        ))
+    })?;
+    Ok((algorithm, claims))
+}
+
+/// Whether the key with this SubjectPublicKeyInfo signed a JWT.
+fn is_signed(jwt: &str, algorithm: Algorithm, spki: &[u8]) -> bool {
+    let Some((key, algorithms)) = verifying_key(spki) else {
+        return false;
+    };
+    let Some((signed, signature)) = jwt.rsplit_once('.') else {
+        return false;
+    };
+    algorithms.contains(&algorithm)
+        && verify(signature, signed.as_bytes(), &key, algorithm).unwrap_or(false)
+}
+
+/// Why a key can sign no assertion, if that is so.
+pub(crate) fn unfit(spki: &[u8]) -> Option<&'static str> {
+    let (_, info) = SubjectPublicKeyInfo::from_der(spki).ok()?;
+    match info.parsed() {
+        Ok(PublicKey::RSA(key)) if key.key_size() < 2_048 => Some("an RSA key needs 2048 bits"),
+        _ if verifying_key(spki).is_none() => {
+            Some("assertions are signed with RSA, P-256, P-384 or Ed25519")
+        }
+        _ => None,
+    }
+}
+
+fn verifying_key(spki: &[u8]) -> Option<(DecodingKey, &'static [Algorithm])> {
+    use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
+    const ED25519: &str = "1.3.101.112";
+    const P256: &str = "1.2.840.10045.3.1.7";
+    const P384: &str = "1.3.132.0.34";
+    let (_, info) = SubjectPublicKeyInfo::from_der(spki).ok()?;
+    let bits = &info.subject_public_key.data;
+    if info.algorithm.algorithm.to_id_string() == ED25519 {
+        return Some((DecodingKey::from_ed_der(bits), &[EdDSA]));
+    }
+    match info.parsed().ok()? {
+        PublicKey::RSA(key) => {
+            let modulus = key.modulus.iter().position(|byte| *byte != 0);
+            let modulus = key.modulus.get(modulus?..)?;
+            let key = DecodingKey::from_rsa_raw_components(modulus, key.exponent);
+            Some((key, &[RS256, RS384, RS512, PS256, PS384, PS512]))
+        }
+        PublicKey::EC(point) => {
+            let curve = info.algorithm.parameters.as_ref()?.as_oid().ok()?;
+            let algorithms: &[Algorithm] = match &*curve.to_id_string() {
+                P256 => &[ES256],
+                P384 => &[ES384],
+                _ => return None,
+            };
+            Some((DecodingKey::from_ec_der(point.data()), algorithms))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_key_on_another_curve_is_not_taken_for_one_as_long() {
+        let point = [&[4][..], &[7; 64]].concat();
+        let spki = |curve: &[u8]| {
+            let kind = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01";
+            let sequence = |tag: u8, parts: &[&[u8]]| {
+                let content = parts.concat();
+                let length = u8::try_from(content.len()).unwrap();
+                [&[tag, length][..], &content].concat()
+            };
+            let algorithm = sequence(0x30, &[kind, curve]);
+            let key = sequence(3, &[&[0], &point]);
+            sequence(0x30, &[&algorithm, &key])
+        };
+        let p256 = spki(b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07");
+        assert_eq!(unfit(&p256), None);
+        let secp256k1 = spki(b"\x06\x05\x2b\x81\x04\x00\x0a");
+        assert!(unfit(&secp256k1).is_some());
+    }
+
+    #[test]
+    fn a_statement_counts_for_a_minute() {
+        let at = |said: Value| check_times(&said, 1_000).map_err(|it| it.message().to_owned());
+        assert!(at(json!({ "iat": 990, "exp": 4_590 })).is_ok());
+        assert!(at(json!({ "exp": 1_060 })).is_ok());
+        for (said, why) in [
+            (json!({ "iat": 990 }), "no `exp`"),
+            (json!({ "iat": 900, "exp": 4_500 }), "a minute old"),
+            (json!({ "iat": 1_000, "exp": 900 }), "has expired"),
+            (json!({ "iat": 1_100, "exp": 1_200 }), "from the future"),
+            (json!({ "exp": 1_300 }), "no `iat`"),
+        ] {
+            let refusal = at(said).unwrap_err();
+            assert!(refusal.contains(why), "{refusal}");
+        }
+    }
+}

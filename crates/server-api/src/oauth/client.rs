@@ -1,0 +1,107 @@
+//! How a client proves who it is: by the key of its TLS connection (RFC 8705), or by a statement that its key
+//! signed (RFC 7523). No client has a password.
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use chancery_server_listener::caller::{Caller, Identity, refuse};
+use http::header;
+use tonic::{Code, Status};
+
+use super::request::OauthRequest;
+
+impl OauthRequest {
+    /// The client, authorized for a method of the API.
+    pub(super) async fn client(&mut self, method: &'static str) -> Result<Caller, Status> {
+        let basic = self.basic()?;
+        let (basic_id, password) = basic.unzip();
+        let password = self.form.take("client_secret").or(password);
+        if password.is_some_and(|password| !password.is_empty()) {
+            return Err(invalid_client(
+                "the client sent a password, and has none here",
+                "prove a registered key: with a client certificate, or with an assertion (private_key_jwt)",
+            ));
+        }
+        let id = self.form.take("client_id").or(basic_id);
+        self.connection.asserted = self.asserted_key(id.as_deref()).await?;
+        if self.connection.asserted.is_none() && self.connection.proved.is_none() {
+            return Err(invalid_client(
+                "the client proved no key",
+                "connect with a client certificate whose key is registered, or send an assertion \
+                 (private_key_jwt)",
+            ));
+        }
+        let caller = (self.caller).authorized_for(method, &self.connection, &self.headers);
+        let caller = caller.await?;
+        match id {
+            Some(id) if !self.is_named(&caller.identity, &id) => Err(invalid_client(
+                format!(
+                    "the client calls itself `{}`, and its key is that of {}",
+                    id.escape_default(),
+                    caller.identity
+                ),
+                "leave `client_id` out, or name the owner of the key",
+            )),
+            _ => Ok(caller),
+        }
+    }
+
+    /// Whether a client proves itself, beside what the request contains otherwise.
+    pub(super) async fn has_client(&self) -> Result<bool, Status> {
+        if self.form.has("client_assertion") {
+            return Ok(true);
+        }
+        let Some(key) = self.connection.account() else {
+            return Ok(false);
+        };
+        let directory = self.context.replica.consensus.directory();
+        let owner = self.context.replica.find(|| directory.principal(&key));
+        Ok(owner.await?.is_some())
+    }
+
+    /// Whether the client may call itself `id`.
+    fn is_named(&self, identity: &Identity, id: &str) -> bool {
+        match identity {
+            Identity::Anyone => false,
+            Identity::Operator { name, .. } | Identity::Service { name } => name.as_str() == id,
+            Identity::Agent { id: agent, .. } => self.context.replica.is_agent_named(agent, id),
+        }
+    }
+
+    /// Name and password in `Authorization: Basic`.
+    fn basic(&self) -> Result<Option<(String, String)>, Status> {
+        let Some(value) = self.headers.get(header::AUTHORIZATION) else {
+            return Ok(None);
+        };
+        let decoded = value.to_str().ok().and_then(|value| {
+            let (scheme, encoded) = value.split_once(' ')?;
+            let encoded = scheme
+                .eq_ignore_ascii_case("basic")
+                .then(|| encoded.trim())?;
+            let text = String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()?;
+            // No client has a password, and some send a SPIFFE ID as it is, whose colons are not escaped.
+            let (id, password) = match text.strip_suffix(':') {
+                Some(id) => (id, ""),
+                None => text.split_once(':')?,
+            };
+            Some((unescaped(id), unescaped(password)))
+        });
+        decoded.map(Some).ok_or_else(|| {
+            invalid_client(
+                "`Authorization` cannot be read",
+                "leave it out: a key proves the client, and `client_id` can stand in the form",
+            )
+        })
+    }
+}
+
+/// Both parts are form-encoded before they are encoded as `Basic` (RFC 6749 §2.3.1). Some clients leave that
+/// out, whose names then have no escapes.
+fn unescaped(text: &str) -> String {
+    let mut pairs = form_urlencoded::parse(text.as_bytes());
+    pairs
+        .next()
+        .map_or_else(String::new, |(name, _)| name.into_owned())
+}
+
+pub(super) fn invalid_client(message: impl Into<String>, remedy: &str) -> Status {
+    refuse(Code::Unauthenticated, "INVALID_CLIENT", message, remedy)
+}

@@ -1,0 +1,48 @@
+//! What an agent gets that asks for less than a token needs: clients often name only the service, or only
+//! themselves.
+
+use chancery_authority::{AgentEntry, Directory};
+use chancery_credential::{Audience, Grant, Scope, Scopes};
+
+/// The grants by which an agent can mint now.
+fn grants(agent: &AgentEntry, directory: &Directory, now_s: u64) -> Vec<Grant> {
+    let sets = agent.terms.grant_sets.iter();
+    let sets = sets.filter_map(|name| directory.grant_set(name));
+    let of_sets = sets
+        .filter(|set| !set.suspended)
+        .flat_map(|set| set.record.grants.clone());
+    let all = agent.terms.grants.iter().cloned().chain(of_sets);
+    all.filter(|grant| grant.conditions().count_at(now_s))
+        .collect()
+}
+
+/// The only service that an agent may call, if its grants name one.
+pub(super) fn only_audience(
+    agent: &AgentEntry,
+    directory: &Directory,
+    now_s: u64,
+) -> Option<Audience> {
+    let mut audiences = grants(agent, directory, now_s)
+        .into_iter()
+        .map(|grant| grant.audience.to_string())
+        .filter(|audience| !audience.starts_with("dns:"));
+    let first = audiences.next()?;
+    let is_only = !first.ends_with('*') && audiences.all(|other| other == first);
+    is_only.then(|| first.parse().ok()).flatten()
+}
+
+/// The single scopes of the first grant for a service, which are none if it has patterns alone; `None` without
+/// a grant.
+pub(super) fn scopes_for(
+    audience: &Audience,
+    agent: &AgentEntry,
+    directory: &Directory,
+    now_s: u64,
+) -> Option<Scopes> {
+    let mut grants = grants(agent, directory, now_s).into_iter();
+    let grant = grants.find(|grant| grant.audience.matches(audience))?;
+    let scopes = grant.scopes.iter().map(ToString::to_string);
+    let single = scopes.filter(|scope| !scope.ends_with('*'));
+    let single: Vec<Scope> = single.filter_map(|scope| scope.parse().ok()).collect();
+    Scopes::new(single).ok()
+}

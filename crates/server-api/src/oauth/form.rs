@@ -1,0 +1,94 @@
+//! The parameters of a request (RFC 6749, appendix B).
+
+use std::{collections::BTreeMap, fmt};
+
+use chancery_server_listener::caller::refuse;
+use http::{HeaderMap, header};
+use tonic::{Code, Status};
+
+/// The parameters that were not taken yet.
+pub(crate) struct Form(BTreeMap<String, String>);
+
+/// Names only: the values are tokens and assertions.
+impl fmt::Debug for Form {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+impl Form {
+    /// Reads a body. A parameter without a value counts as missing (RFC 6749 §3.2).
+    pub(super) fn parse(headers: &HeaderMap, body: &[u8]) -> Result<Self, Status> {
+        let kind = headers.get(header::CONTENT_TYPE);
+        let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+        let media_type = kind.split(';').next().unwrap_or_default().trim();
+        if !media_type.eq_ignore_ascii_case("application/x-www-form-urlencoded") {
+            return Err(invalid(
+                format!("the body is `{media_type}`, and not a form"),
+                "send the parameters as application/x-www-form-urlencoded",
+            ));
+        }
+        let mut parameters = BTreeMap::new();
+        for (name, value) in form_urlencoded::parse(body) {
+            if value.is_empty() {
+                continue;
+            }
+            if parameters.contains_key(&*name) {
+                return Err(invalid(
+                    format!("the parameter `{}` comes twice", name.escape_default()),
+                    "send it once: a token is for one service",
+                ));
+            }
+            parameters.insert(name.into_owned(), value.into_owned());
+        }
+        Ok(Self(parameters))
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    pub(crate) fn take(&mut self, name: &str) -> Option<String> {
+        self.0.remove(name)
+    }
+
+    pub(crate) fn required(&mut self, name: &str) -> Result<String, Status> {
+        self.take(name).ok_or_else(|| {
+            invalid(
+                format!("the parameter `{name}` is missing"),
+                "add it to the form",
+            )
+        })
+    }
+}
+
+/// A request that the client has to correct.
+pub(super) fn invalid(message: impl Into<String>, remedy: &str) -> Status {
+    refuse(Code::InvalidArgument, "INVALID_REQUEST", message, remedy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(kind: &'static str, body: &str) -> Result<Form, String> {
+        let mut headers = HeaderMap::new();
+        headers.insert(header::CONTENT_TYPE, http::HeaderValue::from_static(kind));
+        Form::parse(&headers, body.as_bytes()).map_err(|status| status.message().to_owned())
+    }
+
+    #[test]
+    fn a_form_is_read_as_people_send_it() {
+        let kind = "application/x-www-form-urlencoded; charset=UTF-8";
+        let mut form = parse(kind, "scope=a+b%20%C3%BC&resource=&x").unwrap();
+        assert_eq!(format!("{form:?}"), r#"{"scope"}"#);
+        assert_eq!(form.take("scope").as_deref(), Some("a b ü"));
+        assert_eq!(form.take("resource"), None);
+        let missing = form.required("token").unwrap_err();
+        assert!(missing.message().contains("`token` is missing"));
+        let twice = parse(kind, "resource=a&resource=b").unwrap_err();
+        assert!(twice.contains("`resource` comes twice"), "{twice}");
+        let json = parse("application/json", "{}").unwrap_err();
+        assert!(json.contains("application/json"), "{json}");
+    }
+}

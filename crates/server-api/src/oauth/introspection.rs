@@ -1,0 +1,120 @@
+//! Introspection: a service asks what a token says, and whether it is in force.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    extract::State,
+    response::{IntoResponse, Response},
+};
+use chancery_credential::UnverifiedToken;
+use chancery_machine::SystemClock;
+use chancery_revocation::Clock;
+use chancery_server_listener::caller::{Caller, Identity, refuse};
+use http::header;
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+
+use super::{OauthContext, assertion::part_of, request::OauthRequest};
+use crate::revocation::checker::Judgement;
+
+const VERIFY: &str = "/chancery.v1.TokenService/Verify";
+/// What a client accepts that wants the answer signed.
+const SIGNED: &str = "application/token-introspection+jwt";
+
+pub(super) async fn serve(
+    State(context): State<Arc<OauthContext>>,
+    mut request: OauthRequest,
+) -> Response {
+    let caller = match request.client(VERIFY).await {
+        Ok(caller) => caller,
+        Err(refusal) => return request.answer(Err::<Response, _>(refusal)),
+    };
+    let mut outcome = introspect(&context, &mut request, &caller).await;
+    let accepts = request.headers.get_all(header::ACCEPT).iter();
+    let wants_signed = { accepts }.any(|it| it.to_str().is_ok_and(|it| it.contains(SIGNED)));
+    if let (Ok(said), true) = (&outcome, wants_signed) {
+        match signed(&context, &caller.identity, said) {
+            Ok(jwt) => {
+                let answer = ([(header::CONTENT_TYPE, SIGNED)], jwt).into_response();
+                return request.answer(Ok(answer));
+            }
+            Err(refusal) => outcome = Err(refusal),
+        }
+    }
+    request.answer(outcome.map(Json))
+}
+
+/// The answer as a statement of this cluster to the client, which it can keep as evidence (RFC 9701).
+fn signed(context: &OauthContext, client: &Identity, said: &Value) -> Result<String, Status> {
+    let client = match client {
+        Identity::Operator { name, .. } | Identity::Service { name } => name.as_str(),
+        Identity::Agent { id, .. } => id.as_str(),
+        Identity::Anyone => "",
+    };
+    let settings = context.replica.consensus.directory().settings();
+    let claims = json!({
+        "iss": settings.map(|settings| settings.issuer_url.clone()),
+        "aud": client,
+        "iat": SystemClock.now().wall,
+        "token_introspection": said,
+    });
+    let claims = claims.to_string();
+    let signed = (context.minter.signer).statement(|key| key.introspection(&claims));
+    signed.ok_or_else(|| {
+        refuse(
+            Code::Unavailable,
+            "NO_ISSUER",
+            "this node has no key to sign the answer with",
+            "ask another node, or accept `application/json`",
+        )
+    })
+}
+
+async fn introspect(
+    context: &OauthContext,
+    request: &mut OauthRequest,
+    caller: &Caller,
+) -> Result<Value, Status> {
+    let token = request.form.required("token")?;
+    let inactive = || json!({ "active": false });
+    let Ok(unverified) = UnverifiedToken::parse(token.trim()) else {
+        return Ok(inactive());
+    };
+    // What a service is told about tokens for others would tell it whom an agent talks to.
+    let audience = &unverified.claims().aud;
+    match context.checker.may_judge(caller, audience).await {
+        Err(refusal) if refusal.code() == Code::PermissionDenied => return Ok(inactive()),
+        outcome => outcome?,
+    }
+    drop(
+        context
+            .scheduler
+            .take_one(&caller.identity, &context.shedding)
+            .await,
+    );
+    match context
+        .checker
+        .judge_token(token.trim(), None, None)
+        .await?
+    {
+        Judgement::Refused(..) => Ok(inactive()),
+        // A JWT-SVID allows nothing, and a token for one request has to be redeemed with it.
+        Judgement::Valid(signed, _)
+            if signed.claims().restrictions().svid
+                || signed.claims().restrictions().transaction.is_some() =>
+        {
+            Ok(inactive())
+        }
+        Judgement::Valid(signed, _) => {
+            let Some(Value::Object(mut said)) = part_of(token.trim(), 1) else {
+                return Ok(inactive());
+            };
+            let is_bound = signed.claims().restrictions().key.is_some();
+            let kind = if is_bound { "DPoP" } else { "Bearer" };
+            said.insert("active".to_owned(), Value::Bool(true));
+            said.insert("token_type".to_owned(), kind.into());
+            Ok(Value::Object(said))
+        }
+    }
+}

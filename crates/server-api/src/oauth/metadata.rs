@@ -1,0 +1,83 @@
+//! What this server can do (RFC 8414), for clients that find out by themselves. It depends on the settings
+//! alone, so a node whose state is old answers, too.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    extract::State,
+    response::{IntoResponse, Response},
+};
+use chancery_server_listener::caller::{
+    oauth_refusal::refusal,
+    refuse,
+    route::{INTROSPECTION_PATH, JWKS_PATH, REVOCATION_PATH, STOPS_PATH, TOKEN_PATH},
+};
+use http::{HeaderValue, header};
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+
+use super::{OauthContext, token::GRANT_TYPES};
+
+/// The algorithms of a client's signatures.
+pub(super) const CLIENT_ALGORITHMS: [&str; 10] = [
+    "ES256", "ES384", "EdDSA", "Ed25519", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512",
+];
+
+pub(super) async fn serve(State(context): State<Arc<OauthContext>>) -> Response {
+    match document(&context) {
+        Ok(document) => {
+            let minutes = HeaderValue::from_static("public, max-age=300");
+            ([(header::CACHE_CONTROL, minutes)], Json(document)).into_response()
+        }
+        Err(status) => refusal(&status).map(axum::body::Body::new),
+    }
+}
+
+fn document(context: &OauthContext) -> Result<Value, Status> {
+    let settings = context
+        .replica
+        .consensus
+        .directory()
+        .settings()
+        .ok_or_else(|| {
+            refuse(
+                Code::Unavailable,
+                "STALE",
+                "this node does not know its cluster yet",
+                "ask another node, or again in a moment",
+            )
+        })?;
+    let issuer = &*settings.issuer_url;
+    let at = |path: &str| format!("{}{path}", issuer.trim_end_matches('/'));
+    let client_proofs = json!(["self_signed_tls_client_auth", "private_key_jwt"]);
+    Ok(json!({
+        "issuer": issuer,
+        "token_endpoint": at(TOKEN_PATH),
+        "jwks_uri": at(JWKS_PATH),
+        "introspection_endpoint": at(INTROSPECTION_PATH),
+        "revocation_endpoint": at(REVOCATION_PATH),
+        // For other clusters, whose agents those of this one can be, too.
+        "chancery_stops_endpoint": at(STOPS_PATH),
+        // Some clients refuse a server without one, whatever they want of it. There are no people to log in,
+        // so no type of answer is supported there.
+        "authorization_endpoint": at("/oauth/authorize"),
+        "response_types_supported": [],
+        "grant_types_supported": GRANT_TYPES,
+        "authorization_grant_profiles_supported": ["urn:ietf:params:oauth:grant-profile:id-jag"],
+        // A process with the token of a platform needs no other proof.
+        "token_endpoint_auth_methods_supported":
+            ["self_signed_tls_client_auth", "private_key_jwt", "none"],
+        "token_endpoint_auth_signing_alg_values_supported": CLIENT_ALGORITHMS,
+        "introspection_endpoint_auth_methods_supported": client_proofs,
+        "introspection_endpoint_auth_signing_alg_values_supported": CLIENT_ALGORITHMS,
+        "introspection_signing_alg_values_supported": ["ES256"],
+        "revocation_endpoint_auth_methods_supported": client_proofs,
+        "revocation_endpoint_auth_signing_alg_values_supported": CLIENT_ALGORITHMS,
+        "dpop_signing_alg_values_supported": ["ES256", "EdDSA", "Ed25519"],
+        "tls_client_certificate_bound_access_tokens": true,
+        // Libraries for OpenID Connect take the algorithms of all tokens from it.
+        "id_token_signing_alg_values_supported": ["ES256", "EdDSA"],
+        "subject_types_supported": ["public"],
+    }))
+}

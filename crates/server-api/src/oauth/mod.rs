@@ -1,0 +1,90 @@
+//! OAuth, for clients that know no API of Chancery's: metadata (RFC 8414), tokens (RFC 6749, 7523, 8693, 8705,
+//! 8707, 9449), introspection (RFC 7662), revocation (RFC 7009), status lists, and stops for other clusters. Each request becomes one of the API, is
+//! authorized as that, and is refused in the words of OAuth.
+
+mod assertion;
+mod client;
+mod defaults;
+mod form;
+mod introspection;
+mod metadata;
+mod request;
+mod revocation;
+mod status_list;
+mod suspensions;
+mod token;
+mod token_parameters;
+
+use std::sync::Arc;
+
+use axum::{
+    Router,
+    extract::DefaultBodyLimit,
+    routing::{get, post},
+};
+use chancery_machine::SystemClock;
+use chancery_server_federation::suspensions::FederatedClusters;
+use chancery_server_listener::{
+    caller::{
+        Shedding,
+        route::{
+            INTROSPECTION_PATH, METADATA_PATH, OPENID_PATH, REVOCATION_PATH, STATUS_LIST_PATH,
+            STOPS_PATH, TOKEN_PATH,
+        },
+    },
+    scheduler::FairScheduler,
+};
+use chancery_server_minting::tokens::Minter;
+use chancery_server_replica::{Replica, feed::recent::Recent};
+
+use crate::{
+    federation::provider_tokens::ProviderTokens,
+    revocation::{Revocations, checker::Checker},
+    tokens::Tokens,
+};
+
+pub(crate) use assertion::{Assertions, unfit};
+
+/// The largest form. A token has 8 KiB at most, and that of a platform 16.
+const MOST_BYTES: usize = 64 * 1024;
+
+/// What the OAuth endpoints need. They call the gRPC services where those do the same.
+pub(crate) struct OauthContext {
+    pub replica: Replica,
+    pub tokens: Tokens,
+    pub revocations: Revocations,
+    pub(crate) checker: Arc<Checker>,
+    pub(crate) provider_tokens: Arc<ProviderTokens>,
+    pub minter: Arc<Minter<SystemClock>>,
+    pub scheduler: FairScheduler,
+    pub shedding: Arc<Shedding>,
+    pub recent: Arc<Recent>,
+    pub(crate) assertions: Assertions,
+    pub federated_clusters: Arc<FederatedClusters>,
+}
+
+/// The endpoints.
+pub(crate) fn routes(context: Arc<OauthContext>) -> Router {
+    Router::new()
+        .route(METADATA_PATH, get(metadata::serve))
+        .route(OPENID_PATH, get(metadata::serve))
+        .route(TOKEN_PATH, post(token::serve))
+        .route(INTROSPECTION_PATH, post(introspection::serve))
+        .route(REVOCATION_PATH, post(revocation::serve))
+        .route(STATUS_LIST_PATH, get(status_list::serve))
+        .route(STOPS_PATH, post(suspensions::serve))
+        .layer(DefaultBodyLimit::max(MOST_BYTES))
+        .with_state(context)
+}
+
+#[cfg(any(test, fuzzing))]
+pub(crate) fn form_of(body: &[u8]) -> Option<form::Form> {
+    let kind = http::HeaderValue::from_static("application/x-www-form-urlencoded");
+    let headers = http::HeaderMap::from_iter([(http::header::CONTENT_TYPE, kind)]);
+    form::Form::parse(&headers, body).ok()
+}
+
+#[cfg(any(test, fuzzing))]
+pub(crate) fn is_assertion(text: &str) -> bool {
+    assertion::read(text).is_ok()
+}

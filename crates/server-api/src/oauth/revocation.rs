@@ -1,0 +1,86 @@
+//! Revocation: an agent gives a token up, or an operator takes one back.
+
+use std::sync::Arc;
+
+use axum::{extract::State, response::Response};
+use chancery_server_listener::caller::{reason_of, refuse};
+use chancery_wire::v1::{self, revocation_service_server::RevocationService};
+use tonic::{Code, Request, Status};
+
+use super::{OauthContext, request::OauthRequest};
+
+const REVOKE: &str = "/chancery.v1.RevocationService/Revoke";
+/// Why a text is no token that could be in force: it cannot be read, or its issuer has expired.
+const NOTHING_TO_REVOKE: [&str; 2] = ["INVALID_FIELD", "ISSUER_UNKNOWN"];
+
+pub(super) async fn serve(
+    State(context): State<Arc<OauthContext>>,
+    mut request: OauthRequest,
+) -> Response {
+    let outcome = revoke(context, &mut request).await;
+    request.answer(outcome)
+}
+
+async fn revoke(context: Arc<OauthContext>, request: &mut OauthRequest) -> Result<(), Status> {
+    let caller = request.client(REVOKE).await?;
+    let token = request.form.required("token")?;
+    let mut message = Request::new(v1::RevokeRequest {
+        credential: Some(v1::revoke_request::Credential::Token(token_in(&token))),
+        ..v1::RevokeRequest::default()
+    });
+    message.extensions_mut().insert(caller);
+    match context.revocations.revoke(message).await {
+        Ok(answer) => enforced(answer.get_ref()),
+        // Nobody accepts it anyway (RFC 7009 §2.2).
+        Err(refusal) if NOTHING_TO_REVOKE.contains(&&*reason_of(&refusal)) => Ok(()),
+        Err(refusal) => Err(refusal),
+    }
+}
+
+/// The token without what is saved or sent with it: a byte order mark, quotes, `Bearer`, line ends.
+/// A text that is no token is answered with 200, so its sender would not learn of these.
+fn token_in(text: &str) -> String {
+    // A JWT begins with the base64url of `{"`.
+    let from_start = text.find("eyJ").and_then(|start| text.get(start..));
+    (from_start.unwrap_or(text).chars())
+        .filter(|letter| !letter.is_ascii_whitespace())
+        .take_while(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(*letter))
+        .collect()
+}
+
+/// 200 means that nobody accepts the token any more (RFC 7009 §2).
+fn enforced(answer: &v1::RevokeResponse) -> Result<(), Status> {
+    let committed = answer.committed.as_ref();
+    let enforcement = committed.and_then(|committed| committed.enforcement.as_ref());
+    if enforcement.is_some_and(|it| it.state() == v1::EnforcementState::Enforced) {
+        return Ok(());
+    }
+    Err(refuse(
+        Code::Unavailable,
+        "NOT_ENFORCED",
+        "the token is revoked, and some node may accept it for another moment",
+        "send the request again, to learn when none does",
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_that_a_node_may_still_accept_is_not_called_revoked() {
+        let answer = |state: v1::EnforcementState| v1::RevokeResponse {
+            committed: Some(v1::Committed {
+                enforcement: Some(v1::Enforcement {
+                    state: state.into(),
+                    ..v1::Enforcement::default()
+                }),
+                ..v1::Committed::default()
+            }),
+            ..v1::RevokeResponse::default()
+        };
+        assert!(enforced(&answer(v1::EnforcementState::Enforced)).is_ok());
+        let early = enforced(&answer(v1::EnforcementState::Committed)).unwrap_err();
+        assert_eq!(early.code(), Code::Unavailable);
+    }
+}

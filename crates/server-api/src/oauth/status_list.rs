@@ -1,0 +1,135 @@
+//! Status lists (draft-ietf-oauth-status-list §8): whoever asks gets the newest list from any node. The
+//! node that minted the tokens is asked only when something was revoked since the last list.
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    extract::{Path, RawQuery, State},
+    response::{IntoResponse, Response},
+};
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use chancery_consensus::StatusList;
+use chancery_credential::StatusListId;
+use chancery_server_listener::caller::{Refusal, http_refusal, refuse};
+use chancery_server_minting::status_lists::{all_revoked, uri};
+use http::{HeaderValue, header};
+use serde_json::json;
+use tonic::{Code, Status};
+
+use super::OauthContext;
+
+/// After how long a verifier asks for the list again, seconds: so late can it learn of a revocation.
+const TTL_S: u64 = 30;
+/// How long a list counts for a verifier that gets no other, seconds. Nodes restart within that.
+const LASTS_S: u64 = 120;
+
+/// How long the node that minted the tokens may take.
+const ASKING: Duration = Duration::from_secs(2);
+/// The pause before it is asked again, when its state was behind this node's.
+const PAUSE: Duration = Duration::from_millis(20);
+
+const CONTENT_TYPE: &str = "application/statuslist+jwt";
+
+pub(super) async fn serve(
+    State(context): State<Arc<OauthContext>>,
+    Path(list): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let mut response = match answer(&context, &list, query.as_deref()).await {
+        Ok(jwt) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], jwt).into_response(),
+        Err(refusal) => http_refusal(&refusal).map(axum::body::Body::new),
+    };
+    let headers = response.headers_mut();
+    // Programs in browsers may read it.
+    let anyone = HeaderValue::from_static("*");
+    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, anyone);
+    // A verifier keeps it for `ttl`, and a copy in between would add to that.
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+async fn answer(context: &OauthContext, list: &str, query: Option<&str>) -> Result<String, Status> {
+    let mut parameters = form_urlencoded::parse(query.unwrap_or_default().as_bytes());
+    if parameters.any(|(name, _)| name == "time") {
+        return Err(refuse(
+            Code::Unimplemented,
+            "NO_HISTORY",
+            "there are no status lists of former times",
+            "ask without `time`",
+        ));
+    }
+    let unknown = || {
+        refuse(
+            Code::NotFound,
+            "STATUS_LIST_UNKNOWN",
+            "there is no such status list, or all of its tokens have expired",
+            "ask for the `uri` in the claim `status` of a token",
+        )
+    };
+    let id: StatusListId = list.parse().map_err(|_| unknown())?;
+    let list = context.status_list(id).await?.ok_or_else(unknown)?;
+    signed(context, &id, &list)
+}
+
+impl OauthContext {
+    /// A list in which every revocation is that this node knew of when it was asked.
+    async fn status_list(&self, id: StatusListId) -> Result<Option<StatusList>, Status> {
+        let lists = &self.minter.status_lists;
+        let held = || (self.recent.revoked_at(), lists.current(&id));
+        let ((revoked_at, current), _) = self.replica.read(held)?;
+        if current.is_some() {
+            return Ok(current);
+        }
+        let view = self.replica.consensus.view();
+        let Some(issuer) = self.replica.find(|| view.issuer(id.issuer)).await? else {
+            return Ok(None);
+        };
+        if let Some(list) = all_revoked(view, issuer.node) {
+            return Ok(Some(list));
+        }
+        let asking = async {
+            loop {
+                match self.replica.consensus.status_list(id, ASKING).await {
+                    Ok(Some(list)) if list.revision < revoked_at => {
+                        tokio::time::sleep(PAUSE).await;
+                    }
+                    found => return found,
+                }
+            }
+        };
+        let found = tokio::time::timeout(ASKING, asking).await;
+        let found = found
+            .map_err(|_| unavailable("the node that minted the tokens is slow or behind".into()))?
+            .map_err(|unknown| unavailable(unknown.to_string()))?;
+        if let Some(list) = &found {
+            lists.hold(id, list.clone());
+        }
+        Ok(found)
+    }
+}
+
+/// An error, so that a verifier keeps the list that it has, until that expires.
+fn unavailable(why: String) -> Status {
+    let remedy = "ask again in a moment";
+    Refusal::new(Code::Unavailable, "STATUS_LIST_UNAVAILABLE", why, remedy)
+        .retry_after(Duration::from_secs(1))
+        .into()
+}
+
+/// The list as a statement of this cluster (§5.1).
+fn signed(context: &OauthContext, id: &StatusListId, list: &StatusList) -> Result<String, Status> {
+    let settings = context.replica.consensus.directory().settings();
+    let issuer = settings.map_or_else(String::new, |settings| settings.issuer_url.clone());
+    let now = context.replica.now_s();
+    let claims = json!({
+        "iss": issuer,
+        "sub": uri(&issuer, id),
+        "iat": now,
+        "exp": now + LASTS_S,
+        "ttl": TTL_S,
+        "status_list": { "bits": 1, "lst": URL_SAFE_NO_PAD.encode(&list.compressed) },
+    });
+    let claims = claims.to_string();
+    let signed = (context.minter.signer).statement(|key| key.status_list(&claims));
+    signed.ok_or_else(|| unavailable("this node has no key to sign the list with".to_owned()))
+}

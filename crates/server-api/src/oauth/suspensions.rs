@@ -1,0 +1,121 @@
+//! Other clusters ask which agents of this one are stopped, and say which of them are stopped there.
+
+use std::sync::Arc;
+
+use axum::{
+    extract::State,
+    response::{IntoResponse, Response},
+};
+use chancery_authority::State as Registry;
+use chancery_credential::{AboutStops, SpiffeId, TrustDomain};
+use chancery_machine::SystemClock;
+use chancery_server_federation::{identity_providers::ProviderJwks, suspensions::Statement};
+use chancery_server_listener::caller::refuse;
+use chancery_server_replica::consistency::stale;
+use http::header;
+use serde_json::Value;
+use tonic::{Code, Status};
+
+use super::{OauthContext, form::invalid, request::OauthRequest};
+
+pub(super) async fn serve(
+    State(context): State<Arc<OauthContext>>,
+    mut request: OauthRequest,
+) -> Response {
+    let outcome = answer(&context, &mut request).await;
+    let kind = (header::CONTENT_TYPE, "application/jwt");
+    request.answer(outcome.map(|jwt| ([kind], jwt).into_response()))
+}
+
+async fn answer(context: &OauthContext, request: &mut OauthRequest) -> Result<String, Status> {
+    let question = request.form.required("question")?;
+    let question = question.trim();
+    let (from, keys) = asker(context, question).await?;
+    let settings = context.replica.consensus.directory().settings();
+    let settings = settings.ok_or_else(stale)?;
+    let own = settings.issuer_url.clone();
+    drop(
+        context
+            .scheduler
+            .take_one(&request.caller.identity, &context.shedding)
+            .await,
+    );
+    let question = Statement::read(
+        question,
+        AboutStops::Question,
+        &keys,
+        &own,
+        context.replica.now_s(),
+    )
+    .map_err(|why| {
+        context.federated_clusters.has_new_key.notify_one();
+        invalid(format!("the question is refused: {why}"), "ask again")
+    })?;
+    let is_stopped = |state: &Registry, name: &str| {
+        let id: Option<SpiffeId> = name.parse().ok();
+        let id = id.filter(|id| id.is_member_of(&settings.trust_domain));
+        id.is_some_and(|id| state.is_enrolling_suspended(&id))
+    };
+    let find = |state: &Registry| {
+        let agents = question.agents.iter();
+        let stopped = agents.filter(|name| is_stopped(state, name));
+        stopped.cloned().collect()
+    };
+    let (stopped, _) = context.replica.read_state(find).await?;
+    (context.federated_clusters).hear(from, &question, SystemClock::boot());
+    let answer = Statement::new(
+        (own, settings.trust_domain.to_string()),
+        question.iss,
+        context.replica.now_s(),
+        Vec::new(),
+        stopped,
+    );
+    answer
+        .signed(AboutStops::Answer, &context.minter.signer)
+        .ok_or_else(|| {
+            refuse(
+                Code::Unavailable,
+                "NO_ISSUER",
+                "this node has no key to sign the answer with",
+                "ask another node",
+            )
+        })
+}
+
+/// The trust domain that a question says it is from, and the keys that have signed it then.
+async fn asker(
+    context: &OauthContext,
+    question: &str,
+) -> Result<(TrustDomain, ProviderJwks), Status> {
+    let claims: Value = jsonwebtoken::dangerous::insecure_decode_claims(question)
+        .map_err(|error| invalid(format!("the question is no JWT: {error}"), "send a JWT"))?;
+    let name = claims.get("trust_domain").and_then(Value::as_str);
+    let name: Option<TrustDomain> = name.and_then(|name| name.parse().ok());
+    let name = name.ok_or_else(|| {
+        invalid(
+            "the question names no trust domain",
+            "name it as `trust_domain`",
+        )
+    })?;
+    let find = |state: &Registry| {
+        let record = state.trust_domain(&name)?;
+        Some(record.bundle().map(|bundle| bundle.jwt_authorities.clone()))
+    };
+    let (found, _) = context.replica.find_in_state(find).await?;
+    let unknown = |why: String, remedy: &str| {
+        refuse(Code::PermissionDenied, "TRUST_DOMAIN_UNKNOWN", why, remedy)
+    };
+    let keys = found.ok_or_else(|| {
+        unknown(
+            format!("this cluster does not know the trust domain {name}"),
+            "have an admin here type `chancery trust-domain put`, with the URL of its bundle",
+        )
+    })?;
+    let keys = ProviderJwks::parse(&keys.unwrap_or_default()).map_err(|why| {
+        unknown(
+            format!("the bundle of the trust domain {name} has no keys for tokens: {why}"),
+            "`chancery trust-domain show` says whether it could be fetched",
+        )
+    })?;
+    Ok((name, keys))
+}

@@ -1,0 +1,218 @@
+//! The token endpoint.
+
+use std::sync::Arc;
+
+use axum::{Json, extract::State, response::Response};
+use chancery_server_listener::caller::{Caller, reason_of, refuse};
+use chancery_server_minting::tokens::TokenRequest;
+use chancery_wire::v1;
+use http::HeaderValue;
+use serde::Serialize;
+use tonic::{Code, Status};
+
+use super::{
+    OauthContext,
+    defaults::scopes_for,
+    form::invalid,
+    request::OauthRequest,
+    token_parameters::{TokenParameters, invalid_target},
+};
+use crate::tokens::{dpop, exchange::SubjectDefaults};
+
+const CLIENT_CREDENTIALS: &str = "client_credentials";
+const TOKEN_EXCHANGE: &str = "urn:ietf:params:oauth:grant-type:token-exchange";
+const JWT_BEARER: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
+/// What `grant_type` can be.
+pub(super) const GRANT_TYPES: [&str; 3] = [CLIENT_CREDENTIALS, TOKEN_EXCHANGE, JWT_BEARER];
+
+const ACCESS_TOKEN: &str = "urn:ietf:params:oauth:token-type:access_token";
+const MINT: &str = "/chancery.v1.TokenService/Mint";
+
+/// RFC 6749 §5.1, RFC 8693 §2.2.1.
+#[derive(Serialize)]
+struct TokenAnswer {
+    access_token: String,
+    token_type: &'static str,
+    expires_in: u32,
+    scope: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    issued_token_type: Option<&'static str>,
+}
+
+pub(super) async fn serve(
+    State(context): State<Arc<OauthContext>>,
+    mut request: OauthRequest,
+) -> Response {
+    let outcome = grant(&mut request).await;
+    let is_nonce_wanted = matches!(&outcome, Err(status) if reason_of(status) == "USE_DPOP_NONCE");
+    if !is_nonce_wanted {
+        return request.answer(outcome.map(Json));
+    }
+    let nonce = match dpop::nonce(&context.replica, &context.minter.signer) {
+        Ok(nonce) => HeaderValue::from_str(&nonce.nonce).ok(),
+        // Without one the client cannot go on here.
+        Err(status) => return request.answer(Err::<Json<TokenAnswer>, _>(status)),
+    };
+    let mut response = request.answer(outcome.map(Json));
+    if let Some(nonce) = nonce {
+        response.headers_mut().insert("dpop-nonce", nonce);
+    }
+    response
+}
+
+/// What a request says is read before its client: an assertion of a client counts once, and the first answer to a
+/// proof asks for the same request with a nonce.
+async fn grant(request: &mut OauthRequest) -> Result<TokenAnswer, Status> {
+    let kind = request.form.required("grant_type")?;
+    match &*kind {
+        CLIENT_CREDENTIALS => {
+            let asked = TokenParameters::read(request)?;
+            let caller = request.client(MINT).await?;
+            mint(request, &caller, &asked, 0).await
+        }
+        TOKEN_EXCHANGE => exchange(request).await,
+        JWT_BEARER => by_assertion(request).await,
+        other => Err(refuse(
+            Code::InvalidArgument,
+            "UNSUPPORTED_GRANT_TYPE",
+            format!(
+                "`{}` is no grant type of this server",
+                other.escape_default()
+            ),
+            format!("use {}", GRANT_TYPES.join(", ")),
+        )),
+    }
+}
+
+/// Mints a token for the caller that does not outlast what it was obtained by: `until`, seconds since the Unix
+/// epoch; 0: no limit.
+async fn mint(
+    request: &OauthRequest,
+    caller: &Caller,
+    asked: &TokenParameters,
+    until: u64,
+) -> Result<TokenAnswer, Status> {
+    let mut wanted = asked.wanted(&request.context, caller, SubjectDefaults::default())?;
+    wanted.until = until;
+    let tokens = request.context.tokens.clone();
+    let minted = tokens.mint_request(caller, &wanted).await;
+    let minted = minted.map_err(|status| explained(status, &request.context, caller, &wanted))?;
+    Ok(TokenAnswer::of(minted, &wanted, None))
+}
+
+/// Exchanges a token of another agent or of a person (RFC 8693).
+async fn exchange(request: &mut OauthRequest) -> Result<TokenAnswer, Status> {
+    let token = request.form.required("subject_token")?;
+    request.form.required("subject_token_type")?;
+    if request.form.take("actor_token").is_some() {
+        return Err(invalid(
+            "`actor_token` is not read: the client itself is the actor",
+            "leave it out, and authenticate as the agent that is to act",
+        ));
+    }
+    let kind = request.form.take("requested_token_type");
+    if kind.is_some_and(|kind| kind != ACCESS_TOKEN && !kind.ends_with(":jwt")) {
+        return Err(invalid(
+            "`requested_token_type` names a kind that is not issued by an exchange",
+            "leave it out, or ask for an access token",
+        ));
+    }
+    exchanged(request, &token, Some(ACCESS_TOKEN)).await
+}
+
+async fn exchanged(
+    request: &mut OauthRequest,
+    token: &str,
+    kind: Option<&'static str>,
+) -> Result<TokenAnswer, Status> {
+    let asked = TokenParameters::read(request)?;
+    let caller = &request.client(MINT).await?;
+    let context = &request.context;
+    let mut as_wanted = None;
+    let wanted = |former: SubjectDefaults| {
+        let wanted = asked.wanted(context, caller, former)?;
+        as_wanted = Some(wanted.clone());
+        Ok(wanted)
+    };
+    let tokens = &context.tokens;
+    let minted = tokens.exchange_for(caller, token.trim(), None, wanted);
+    let minted = minted.await;
+    let Some(wanted) = as_wanted else {
+        let internal = || Status::internal("an exchange that asked for nothing");
+        return Err(minted.err().unwrap_or_else(internal));
+    };
+    let minted = minted.map_err(|status| explained(status, context, caller, &wanted))?;
+    Ok(TokenAnswer::of(minted, &wanted, kind))
+}
+
+/// A token of a platform (RFC 7523): that of a process, which needs no other proof, or that of a person, for
+/// whom an agent acts.
+async fn by_assertion(request: &mut OauthRequest) -> Result<TokenAnswer, Status> {
+    let token = request.form.required("assertion")?;
+    if request.has_client().await? {
+        return exchanged(request, &token, None).await;
+    }
+    let asked = TokenParameters::read(request)?;
+    request.caller.check_rejections_of(&request.connection)?;
+    let enrolled = request
+        .context
+        .provider_tokens
+        .enrolled_by_token(&request.caller, token.trim());
+    let (key, expires_at) = enrolled.await?;
+    request.connection.asserted = Some(key);
+    let caller = (request.caller).authorized_for(MINT, &request.connection, &request.headers);
+    let caller = caller.await?;
+    mint(request, &caller, &asked, expires_at).await
+}
+
+impl TokenAnswer {
+    fn of(minted: v1::MintResponse, wanted: &TokenRequest, kind: Option<&'static str>) -> Self {
+        Self {
+            access_token: minted.token,
+            token_type: match wanted.narrowed.key {
+                Some(_) => "DPoP",
+                None => "Bearer",
+            },
+            expires_in: minted.expires_in,
+            scope: wanted.scopes.to_string(),
+            issued_token_type: kind,
+        }
+    }
+}
+
+/// Tells a service that was not granted from a scope, and says how a client without a certificate gets a token
+/// that is bound to a key.
+fn explained(
+    status: Status,
+    context: &OauthContext,
+    caller: &Caller,
+    wanted: &TokenRequest,
+) -> Status {
+    let reason = reason_of(&status);
+    if reason == "BEARER_NOT_DELEGATED" {
+        return refuse(
+            Code::PermissionDenied,
+            "BEARER_NOT_DELEGATED",
+            "the token that was sent is bound to a key, and the request has none to bind the next one to",
+            "connect with a client certificate, or send a proof (DPoP)",
+        );
+    }
+    if reason == "BEARER_NOT_GRANTED" {
+        return refuse(
+            Code::PermissionDenied,
+            "BEARER_NOT_GRANTED",
+            "the grant binds tokens to a key, and the request has none to bind one to",
+            "connect with a client certificate, send a proof (DPoP), or have a registrar grant bearer tokens",
+        );
+    }
+    let directory = context.replica.consensus.directory();
+    let has_grant = |agent| {
+        let scopes = scopes_for(&wanted.audience, &agent, directory, context.replica.now_s());
+        scopes.is_some()
+    };
+    if reason == "NOT_GRANTED" && !context.replica.agent_of(caller).is_none_or(has_grant) {
+        let remedy = "name a service that the agent may call, or have a registrar grant it";
+        return invalid_target(status.message(), remedy);
+    }
+    status
+}

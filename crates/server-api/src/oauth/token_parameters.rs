@@ -1,0 +1,142 @@
+//! What a client asks for at the token endpoint.
+
+use chancery_credential::{Algorithm, Audience, KeyId, Restrictions, Scopes};
+use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_minting::tokens::{Bearer, TokenRequest};
+use tonic::{Code, Status};
+
+use super::{
+    OauthContext,
+    client::invalid_client,
+    defaults::{only_audience, scopes_for},
+    request::OauthRequest,
+};
+use crate::tokens::{dpop, dpop::HTTP_HEADER, exchange::SubjectDefaults};
+
+/// What a request says about the token that it wants.
+pub(super) struct TokenParameters {
+    audience: Option<Audience>,
+    scopes: Option<Scopes>,
+    /// The key that a proof shows (RFC 9449).
+    key: Option<KeyId>,
+}
+
+impl TokenParameters {
+    pub(super) fn read(request: &mut OauthRequest) -> Result<Self, Status> {
+        let resource = request.form.take("resource");
+        let audience = request.form.take("audience");
+        if let (Some(resource), Some(audience)) = (&resource, &audience)
+            && resource != audience
+        {
+            return Err(invalid_target(
+                "`resource` and `audience` name different services",
+                "name one: a token is for one service",
+            ));
+        }
+        let audience = resource.or(audience);
+        let audience = audience.map(|audience| audience.parse()).transpose();
+        let audience = audience.map_err(|error: chancery_credential::AudienceError| {
+            invalid_target(
+                format!("the service cannot be read: {error}"),
+                "name its URL",
+            )
+        })?;
+        let scopes = request.form.take("scope").map(|scopes| scopes.parse());
+        let scopes = scopes
+            .transpose()
+            .map_err(|error: chancery_credential::ScopeError| {
+                let remedy = "separate the scopes by single spaces";
+                let message = format!("`scope` cannot be read: {error}");
+                refuse(Code::InvalidArgument, "INVALID_SCOPE", message, remedy)
+            })?;
+        let mut proofs = request.headers.get_all("dpop").iter();
+        let proof = proofs.next();
+        if proofs.next().is_some() {
+            // RFC 9449 §4.3.
+            return Err(refuse(
+                Code::InvalidArgument,
+                "INVALID_DPOP_PROOF",
+                "the request has several proofs of possession",
+                "send one header `DPoP`",
+            ));
+        }
+        let proof = proof.map(|proof| proof.to_str().unwrap_or_default());
+        let key = proof.map(|proof| {
+            dpop::verify_for_cluster(&request.context.replica, HTTP_HEADER, proof, None)
+        });
+        Ok(Self {
+            audience,
+            scopes,
+            key: key.transpose()?,
+        })
+    }
+
+    /// What is not said follows from the token that is exchanged, or from the agent's grants.
+    pub(crate) fn wanted(
+        &self,
+        context: &OauthContext,
+        caller: &Caller,
+        former: SubjectDefaults,
+    ) -> Result<TokenRequest, Status> {
+        let directory = context.replica.consensus.directory();
+        let now_s = context.replica.now_s();
+        let agent = context.replica.agent_of(caller).ok_or_else(|| {
+            let remedy = "ask a registrar whether the client has another key";
+            invalid_client("the client's key is that of no agent any more", remedy)
+        })?;
+        let audience = self.audience.clone().or(former.audience);
+        let audience = audience.or_else(|| only_audience(&agent, directory, now_s));
+        let audience = audience.ok_or_else(|| {
+            invalid_target(
+                "the request names no service, and the agent may call several or none",
+                "add `resource` with the URL of the service",
+            )
+        })?;
+        let scopes = self.scopes.clone().or(former.scopes);
+        let scopes = match scopes {
+            Some(scopes) => scopes,
+            None => match scopes_for(&audience, &agent, directory, now_s) {
+                Some(scopes) if scopes.is_empty() => return Err(no_scope()),
+                scopes => scopes.unwrap_or_default(),
+            },
+        };
+        let bearer = match (self.key, caller.certificate) {
+            (Some(_), _) => Bearer::No,
+            (None, Some(_)) if former.is_bound => Bearer::No,
+            (None, Some(_)) => Bearer::AsGranted,
+            (None, None) => Bearer::Yes,
+        };
+        let signer = context.minter.signer.active();
+        let has_p256 = signer.is_some_and(|issuer| issuer.p256.is_some());
+        Ok(TokenRequest {
+            audience,
+            scopes,
+            ttl_seconds: 0,
+            until: 0,
+            bearer,
+            // More verifiers know it.
+            algorithm: if has_p256 {
+                Algorithm::Es256
+            } else {
+                Algorithm::default()
+            },
+            narrowed: Restrictions {
+                key: self.key,
+                ..Restrictions::default()
+            },
+        })
+    }
+}
+
+fn no_scope() -> Status {
+    refuse(
+        Code::InvalidArgument,
+        "INVALID_SCOPE",
+        "the request names no scope, and the grant for the service has patterns alone",
+        "add `scope` with what is needed",
+    )
+}
+
+pub(super) fn invalid_target(message: impl Into<String>, remedy: &str) -> Status {
+    refuse(Code::InvalidArgument, "INVALID_TARGET", message, remedy)
+}

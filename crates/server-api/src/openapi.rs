@@ -1,0 +1,369 @@
+//! `GET /v1/openapi.json`: the HTTP surface in OpenAPI 3.1, for tools that make clients, gateways or tests
+//! of it. Paths, methods and who may call come from the table of routes; a path without a description
+//! here fails a test. The gRPC surface describes itself by reflection.
+
+use axum::{
+    Router,
+    http::{HeaderValue, header},
+    response::IntoResponse,
+    routing::get,
+};
+use chancery_consensus::Consensus;
+use chancery_server_listener::caller::route::{
+    BUNDLE_PATH, INTROSPECTION_PATH, JWKS_PATH, LIVE_PATH, METADATA_PATH, METRICS_PATH,
+    OPENAPI_PATH, OPENID_PATH, READY_PATH, REVOCATION_LIST_PATH, REVOCATION_PATH, REVOCATIONS_PATH,
+    ROUTES, Route, STATUS_LIST_PATH, STOPS_PATH, Shape, TOKEN_PATH,
+};
+use serde_json::{Map, Value, json};
+
+/// The route, over a node's own state.
+pub(crate) fn routes(consensus: Consensus) -> Router {
+    let serve = move || async move {
+        let settings = consensus.directory().settings();
+        let url = settings.map_or_else(|| "/".to_owned(), |settings| settings.issuer_url.clone());
+        let kind = HeaderValue::from_static("application/json");
+        ([(header::CONTENT_TYPE, kind)], document(&url).to_string()).into_response()
+    };
+    Router::new().route(OPENAPI_PATH, get(serve))
+}
+
+/// The document of a cluster with this issuer URL.
+#[must_use]
+pub(crate) fn document(url: &str) -> Value {
+    let is_http = |route: &&Route| route.shape.is_http();
+    let paths: Map<_, _> = (ROUTES.iter().filter(is_http))
+        .filter_map(|route| Some((route.path.to_owned(), path_item(route)?)))
+        .collect();
+    json!({
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Chancery",
+            "version": env!("CARGO_PKG_VERSION"),
+            "summary": "Credentials for agents, over HTTPS. Any node answers.",
+        },
+        "servers": [{ "url": url }],
+        "paths": paths,
+        "components": {
+            "securitySchemes": {
+                "certificate": {
+                    "type": "mutualTLS",
+                    "description": "Any client certificate with a registered key.",
+                },
+            },
+            "schemas": schemas(),
+        },
+    })
+}
+
+/// What a route does.
+struct Described {
+    summary: &'static str,
+    /// What can be sent, and whether it has to be.
+    fields: Fields,
+    /// The content type of the answer, and the name of its schema if it has one.
+    answer: Option<(&'static str, Option<&'static str>)>,
+}
+
+const JSON: &str = "application/json";
+
+/// `None`: the description is missing.
+fn described(path: &str) -> Option<Described> {
+    let new = |summary, fields, answer| Described {
+        summary,
+        fields,
+        answer,
+    };
+    let plain = Some(("text/plain", None));
+    Some(match path {
+        JWKS_PATH => new(
+            "The keys that verify tokens (RFC 7517)",
+            &[],
+            Some(("application/jwk-set+json", Some("KeySet"))),
+        ),
+        METADATA_PATH | OPENID_PATH => new(
+            "What the OAuth endpoints are and can do (RFC 8414)",
+            &[],
+            Some((JSON, Some("Metadata"))),
+        ),
+        TOKEN_PATH => new(
+            "A token (RFC 6749)",
+            TOKEN_FIELDS,
+            Some((JSON, Some("Token"))),
+        ),
+        INTROSPECTION_PATH => new(
+            "What a token says, and whether it is in force (RFC 7662)",
+            &[("token", true, "The token.")],
+            Some((JSON, Some("Introspection"))),
+        ),
+        REVOCATION_PATH => new(
+            "Gives a token up (RFC 7009)",
+            &[("token", true, "The token.")],
+            None,
+        ),
+        STOPS_PATH => new(
+            "Which of this cluster's agents are stopped, for other clusters that know them: signed questions and answers",
+            &[(
+                "question",
+                true,
+                "A JWT that a key of the other cluster's bundle has signed.",
+            )],
+            Some(("application/jwt", None)),
+        ),
+        STATUS_LIST_PATH => new(
+            "Which tokens of a list were revoked, as a JWT (draft-ietf-oauth-status-list)",
+            &[("list", true, "As in the claim `status` of a token.")],
+            Some(("application/statuslist+jwt", None)),
+        ),
+        REVOCATIONS_PATH => new(
+            "The changes of what is in force, for services that keep their own view",
+            &[(
+                "since",
+                false,
+                "`next` of the answer before; empty at first.",
+            )],
+            Some((JSON, Some("Changes"))),
+        ),
+        REVOCATION_LIST_PATH => new(
+            "The certificates that were revoked: of this node's issuing CA, and of the workload root (RFC 5280)",
+            &[],
+            Some(("application/x-pem-file", None)),
+        ),
+        BUNDLE_PATH => new(
+            "What verifies this cluster's certificates and JWT-SVIDs, for other trust domains (SPIFFE)",
+            &[],
+            Some((JSON, Some("KeySet"))),
+        ),
+        OPENAPI_PATH => new("This document", &[], Some((JSON, None))),
+        LIVE_PATH => new("Whether the process runs", &[], plain),
+        READY_PATH => new("Whether the node is ready for new callers", &[], plain),
+        METRICS_PATH => new("Metrics, for Prometheus", &[], plain),
+        _ => return None,
+    })
+}
+
+const TOKEN_FIELDS: Fields = &[
+    (
+        "grant_type",
+        true,
+        "`client_credentials`, `urn:ietf:params:oauth:grant-type:token-exchange` or `urn:ietf:params:oauth:grant-type:jwt-bearer`.",
+    ),
+    (
+        "resource",
+        false,
+        "The URL of the service that the token is for.",
+    ),
+    ("audience", false, "The same, by its other name."),
+    ("scope", false, "Scopes, with spaces between them."),
+    (
+        "subject_token",
+        false,
+        "In an exchange: the token of the agent or person that the client acts for.",
+    ),
+    (
+        "subject_token_type",
+        false,
+        "In an exchange. Its value does not matter.",
+    ),
+    (
+        "assertion",
+        false,
+        "With `jwt-bearer`: the token of a platform, or of a person.",
+    ),
+    ("client_id", false, "The agent's SPIFFE ID, or its path."),
+    (
+        "client_assertion",
+        false,
+        "A JWT that a registered key signed, in place of a client certificate (RFC 7523).",
+    ),
+    (
+        "client_assertion_type",
+        false,
+        "With `client_assertion`: `urn:ietf:params:oauth:client-assertion-type:jwt-bearer`.",
+    ),
+];
+
+fn path_item(route: &Route) -> Option<Value> {
+    let described = described(route.path)?;
+    let is_form = route.shape == Shape::Form;
+    let content = described.answer.map(|(kind, schema)| {
+        let schema = schema.map_or_else(|| json!({}), reference);
+        json!({ kind: { "schema": schema } })
+    });
+    let error = match is_form {
+        true => "OauthError",
+        false => "Error",
+    };
+    let mut operation = json!({
+        "operationId": operation_id(route.path),
+        "summary": described.summary,
+        "responses": {
+            "200": { "description": described.summary, "content": content.unwrap_or_else(|| json!({})) },
+            "default": {
+                "description": "A refusal, which says why and what to do",
+                "content": { JSON: { "schema": reference(error) } },
+            },
+        },
+        // A form can prove its client, too.
+        "security": if route.who.is_anyone() && !is_form {
+            json!([])
+        } else if is_form {
+            json!([{ "certificate": [] }, {}])
+        } else {
+            json!([{ "certificate": [] }])
+        },
+    });
+    let (name, sent) = match is_form {
+        true => ("requestBody", form(described.fields)),
+        false => ("parameters", parameters(route.path, described.fields)),
+    };
+    operation.as_object_mut()?.insert(name.to_owned(), sent);
+    let method = if is_form { "post" } else { "get" };
+    Some(json!({ method: operation }))
+}
+
+type Fields = &'static [(&'static str, bool, &'static str)];
+
+fn form(fields: Fields) -> Value {
+    let properties = fields.iter().map(|(name, _, text)| {
+        let field = json!({ "type": "string", "description": text });
+        ((*name).to_owned(), field)
+    });
+    let properties: Map<_, _> = properties.collect();
+    let needed: Vec<_> = (fields.iter().filter(|(_, needed, _)| *needed))
+        .map(|(name, ..)| *name)
+        .collect();
+    let schema = json!({ "type": "object", "properties": properties, "required": needed });
+    json!({
+        "required": true,
+        "content": { "application/x-www-form-urlencoded": { "schema": schema } },
+    })
+}
+
+fn parameters(path: &str, fields: Fields) -> Value {
+    let parameters = fields.iter().map(|(name, needed, text)| {
+        let is_in_path = path.contains(&format!("{{{name}}}"));
+        json!({
+            "name": name,
+            "in": if is_in_path { "path" } else { "query" },
+            "required": needed,
+            "description": text,
+            "schema": { "type": "string" },
+        })
+    });
+    parameters.collect()
+}
+
+/// `/oauth/token` is `oauth_token`.
+fn operation_id(path: &str) -> String {
+    let words = path.split(|letter: char| !letter.is_ascii_alphanumeric());
+    let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+    words.join("_")
+}
+
+fn reference(schema: &str) -> Value {
+    json!({ "$ref": format!("#/components/schemas/{schema}") })
+}
+
+fn schemas() -> Value {
+    let text = json!({ "type": "string" });
+    let number = json!({ "type": "integer" });
+    json!({
+        "KeySet": {
+            "type": "object",
+            "required": ["keys"],
+            "properties": { "keys": { "type": "array", "items": { "type": "object" } } },
+        },
+        "Metadata": {
+            "type": "object",
+            "required": ["issuer", "token_endpoint", "jwks_uri"],
+            "properties": { "issuer": text, "token_endpoint": text, "jwks_uri": text },
+        },
+        "Token": {
+            "type": "object",
+            "required": ["access_token", "token_type", "expires_in", "scope"],
+            "properties": {
+                "access_token": text,
+                "token_type": { "enum": ["Bearer", "DPoP"] },
+                "expires_in": number,
+                "scope": text,
+                "issued_token_type": text,
+            },
+        },
+        "Introspection": {
+            "type": "object",
+            "description": "With `active`, the claims of the token.",
+            "required": ["active"],
+            "properties": {
+                "active": { "type": "boolean" },
+                "sub": text,
+                "aud": text,
+                "scope": text,
+                "exp": number,
+            },
+        },
+        "Changes": {
+            "type": "object",
+            "required": ["resync", "changes", "next", "more", "revision", "age_ms"],
+            "properties": {
+                "resync": { "type": "boolean", "description": "Forget everything that came before." },
+                "changes": { "type": "array", "items": { "type": "object", "required": ["change"] } },
+                "next": text,
+                "more": { "type": "boolean", "description": "Ask again at once." },
+                "revision": number,
+                "age_ms": number,
+            },
+        },
+        "OauthError": {
+            "type": "object",
+            "required": ["error"],
+            "properties": { "error": text, "error_description": text },
+        },
+        "Error": {
+            "type": "object",
+            "properties": {
+                "error": {
+                    "type": "object",
+                    "required": ["reason", "message"],
+                    "properties": { "reason": text, "message": text, "remedy": text },
+                },
+            },
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_http_route_is_in_the_document() {
+        let document = document("https://issuer.example");
+        for route in ROUTES.iter().filter(|route| route.shape.is_http()) {
+            let item = &document["paths"][route.path];
+            let method = if route.shape == Shape::Form {
+                "post"
+            } else {
+                "get"
+            };
+            assert!(
+                item[method]["summary"].is_string(),
+                "{} is not described",
+                route.path
+            );
+        }
+        assert_eq!(operation_id(OPENID_PATH), "well_known_openid_configuration");
+    }
+
+    #[test]
+    fn every_reference_leads_somewhere() {
+        let document = document("https://issuer.example");
+        let text = document.to_string();
+        let names = text.split("#/components/schemas/").skip(1);
+        for name in names.filter_map(|rest| rest.split('"').next()) {
+            assert!(
+                document["components"]["schemas"][name].is_object(),
+                "{name}"
+            );
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! `AgentService`: the registry of agents.
+
+use std::sync::Arc;
+
+use chancery_authority::{AgentEntry, AgentRecord, Answer, Command, Principal, State};
+use chancery_credential::{GrantSetName, InstanceNumber, OwnerName, Revision, SpiffeId, Subject};
+use chancery_machine::SystemClock;
+use chancery_revocation::Clock;
+use chancery_server_listener::{
+    caller::{QuotaKey, refuse},
+    scheduler::FairScheduler,
+};
+use chancery_server_minting::tokens::authorize;
+use chancery_server_replica::{Replica, consistency::stale, feed::watch::wire_subject, parse};
+use chancery_wire::{
+    reasons,
+    v1::{self, agent_service_server::AgentService},
+};
+use tonic::{Code, Request, Response, Status};
+
+use super::{
+    agent_messages,
+    suspension_guard::{check_removed_subjects, suspended_among},
+};
+use crate::{
+    oauth,
+    page::{self, PAGE_BYTES},
+    split,
+    stream_refusal::refusal,
+    tokens::{mint_refusal::mint_refusal, parse_request},
+};
+
+/// The `AgentService` of a node.
+pub(crate) struct Agents {
+    pub replica: Replica,
+    pub scheduler: FairScheduler,
+}
+
+#[tonic::async_trait]
+impl AgentService for Agents {
+    async fn register(
+        &self,
+        request: Request<v1::RegisterRequest>,
+    ) -> Result<Response<v1::RegisterResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let spec = agent_messages::spec("agent", message.agent.take())?;
+        let id = spec.id.clone();
+        let done = self
+            .replica
+            .command(&caller, meta, Command::RegisterAgent(spec))
+            .await?;
+        Ok(Response::new(v1::RegisterResponse {
+            committed: Some(self.replica.committed(&done)),
+            agent: self
+                .replica
+                .consensus
+                .read_state(|state| agent_message(state, &id)),
+        }))
+    }
+
+    async fn batch_register(
+        &self,
+        request: Request<v1::BatchRegisterRequest>,
+    ) -> Result<Response<v1::BatchRegisterResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let specs = agent_messages::specs("agents", &message.agents)?;
+        let command = Command::RegisterAgents(specs);
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::BatchRegisterResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn get(
+        &self,
+        request: Request<v1::GetRequest>,
+    ) -> Result<Response<v1::GetResponse>, Status> {
+        let message = request.into_inner();
+        let id: SpiffeId = parse::field("id", &message.id)?;
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let (agent, revision) = self
+            .replica
+            .find_in_state(|state| agent_message(state, &id))
+            .await?;
+        let agent = agent.ok_or_else(|| not_registered(&id))?;
+        Ok(Response::new(v1::GetResponse {
+            consistency_token: self.replica.token_for(revision),
+            agent: Some(agent),
+        }))
+    }
+
+    async fn keep_public_key(
+        &self,
+        request: Request<v1::KeepPublicKeyRequest>,
+    ) -> Result<Response<v1::KeepPublicKeyResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let key = parse::public_key(&message.public_key);
+        let key = key.map_err(|why| parse::invalid("public_key", why))?;
+        if let Some(why) = oauth::unfit(&message.public_key) {
+            return Err(parse::invalid("public_key", why));
+        }
+        let owner = self.replica.consensus.directory().principal(&key);
+        if matches!(&owner, Some(Principal::Agent(agent)) if agent.instance.is_some()) {
+            let why = "it is that of an instance, which connects with it and signs no assertions";
+            return Err(parse::invalid("public_key", why));
+        }
+        let command = Command::KeepPublicKey(message.public_key.into());
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::KeepPublicKeyResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn can(
+        &self,
+        request: Request<v1::CanRequest>,
+    ) -> Result<Response<v1::CanResponse>, Status> {
+        let message = request.into_inner();
+        let id: SpiffeId = parse::field("agent", &message.agent)?;
+        let mut wanted = parse::required("request", message.request)?;
+        wanted.dpop_proof.clear();
+        self.replica
+            .wait_for_min_revision(&wanted.min_revision)
+            .await?;
+        let wanted = parse_request(&self.replica, &wanted)?;
+        let entry = |state: &State| {
+            Some(AgentEntry {
+                record: state.agent(&id)?.clone(),
+                suspended: state.is_suspended(&Subject::Agent(id.clone())),
+                instance: None,
+            })
+        };
+        let (entry, revision) = self.replica.find_in_state(entry).await?;
+        let entry = entry.ok_or_else(|| not_registered(&id))?;
+        let directory = self.replica.consensus.directory();
+        let settings = directory.settings().ok_or_else(stale)?;
+        let now_s = SystemClock
+            .now()
+            .wall
+            .max(self.replica.consensus.view().time());
+        let mut answer = v1::CanResponse {
+            consistency_token: self.replica.token_for(revision),
+            ..v1::CanResponse::default()
+        };
+        match authorize(&wanted, &entry, directory, &settings, now_s) {
+            Ok(allowed) => {
+                answer.allowed = true;
+                answer.grant = allowed.grant.to_string();
+                answer.grant_set = allowed.set.map(|set| set.to_string()).unwrap_or_default();
+            }
+            Err(why) => answer.refusal = Some(refusal(&mint_refusal(&why.into()))),
+        }
+        Ok(Response::new(answer))
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListRequest>,
+    ) -> Result<Response<v1::ListResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let size = parse::page_size(message.page_size)?;
+        let after = match message.page_token.as_str() {
+            "" => None,
+            token => Some(parse::field::<SpiffeId>("page_token", token)?),
+        };
+        let owner = match message.owner.as_str() {
+            "" => None,
+            name => Some(parse::field::<OwnerName>("owner", name)?),
+        };
+        let set = match message.grant_set.as_str() {
+            "" => None,
+            name => Some(parse::field::<GrantSetName>("grant_set", name)?),
+        };
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let is_matching = |record: &AgentRecord| {
+            owner
+                .as_ref()
+                .is_none_or(|owner| record.terms.owners.contains(owner))
+                && set
+                    .as_ref()
+                    .is_none_or(|set| record.terms.grant_sets.contains(set))
+        };
+        let find = |state: &State| {
+            let records = state.agents_after(after.as_ref()).cloned();
+            let name = |record: &Arc<AgentRecord>| record.id.to_string();
+            page::find(records, size, |record| is_matching(record), name)
+                .map(|record| AgentStatus::of(state, record))
+        };
+        let (found, revision) = self.replica.read_state(find).await?;
+        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let name = |status: &AgentStatus| status.record.id.to_string();
+        let (agents, next_page_token) = found.page(PAGE_BYTES, name, AgentStatus::message);
+        Ok(Response::new(v1::ListResponse {
+            consistency_token: self.replica.token_for(revision),
+            agents,
+            next_page_token,
+        }))
+    }
+
+    async fn update(
+        &self,
+        request: Request<v1::UpdateRequest>,
+    ) -> Result<Response<v1::UpdateResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let spec = agent_messages::spec("agent", message.agent.take())?;
+        let id = spec.id.clone();
+        let changed_at = Some(Revision(message.changed_at)).filter(|at| at.0 > 0);
+        let removed = check_removed_subjects(&self.replica, &caller, &spec, changed_at).await?;
+        let command = Command::UpdateAgent {
+            spec,
+            keep_tokens: message.keep_held,
+            changed_at,
+        };
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::UpdateResponse {
+            committed: Some(self.replica.committed(&done)),
+            agent: self
+                .replica
+                .consensus
+                .read_state(|state| agent_message(state, &id)),
+            held_killed: matches!(done.answer, Answer::TokensRevoked(true)),
+            no_longer_suspended_by: suspended_among(&self.replica, &removed),
+        }))
+    }
+
+    async fn suspend(
+        &self,
+        request: Request<v1::SuspendRequest>,
+    ) -> Result<Response<v1::SuspendResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let subject = parse::subject(message.subject.clone())?;
+        let command = Command::Suspend(subject.clone());
+        let done = self.replica.command(&caller, meta, command).await?;
+        let is_known = self.replica.consensus.read_state(|state| match &subject {
+            Subject::Agent(id) => state.agent(id).is_some(),
+            Subject::Owner(name) => state.owner(name).is_some(),
+            Subject::GrantSet(name) => {
+                let instance = InstanceNumber::from_set_name(name);
+                state.grant_set(name).is_some()
+                    || instance.is_some_and(|number| state.present_instance(number).is_some())
+            }
+            Subject::Everything => true,
+        });
+        Ok(Response::new(v1::SuspendResponse {
+            unknown: !is_known,
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn resume(
+        &self,
+        request: Request<v1::ResumeRequest>,
+    ) -> Result<Response<v1::ResumeResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let subject = parse::subject(message.subject.clone())?;
+        let done = self
+            .replica
+            .command(&caller, meta, Command::Resume(subject))
+            .await?;
+        Ok(Response::new(v1::ResumeResponse {
+            committed: Some(self.replica.committed(&done)),
+            may_mint_anew: matches!(done.answer, Answer::MayMintAnew(true)),
+        }))
+    }
+
+    async fn remove(
+        &self,
+        request: Request<v1::RemoveRequest>,
+    ) -> Result<Response<v1::RemoveResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let id: SpiffeId = parse::field("id", &message.id)?;
+        let consensus = &self.replica.consensus;
+        let former = consensus.read_state(|state| state.agent(&id).cloned());
+        let done = self
+            .replica
+            .command(&caller, meta, Command::RemoveAgent(id))
+            .await?;
+        let suspensions = former.map_or_else(Vec::new, |former| {
+            consensus.read_state(|state| AgentStatus::of(state, former).suspensions)
+        });
+        Ok(Response::new(v1::RemoveResponse {
+            committed: Some(self.replica.committed(&done)),
+            suspensions: suspensions.iter().map(wire_subject).collect(),
+        }))
+    }
+}
+
+fn not_registered(id: &SpiffeId) -> Status {
+    refuse(
+        Code::NotFound,
+        reasons::AGENT_UNKNOWN,
+        format!("agent `{id}` is not registered"),
+        "check the id, `chancery agent list` shows those that are registered",
+    )
+}
+
+fn agent_message(state: &State, id: &SpiffeId) -> Option<v1::Agent> {
+    let record = state.agent(id)?;
+    Some(AgentStatus::of(state, record.clone()).message())
+}
+
+/// A registration, and all suspensions that keep the agent from minting.
+struct AgentStatus {
+    record: Arc<AgentRecord>,
+    suspensions: Vec<Subject>,
+}
+
+impl AgentStatus {
+    fn of(state: &State, record: Arc<AgentRecord>) -> Self {
+        let suspensions =
+            agent_messages::suspensions(&record, |subject| state.is_suspended(subject));
+        Self {
+            record,
+            suspensions,
+        }
+    }
+
+    fn message(&self) -> v1::Agent {
+        agent_messages::agent(&self.record, &self.suspensions)
+    }
+}

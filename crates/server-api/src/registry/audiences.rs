@@ -1,0 +1,98 @@
+//! `AudienceService`: how tokens for an audience are made.
+
+use chancery_authority::{AudienceRecord, Command, State};
+use chancery_server_replica::{Replica, parse};
+use chancery_wire::v1::{self, audience_service_server::AudienceService};
+use tonic::{Request, Response, Status};
+
+use crate::split;
+
+/// The `AudienceService` of a node.
+pub(crate) struct Audiences {
+    pub replica: Replica,
+}
+
+#[tonic::async_trait]
+impl AudienceService for Audiences {
+    async fn put(
+        &self,
+        request: Request<v1::PutAudienceRequest>,
+    ) -> Result<Response<v1::PutAudienceResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let command = match message.change {
+            Some(change) => changed(&change)?,
+            None => chosen(&parse::required("settings", message.settings)?)?,
+        };
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::PutAudienceResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListAudiencesRequest>,
+    ) -> Result<Response<v1::ListAudiencesResponse>, Status> {
+        let message = request.into_inner();
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let list = |state: &State| state.audiences().map(settings).collect();
+        let (audiences, revision) = self.replica.read_state(list).await?;
+        Ok(Response::new(v1::ListAudiencesResponse {
+            consistency_token: self.replica.token_for(revision),
+            audiences,
+        }))
+    }
+
+    async fn remove(
+        &self,
+        request: Request<v1::RemoveAudienceRequest>,
+    ) -> Result<Response<v1::RemoveAudienceResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let audience = parse::field("audience", &message.audience)?;
+        let done = self
+            .replica
+            .command(&caller, meta, Command::RemoveAudience(audience))
+            .await?;
+        Ok(Response::new(v1::RemoveAudienceResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+}
+
+fn changed(change: &v1::AudienceChange) -> Result<Command, Status> {
+    let algorithm = Some(&*change.algorithm).filter(|algorithm| !algorithm.is_empty());
+    if algorithm.is_none() && change.status_list.is_none() {
+        return Err(parse::invalid("change", "it changes nothing"));
+    }
+    Ok(Command::PutAudience {
+        audience: parse::field("change.audience", &change.audience)?,
+        algorithm: algorithm
+            .map(|algorithm| parse::field("change.algorithm", algorithm))
+            .transpose()?,
+        status_list: change.status_list,
+    })
+}
+
+fn chosen(settings: &v1::AudienceSettings) -> Result<Command, Status> {
+    if settings.status_list {
+        let why = "it is changed by `change`, which takes the place of `settings`";
+        return Err(parse::invalid("settings.status_list", why));
+    }
+    Ok(Command::PutAudience {
+        audience: parse::field("settings.audience", &settings.audience)?,
+        algorithm: Some(parse::field("settings.algorithm", &settings.algorithm)?),
+        status_list: None,
+    })
+}
+
+fn settings(record: &AudienceRecord) -> v1::AudienceSettings {
+    v1::AudienceSettings {
+        audience: record.audience.to_string(),
+        algorithm: record.algorithm.to_string(),
+        status_list: record.status_list,
+    }
+}

@@ -1,0 +1,357 @@
+//! `InstanceService`: the instances of agents, and how they enrol.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use chancery_authority::{
+    Actor, Answer, Command, EnrolmentSpec, Evidence, Holder, InstanceRecord, Reason, Rejection,
+    State,
+};
+use chancery_credential::{InstanceNumber, KeyThumbprint, SecretHash, SpiffeId};
+use chancery_server_listener::{
+    caller::{QuotaKey, copied_key_reason, refuse},
+    scheduler::FairScheduler,
+};
+use chancery_server_replica::{Replica, command, parse};
+use chancery_wire::v1::{self, instance_service_server::InstanceService};
+use tonic::{Code, Request, Response, Status};
+use tracing::warn;
+
+use crate::{
+    federation::provider_tokens::ProviderTokens,
+    page::{self, PAGE_BYTES},
+    split,
+};
+
+/// How long an enrolment secret can be used when the request does not say.
+const DEFAULT_VALID: Duration = Duration::from_secs(3_600);
+/// How long an instance lasts after a node last heard of it when the request does not say: an hour
+/// after its process is gone, nothing is left of it.
+pub(crate) const DEFAULT_LASTS: Duration = Duration::from_secs(45 * 60);
+
+/// The `InstanceService` of a node.
+pub(crate) struct Instances {
+    pub replica: Replica,
+    pub scheduler: FairScheduler,
+    pub(crate) provider_tokens: Arc<ProviderTokens>,
+}
+
+#[tonic::async_trait]
+impl InstanceService for Instances {
+    async fn add_enrolment(
+        &self,
+        request: Request<v1::AddEnrolmentRequest>,
+    ) -> Result<Response<v1::AddEnrolmentResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let secret = message.secret_sha256.as_slice().try_into();
+        let spec = EnrolmentSpec {
+            secret: secret
+                .map(SecretHash::from_bytes)
+                .map_err(|_| parse::invalid("secret_sha256", "expected 32 bytes"))?,
+            agent: parse::field("agent", &message.agent)?,
+            valid_ms: milliseconds("valid_for", message.valid_for, DEFAULT_VALID)?,
+            lifetime_ms: milliseconds("instance_lasts", message.instance_lasts, DEFAULT_LASTS)?,
+        };
+        let command = Command::AddEnrolment(spec);
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::AddEnrolmentResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn enrol(
+        &self,
+        request: Request<v1::EnrolRequest>,
+    ) -> Result<Response<v1::EnrolResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let key = *caller.evidence.key().ok_or_else(no_key)?;
+        let secret = SecretHash::of_secret(message.secret.trim());
+        let find = |state: &State| {
+            let agent = state.enrolling_agent(&secret)?;
+            match instance_of_key(state, &key) {
+                Some(record) if *agent == record.agent => Some(Enrolling::Done(record)),
+                // A good secret of another agent is not for this key.
+                Some(_) => Some(Enrolling::Elsewhere),
+                None if state.is_enrolling_suspended(agent) => None,
+                None => Some(Enrolling::For(agent.clone())),
+            }
+        };
+        let (found, revision) = self.replica.find_in_state(find).await?;
+        // Only a recent state tells a secret that was used from one that this node did not know yet.
+        let enrolled = |state: &State| instance_of_key(state, &key).map(Enrolling::Done);
+        let found = found.or_else(|| self.replica.consensus.read_state(enrolled));
+        let agent = match found {
+            // The answer to an earlier attempt was lost.
+            Some(Enrolling::Done(record)) => {
+                return Ok(Response::new(v1::EnrolResponse {
+                    committed: Some(v1::Committed {
+                        consistency_token: self.replica.token_for(revision),
+                        enforcement: None,
+                        reason_cut: false,
+                    }),
+                    agent: record.agent.to_string(),
+                    instance: self.instance(record.number),
+                }));
+            }
+            Some(Enrolling::For(agent)) => agent,
+            Some(Enrolling::Elsewhere) => {
+                return Err(command::rejected(&Rejection::new(Reason::KeyInUse, key)));
+            }
+            None => {
+                return Err(self
+                    .replica
+                    .consensus
+                    .read_state(|state| refusal(state, &secret)));
+            }
+        };
+        let command = Command::Enrol {
+            key,
+            description: message.description.into(),
+        };
+        let actor = Actor::Agent(agent.clone());
+        let evidence = Evidence::EnrolmentSecret(secret);
+        let done = self
+            .replica
+            .command_of(&caller, actor, evidence, meta, command)
+            .await?;
+        let Answer::Instance(number) = done.answer else {
+            return Err(Status::internal(
+                "an enrolment was answered without instance",
+            ));
+        };
+        Ok(Response::new(v1::EnrolResponse {
+            committed: Some(self.replica.committed(&done)),
+            agent: agent.to_string(),
+            instance: self.instance(number),
+        }))
+    }
+
+    async fn enrol_by_platform(
+        &self,
+        request: Request<v1::EnrolByPlatformRequest>,
+    ) -> Result<Response<v1::EnrolResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let key = *caller.evidence.key().ok_or_else(no_key)?;
+        let number = self
+            .provider_tokens
+            .enrol_by_platform(&caller, key, message)
+            .await?;
+        let find = |state: &State| state.instance(number).cloned();
+        let (record, revision) = self.replica.find_in_state(find).await?;
+        let record = record.ok_or_else(|| Status::internal("the instance has ended already"))?;
+        Ok(Response::new(v1::EnrolResponse {
+            committed: Some(v1::Committed {
+                consistency_token: self.replica.token_for(revision),
+                enforcement: None,
+                reason_cut: false,
+            }),
+            agent: record.agent.to_string(),
+            instance: self.instance(number),
+        }))
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListInstancesRequest>,
+    ) -> Result<Response<v1::ListInstancesResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let agent: SpiffeId = parse::field("agent", &message.agent)?;
+        let size = parse::page_size(message.page_size)?;
+        let after = match message.page_token.as_str() {
+            "" => InstanceNumber(0),
+            token => parse::field("page_token", token)?,
+        };
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let name = |record: &Arc<InstanceRecord>| record.number.to_string();
+        let find = |state: &State| {
+            let records = state.instances_of(&agent, after).cloned();
+            page::find(records, size, |_| true, name).map(|record| message_of(state, &record))
+        };
+        let (found, revision) = self.replica.read_state(find).await?;
+        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let name = |instance: &v1::Instance| instance.number.to_string();
+        let (instances, next_page_token) = found.page(PAGE_BYTES, name, Clone::clone);
+        Ok(Response::new(v1::ListInstancesResponse {
+            consistency_token: self.replica.token_for(revision),
+            instances,
+            next_page_token,
+        }))
+    }
+
+    async fn begin_run(
+        &self,
+        request: Request<v1::BeginRunRequest>,
+    ) -> Result<Response<v1::BeginRunResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let Some(instance) = caller.identity.instance() else {
+            return Err(refuse(
+                Code::PermissionDenied,
+                "NOT_AN_INSTANCE",
+                format!(
+                    "{} calls with a key of its own, and not as an instance",
+                    caller.identity
+                ),
+                "several programs may use that key, so their runs are not counted",
+            ));
+        };
+        let (former, number, from) = (message.former, message.number, caller.address);
+        if number == 0 {
+            return Err(parse::invalid("number", "it is 0"));
+        }
+        let exclusive =
+            match &*message.exclusive_sha256 {
+                [] => None,
+                hash => Some(hash.try_into().map(SecretHash::from_bytes).map_err(|_| {
+                    parse::invalid("exclusive_sha256", "expected 32 bytes, or none")
+                })?),
+            };
+        let mut meta = message.meta.take().unwrap_or_default();
+        meta.reason = self.reason_of(instance, former, number, from);
+        let command = Command::BeginRun {
+            instance,
+            former,
+            number,
+            from,
+            exclusive,
+        };
+        let done = self.replica.command(&caller, Some(meta), command).await?;
+        let Answer::KeyCopied(other) = done.answer else {
+            let exclusive = exclusive.is_some();
+            return Ok(Response::new(v1::BeginRunResponse { exclusive }));
+        };
+        warn!(agent = %caller.identity, %instance, %other, %from, "the key of an instance was copied: the instance is suspended");
+        Err(refuse(
+            Code::PermissionDenied,
+            "KEY_COPIED",
+            format!(
+                "instance {instance} is suspended, because {}",
+                copied_key_reason(other, from)
+            ),
+            format!(
+                "look for the copy; a directory that was restored from a backup counts as one. Then \
+                 an operator types `chancery agent end-instance {instance} --reason TEXT`, and the \
+                 program enrols with a new key when it starts again"
+            ),
+        ))
+    }
+
+    async fn end(
+        &self,
+        request: Request<v1::EndInstanceRequest>,
+    ) -> Result<Response<v1::EndInstanceResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let command = Command::EndInstance(InstanceNumber(message.number));
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::EndInstanceResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+}
+
+impl Instances {
+    /// What the history says of a run: if there is another copy of the key, both addresses.
+    fn reason_of(&self, number: InstanceNumber, former: u64, run: u64, from: IpAddr) -> String {
+        let last = |state: &State| state.instance(number)?.run.clone();
+        match self.replica.consensus.read_state(last) {
+            Some(last) if last.number != former && last.number != run => {
+                format!("suspended, because {}", copied_key_reason(last.from, from))
+            }
+            _ => "its program began".to_owned(),
+        }
+    }
+}
+
+/// What a key and a secret lead to.
+enum Enrolling {
+    /// The key has enrolled before.
+    Done(Arc<InstanceRecord>),
+    /// The secret is for an instance of this agent.
+    For(SpiffeId),
+    /// The key has enrolled for another agent than the one that the secret is for.
+    Elsewhere,
+}
+
+impl Instances {
+    fn instance(&self, number: InstanceNumber) -> Option<v1::Instance> {
+        let find = |state: &State| Some(message_of(state, state.instance(number)?));
+        self.replica.consensus.read_state(find)
+    }
+}
+
+fn instance_of_key(state: &State, key: &KeyThumbprint) -> Option<Arc<InstanceRecord>> {
+    match state.holder(key) {
+        Some(Holder::Instance(number)) => state.present_instance(number).cloned(),
+        _ => None,
+    }
+}
+
+fn message_of(state: &State, record: &InstanceRecord) -> v1::Instance {
+    let left = record.ends_ms.saturating_sub(state.log_time_ms());
+    let name = record.number.set_name();
+    v1::Instance {
+        number: record.number.0,
+        description: record.description.to_string(),
+        key_thumbprint: record.key.to_string(),
+        ends_in: Duration::from_millis(left).try_into().ok(),
+        suspended: state.is_suspended(&record.number.subject()),
+        grant_set: name.to_string(),
+    }
+}
+
+pub(crate) fn milliseconds(
+    field: &str,
+    span: Option<prost_types::Duration>,
+    default: Duration,
+) -> Result<u64, Status> {
+    let span = match span {
+        None => default,
+        Some(span) => {
+            Duration::try_from(span).map_err(|_| parse::invalid(field, "it is negative"))?
+        }
+    };
+    Ok(u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
+}
+
+fn no_key() -> Status {
+    refuse(
+        Code::Unauthenticated,
+        "NO_CERTIFICATE",
+        "no client certificate was presented, and an instance enrols with a key of its own",
+        "connect with the certificate and key that the instance will have; a self-signed certificate will do",
+    )
+}
+
+/// Why nobody can enrol with this secret now. It is answered without the log, which a caller without
+/// a good secret must not fill.
+fn refusal(state: &State, secret: &SecretHash) -> Status {
+    let rejection = match state.enrolling_agent(secret) {
+        Some(agent) => Rejection::new(Reason::ActorSuspended, agent),
+        None => Rejection::new(Reason::EnrolmentUnknown, "an agent"),
+    };
+    command::rejected(&rejection)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_instance_is_gone_within_an_hour() {
+        assert!(DEFAULT_LASTS + Duration::from_secs(600) < Duration::from_secs(3_600));
+        assert!(
+            milliseconds("x", None, DEFAULT_LASTS).unwrap()
+                >= chancery_authority::SHORTEST_INSTANCE_MS
+        );
+    }
+
+    #[test]
+    fn the_refusal_of_a_secret_says_where_to_get_another() {
+        let status = refusal(&State::default(), &SecretHash::of_secret("guessed"));
+        assert_eq!(status.code(), Code::PermissionDenied);
+        assert!(status.message().contains("used already"), "{status:?}");
+    }
+}

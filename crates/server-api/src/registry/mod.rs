@@ -1,0 +1,11 @@
+//! The services that manage agents, their grants and instances, operators, services and owners.
+
+pub(crate) mod agent_messages;
+pub(crate) mod agents;
+pub(crate) mod approvals;
+pub(crate) mod audiences;
+pub(crate) mod grant_sets;
+pub(crate) mod instances;
+mod last_responder;
+pub(crate) mod principals;
+mod suspension_guard;

@@ -1,0 +1,472 @@
+//! `PrincipalService`: operators, services and owners.
+
+use std::sync::Arc;
+
+use chancery_authority::{
+    Command, IssuerStanding, KeyChange, OperatorChange, OperatorRecord, OperatorSpec, OwnerRecord,
+    Role, Roles, ServiceChange, ServiceRecord, ServiceSpec, State,
+};
+use chancery_credential::{InstanceNumber, OwnerName, PrincipalName, Subject};
+use chancery_server_listener::{
+    caller::{Caller, Identity, QuotaKey},
+    scheduler::FairScheduler,
+};
+use chancery_server_replica::{Replica, parse};
+use chancery_wire::v1::{
+    self, principal_service_server::PrincipalService, remove_principal_request::Principal,
+};
+use tonic::{Request, Response, Status};
+
+use super::{agent_messages, last_responder::require_responder};
+use crate::{
+    federation::provider_tokens::ProviderTokens,
+    page::{self, PAGE_BYTES},
+    split,
+};
+
+/// The `PrincipalService` of a node.
+pub(crate) struct Principals {
+    pub replica: Replica,
+    pub scheduler: FairScheduler,
+    pub(crate) provider_tokens: Arc<ProviderTokens>,
+}
+
+#[tonic::async_trait]
+impl PrincipalService for Principals {
+    async fn add_operator(
+        &self,
+        request: Request<v1::AddOperatorRequest>,
+    ) -> Result<Response<v1::AddOperatorResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let command = Command::AddOperator(OperatorSpec {
+            name: parse::field("name", &message.name)?,
+            roles: roles(&message.roles)?,
+            keys: parse::public_keys("public_keys", &message.public_keys)?,
+            expires_at: message.expires_at,
+            owners: parse::list("owners", &message.owners)?,
+        });
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::AddOperatorResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn add_service(
+        &self,
+        request: Request<v1::AddServiceRequest>,
+    ) -> Result<Response<v1::AddServiceResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let command = Command::AddService(ServiceSpec {
+            name: parse::field("name", &message.name)?,
+            audiences: parse::list("audiences", &message.audiences)?,
+            keys: parse::public_keys("public_keys", &message.public_keys)?,
+        });
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::AddServiceResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn update_operator(
+        &self,
+        request: Request<v1::UpdateOperatorRequest>,
+    ) -> Result<Response<v1::UpdateOperatorResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let command = Command::UpdateOperator(OperatorChange {
+            name: parse::field("name", &message.name)?,
+            roles: match message.roles[..] {
+                [] => None,
+                _ => Some(roles(&message.roles)?),
+            },
+            keys: key_change(&message.added_public_keys, &message.removed_key_thumbprints)?,
+            expires_at: message.expires_at,
+            owners: match &message.owners {
+                Some(limit) => Some(parse::list("owners.owners", &limit.owners)?),
+                None => None,
+            },
+        });
+        if !message.leave_no_responder {
+            require_responder(&self.replica, &command).await?;
+        }
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::UpdateOperatorResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn update_service(
+        &self,
+        request: Request<v1::UpdateServiceRequest>,
+    ) -> Result<Response<v1::UpdateServiceResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let audiences = parse::list("audiences", &message.audiences)?;
+        let command = Command::UpdateService(ServiceChange {
+            name: parse::field("name", &message.name)?,
+            audiences: Some(audiences).filter(|audiences: &Vec<_>| !audiences.is_empty()),
+            keys: key_change(&message.added_public_keys, &message.removed_key_thumbprints)?,
+        });
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::UpdateServiceResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListPrincipalsRequest>,
+    ) -> Result<Response<v1::ListPrincipalsResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let size = parse::page_size(message.page_size)?;
+        let after = After::parse(&message.page_token)?;
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let find =
+            |state: &State| page::find(after.records(state), size, |_| true, PrincipalRecord::name);
+        let (found, revision) = self.replica.read_state(find).await?;
+        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let (principals, next_page_token) =
+            found.page(PAGE_BYTES, PrincipalRecord::name, PrincipalRecord::message);
+        Ok(Response::new(v1::ListPrincipalsResponse {
+            consistency_token: self.replica.token_for(revision),
+            principals,
+            next_page_token,
+        }))
+    }
+
+    async fn remove(
+        &self,
+        request: Request<v1::RemovePrincipalRequest>,
+    ) -> Result<Response<v1::RemovePrincipalResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let command = match parse::required("principal", message.principal.clone())? {
+            Principal::Operator(name) => Command::RemoveOperator(parse::field("operator", &name)?),
+            Principal::Service(name) => Command::RemoveService(parse::field("service", &name)?),
+        };
+        if !message.leave_no_responder {
+            require_responder(&self.replica, &command).await?;
+        }
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::RemovePrincipalResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn add_owner(
+        &self,
+        request: Request<v1::AddOwnerRequest>,
+    ) -> Result<Response<v1::AddOwnerResponse>, Status> {
+        let (caller, mut message) = split(request)?;
+        let meta = message.meta.take();
+        let command = Command::AddOwner {
+            name: parse::field("name", &message.name)?,
+            description: message.description.clone(),
+        };
+        let done = self.replica.command(&caller, meta, command).await?;
+        Ok(Response::new(v1::AddOwnerResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+
+    async fn list_owners(
+        &self,
+        request: Request<v1::ListOwnersRequest>,
+    ) -> Result<Response<v1::ListOwnersResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let size = parse::page_size(message.page_size)?;
+        let after = match message.page_token.as_str() {
+            "" => None,
+            token => Some(parse::field::<OwnerName>("page_token", token)?),
+        };
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        let name = |(record, _): &(Arc<OwnerRecord>, bool)| record.name.to_string();
+        let find = |state: &State| {
+            let suspended =
+                |record: &OwnerRecord| state.is_suspended(&Subject::Owner(record.name.clone()));
+            let records = state.owners_after(after.as_ref());
+            let owners = records.map(|record| (record.clone(), suspended(record)));
+            page::find(owners, size, |_| true, name)
+        };
+        let (found, revision) = self.replica.read_state(find).await?;
+        let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let (owners, next_page_token) = found.page(PAGE_BYTES, name, owner);
+        Ok(Response::new(v1::ListOwnersResponse {
+            consistency_token: self.replica.token_for(revision),
+            owners,
+            next_page_token,
+        }))
+    }
+
+    async fn who_am_i(
+        &self,
+        request: Request<v1::WhoAmIRequest>,
+    ) -> Result<Response<v1::WhoAmIResponse>, Status> {
+        let (caller, _) = split(request)?;
+        // The identity comes from this node's state too, which has to be recent.
+        self.replica.read(|| ())?;
+        Ok(Response::new(v1::WhoAmIResponse {
+            principal: caller.identity.to_string(),
+            roles: caller
+                .identity
+                .roles()
+                .iter()
+                .map(|role| wire_role(role).into())
+                .collect(),
+            key_thumbprint: (caller.evidence.key())
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+            trust_domain: (self.replica.consensus.directory().settings())
+                .map(|settings| settings.trust_domain.to_string())
+                .unwrap_or_default(),
+            grants: self.grants_of(&caller),
+            instance: caller.identity.instance().map_or(0, |number| number.0),
+            revoked_before: self.revoked_before(&caller),
+            run: self.last_run(&caller),
+            operator: self.operator_of(&caller),
+        }))
+    }
+
+    async fn list_sign_ins(
+        &self,
+        _: Request<v1::ListSignInsRequest>,
+    ) -> Result<Response<v1::ListSignInsResponse>, Status> {
+        self.provider_tokens
+            .sign_in_places()
+            .await
+            .map(Response::new)
+    }
+
+    async fn sign_in(
+        &self,
+        request: Request<v1::SignInRequest>,
+    ) -> Result<Response<v1::SignInResponse>, Status> {
+        let (caller, message) = split(request)?;
+        self.provider_tokens
+            .sign_in(&caller, message)
+            .await
+            .map(Response::new)
+    }
+
+    async fn sign_out(
+        &self,
+        request: Request<v1::SignOutRequest>,
+    ) -> Result<Response<v1::SignOutResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let done = self
+            .replica
+            .command(&caller, message.meta, Command::SignOut)
+            .await?;
+        Ok(Response::new(v1::SignOutResponse {
+            committed: Some(self.replica.committed(&done)),
+        }))
+    }
+}
+
+impl Principals {
+    /// The last revision that revoked tokens which an agent may have; 0 for others.
+    fn revoked_before(&self, caller: &Caller) -> u64 {
+        let Identity::Agent { id, instance } = &caller.identity else {
+            return 0;
+        };
+        let watermarks = |state: &State| {
+            let terms = state.agent(id).map(|agent| agent.terms.clone());
+            let terms = terms.unwrap_or_default();
+            let revoked_issuers = state.issuers().filter_map(|issuer| match issuer.standing {
+                IssuerStanding::Revoked(at) => Some(at),
+                IssuerStanding::Open | IssuerStanding::Retired(_) => None,
+            });
+            [Subject::Everything, Subject::Agent(id.clone())]
+                .into_iter()
+                .chain(terms.owners.iter().cloned().map(Subject::Owner))
+                .chain(terms.grant_sets.iter().cloned().map(Subject::GrantSet))
+                .chain(instance.map(InstanceNumber::subject))
+                .filter_map(|subject| state.watermark(&subject))
+                .chain(revoked_issuers)
+                .max()
+        };
+        let newest = self.replica.consensus.read_state(watermarks);
+        newest.map_or(0, |revision| revision.0)
+    }
+
+    /// The number of the last run of an instance; 0 if there is none, and for others.
+    fn last_run(&self, caller: &Caller) -> u64 {
+        let Some(number) = caller.identity.instance() else {
+            return 0;
+        };
+        let run = |state: &State| state.instance(number)?.run.clone();
+        let run = self.replica.consensus.read_state(run);
+        run.map_or(0, |run| run.number)
+    }
+
+    fn operator_of(&self, caller: &Caller) -> Option<v1::Operator> {
+        let directory = self.replica.consensus.directory();
+        match directory.principal(caller.evidence.key()?) {
+            Some(chancery_authority::Principal::Operator(record)) => {
+                Some(operator_message(&record))
+            }
+            _ => None,
+        }
+    }
+
+    /// What an agent may mint now; nothing for others.
+    fn grants_of(&self, caller: &Caller) -> Vec<v1::Grant> {
+        let directory = self.replica.consensus.directory();
+        let principal = caller
+            .evidence
+            .key()
+            .and_then(|key| directory.principal(key));
+        let Some(chancery_authority::Principal::Agent(agent)) = principal else {
+            return Vec::new();
+        };
+        let sets = agent.terms.grant_sets.iter();
+        let sets = sets.filter_map(|name| directory.grant_set(name));
+        let of_sets = sets
+            .filter(|set| !set.suspended)
+            .flat_map(|set| set.record.grants.to_vec());
+        let grants = agent.terms.grants.iter().cloned().chain(of_sets);
+        // Nobody writes these back, so programs of older releases may mint by them.
+        let message = |grant: chancery_credential::Grant| v1::Grant {
+            audience: grant.audience.to_string(),
+            limited_audience: String::new(),
+            ..agent_messages::grant_message(&grant)
+        };
+        grants.map(message).collect()
+    }
+}
+
+fn key_change(added: &[Vec<u8>], removed: &[String]) -> Result<KeyChange, Status> {
+    Ok(KeyChange {
+        added: parse::public_keys("added_public_keys", added)?,
+        removed: parse::list("removed_key_thumbprints", removed)?,
+    })
+}
+
+/// Where a page begins: operators by name, then services by name. The page token is the
+/// last one shown, `operator:<name>` or `service:<name>`.
+enum After {
+    Nothing,
+    Operator(PrincipalName),
+    Service(PrincipalName),
+}
+
+impl After {
+    fn parse(token: &str) -> Result<Self, Status> {
+        let name = |name: &str| parse::field("page_token", name);
+        match token.split_once(':') {
+            None if token.is_empty() => Ok(Self::Nothing),
+            Some(("operator", last)) => Ok(Self::Operator(name(last)?)),
+            Some(("service", last)) => Ok(Self::Service(name(last)?)),
+            _ => Err(parse::invalid(
+                "page_token",
+                "it is not from an answer of this service",
+            )),
+        }
+    }
+
+    fn records<'a>(&'a self, state: &'a State) -> impl Iterator<Item = PrincipalRecord> + 'a {
+        let (operators, services) = match self {
+            Self::Nothing => (Some(None), None),
+            Self::Operator(last) => (Some(Some(last)), None),
+            Self::Service(last) => (None, Some(last)),
+        };
+        let operators = operators.map(|after| state.operators_after(after).cloned());
+        let operators = operators
+            .into_iter()
+            .flatten()
+            .map(PrincipalRecord::Operator);
+        let services = state.services_after(services).cloned();
+        operators.chain(services.map(PrincipalRecord::Service))
+    }
+}
+
+/// The record of an operator or a service.
+enum PrincipalRecord {
+    Operator(Arc<OperatorRecord>),
+    Service(Arc<ServiceRecord>),
+}
+
+impl PrincipalRecord {
+    fn name(&self) -> String {
+        match self {
+            Self::Operator(record) => format!("operator:{}", record.name),
+            Self::Service(record) => format!("service:{}", record.name),
+        }
+    }
+
+    fn message(&self) -> v1::Principal {
+        match self {
+            Self::Operator(record) => operator(record),
+            Self::Service(record) => service(record),
+        }
+    }
+}
+
+fn owner((record, suspended): &(Arc<OwnerRecord>, bool)) -> v1::Owner {
+    v1::Owner {
+        name: record.name.to_string(),
+        suspended: *suspended,
+        description: record.description.to_string(),
+    }
+}
+
+fn operator(record: &OperatorRecord) -> v1::Principal {
+    v1::Principal {
+        kind: Some(v1::principal::Kind::Operator(operator_message(record))),
+        key_thumbprints: record.keys.iter().map(ToString::to_string).collect(),
+    }
+}
+
+pub(crate) fn operator_message(record: &OperatorRecord) -> v1::Operator {
+    let signed_in = record.signed_in.as_ref();
+    v1::Operator {
+        name: record.name.to_string(),
+        roles: record
+            .roles
+            .iter()
+            .map(|role| wire_role(role).into())
+            .collect(),
+        expires_at: record.expires_at,
+        owners: record.owners.iter().map(ToString::to_string).collect(),
+        platform: signed_in.map_or_else(String::new, |it| it.platform.to_string()),
+    }
+}
+
+fn service(record: &ServiceRecord) -> v1::Principal {
+    v1::Principal {
+        kind: Some(v1::principal::Kind::Service(v1::Service {
+            name: record.name.to_string(),
+            audiences: record.audiences.iter().map(ToString::to_string).collect(),
+        })),
+        key_thumbprints: record.keys.iter().map(ToString::to_string).collect(),
+    }
+}
+
+pub(crate) fn roles(wire: &[i32]) -> Result<Roles, Status> {
+    wire.iter()
+        .map(|role| match v1::Role::try_from(*role) {
+            Ok(v1::Role::Registrar) => Ok(Role::Registrar),
+            Ok(v1::Role::Responder) => Ok(Role::Responder),
+            Ok(v1::Role::Keeper) => Ok(Role::Admin),
+            Ok(v1::Role::Auditor) => Ok(Role::Auditor),
+            Ok(v1::Role::Unspecified) | Err(_) => {
+                Err(parse::invalid("roles", format!("{role} is not a role")))
+            }
+        })
+        .collect()
+}
+
+pub(crate) const fn wire_role(role: Role) -> v1::Role {
+    match role {
+        Role::Registrar => v1::Role::Registrar,
+        Role::Responder => v1::Role::Responder,
+        Role::Admin => v1::Role::Keeper,
+        Role::Auditor => v1::Role::Auditor,
+    }
+}

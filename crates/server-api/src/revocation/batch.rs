@@ -1,0 +1,337 @@
+//! Many credentials checked at once, each as `Check` does it. Those that this node's state does not
+//! cover yet share one proof of freshness.
+
+use chancery_credential::Audience;
+use chancery_machine::SystemClock;
+use chancery_revocation::{
+    Behind, Expectations, Facts, Reason, Standing, Verdict, judge_facts_together,
+};
+use chancery_server_listener::{caller::Caller, scheduler::PermitBudget};
+use chancery_server_replica::{consistency::stale, parse};
+use chancery_wire::v1::{self, credential::Credential};
+use tonic::Status;
+
+use super::{
+    check_metrics::count_checks,
+    check_stream::StreamPacer,
+    checker::{Checker, alarm, other_audience},
+    facts::StatedFacts,
+};
+use crate::stream_refusal::refusal;
+
+/// The most credentials in a batch.
+const MAX_CREDENTIALS: usize = 1000;
+/// The pieces of a turn that reading or judging a token takes, where stated facts without a
+/// signature take one. A turn is enough for eight tokens, which take half a millisecond.
+const TOKEN_PIECES: usize = PermitBudget::PIECES / 8;
+
+/// Judges a batch, in as many turns as it needs.
+///
+/// # Errors
+/// When no credential of the batch could be judged.
+pub(super) async fn check_batch(
+    checker: &Checker,
+    caller: &Caller,
+    message: v1::CheckStreamRequest,
+    pace: &mut StreamPacer,
+) -> Result<v1::CheckedBatch, Status> {
+    caller.hear()?;
+    let count = message.credentials.len();
+    if count == 0 || count > MAX_CREDENTIALS {
+        let why = format!("it has {count}, and a batch has 1 to {MAX_CREDENTIALS}");
+        return Err(parse::invalid("credentials", why));
+    }
+    if !checker.replica.has_applied(&message.min_revision) {
+        pace.pause().await;
+        checker
+            .replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+    }
+    let expected = checker.expectations(None)?;
+    let is_token = |it: &v1::Credential| matches!(it.credential, Some(Credential::Token(_)));
+    let each = if message.credentials.iter().any(is_token) {
+        TOKEN_PIECES
+    } else {
+        1
+    };
+    let per_turn = PermitBudget::PIECES / each;
+    let mut stated = Vec::with_capacity(count);
+    let mut foreign = Vec::new();
+    let mut credentials = message.credentials.into_iter().enumerate();
+    while stated.len() < count {
+        let next = per_turn.min(count - stated.len());
+        pace.take_turn(each * next).await;
+        for (at, credential) in credentials.by_ref().take(next) {
+            let set_aside = |token, audience| {
+                foreign.push(ForeignToken {
+                    at,
+                    token,
+                    audience,
+                });
+            };
+            stated.push(ParsedCredential::read(
+                checker, caller, credential, set_aside,
+            ));
+        }
+    }
+    if !foreign.is_empty() {
+        pace.pause().await;
+        recheck_audiences(checker, caller, foreign, &mut stated).await;
+    }
+    let mut verdicts = judge_each(checker, &expected, &stated, each, pace).await;
+    if verdicts.iter().any(is_behind) {
+        pace.pause().await;
+        let is_proved = checker.replica.next_proof().await.is_ok();
+        // All are judged again: what was in force before the wait may be revoked by now.
+        verdicts = judge_each(checker, &expected, &stated, each, pace).await;
+        for (verdict, stated) in verdicts.iter_mut().zip(&stated) {
+            if let (Ok(verdict), Ok(stated)) = (verdict, stated) {
+                stated.resolve_behind(verdict, is_proved);
+            }
+        }
+    }
+    Ok(batch_message(checker, verdicts))
+}
+
+/// A token for an audience that the calling service is not registered for, as far as this node
+/// knew.
+struct ForeignToken {
+    at: usize,
+    token: String,
+    audience: Audience,
+}
+
+/// Judges the audiences again after a proof of freshness: a refusal is final only when this node's
+/// state is recent.
+async fn recheck_audiences(
+    checker: &Checker,
+    caller: &Caller,
+    foreign: Vec<ForeignToken>,
+    stated: &mut [Result<ParsedCredential, Status>],
+) {
+    let proved = checker.replica.next_proof().await;
+    for ForeignToken {
+        at,
+        token,
+        audience,
+    } in foreign
+    {
+        let read = if checker.serves_audience(caller, &audience) {
+            Ok(ParsedCredential::Token(token))
+        } else {
+            Err(proved
+                .clone()
+                .err()
+                .unwrap_or_else(|| other_audience(&audience)))
+        };
+        if let Some(stated) = stated.get_mut(at) {
+            *stated = read;
+        }
+    }
+}
+
+type Judged<'a> = Result<Verdict<()>, &'a Status>;
+
+const fn is_behind(judged: &Judged<'_>) -> bool {
+    matches!(judged, Ok(Verdict::Behind(_)))
+}
+
+/// Judges all credentials. Each takes `each` pieces of a turn.
+async fn judge_each<'a>(
+    checker: &Checker,
+    expected: &Expectations,
+    stated: &'a [Result<ParsedCredential, Status>],
+    each: usize,
+    pace: &mut StreamPacer,
+) -> Vec<Judged<'a>> {
+    let mut verdicts = Vec::with_capacity(stated.len());
+    for chunk in stated.chunks(PermitBudget::PIECES / each) {
+        pace.take_turn(each * chunk.len()).await;
+        let read = chunk.iter().filter_map(|stated| stated.as_ref().ok());
+        let mut judged = judge(checker, expected, read).into_iter();
+        let mut verdict = |_: &ParsedCredential| judged.next().unwrap_or(Verdict::Stale);
+        verdicts.extend(chunk.iter().map(|stated| stated.as_ref().map(&mut verdict)));
+    }
+    verdicts
+}
+
+/// Judges each credential by this node's present state.
+fn judge<'a>(
+    checker: &Checker,
+    expected: &Expectations,
+    stated: impl Iterator<Item = &'a ParsedCredential> + Clone,
+) -> Vec<Verdict<()>> {
+    let view = checker.replica.consensus.view();
+    let facts: Vec<Facts<'_>> = stated.clone().filter_map(ParsedCredential::facts).collect();
+    let of_facts = judge_facts_together(&facts, expected.limits, view, &SystemClock);
+    let mut of_facts = of_facts.into_iter();
+    stated
+        .map(|stated| match stated {
+            ParsedCredential::Token(token) => {
+                let tokens = &checker.signed_tokens;
+                let verdict = tokens.judge(token, expected, None, view, &SystemClock);
+                verdict.map(|_| ())
+            }
+            ParsedCredential::Facts(_) => of_facts.next().unwrap_or(Verdict::Stale),
+        })
+        .collect()
+}
+
+/// A credential that can be judged.
+enum ParsedCredential {
+    Token(String),
+    Facts(Box<StatedFacts>),
+}
+
+impl ParsedCredential {
+    /// Parses a credential. A token for an audience that the caller may not check, as far as this
+    /// node knows, is refused for now and given to `set_aside`.
+    fn read(
+        checker: &Checker,
+        caller: &Caller,
+        credential: v1::Credential,
+        set_aside: impl FnOnce(String, Audience),
+    ) -> Result<Self, Status> {
+        match parse::required("credential", credential.credential)? {
+            Credential::Token(token) => {
+                let presented = checker.read_token(&token)?;
+                let audience = &presented.claims().aud;
+                if !checker.serves_audience(caller, audience) {
+                    let (refused, audience) = (other_audience(audience), audience.clone());
+                    drop(presented);
+                    set_aside(token, audience);
+                    return Err(refused);
+                }
+                Ok(Self::Token(token))
+            }
+            Credential::Facts(facts) => {
+                let stated = StatedFacts::parse(&facts)?;
+                Ok(Self::Facts(Box::new(stated)))
+            }
+        }
+    }
+
+    fn facts(&self) -> Option<Facts<'_>> {
+        match self {
+            Self::Token(_) => None,
+            Self::Facts(stated) => Some(stated.facts()),
+        }
+    }
+
+    /// Replaces `Behind` by a final verdict. A revision or an issuer that is still unknown after a
+    /// proof of freshness was never committed; without a proof the verdict is `Stale`.
+    fn resolve_behind(&self, verdict: &mut Verdict<()>, is_proved: bool) {
+        if let Verdict::Behind(behind) = verdict {
+            *verdict = if is_proved {
+                Verdict::Refused(self.never_committed(*behind))
+            } else {
+                Verdict::Stale
+            };
+        }
+    }
+
+    fn never_committed(&self, behind: Behind) -> Reason {
+        if matches!(self, Self::Token(_)) {
+            alarm(behind);
+        }
+        behind.refused()
+    }
+}
+
+fn batch_message(checker: &Checker, verdicts: Vec<Judged<'_>>) -> v1::CheckedBatch {
+    let count = |is: fn(&Judged<'_>) -> bool| verdicts.iter().filter(|it| is(it)).count();
+    count_checks(
+        count(|judged| matches!(judged, Ok(Verdict::Valid(..)))),
+        count(|judged| matches!(judged, Ok(Verdict::Refused(_)))),
+    );
+    let mut weakest: Option<Standing> = None;
+    let results = verdicts.into_iter().map(|judged| {
+        if let Ok(Verdict::Valid((), standing)) = &judged {
+            weakest = Some(weaker(weakest, *standing));
+        }
+        result(judged)
+    });
+    let results = results.collect();
+    let (revision, age_ms) = match weakest {
+        Some(standing) => {
+            let age_ms = u64::try_from(standing.age.as_millis()).unwrap_or(u64::MAX);
+            (standing.revision, age_ms)
+        }
+        None => {
+            let age_ms = checker.replica.age_ms().unwrap_or(u64::MAX);
+            (checker.replica.consensus.view().revision(), age_ms)
+        }
+    };
+    v1::CheckedBatch {
+        results,
+        consistency_token: checker.replica.token_for(revision),
+        age_ms,
+    }
+}
+
+/// The earlier revision and the greater age.
+fn weaker(one: Option<Standing>, other: Standing) -> Standing {
+    one.map_or(other, |one| Standing {
+        revision: one.revision.min(other.revision),
+        age: one.age.max(other.age),
+    })
+}
+
+fn result(judged: Judged<'_>) -> v1::Checked {
+    let refused = |status: &Status| v1::Checked {
+        refusal: Some(refusal(status)),
+        ..v1::Checked::default()
+    };
+    match judged {
+        Ok(Verdict::Valid((), _)) => v1::Checked {
+            in_force: true,
+            ..v1::Checked::default()
+        },
+        Ok(Verdict::Refused(reason)) => v1::Checked {
+            reason: reason.code().to_owned(),
+            message: reason.to_string(),
+            ..v1::Checked::default()
+        },
+        Err(status) => refused(status),
+        // `Behind` was replaced before, and no other verdict means that the credential is in force.
+        Ok(_) => refused(&stale()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use chancery_credential::Revision;
+
+    #[test]
+    fn a_batch_is_as_old_as_the_oldest_of_its_judgements() {
+        let standing = |revision, age_ms| Standing {
+            revision: Revision(revision),
+            age: Duration::from_millis(age_ms),
+        };
+        let weakest = weaker(Some(standing(7, 10)), standing(6, 30));
+        assert_eq!(weakest, standing(6, 30));
+        assert_eq!(weaker(Some(weakest), standing(8, 5)), standing(6, 30));
+        assert_eq!(weaker(None, standing(8, 5)), standing(8, 5));
+    }
+
+    #[test]
+    fn only_what_was_judged_valid_is_in_force() {
+        assert!(!result(Ok(Verdict::Stale)).in_force);
+        let refusal = result(Ok(Verdict::Stale)).refusal;
+        let reason = refusal.map(|refusal| refusal.reason);
+        assert_eq!(reason.as_deref(), Some("STALE"));
+        let unknown = Reason::RevisionUnknown(Revision(9));
+        let refused = result(Ok(Verdict::Refused(unknown)));
+        assert!(!refused.in_force && refused.refusal.is_none());
+        assert!(!refused.reason.is_empty() && !refused.message.is_empty());
+        let other = parse::invalid("credential.token", "no token");
+        let refused = result(Err(&other));
+        assert!(!refused.in_force && refused.reason.is_empty());
+        let reason = refused.refusal.map(|refusal| refusal.reason);
+        assert_eq!(reason.as_deref(), Some("INVALID_FIELD"));
+    }
+}

@@ -1,0 +1,22 @@
+//! Counts the credentials that are judged for callers.
+
+use std::sync::LazyLock;
+
+use metrics::{Counter, counter};
+
+/// The label `result` of `chancery_checks_total` for a valid credential.
+pub const IN_FORCE: &str = "in_force";
+/// The same label for a refused one.
+pub const REFUSED: &str = "refused";
+
+/// The counters are looked up once: each lookup takes a lock that all threads share.
+static COUNTERS: LazyLock<[Counter; 2]> = LazyLock::new(|| {
+    [IN_FORCE, REFUSED].map(|result| counter!("chancery_checks_total", "result" => result))
+});
+
+/// Counts judged credentials, by result.
+pub(super) fn count_checks(in_force: usize, refused: usize) {
+    let [of_valid, of_refused] = &*COUNTERS;
+    of_valid.increment(in_force as u64);
+    of_refused.increment(refused as u64);
+}

@@ -1,0 +1,166 @@
+//! The answers of a check stream. Batches that arrive together are judged in one turn and answered
+//! together, and no finished answer waits for one that takes longer.
+//!
+//! ```text
+//!  batches that arrived together ─► judged ─┬─ none is left, or one has to wait ─► sent
+//!                                     ▲     │
+//!                                     └─────┘ while the turn lasts
+//! ```
+//!
+//! Answers that the caller has not read yet are bounded: at most two groups, each a turn's worth of
+//! small batches or one large batch.
+
+use std::sync::Arc;
+
+use chancery_machine::SystemClock;
+use chancery_server_listener::{
+    caller::{Caller, QuotaKey, record_duration},
+    scheduler::PermitBudget,
+    spawn_abort_on_drop::spawn_abort_on_drop,
+};
+use chancery_wire::v1::{self, check_stream_response::Outcome};
+use futures::{Stream, StreamExt, stream};
+use tokio::sync::mpsc;
+use tonic::{Status, Streaming};
+
+use super::{batch, checker::Checker};
+use crate::stream_refusal::refusal;
+
+type Answer = Result<v1::CheckStreamResponse, Status>;
+
+const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
+
+/// The most batches that are taken from the stream at once.
+const READY_BATCHES: usize = 32;
+
+/// Answers the requests in order and one at a time, so that a stream keeps at most one thread busy.
+pub(crate) fn answers(
+    checker: Arc<Checker>,
+    caller: Caller,
+    requests: Streaming<v1::CheckStreamRequest>,
+) -> impl Stream<Item = Answer> + Send {
+    let (out, sent) = mpsc::channel(1);
+    let pace = StreamPacer {
+        budget: checker.scheduler.series(QuotaKey::of(&caller.identity)),
+        answered: Vec::new(),
+        out,
+    };
+    let work =
+        spawn_abort_on_drop(async move { answer_all(&checker, &caller, requests, pace).await });
+    let sent = stream::unfold((sent, work), |(mut sent, work)| async move {
+        if let Some(answers) = sent.recv().await {
+            return Some((stream::iter(answers), (sent, work)));
+        }
+        // The work has ended. If it panicked, the panic is passed on here.
+        work.await;
+        None
+    });
+    sent.flatten()
+}
+
+async fn answer_all(
+    checker: &Checker,
+    caller: &Caller,
+    requests: Streaming<v1::CheckStreamRequest>,
+    mut pace: StreamPacer,
+) {
+    let mut requests = requests.ready_chunks(READY_BATCHES);
+    while let Some(together) = requests.next().await {
+        for request in together {
+            let began = SystemClock::boot();
+            let answer = match request {
+                Ok(request) => answer(checker, caller, request, &mut pace).await,
+                Err(status) => Err(status),
+            };
+            record_duration(
+                CHECK_STREAM,
+                SystemClock::boot().since(began).unwrap_or_default(),
+                1,
+            );
+            let ends_stream = answer.is_err();
+            pace.answered.push(answer);
+            if ends_stream {
+                return pace.pause().await;
+            }
+        }
+        pace.pause().await;
+    }
+}
+
+/// A refusal answers only its batch. The stream ends when the caller is no longer authorized, or
+/// when a message cannot be read.
+async fn answer(
+    checker: &Checker,
+    caller: &Caller,
+    message: v1::CheckStreamRequest,
+    pace: &mut StreamPacer,
+) -> Answer {
+    caller.still_stands()?;
+    let sequence = message.sequence;
+    let outcome = match batch::check_batch(checker, caller, message, pace).await {
+        Ok(checked) => Outcome::Batch(checked),
+        Err(status) => {
+            caller.count_refusal(&status);
+            Outcome::Refusal(refusal(&status))
+        }
+    };
+    Ok(v1::CheckStreamResponse {
+        sequence,
+        outcome: Some(outcome),
+    })
+}
+
+/// Decides when a stream works and when it waits, and holds the answers that are not sent yet.
+pub(super) struct StreamPacer {
+    budget: PermitBudget,
+    answered: Vec<Answer>,
+    out: mpsc::Sender<Vec<Answer>>,
+}
+
+impl StreamPacer {
+    /// Makes sure of a turn for so many pieces ([`PermitBudget`]), waiting for one if necessary.
+    pub(super) async fn take_turn(&mut self, pieces: usize) {
+        if !self.budget.is_enough(pieces) {
+            self.pause().await;
+        }
+        self.budget.acquire(pieces).await;
+    }
+
+    /// Gives the turn back and sends the answers so far. Call it before waiting for anything else.
+    /// It waits as long as the caller does not read.
+    pub(super) async fn pause(&mut self) {
+        self.budget.pause();
+        if !self.answered.is_empty() {
+            // Without a reader this task is aborted anyway.
+            let _ = self.out.send(std::mem::take(&mut self.answered)).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chancery_server_listener::scheduler::FairScheduler;
+
+    /// Otherwise a finished answer would wait as long as those after it.
+    #[tokio::test]
+    async fn what_was_answered_is_sent_before_anything_is_waited_for() {
+        let scheduler = FairScheduler::new(1);
+        let (out, mut sent) = mpsc::channel(1);
+        let mut pace = StreamPacer {
+            budget: scheduler.series(QuotaKey::UnknownKeys),
+            answered: Vec::new(),
+            out,
+        };
+        pace.take_turn(1).await;
+        pace.answered.push(Ok(v1::CheckStreamResponse::default()));
+        pace.take_turn(1).await;
+        assert!(sent.try_recv().is_err(), "its turn still lasts");
+        pace.take_turn(PermitBudget::PIECES).await;
+        assert_eq!(sent.try_recv().unwrap().len(), 1, "it waits for a turn");
+        pace.answered.push(Ok(v1::CheckStreamResponse::default()));
+        pace.pause().await;
+        assert_eq!(sent.try_recv().unwrap().len(), 1);
+        pace.budget.acquire(1).await;
+    }
+}

@@ -1,0 +1,251 @@
+//! Judging tokens on behalf of verifiers: what a verdict means on the wire, and the one proof of
+//! freshness that a `Behind` verdict waits for.
+
+use std::sync::Arc;
+
+use chancery_credential::{Audience, Claims, Restrictions, SpiffeId};
+use chancery_machine::SystemClock;
+use chancery_revocation::{
+    Behind, Expectations, Facts, Limits, Possession, Presented, Reason, SignedToken, SignedTokens,
+    Standing, Verdict, judge_facts,
+};
+use chancery_server_listener::{
+    caller::{Caller, Identity, refuse},
+    scheduler::FairScheduler,
+};
+use chancery_server_replica::{Replica, consistency::stale, parse};
+use chancery_wire::v1;
+use tonic::{Code, Status};
+
+use super::check_metrics::count_checks;
+use crate::tokens::restrictions::{tool_calls_message, transaction_message};
+
+/// The outcome for a verifier.
+pub(crate) enum Judgement<T> {
+    /// In force, by a state of this revision and age.
+    Valid(T, Standing),
+    /// Not in force: the reason's code and message.
+    Refused(&'static str, String),
+}
+
+/// The result after at most one proof of freshness.
+enum Settled<T> {
+    Judged(Judgement<T>),
+    /// The credential names a revision or an issuer that is unknown even after the proof.
+    Beyond(Behind),
+}
+
+impl<T> Settled<T> {
+    /// Refuses a credential that names what was never committed, after a call of `beyond`.
+    fn into_judgement(self, beyond: impl FnOnce(Behind)) -> Judgement<T> {
+        match self {
+            Self::Judged(judgement) => judgement,
+            Self::Beyond(behind) => {
+                beyond(behind);
+                refused(&behind.refused())
+            }
+        }
+    }
+}
+
+/// Validates tokens against this node's state on behalf of callers.
+pub(crate) struct Checker {
+    pub replica: Replica,
+    /// So that a token which is checked again costs no second verification of its signature.
+    pub(crate) signed_tokens: SignedTokens,
+    pub scheduler: FairScheduler,
+}
+
+impl Checker {
+    /// Judges a token with the proof of possession that came with it; without one, as a check by a
+    /// party that is not its bearer.
+    pub(crate) async fn judge_token(
+        &self,
+        token: &str,
+        audience: Option<Audience>,
+        proof: Option<Possession<'_>>,
+    ) -> Result<Judgement<Arc<SignedToken>>, Status> {
+        let expected = self.expectations(audience)?;
+        let view = self.replica.consensus.view();
+        let judgement = self.judge_with_catch_up(|| {
+            (self.signed_tokens).judge(token, &expected, proof, view, &SystemClock)
+        });
+        judgement
+            .await
+            .map(|settled| counted(settled.into_judgement(alarm)))
+    }
+
+    /// The same for a token that was read before, by a party that is not its bearer.
+    pub(super) async fn check_token(
+        &self,
+        token: &str,
+        presented: Presented<'_>,
+    ) -> Result<Judgement<Arc<SignedToken>>, Status> {
+        let expected = self.expectations(None)?;
+        let (tokens, view) = (&self.signed_tokens, self.replica.consensus.view());
+        let mut presented = Some(presented);
+        let judgement = self.judge_with_catch_up(|| match presented.take() {
+            Some(presented) => tokens.check(presented, &expected, view, &SystemClock),
+            None => tokens.judge(token, &expected, None, view, &SystemClock),
+        });
+        judgement
+            .await
+            .map(|settled| counted(settled.into_judgement(alarm)))
+    }
+
+    /// The same for facts without a signature. What was never committed raises no alarm here: no
+    /// key has signed it.
+    pub(super) async fn judge_facts(&self, facts: &Facts<'_>) -> Result<Judgement<()>, Status> {
+        let limits = self.expectations(None)?.limits;
+        let view = self.replica.consensus.view();
+        let judgement = self.judge_with_catch_up(|| judge_facts(facts, limits, view, &SystemClock));
+        judgement
+            .await
+            .map(|settled| counted(settled.into_judgement(|_| ())))
+    }
+
+    /// Judges a credential. One that this state does not cover yet waits for one proof of freshness
+    /// that began after the call arrived.
+    async fn judge_with_catch_up<T>(
+        &self,
+        mut judge: impl FnMut() -> Verdict<T>,
+    ) -> Result<Settled<T>, Status> {
+        let verdict = match judge() {
+            Verdict::Behind(behind) => {
+                self.catch_up(behind).await?;
+                judge()
+            }
+            verdict => verdict,
+        };
+        match verdict {
+            Verdict::Valid(value, standing) => {
+                Ok(Settled::Judged(Judgement::Valid(value, standing)))
+            }
+            Verdict::Refused(reason) => Ok(Settled::Judged(refused(&reason))),
+            Verdict::Behind(behind) => Ok(Settled::Beyond(behind)),
+            _ => Err(stale()),
+        }
+    }
+
+    async fn catch_up(&self, behind: Behind) -> Result<(), Status> {
+        match behind {
+            Behind::Revision(revision) => self.replica.catch_up_to(revision).await,
+            Behind::Issuer(_) => self.replica.next_proof().await,
+        }
+    }
+
+    pub(super) fn expectations(&self, audience: Option<Audience>) -> Result<Expectations, Status> {
+        let settings = self
+            .replica
+            .consensus
+            .directory()
+            .settings()
+            .ok_or_else(stale)?;
+        let limits = Limits {
+            leeway: settings.leeway_s,
+            ttl_cap: settings.ttl_cap_s,
+        };
+        Ok(Expectations {
+            issuer: settings.issuer_url.clone(),
+            audience,
+            limits,
+        })
+    }
+
+    /// Reads a token that is to be checked.
+    pub(super) fn read_token<'t>(&self, token: &'t str) -> Result<Presented<'t>, Status> {
+        let presented = self.signed_tokens.read(token);
+        presented.map_err(|error| parse::invalid("credential.token", error))
+    }
+
+    /// A service may judge tokens for its own audiences only, an operator for any audience.
+    pub(crate) async fn may_judge(
+        &self,
+        caller: &Caller,
+        audience: &Audience,
+    ) -> Result<(), Status> {
+        let serves_it = || self.serves_audience(caller, audience).then_some(());
+        let found = self.replica.find(serves_it).await?;
+        found.ok_or_else(|| other_audience(audience))
+    }
+
+    /// The same, as far as this node knows now.
+    pub(super) fn serves_audience(&self, caller: &Caller, audience: &Audience) -> bool {
+        if !matches!(caller.identity, Identity::Service { .. }) {
+            return true;
+        }
+        let directory = self.replica.consensus.directory();
+        let service = (caller.evidence.key()).and_then(|key| directory.principal(key));
+        service.is_some_and(|service| service.audiences().contains(audience))
+    }
+}
+
+pub(super) fn other_audience(audience: &Audience) -> Status {
+    refuse(
+        Code::PermissionDenied,
+        "OTHER_AUDIENCE",
+        format!("the service is not registered for audience `{audience}`"),
+        "verify tokens for the audiences that the service is registered with",
+    )
+}
+
+fn counted<T>(judgement: Judgement<T>) -> Judgement<T> {
+    let is_valid = matches!(judgement, Judgement::Valid(..));
+    count_checks(usize::from(is_valid), usize::from(!is_valid));
+    judgement
+}
+
+fn refused<T>(reason: &Reason) -> Judgement<T> {
+    Judgement::Refused(reason.code(), reason.to_string())
+}
+
+/// Raises an alarm: the signature is valid, and no honest issuer signs a `rev` that was never
+/// committed.
+pub(super) fn alarm(behind: Behind) {
+    if let Behind::Revision(revision) = behind {
+        tracing::error!(
+            %revision,
+            "a token with a signature that verifies is beyond everything committed: an issuer's \
+             key may be in other hands"
+        );
+        metrics::counter!("chancery_tokens_beyond_total").increment(1);
+    }
+}
+
+pub(crate) fn claims(claims: &Claims, key_id: String) -> v1::TokenClaims {
+    // Every field is named, so that a new one does not compile until the API has it.
+    let Restrictions {
+        key,
+        may_act,
+        depth,
+        tool_calls,
+        transaction,
+        svid,
+    } = claims.restrictions();
+    v1::TokenClaims {
+        issuer: claims.iss.clone(),
+        subject: claims.sub.to_string(),
+        audience: claims.aud.to_string(),
+        client_id: claims.client_id.to_string(),
+        issued_at: claims.iat,
+        expires_at: claims.exp,
+        token_id: claims.jti.to_string(),
+        scopes: claims.scope.iter().map(ToString::to_string).collect(),
+        revision: claims.rev.0,
+        owners: claims.own.iter().map(ToString::to_string).collect(),
+        grant_sets: claims.set.iter().map(ToString::to_string).collect(),
+        ancestors: claims.anc.iter().map(ToString::to_string).collect(),
+        actors: claims.act.iter().map(SpiffeId::to_string).collect(),
+        certificate_thumbprint: claims.cnf.map(|cnf| cnf.to_string()).unwrap_or_default(),
+        key_id,
+        key_thumbprint: key.map(|key| key.to_string()).unwrap_or_default(),
+        may_act: may_act
+            .as_ref()
+            .map(SpiffeId::to_string)
+            .unwrap_or_default(),
+        depth: depth.map(u32::from),
+        tool_calls: tool_calls.iter().map(tool_calls_message).collect(),
+        transaction: transaction.as_ref().map(transaction_message),
+        svid: *svid,
+    }
+}

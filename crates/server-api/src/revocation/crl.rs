@@ -1,0 +1,46 @@
+//! `GET /v1/crl.pem`: the revocation lists (RFC 5280 §5) of this node's issuing CA and of the workload
+//! root, for verifiers that know nothing else of the cluster.
+
+use std::sync::Arc;
+
+use axum::{
+    Router,
+    extract::State,
+    http::{HeaderValue, StatusCode, header},
+    response::{IntoResponse, Response},
+    routing::get,
+};
+use chancery_server_listener::caller::route::REVOCATION_LIST_PATH;
+use chancery_server_minting::certificates::{Certificates, NoList};
+use tracing::debug;
+
+/// The route, over a node's own certificates.
+pub(crate) fn routes(shared: Arc<Certificates>) -> Router {
+    Router::new()
+        .route(REVOCATION_LIST_PATH, get(serve))
+        .with_state(shared)
+}
+
+async fn serve(State(shared): State<Arc<Certificates>>) -> Response {
+    let certificates = shared.clone();
+    let own = tokio::task::spawn_blocking(move || certificates.list.der()).await;
+    let own = match own.unwrap_or(Err(NoList::NotCertifying)) {
+        Ok(own) => own,
+        Err(why) => return unavailable(&why),
+    };
+    let Some(ca) = shared.ca() else {
+        return unavailable(&NoList::NotCertifying);
+    };
+    let lists = [own.to_vec(), ca.root.crl.to_vec()];
+    let lists = lists.map(|der| pem::encode(&pem::Pem::new("X509 CRL", der)));
+    let mut response = lists.concat().into_response();
+    let plain = HeaderValue::from_static("application/x-pem-file");
+    response.headers_mut().insert(header::CONTENT_TYPE, plain);
+    response
+}
+
+/// An error, so that a verifier keeps its old list.
+fn unavailable(why: &NoList) -> Response {
+    debug!(%why, "no revocation list was served");
+    (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response()
+}

@@ -1,0 +1,290 @@
+//! Everything that the public listener answers: the services, health,
+//! reflection, the JWKS.
+
+use std::sync::Arc;
+
+use axum::Router;
+use chancery_revocation::SignedTokens;
+use chancery_server_listener::listener::Limits;
+use chancery_server_replica::feed::RevocationFeed;
+use chancery_wire::v1::{
+    activity_service_server::ActivityServiceServer, agent_service_server::AgentServiceServer,
+    approval_service_server::ApprovalServiceServer, audience_service_server::AudienceServiceServer,
+    backup_service_server::BackupServiceServer,
+    certificate_service_server::CertificateServiceServer,
+    cluster_service_server::ClusterServiceServer, finding_service_server::FindingServiceServer,
+    grant_set_service_server::GrantSetServiceServer, history_service_server::HistoryServiceServer,
+    instance_service_server::InstanceServiceServer, key_service_server::KeyServiceServer,
+    platform_service_server::PlatformServiceServer,
+    principal_service_server::PrincipalServiceServer, proof_service_server::ProofServiceServer,
+    revocation_service_server::RevocationServiceServer,
+    settings_service_server::SettingsServiceServer, token_service_server::TokenServiceServer,
+    trust_domain_service_server::TrustDomainServiceServer,
+};
+use thiserror::Error;
+use tonic::service::Routes;
+use tonic_health::server::HealthReporter;
+
+use crate::{
+    Components,
+    audit::{activity::Activities, findings::Findings, history::Histories, proofs::Proofs},
+    cluster::{
+        Clusters, backups::Backups, jwks, keys::Keys, membership::Membership,
+        settings::SettingsHandler,
+    },
+    dispatch::{Dispatcher, GrpcServices},
+    federation::{
+        bundle, identity_providers::Platforms, provider_tokens::ProviderTokens,
+        trust_domains::TrustDomains,
+    },
+    health,
+    oauth::{self, Assertions, OauthContext},
+    openapi,
+    registry::{
+        agents::Agents, approvals::Approvals, audiences::Audiences, grant_sets::GrantSets,
+        instances::Instances, principals::Principals,
+    },
+    revocation::{Revocations, checker::Checker, crl, polling},
+    tokens::{TokenContext, Tokens, certificates::Certificates},
+};
+
+/// The descriptors that reflection serves cannot be read: a defect of the build.
+#[derive(Debug, Error)]
+#[error("the protocol's descriptors cannot be served: {0}")]
+pub struct ReflectionError(String);
+
+const MESSAGE_BYTES: usize = Limits::MESSAGE_BYTES;
+
+/// The one method that reads more than [`MESSAGE_BYTES`].
+const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
+
+/// About how many bytes the tokens whose signatures were verified lately may take.
+const SIGNED_TOKENS_BYTES: usize = 16 << 20;
+
+/// Adds services, each within its generated server and with the limits on the size of messages.
+macro_rules! add_services {
+    ($grpc:ident, $($server:ident($service:expr)),+ $(,)?) => {
+        $($grpc.add_service(
+            $server::new($service)
+                .max_decoding_message_size(MESSAGE_BYTES)
+                .max_encoding_message_size(4 * 1024 * 1024),
+        );)+
+    };
+}
+
+/// Everything that the public listener answers, and the reporter that updates the node's health.
+/// `admin` has the routes of probes and metrics.
+///
+/// # Errors
+/// When the descriptors for reflection cannot be read.
+pub fn router(
+    node: Components,
+    admin: Router,
+) -> Result<(Dispatcher, HealthReporter), ReflectionError> {
+    let provider_tokens = Arc::new(ProviderTokens {
+        replica: node.replica.clone(),
+        provider_keys: node.provider_keys.clone(),
+        reviewer: node.reviewer.clone(),
+    });
+    let mut grpc = GrpcServices::default();
+    let credentials = add_credentials(&mut grpc, &node, &provider_tokens);
+    add_registry(&mut grpc, &node, &provider_tokens);
+    add_federation(&mut grpc, &node);
+    add_cluster(&mut grpc, &node);
+    add_reflection(&mut grpc)?;
+    let (reporter, health) = health::grpc::server();
+    grpc.add_service(health);
+    let replica = node.replica.clone();
+    add_audit(&mut grpc, node);
+    let consensus = &replica.consensus;
+    let http = Routes::default()
+        .into_axum_router()
+        .merge(credentials)
+        .merge(jwks::routes(consensus.clone()))
+        .merge(bundle::routes(consensus.clone()))
+        .merge(openapi::routes(consensus.clone()))
+        .merge(admin);
+    Ok((Dispatcher::new(replica, grpc, http), reporter))
+}
+
+/// Adds the services that issue, check and revoke credentials, and returns their HTTP endpoints.
+fn add_credentials(
+    grpc: &mut GrpcServices,
+    node: &Components,
+    provider_tokens: &Arc<ProviderTokens>,
+) -> Router {
+    let Components {
+        replica,
+        scheduler,
+        minter,
+        shedding,
+        ..
+    } = node;
+    let checker = Arc::new(Checker {
+        replica: replica.clone(),
+        signed_tokens: SignedTokens::with_capacity(SIGNED_TOKENS_BYTES),
+        scheduler: scheduler.clone(),
+    });
+    let feed = Arc::new(RevocationFeed {
+        replica: replica.clone(),
+        scheduler: scheduler.clone(),
+        recent: node.recent.clone(),
+        subscriptions: node.subscriptions.clone(),
+    });
+    let tokens = Tokens(Arc::new(TokenContext {
+        replica: replica.clone(),
+        minter: minter.clone(),
+        checker: checker.clone(),
+        provider_tokens: provider_tokens.clone(),
+        scheduler: scheduler.clone(),
+        shedding: shedding.clone(),
+        status: node.status.clone(),
+    }));
+    let revocations = Revocations {
+        replica: replica.clone(),
+        checker: checker.clone(),
+        feed: feed.clone(),
+    };
+    add_services!(
+        grpc,
+        TokenServiceServer(tokens.clone()),
+        RevocationServiceServer(revocations.clone()),
+        CertificateServiceServer(Certificates {
+            replica: replica.clone(),
+            scheduler: scheduler.clone(),
+            minter: minter.clone(),
+            certificates: node.certificates.clone()
+        }),
+    );
+    // Batches of checks are larger than the service's other messages.
+    let batches = RevocationServiceServer::new(revocations.clone())
+        .max_decoding_message_size(Limits::BATCH_BYTES);
+    grpc.add_at(CHECK_STREAM, batches);
+    let oauth = OauthContext {
+        replica: replica.clone(),
+        tokens,
+        revocations,
+        checker,
+        provider_tokens: provider_tokens.clone(),
+        minter: minter.clone(),
+        scheduler: scheduler.clone(),
+        shedding: shedding.clone(),
+        recent: node.recent.clone(),
+        assertions: Assertions::new(node.assertions_for_endpoints),
+        federated_clusters: node.federated_clusters.clone(),
+    };
+    oauth::routes(Arc::new(oauth))
+        .merge(polling::routes(feed))
+        .merge(crl::routes(node.certificates.clone()))
+}
+
+fn add_registry(grpc: &mut GrpcServices, node: &Components, provider_tokens: &Arc<ProviderTokens>) {
+    let Components {
+        replica, scheduler, ..
+    } = node;
+    add_services!(
+        grpc,
+        AgentServiceServer(Agents {
+            replica: replica.clone(),
+            scheduler: scheduler.clone()
+        }),
+        ApprovalServiceServer(Approvals {
+            replica: replica.clone()
+        }),
+        AudienceServiceServer(Audiences {
+            replica: replica.clone()
+        }),
+        GrantSetServiceServer(GrantSets {
+            replica: replica.clone(),
+            scheduler: scheduler.clone()
+        }),
+        InstanceServiceServer(Instances {
+            replica: replica.clone(),
+            scheduler: scheduler.clone(),
+            provider_tokens: provider_tokens.clone()
+        }),
+        PrincipalServiceServer(Principals {
+            replica: replica.clone(),
+            scheduler: scheduler.clone(),
+            provider_tokens: provider_tokens.clone()
+        }),
+    );
+}
+
+fn add_federation(grpc: &mut GrpcServices, node: &Components) {
+    add_services!(
+        grpc,
+        PlatformServiceServer(Platforms {
+            replica: node.replica.clone(),
+            provider_keys: node.provider_keys.clone()
+        }),
+        TrustDomainServiceServer(TrustDomains {
+            replica: node.replica.clone(),
+            federated_clusters: node.federated_clusters.clone()
+        }),
+    );
+}
+
+fn add_cluster(grpc: &mut GrpcServices, node: &Components) {
+    let replica = &node.replica;
+    add_services!(
+        grpc,
+        ClusterServiceServer(Clusters {
+            replica: replica.clone(),
+            membership: Membership {
+                replica: replica.clone()
+            },
+            status: node.status.clone(),
+            directory: node.directory.clone()
+        }),
+        SettingsServiceServer(SettingsHandler {
+            replica: replica.clone()
+        }),
+        KeyServiceServer(Keys {
+            replica: replica.clone()
+        }),
+        BackupServiceServer(Backups::new(replica.clone())),
+    );
+}
+
+fn add_audit(grpc: &mut GrpcServices, node: Components) {
+    let Components {
+        replica,
+        scheduler,
+        activity,
+        ..
+    } = &node;
+    add_services!(
+        grpc,
+        ActivityServiceServer(Activities {
+            replica: replica.clone(),
+            scheduler: scheduler.clone(),
+            activity: activity.clone()
+        }),
+        FindingServiceServer(Findings {
+            replica: replica.clone(),
+            activity: activity.clone()
+        }),
+        HistoryServiceServer(Histories::new(replica.clone(), scheduler.clone())),
+        ProofServiceServer(Proofs::new(
+            node.replica,
+            node.status.records,
+            node.records_heads,
+            node.checkpoint_key
+        )),
+    );
+}
+
+fn add_reflection(grpc: &mut GrpcServices) -> Result<(), ReflectionError> {
+    let failed = |error: tonic_reflection::server::Error| ReflectionError(error.to_string());
+    let describe = || {
+        tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(chancery_wire::FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+    };
+    let v1 = describe().build_v1().map_err(failed)?;
+    let v1alpha = describe().build_v1alpha().map_err(failed)?;
+    grpc.add_service(v1.max_decoding_message_size(MESSAGE_BYTES))
+        .add_service(v1alpha.max_decoding_message_size(MESSAGE_BYTES));
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! Proofs of possession (DPoP, RFC 9449): those that are sent to this cluster, and those that came with a
+//! token to a service, which asks about both.
+
+use chancery_credential::{DpopError, DpopNonce, DpopProof, DpopTarget, KeyId};
+use chancery_server_listener::caller::{refuse, route::TOKEN_PATH};
+use chancery_server_minting::signing_keys::Signer;
+use chancery_server_replica::{Replica, consistency::stale, parse};
+use chancery_wire::v1;
+use tonic::{Code, Status};
+
+/// The field of a proof that came to the token endpoint.
+pub(crate) const HTTP_HEADER: &str = "DPoP";
+/// How long a nonce can be used, seconds.
+const NONCE_S: u64 = 300;
+
+/// What the next proofs to this cluster have to contain.
+pub(crate) fn nonce(replica: &Replica, signer: &Signer) -> Result<v1::NonceResponse, Status> {
+    let issuer = signer.active().ok_or_else(|| {
+        refuse(
+            Code::Unavailable,
+            "NO_ISSUER",
+            "this node has no open issuer, whose key signs the nonces",
+            "ask another node",
+        )
+    })?;
+    let nonce = DpopNonce::sign(issuer.number, replica.now_s(), &issuer.ed25519);
+    Ok(v1::NonceResponse {
+        nonce: nonce.to_string(),
+        url: issuer_url(replica)?,
+        // A minute before its end, so that no proof comes too late.
+        expires_in: u32::try_from(NONCE_S - 60).unwrap_or(0),
+    })
+}
+
+fn issuer_url(replica: &Replica) -> Result<String, Status> {
+    let settings = replica.consensus.directory().settings().ok_or_else(stale)?;
+    Ok(settings.issuer_url.clone())
+}
+
+/// The key of a proof that was sent to this cluster. `token`: the one that it was made for.
+pub(crate) fn verify_for_cluster(
+    replica: &Replica,
+    field: &str,
+    proof: &str,
+    token: Option<&str>,
+) -> Result<KeyId, Status> {
+    let issuer = issuer_url(replica)?;
+    let target = |url: &str| {
+        url.parse().map_err(|error| {
+            let why = format!("the cluster's issuer URL is none: {error}");
+            parse::invalid(field, why)
+        })
+    };
+    let endpoint = format!("{}{TOKEN_PATH}", issuer.trim_end_matches('/'));
+    let endpoint: DpopTarget = target(&endpoint)?;
+    // What is called over gRPC has no URL of its own.
+    let issuer: Option<DpopTarget> = (field != HTTP_HEADER)
+        .then(|| target(&issuer))
+        .transpose()?;
+    let checked = DpopProof::verify(proof).and_then(|proof| {
+        let check = |target| proof.check("POST", target, token, replica.now_s());
+        let for_issuer = issuer.as_ref().is_some_and(|issuer| check(issuer).is_ok());
+        if !for_issuer {
+            check(&endpoint)?;
+        }
+        Ok(proof)
+    });
+    let proof = checked.map_err(|error| invalid_proof(&error))?;
+    if !is_nonce(replica, proof.nonce.as_deref()) {
+        return Err(refuse(
+            Code::InvalidArgument,
+            "USE_DPOP_NONCE",
+            "the proof has no nonce of this cluster, or one that has expired",
+            "make another proof with the nonce in the header `DPoP-Nonce`, or from `TokenService.Nonce`",
+        ));
+    }
+    Ok(proof.key)
+}
+
+/// Whether a node made this nonce a short time ago.
+fn is_nonce(replica: &Replica, nonce: Option<&str>) -> bool {
+    let Some(nonce) = nonce.and_then(DpopNonce::read) else {
+        return false;
+    };
+    let issuer = replica.consensus.view().issuer(nonce.issuer);
+    let issuer = issuer.filter(chancery_revocation::Issuer::verifies);
+    let is_young = nonce.made_at.abs_diff(replica.now_s()) <= NONCE_S;
+    is_young && issuer.is_some_and(|issuer| nonce.is_signed_by(&issuer.keys.ed25519))
+}
+
+/// The key of a proof that came to a service with a token. The service sees to it that none comes twice.
+pub(super) fn verify_for_service(
+    replica: &Replica,
+    proof: Option<&v1::KeyProof>,
+    token: &str,
+) -> Result<Option<KeyId>, Status> {
+    let Some(message) = proof else {
+        return Ok(None);
+    };
+    let target: DpopTarget = parse::field("key_proof.url", &message.url)?;
+    let proof = DpopProof::verify(&message.proof).and_then(|proof| {
+        proof.check(&message.method, &target, Some(token), replica.now_s())?;
+        Ok(proof.key)
+    });
+    proof.map(Some).map_err(|error| invalid_proof(&error))
+}
+
+fn invalid_proof(error: &DpopError) -> Status {
+    refuse(
+        Code::InvalidArgument,
+        "INVALID_DPOP_PROOF",
+        format!("the proof of possession cannot be accepted: {error}"),
+        "make a new proof for each request (RFC 9449)",
+    )
+}

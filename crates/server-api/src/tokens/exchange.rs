@@ -1,0 +1,168 @@
+//! Exchanges: an agent has a token of whoever delegates, and wants one of its own by which it acts for
+//! them.
+
+use chancery_authority::{People, PlatformClaim, PlatformRecord, PlatformSpec, State};
+use chancery_credential::{
+    Audience, Claims, GrantSetName, Scopes, SpiffeId, Subject, UnverifiedToken,
+};
+use chancery_server_federation::identity_providers::{MAY_ACT, ProviderToken};
+use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_minting::tokens::{Delegator, SignedIn, TokenRequest};
+use chancery_server_replica::{Replica, command::rejected, parse};
+use chancery_wire::v1;
+use tonic::{Code, Status};
+
+use super::{
+    Tokens, dpop,
+    id_jag::{IdJag, id_jag_for},
+    request::{audience_in, parse_request},
+    requester,
+};
+use crate::{federation::provider_tokens::no_rule, revocation::checker::Judgement};
+
+/// What the token that is sent decides for a request that leaves it open.
+#[derive(Debug, Default)]
+pub(crate) struct SubjectDefaults {
+    pub(crate) audience: Option<Audience>,
+    pub(crate) scopes: Option<Scopes>,
+    /// Whether it is bound to a key: what is exchanged stays bound.
+    pub(crate) is_bound: bool,
+}
+
+impl SubjectDefaults {
+    fn of(claims: &Claims) -> Self {
+        Self {
+            audience: Some(claims.aud.clone()),
+            scopes: Some(claims.scope.clone()),
+            is_bound: !claims.is_bearer(),
+        }
+    }
+}
+
+impl Tokens {
+    pub(super) async fn exchange_one(
+        &self,
+        caller: &Caller,
+        message: v1::ExchangeRequest,
+    ) -> Result<v1::MintResponse, Status> {
+        let mut request = parse::required("request", message.request)?;
+        requester(caller, &request.agent)?;
+        self.0
+            .replica
+            .wait_for_min_revision(&request.min_revision)
+            .await?;
+        let wanted = |former: SubjectDefaults| {
+            if let (Some(audience), "") = (former.audience, audience_in(&request)) {
+                request.audience = audience.to_string();
+            }
+            parse_request(&self.0.replica, &request)
+        };
+        let proof = Some(&*message.subject_proof).filter(|proof| !proof.is_empty());
+        self.exchange_for(caller, message.subject_token.trim(), proof, wanted)
+            .await
+    }
+
+    /// Exchanges the token of whoever delegates for what `wanted` returns. What it is given of a token of this
+    /// cluster is not judged yet.
+    pub(crate) async fn exchange_for(
+        &self,
+        caller: &Caller,
+        token: &str,
+        proof: Option<&str>,
+        wanted: impl FnOnce(SubjectDefaults) -> Result<TokenRequest, Status>,
+    ) -> Result<v1::MintResponse, Status> {
+        let requester = requester(caller, "")?;
+        let Ok(unverified) = UnverifiedToken::parse(token) else {
+            let is_for_people =
+                |spec: &PlatformSpec, claims: &[_]| spec.people_rule_for(claims).is_some();
+            let (platform, shown) = self.0.provider_tokens.shown(token, is_for_people).await?;
+            let id_jag = id_jag_for(&self.0.replica, requester.agent, token)?;
+            let (id, grant_set) = person(&platform, &shown, requester.agent)?;
+            let is_barred = || is_barred(&self.0.replica, &id, &platform);
+            let person = SignedIn {
+                id: id.clone(),
+                grant_set,
+                expires_at: shown.expires_at,
+                is_barred: &is_barred,
+            };
+            let former = id_jag.as_ref().map(IdJag::former);
+            let wanted = wanted(former.unwrap_or_default())?;
+            id_jag.map_or(Ok(()), |id_jag| id_jag.check(&wanted))?;
+            let delegator = Some(Delegator::Person(&person));
+            return (self.mint_in_turn(caller, requester, &wanted, delegator)).await;
+        };
+        let key_id = unverified.key_id();
+        let wanted = wanted(SubjectDefaults::of(unverified.claims()))?;
+        let proved = proof
+            .map(|proof| {
+                dpop::verify_for_cluster(&self.0.replica, "subject_proof", proof, Some(token))
+            })
+            .transpose()?;
+        drop(
+            self.0
+                .scheduler
+                .take_one(&caller.identity, &self.0.shedding)
+                .await,
+        );
+        let signed = match self.0.checker.judge_token(token, None, None).await? {
+            Judgement::Valid(signed, _) => signed,
+            Judgement::Refused(reason, why) => {
+                return Err(refuse(
+                    Code::PermissionDenied,
+                    "SUBJECT_TOKEN_NOT_IN_FORCE",
+                    format!("the token that was sent is refused ({reason}): {why}"),
+                    "have whoever delegates mint another token",
+                ));
+            }
+        };
+        let claims = signed.claims();
+        let key = claims.restrictions().key;
+        let is_proved = claims.cnf.is_some() && claims.cnf == requester.certificate
+            || key.is_some() && key == proved;
+        let delegator = Delegator::Agent {
+            key_id,
+            claims,
+            is_proved,
+        };
+        self.mint_in_turn(caller, requester, &wanted, Some(delegator))
+            .await
+    }
+}
+
+/// The person whose token of a platform this is, if `agent` may act for the person, and what the
+/// person may do.
+fn person(
+    platform: &PlatformRecord,
+    shown: &ProviderToken,
+    agent: &SpiffeId,
+) -> Result<(SpiffeId, GrantSetName), Status> {
+    let rule = platform.spec.people_rule_for(&shown.claims);
+    let (rule, People { grant_set, agents }) =
+        rule.ok_or_else(|| no_rule(platform, &shown.claims))?;
+    let names = |claim: &PlatformClaim| claim.name == MAY_ACT && claim.value == agent.as_str();
+    if !agents.contains(agent) && !shown.claims.iter().any(names) {
+        return Err(refuse(
+            Code::PermissionDenied,
+            "MAY_NOT_ACT",
+            format!(
+                "agent `{agent}` may not act for people of platform {}",
+                platform.spec.name
+            ),
+            "ask a registrar to add the agent to the platform's rule, or have the platform name it in \
+                 the token's claim `may_act`",
+        ));
+    }
+    let id = rule.agent_of(&shown.claims);
+    let id = id.map_err(|rejection| rejected(&rejection))?;
+    Ok((id, grant_set.clone()))
+}
+
+/// Whether nobody may act for a person now, or `platform` was changed.
+fn is_barred(replica: &Replica, person: &SpiffeId, platform: &PlatformRecord) -> bool {
+    replica.consensus.read_state(|state: &State| {
+        let now = state.platform(&platform.spec.name);
+        now.is_none_or(|now| now.changed_at != platform.changed_at)
+            || state.is_suspended(&Subject::Agent(person.clone()))
+            || state.agent(person).is_some()
+    })
+}

@@ -1,0 +1,186 @@
+//! The limits of an assertion by which a login service lets an agent act for a person at a service (ID-JAG,
+//! draft-ietf-oauth-identity-assertion-authz-grant).
+
+use chancery_credential::{Audience, Scopes, SpiffeId};
+use chancery_server_listener::caller::refuse;
+use chancery_server_minting::tokens::TokenRequest;
+use chancery_server_replica::Replica;
+use jsonwebtoken::{dangerous::insecure_decode_claims, decode_header};
+use serde_json::Value;
+use tonic::{Code, Status};
+
+use super::exchange::SubjectDefaults;
+
+const KIND: &str = "oauth-id-jag+jwt";
+
+/// What the login service allows.
+pub(super) struct IdJag {
+    /// The client that it was issued to.
+    client: String,
+    /// The services that it is for; empty: any.
+    resources: Vec<Audience>,
+    /// The most scopes; `None`: any.
+    scopes: Option<Scopes>,
+}
+
+impl IdJag {
+    /// Reads a token whose signature was checked. `None` if it is of another kind.
+    ///
+    /// # Errors
+    /// A limit that cannot be read: without it the token would allow more.
+    pub(super) fn read(token: &str) -> Result<Option<Self>, Status> {
+        let kind = decode_header(token).ok().and_then(|header| header.typ);
+        let kind = kind.unwrap_or_default().to_ascii_lowercase();
+        // RFC 7515 §4.1.9.
+        if kind.strip_prefix("application/").unwrap_or(&kind) != KIND {
+            return Ok(None);
+        }
+        let claims: Value = insecure_decode_claims(token).unwrap_or_default();
+        let client = claims.get("client_id").and_then(Value::as_str);
+        if claims.get("authorization_details").is_some() {
+            return Err(refused("its `authorization_details` are not known here"));
+        }
+        let scopes = claims.get("scope").map(|scopes| {
+            let scopes = scopes.as_str().and_then(|scopes| scopes.parse().ok());
+            scopes.ok_or_else(|| refused("its `scope` cannot be read"))
+        });
+        Ok(Some(Self {
+            client: client
+                .ok_or_else(|| refused("it names no client"))?
+                .to_owned(),
+            resources: claims.get("resource").map_or(Ok(Vec::new()), resources)?,
+            scopes: scopes.transpose()?,
+        }))
+    }
+
+    /// What a request gets that does not say what it wants.
+    pub(super) fn former(&self) -> SubjectDefaults {
+        let only = match &*self.resources {
+            [only] => Some(only.clone()),
+            _ => None,
+        };
+        SubjectDefaults {
+            audience: only,
+            scopes: self.scopes.clone(),
+            is_bound: false,
+        }
+    }
+
+    /// Refuses more than the login service allows.
+    pub(crate) fn check(&self, wanted: &TokenRequest) -> Result<(), Status> {
+        if !self.resources.is_empty() && !self.resources.contains(&wanted.audience) {
+            return Err(refuse(
+                Code::PermissionDenied,
+                "INVALID_TARGET",
+                "the assertion of the login service is for another service",
+                "name the service that the login service was asked about",
+            ));
+        }
+        let is_within = |most: &Scopes| wanted.scopes.is_subset_of(most);
+        if !self.scopes.as_ref().is_none_or(is_within) {
+            return Err(refuse(
+                Code::PermissionDenied,
+                "INVALID_SCOPE",
+                "the assertion of the login service does not allow all of these scopes",
+                "ask for those that the login service allowed",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// The limits of a person's token that `agent` sent, if it has such.
+pub(super) fn id_jag_for(
+    replica: &Replica,
+    agent: &SpiffeId,
+    token: &str,
+) -> Result<Option<IdJag>, Status> {
+    let id_jag = IdJag::read(token)?;
+    match &id_jag {
+        Some(IdJag { client, .. }) if !replica.is_agent_named(agent, client) => {
+            Err(refused("it was issued to another client"))
+        }
+        _ => Ok(id_jag),
+    }
+}
+
+fn resources(claim: &Value) -> Result<Vec<Audience>, Status> {
+    let all = match claim {
+        Value::Array(all) => all.as_slice(),
+        one => std::slice::from_ref(one),
+    };
+    let read = |one: &Value| one.as_str()?.parse().ok();
+    let read: Option<Vec<_>> = all.iter().map(read).collect();
+    read.filter(|all| !all.is_empty())
+        .ok_or_else(|| refused("its `resource` cannot be read"))
+}
+
+fn refused(why: &str) -> Status {
+    refuse(
+        Code::PermissionDenied,
+        "PLATFORM_TOKEN_INVALID",
+        format!("the assertion of the login service is not accepted: {why}"),
+        "have the login service issue one to this client, for services and scopes alone",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+    use chancery_credential::{Algorithm, Restrictions};
+    use serde_json::json;
+
+    use super::*;
+    use chancery_server_minting::tokens::Bearer;
+
+    fn read(kind: &str, claims: &Value) -> Result<Option<IdJag>, Status> {
+        let encode = |part: &Value| BASE64_URL_SAFE_NO_PAD.encode(part.to_string());
+        let header = encode(&json!({ "alg": "RS256", "typ": kind }));
+        IdJag::read(&format!("{header}.{}.c2ln", encode(claims)))
+    }
+
+    fn wanted(audience: &str, scopes: &str) -> TokenRequest {
+        TokenRequest {
+            audience: audience.parse().unwrap(),
+            scopes: scopes.parse().unwrap(),
+            ttl_seconds: 0,
+            until: 0,
+            bearer: Bearer::No,
+            algorithm: Algorithm::default(),
+            narrowed: Restrictions::default(),
+        }
+    }
+
+    #[test]
+    fn what_the_login_service_allows_is_the_most() {
+        let claims =
+            json!({ "client_id": "a", "resource": "https://mail.test", "scope": "read list" });
+        let id_jag = read(KIND, &claims).unwrap().unwrap();
+        assert_eq!(id_jag.client, "a");
+        let former = id_jag.former();
+        assert_eq!(former.audience.unwrap().as_str(), "https://mail.test");
+        assert_eq!(former.scopes, Some("read list".parse().unwrap()));
+        let check = |audience, scopes| id_jag.check(&wanted(audience, scopes)).is_ok();
+        assert!(check("https://mail.test", "read"));
+        assert!(!check("https://mail.test", "read send"));
+        assert!(!check("https://bank.test", "read"));
+        assert!(read("JWT", &claims).unwrap().is_none());
+        let same = read("application/OAuth-ID-JAG+JWT", &claims);
+        assert!(same.unwrap().is_some());
+    }
+
+    #[test]
+    fn a_limit_that_cannot_be_read_does_not_vanish() {
+        assert!(read(KIND, &json!({ "client_id": "a" })).is_ok());
+        for claims in [
+            json!({ "scope": "read" }),
+            json!({ "client_id": "a", "scope": ["read"] }),
+            json!({ "client_id": "a", "resource": [] }),
+            json!({ "client_id": "a", "resource": 7 }),
+            json!({ "client_id": "a", "resource": "https://mail.test/a b" }),
+            json!({ "client_id": "a", "authorization_details": [{ "type": "payment" }] }),
+        ] {
+            assert!(read(KIND, &claims).is_err(), "{claims}");
+        }
+    }
+}

@@ -1,0 +1,499 @@
+//! `TokenService`: mint and verify. `exchange` and `redeem` have the rest of it.
+
+pub(crate) mod certificates;
+pub(crate) mod dpop;
+pub(crate) mod exchange;
+mod id_jag;
+pub(crate) mod mint_refusal;
+mod redeem;
+mod request;
+mod request_batch;
+pub(crate) mod restrictions;
+mod streamed_mints;
+
+use std::{
+    pin::Pin,
+    sync::{Arc, LazyLock},
+};
+
+use chancery_credential::{Audience, CertificateThumbprint};
+use chancery_machine::SystemClock;
+use chancery_revocation::{Possession, SignedToken};
+use chancery_server_listener::{
+    caller::{Caller, Identity, QuotaKey, Shedding, reason_of, refuse},
+    scheduler::FairScheduler,
+    spawn_abort_on_drop::spawn_abort_on_drop,
+};
+use chancery_server_minting::tokens::{Delegator, MintError, Minter, Requester, TokenRequest};
+use chancery_server_replica::{Replica, parse};
+use chancery_wire::{
+    reasons,
+    v1::{self, mint_stream_response::Outcome, token_service_server::TokenService},
+};
+use futures::{Stream, StreamExt, future::join_all, stream};
+use metrics::{Counter, counter};
+use tonic::{Code, Request, Response, Status, Streaming};
+
+pub(crate) use self::request::parse_request;
+use self::{
+    mint_refusal::mint_refusal,
+    request_batch::{RequestBatch, request_batches},
+    streamed_mints::observed,
+};
+use crate::{
+    federation::provider_tokens::ProviderTokens,
+    health::NodeStatus,
+    revocation::{checker, checker::Checker},
+    split,
+    stream_refusal::refusal,
+};
+
+/// The most requests of one stream that are answered in one turn, if they arrived together: less
+/// than half a millisecond of work. Their answers are sent together.
+const REQUESTS_PER_TURN: usize = 16;
+/// Request batches of one stream that are read ahead of their answers.
+const READ_AHEAD: usize = 2;
+
+/// The counter is looked up once: each lookup takes a lock that all threads share.
+static MINTS: LazyLock<Counter> = LazyLock::new(|| counter!("chancery_mints_total"));
+
+/// The `TokenService` of a node.
+#[derive(Clone)]
+pub(crate) struct Tokens(pub Arc<TokenContext>);
+
+/// What minting, exchanging and verifying tokens need.
+pub(crate) struct TokenContext {
+    pub replica: Replica,
+    pub minter: Arc<Minter<SystemClock>>,
+    pub(crate) checker: Arc<Checker>,
+    pub(crate) provider_tokens: Arc<ProviderTokens>,
+    pub scheduler: FairScheduler,
+    pub shedding: Arc<Shedding>,
+    pub status: NodeStatus,
+}
+
+/// An answer that may have to wait for the record of its token.
+struct Signed {
+    response: v1::MintResponse,
+    is_listed: bool,
+}
+
+#[tonic::async_trait]
+impl TokenService for Tokens {
+    async fn mint(
+        &self,
+        request: Request<v1::MintRequest>,
+    ) -> Result<Response<v1::MintResponse>, Status> {
+        let (caller, message) = split(request)?;
+        counted(self.mint_one(&caller, message).await).map(Response::new)
+    }
+
+    type MintStreamStream =
+        Pin<Box<dyn Stream<Item = Result<v1::MintStreamResponse, Status>> + Send>>;
+
+    async fn mint_stream(
+        &self,
+        request: Request<Streaming<v1::MintStreamRequest>>,
+    ) -> Result<Response<Self::MintStreamStream>, Status> {
+        let (caller, requests) = split(request)?;
+        let caller = Arc::new(caller);
+        let (service, context) = (self.clone(), self.0.clone());
+        let answers = requests
+            .ready_chunks(REQUESTS_PER_TURN)
+            .flat_map(move |requests| {
+                let waits = |message: &v1::MintStreamRequest| {
+                    (message.request.as_ref())
+                        .is_some_and(|request| !context.replica.has_applied(&request.min_revision))
+                };
+                stream::iter(request_batches(requests, waits))
+            })
+            .map(move |request_batch| {
+                let (service, caller) = (service.clone(), caller.clone());
+                spawn_abort_on_drop(async move {
+                    observed(request_batch, |requests| service.answer(&caller, requests)).await
+                })
+            })
+            .buffered(READ_AHEAD)
+            .flat_map(stream::iter);
+        Ok(Response::new(Box::pin(answers)))
+    }
+
+    async fn exchange(
+        &self,
+        request: Request<v1::ExchangeRequest>,
+    ) -> Result<Response<v1::MintResponse>, Status> {
+        let (caller, message) = split(request)?;
+        counted(self.exchange_one(&caller, message).await).map(Response::new)
+    }
+
+    async fn nonce(
+        &self,
+        _: Request<v1::NonceRequest>,
+    ) -> Result<Response<v1::NonceResponse>, Status> {
+        dpop::nonce(&self.0.replica, &self.0.minter.signer).map(Response::new)
+    }
+
+    async fn redeem(
+        &self,
+        request: Request<v1::RedeemRequest>,
+    ) -> Result<Response<v1::VerifyResponse>, Status> {
+        let (caller, message) = split(request)?;
+        self.redeem_one(&caller, message).await.map(Response::new)
+    }
+
+    async fn verify(
+        &self,
+        request: Request<v1::VerifyRequest>,
+    ) -> Result<Response<v1::VerifyResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let audience: Audience = parse::field("audience", &message.audience)?;
+        self.0.checker.may_judge(&caller, &audience).await?;
+        let proof = Possession {
+            certificate: certificate(&message.certificate_sha256)?,
+            ..Possession::default()
+        };
+        self.0
+            .replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        // The turn is given back at once: it only keeps the order fair, and judging may wait for a
+        // proof of freshness.
+        drop(
+            self.0
+                .scheduler
+                .take_one(&caller.identity, &self.0.shedding)
+                .await,
+        );
+        let judgement = self
+            .0
+            .checker
+            .judge_token(&message.token, Some(audience), Some(proof))
+            .await?;
+        Ok(Response::new(self.verified(judgement)))
+    }
+}
+
+impl Tokens {
+    /// Answers requests that arrived together. A refusal answers only its request. The stream, and
+    /// with it the answers, ends when the caller is no longer authorized, or when a message cannot
+    /// be read.
+    async fn answer(
+        &self,
+        caller: &Caller,
+        request_batch: RequestBatch<v1::MintStreamRequest>,
+    ) -> Vec<Result<v1::MintStreamResponse, Status>> {
+        let RequestBatch { requests, waits } = request_batch;
+        // Waits before it takes a turn: no turn is spent on waiting.
+        let mut states = if waits {
+            join_all(requests.iter().map(|request| self.state_for(request))).await
+        } else {
+            Vec::new()
+        }
+        .into_iter();
+        let turn = self.0.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let mut answers = Vec::with_capacity(requests.len());
+        let mut listed = Vec::new();
+        for request in requests {
+            let state = states.next().unwrap_or(Ok(()));
+            let mut is_listed = false;
+            let answer =
+                request.and_then(|request| self.answer_one(caller, request, state, &mut is_listed));
+            let ends_stream = answer.is_err();
+            if is_listed {
+                listed.push(answers.len());
+            }
+            answers.push(answer);
+            if ends_stream {
+                break;
+            }
+        }
+        drop(turn);
+        if !listed.is_empty()
+            && let Err(error) = self.0.minter.synced().await
+        {
+            let refused = refusal(&self.mint_refusal(&error));
+            for at in listed {
+                if let Some(Ok(answer)) = answers.get_mut(at) {
+                    answer.outcome = Some(Outcome::Refusal(refused.clone()));
+                }
+            }
+        }
+        answers
+    }
+
+    async fn state_for(
+        &self,
+        request: &Result<v1::MintStreamRequest, Status>,
+    ) -> Result<(), Status> {
+        match request.as_ref().ok().and_then(|it| it.request.as_ref()) {
+            Some(request) => {
+                self.0
+                    .replica
+                    .wait_for_min_revision(&request.min_revision)
+                    .await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// `state` says whether this node has the state that the request names. Sets `is_listed` if the answer
+    /// has to wait for the record of its token.
+    fn answer_one(
+        &self,
+        caller: &Caller,
+        message: v1::MintStreamRequest,
+        state: Result<(), Status>,
+        is_listed: &mut bool,
+    ) -> Result<v1::MintStreamResponse, Status> {
+        // Several messages can arrive in one frame, and the caller layer authorizes frames.
+        caller.still_stands()?;
+        let mint = |request: v1::MintRequest| {
+            let requester = requester(caller, &request.agent)?;
+            let wanted = parse_request(&self.0.replica, &request)?;
+            state?;
+            let minted = self.sign(requester, &wanted, None)?;
+            *is_listed = minted.is_listed;
+            Ok(minted.response)
+        };
+        let admitted = caller.hear();
+        let request = admitted.and_then(|()| parse::required("request", message.request));
+        let outcome = match request.and_then(|request| counted(mint(request))) {
+            Ok(response) => Outcome::Response(response),
+            Err(status) => {
+                caller.count_refusal(&status);
+                Outcome::Refusal(refusal(&status))
+            }
+        };
+        Ok(v1::MintStreamResponse {
+            sequence: message.sequence,
+            outcome: Some(outcome),
+        })
+    }
+
+    async fn mint_one(
+        &self,
+        caller: &Caller,
+        message: v1::MintRequest,
+    ) -> Result<v1::MintResponse, Status> {
+        let requester = requester(caller, &message.agent)?;
+        let wanted = parse_request(&self.0.replica, &message)?;
+        self.0
+            .replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        self.mint_in_turn(caller, requester, &wanted, None).await
+    }
+
+    /// Mints what a request of another form asks for.
+    pub(crate) async fn mint_request(
+        &self,
+        caller: &Caller,
+        wanted: &TokenRequest,
+    ) -> Result<v1::MintResponse, Status> {
+        let requester = requester(caller, "")?;
+        counted(self.mint_in_turn(caller, requester, wanted, None).await)
+    }
+
+    /// Mints once it is the caller's turn, for `delegator` if there is one. A token that is in a status list
+    /// leaves only once its record is synced.
+    pub(crate) async fn mint_in_turn(
+        &self,
+        caller: &Caller,
+        requester: Requester<'_>,
+        wanted: &TokenRequest,
+        delegator: Option<Delegator<'_>>,
+    ) -> Result<v1::MintResponse, Status> {
+        let turn = self
+            .0
+            .scheduler
+            .take_one(&caller.identity, &self.0.shedding)
+            .await;
+        let minted = self.sign(requester, wanted, delegator)?;
+        drop(turn);
+        if minted.is_listed {
+            let synced = self.0.minter.synced().await;
+            synced.map_err(|error| self.mint_refusal(&error))?;
+        }
+        Ok(minted.response)
+    }
+
+    /// A check-only node never has an issuer, so the client must not wait for one here.
+    fn mint_refusal(&self, error: &MintError) -> Status {
+        if matches!(error, MintError::NoIssuer) && self.0.status.is_check_only() {
+            return refuse(
+                Code::Unavailable,
+                reasons::CHECK_ONLY,
+                "this node only checks tokens, and mints none",
+                "ask another node",
+            );
+        }
+        mint_refusal(error)
+    }
+
+    /// Mints, for `delegator` if there is one.
+    fn sign(
+        &self,
+        requester: Requester<'_>,
+        wanted: &TokenRequest,
+        delegator: Option<Delegator<'_>>,
+    ) -> Result<Signed, Status> {
+        let transaction = wanted.narrowed.transaction.as_ref();
+        // This node would be gone before it is used.
+        if transaction.is_some_and(|it| it.single_use) && self.0.status.draining.is_draining() {
+            return Err(refuse(
+                Code::Unavailable,
+                "DRAINING",
+                "this node is stopping, and the token with it",
+                "ask another node",
+            ));
+        }
+        let minted = self
+            .0
+            .minter
+            .mint_for(requester, wanted, delegator)
+            .map_err(|error| self.mint_refusal(&error))?;
+        let response = v1::MintResponse {
+            token: minted.token,
+            expires_at: minted.expires_at,
+            expires_in: u32::try_from(minted.expires_in).unwrap_or(u32::MAX),
+            token_id: minted.id.to_string(),
+            consistency_token: self.0.replica.token_for(minted.revision),
+            settling: self.0.status.is_settling(),
+        };
+        Ok(Signed {
+            response,
+            is_listed: minted.is_listed,
+        })
+    }
+
+    pub(crate) fn verified(
+        &self,
+        judgement: checker::Judgement<Arc<SignedToken>>,
+    ) -> v1::VerifyResponse {
+        let current = self.0.replica.consensus.view().revision();
+        match judgement {
+            checker::Judgement::Valid(token, standing) => v1::VerifyResponse {
+                verdict: v1::verify_response::Verdict::Valid.into(),
+                claims: Some(checker::claims(token.claims(), token.key_id().to_string())),
+                consistency_token: self.0.replica.token_for(standing.revision),
+                age_ms: u64::try_from(standing.age.as_millis()).unwrap_or(u64::MAX),
+                ..v1::VerifyResponse::default()
+            },
+            checker::Judgement::Refused(reason, message) => v1::VerifyResponse {
+                verdict: v1::verify_response::Verdict::Refused.into(),
+                reason: reason.to_owned(),
+                message,
+                consistency_token: self.0.replica.token_for(current),
+                age_ms: self.0.replica.age_ms().unwrap_or(u64::MAX),
+                ..v1::VerifyResponse::default()
+            },
+        }
+    }
+}
+
+fn counted(minted: Result<v1::MintResponse, Status>) -> Result<v1::MintResponse, Status> {
+    match &minted {
+        Ok(_) => MINTS.increment(1),
+        Err(status) => count_refusal(status),
+    }
+    minted
+}
+
+/// The labels are the reasons of the protocol: a bounded set.
+fn count_refusal(status: &Status) {
+    counter!("chancery_mint_refusals_total", "reason" => reason_of(status)).increment(1);
+}
+
+/// An agent may mint tokens only for itself.
+pub(crate) fn requester<'a>(caller: &'a Caller, named: &str) -> Result<Requester<'a>, Status> {
+    let Identity::Agent { id, .. } = &caller.identity else {
+        return Err(refuse(
+            Code::PermissionDenied,
+            "NOT_AN_AGENT",
+            "only agents can mint tokens, and the caller is not an agent",
+            "call with the key of a registered agent",
+        ));
+    };
+    if !named.is_empty() && named != id.as_str() {
+        return Err(refuse(
+            Code::PermissionDenied,
+            "OTHER_AGENT",
+            "the request names another agent than the caller",
+            "leave `agent` empty, or call with that agent's key",
+        ));
+    }
+    let Some(&key) = caller.evidence.key() else {
+        return Err(refuse(
+            Code::Unauthenticated,
+            "NO_CERTIFICATE",
+            "no client certificate was presented, so the token cannot be bound to one",
+            "present a client certificate in the handshake",
+        ));
+    };
+    Ok(Requester {
+        agent: id,
+        key,
+        certificate: caller.certificate,
+        certified: caller.certified.as_deref(),
+        address: Some(caller.address),
+    })
+}
+
+pub(crate) fn certificate(bytes: &[u8]) -> Result<Option<CertificateThumbprint>, Status> {
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    let bytes = bytes
+        .try_into()
+        .map_err(|_| parse::invalid("certificate_sha256", "expected 32 bytes, or none"))?;
+    Ok(Some(CertificateThumbprint::from_bytes(bytes)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chancery_records::Unrecorded;
+    use tonic_types::StatusExt;
+
+    #[test]
+    fn a_node_that_cannot_record_a_mint_sends_the_client_to_another() {
+        for why in [Unrecorded::Full, Unrecorded::Closed, Unrecorded::Unsynced] {
+            let refusal = refusal(&mint_refusal(&why.into()));
+            assert_eq!(refusal.code, i32::from(Code::Unavailable));
+            assert_eq!(refusal.reason, "AUDIT_BEHIND");
+            assert!(
+                refusal.remedy.starts_with("ask another node"),
+                "{refusal:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_refusal_of_a_stream_says_as_much_as_a_status() {
+        let refusal = refusal(&mint_refusal(&MintError::NoIssuer));
+        assert_eq!(refusal.code, i32::from(Code::Unavailable));
+        assert_eq!(refusal.reason, "NO_ISSUER");
+        assert_eq!(refusal.message, MintError::NoIssuer.to_string());
+        assert!(
+            refusal.remedy.starts_with("ask another node"),
+            "{refusal:?}"
+        );
+        assert_eq!(refusal.retry_after, None);
+    }
+
+    #[test]
+    fn a_mint_over_the_rate_is_refused_with_the_time_to_wait() {
+        let wait = std::time::Duration::from_millis(250);
+        let status = mint_refusal(&MintError::RateLimited { rate: 4, wait });
+        assert_eq!(status.code(), Code::ResourceExhausted);
+        let details = status.get_error_details();
+        let delay = details.retry_info().and_then(|info| info.retry_delay);
+        assert_eq!(delay, Some(wait));
+        let refusal = refusal(&status);
+        assert_eq!(refusal.reason, "RATE_LIMITED");
+        assert_eq!(
+            refusal.retry_after,
+            prost_types::Duration::try_from(wait).ok()
+        );
+    }
+}

@@ -1,0 +1,105 @@
+//! Tokens that count once: judged here, and used up where they were minted.
+
+use std::{sync::Arc, time::Duration};
+
+use chancery_consensus::Redeemed;
+use chancery_credential::{Audience, SecretHash, UnverifiedToken};
+use chancery_revocation::{Possession, SignedToken};
+use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_replica::parse;
+use chancery_wire::v1;
+use tonic::{Code, Status};
+
+use super::{Tokens, certificate, dpop, restrictions::transaction};
+use crate::revocation::checker::Judgement;
+
+/// How long the node that minted a token may take to answer.
+const ASKING: Duration = Duration::from_millis(1_500);
+
+impl Tokens {
+    pub(super) async fn redeem_one(
+        &self,
+        caller: &Caller,
+        message: v1::RedeemRequest,
+    ) -> Result<v1::VerifyResponse, Status> {
+        let audience: Audience = parse::field("audience", &message.audience)?;
+        self.0.checker.may_judge(caller, &audience).await?;
+        let read = |message| transaction("transaction", message);
+        let sent = message.transaction.map(read).transpose()?;
+        let token = &message.token;
+        let certificate = certificate(&message.certificate_sha256)?;
+        let key = dpop::verify_for_service(&self.0.replica, message.key_proof.as_ref(), token)?;
+        // Judged below: whether the token counts once is for the token to say.
+        let unverified = UnverifiedToken::parse(token);
+        let own = unverified.as_ref().ok();
+        let own = own.and_then(|token| token.claims().restrictions().transaction.as_ref());
+        let counts_once = own.is_some_and(|own| own.single_use);
+        let possession = Possession {
+            certificate,
+            key,
+            transaction: sent.as_ref(),
+            svid: false,
+            redeems: true,
+        };
+        drop(
+            self.0
+                .scheduler
+                .take_one(&caller.identity, &self.0.shedding)
+                .await,
+        );
+        let judge = || {
+            self.0
+                .checker
+                .judge_token(token, Some(audience.clone()), Some(possession))
+        };
+        let judgement = judge().await?;
+        let Judgement::Valid(signed, _) = &judgement else {
+            return Ok(self.verified(judgement));
+        };
+        if !counts_once {
+            return Ok(self.verified(judgement));
+        }
+        let attempt = attempt(caller, &message.attempt)?;
+        let used = self
+            .0
+            .replica
+            .consensus
+            .redeem(signed.claims().jti, attempt, ASKING)
+            .await;
+        let used = used.map_err(|error| {
+            refuse(
+                Code::Unavailable,
+                "OWNER_UNREACHABLE",
+                format!("it is not known whether the token was used: {error}"),
+                "send the same request again, or have another token minted",
+            )
+        })?;
+        let judgement = match used.redeemed {
+            // It may have been revoked while another node was asked.
+            Redeemed::Accepted if used.was_elsewhere => judge().await?,
+            Redeemed::Accepted => judgement,
+            Redeemed::Used => use_again(),
+            Redeemed::Void => void(),
+        };
+        Ok(self.verified(judgement))
+    }
+}
+
+/// The same for each repetition of one use, and for no other service.
+fn attempt(caller: &Caller, random: &[u8]) -> Result<[u8; 32], Status> {
+    if random.len() != 16 {
+        return Err(parse::invalid("attempt", "expected 16 random bytes"));
+    }
+    let text = format!("{} {}", hex::encode(random), caller.identity);
+    Ok(*SecretHash::of_secret(&text).as_bytes())
+}
+
+fn use_again() -> Judgement<Arc<SignedToken>> {
+    let why = "the token counts once, and was used before: mint another for another request";
+    Judgement::Refused("USED_BEFORE", why.to_owned())
+}
+
+fn void() -> Judgement<Arc<SignedToken>> {
+    let why = "the process that minted the token is gone, and the token with it: mint another";
+    Judgement::Refused("VOID", why.to_owned())
+}

@@ -1,0 +1,95 @@
+//! What narrows a token, in the messages of the API.
+
+use chancery_credential::{ArgumentLimit, ArgumentValues, ToolCalls, Transaction};
+use chancery_server_replica::parse;
+use chancery_wire::v1;
+use tonic::Status;
+
+/// Reads the calls of tools in the field `name`.
+pub(crate) fn tool_calls(name: &str, messages: &[v1::ToolCalls]) -> Result<Vec<ToolCalls>, Status> {
+    let read = |(position, message): (usize, &v1::ToolCalls)| {
+        let at = |field: &str| format!("{name}[{position}].{field}");
+        let mut arguments: Vec<_> = message.arguments.iter().map(argument).collect();
+        arguments.sort();
+        let calls = ToolCalls {
+            tool: parse::field(&at("tool"), &message.tool)?,
+            actions: parse::list(&at("actions"), &message.actions)?,
+            locations: parse::list(&at("locations"), &message.locations)?,
+            arguments,
+        };
+        if !calls.is_sound() {
+            return Err(parse::invalid(
+                &at("arguments"),
+                "an argument is named twice or allows nothing, or there are more than 16, or a text has \
+                 more than 128 bytes",
+            ));
+        }
+        Ok(calls)
+    };
+    messages.iter().enumerate().map(read).collect()
+}
+
+fn argument(message: &v1::ArgumentLimit) -> ArgumentLimit {
+    ArgumentLimit {
+        name: message.name.clone(),
+        values: match &*message.one_of {
+            [] => ArgumentValues::Between(message.minimum, message.maximum),
+            values => ArgumentValues::OneOf(values.to_vec()),
+        },
+    }
+}
+
+pub(crate) fn tool_calls_message(calls: &ToolCalls) -> v1::ToolCalls {
+    let ToolCalls {
+        tool,
+        actions,
+        locations,
+        arguments,
+    } = calls;
+    let limit = |limit: &ArgumentLimit| {
+        let (one_of, minimum, maximum) = match &limit.values {
+            ArgumentValues::OneOf(values) => (values.clone(), 0, 0),
+            ArgumentValues::Between(least, most) => (Vec::new(), *least, *most),
+        };
+        v1::ArgumentLimit {
+            name: limit.name.clone(),
+            one_of,
+            minimum,
+            maximum,
+        }
+    };
+    v1::ToolCalls {
+        tool: tool.to_string(),
+        actions: actions.iter().map(ToString::to_string).collect(),
+        locations: locations.iter().map(ToString::to_string).collect(),
+        arguments: arguments.iter().map(limit).collect(),
+    }
+}
+
+/// Reads the request in the field `name`.
+pub(crate) fn transaction(name: &str, message: v1::Transaction) -> Result<Transaction, Status> {
+    let body = <[u8; 32]>::try_from(&*message.body_sha256);
+    let transaction = Transaction {
+        method: message.method,
+        target: message.target,
+        body_sha256: body
+            .map_err(|_| parse::invalid(&format!("{name}.body_sha256"), "expected 32 bytes"))?,
+        single_use: message.single_use,
+    };
+    if !transaction.is_sound() {
+        return Err(parse::invalid(
+            name,
+            "a method has 1 to 64 visible ASCII characters, and a target 1 to 2048",
+        ));
+    }
+    Ok(transaction)
+}
+
+pub(crate) fn transaction_message(transaction: &Transaction) -> v1::Transaction {
+    v1::Transaction {
+        method: transaction.method.clone(),
+        target: transaction.target.clone(),
+        body_sha256: transaction.body_sha256.to_vec(),
+        single_use: transaction.single_use,
+    }
+}

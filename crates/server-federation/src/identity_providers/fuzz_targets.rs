@@ -1,0 +1,63 @@
+//! Fuzz targets for what platforms send.
+
+use chancery_authority::{PlatformClaim, PlatformKeys, PlatformRule, PlatformSpec};
+use serde_json::Value;
+
+use super::{
+    jwks::ProviderJwks,
+    token::{check_claims, issuer_of},
+};
+
+/// The key set of a platform, JSON.
+pub fn platform_key_set(input: &[u8]) -> bool {
+    let Ok(text) = std::str::from_utf8(input) else {
+        return false;
+    };
+    let Ok(keys) = ProviderJwks::parse(text) else {
+        return false;
+    };
+    assert!((1..=100).contains(&keys.len()));
+    true
+}
+
+/// The claims of a platform's token, JSON, whose signature was right.
+pub fn platform_claims(input: &[u8]) -> bool {
+    let Ok(claims) = serde_json::from_slice::<Value>(input) else {
+        return false;
+    };
+    let name = "/kubernetes.io/namespace";
+    let platform = PlatformSpec {
+        name: "prod".parse().unwrap(),
+        issuer: "https://issuer.example".to_owned(),
+        audience: "https://chancery.example".to_owned(),
+        keys: PlatformKeys::Given(String::new()),
+        review_url: String::new(),
+        rules: vec![PlatformRule {
+            claims: vec![PlatformClaim {
+                name: name.to_owned(),
+                value: "prod".to_owned(),
+            }],
+            agent: "spiffe://example.org/billing".to_owned(),
+            like: None,
+            lifetime_ms: 3_600_000,
+            people: None,
+            operators: None,
+        }],
+    };
+    let Ok((named, valid_ms)) = check_claims(&claims, &platform, 1_800_000_000) else {
+        return false;
+    };
+    assert!(valid_ms > 0 && named.len() <= 1);
+    assert!(named.iter().all(|claim| claim.name == name));
+    platform.rule_for(&named).is_some()
+}
+
+/// A whole token, of which only the issuer is read before its platform is known.
+pub fn platform_issuer(input: &[u8]) -> bool {
+    std::str::from_utf8(input).is_ok_and(|text| issuer_of(text).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    chancery_fuzzing::exercise! { platform_key_set, platform_claims, platform_issuer }
+}

@@ -1,0 +1,98 @@
+//! The public keys of a platform (RFC 7517), as its key set has them.
+
+use jsonwebtoken::{
+    Algorithm, DecodingKey,
+    jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse},
+};
+use serde::Deserialize;
+use serde_json::Value;
+
+/// How many keys of a set are read.
+const MOST_KEYS: usize = 100;
+
+/// A key that can verify tokens.
+pub struct Key {
+    id: Option<String>,
+    pub key: DecodingKey,
+    /// The algorithms of this kind of key, or the one that the set names.
+    pub algorithms: Vec<Algorithm>,
+}
+
+/// The keys of a platform that can verify tokens. Others in its set are passed over.
+pub struct ProviderJwks(Vec<Key>);
+
+impl ProviderJwks {
+    /// Reads a JWKS.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        struct Jwks {
+            keys: Vec<Value>,
+        }
+        let set: Jwks =
+            serde_json::from_str(text).map_err(|error| format!("it is no JWKS, {error}"))?;
+        let keys = set.keys.iter().take(MOST_KEYS).filter_map(key);
+        let keys: Vec<_> = keys.collect();
+        // Whoever made the file by mistake with them should make new keys.
+        let is_private = |key: &Value| key.get("d").is_some();
+        if set.keys.iter().any(is_private) {
+            return Err("it has private keys: give the public ones, and make new keys".to_owned());
+        }
+        if keys.is_empty() {
+            return Err(
+                "its JWKS has no RSA, P-256, P-384 or Ed25519 key for signatures".to_owned(),
+            );
+        }
+        Ok(Self(keys))
+    }
+
+    pub(crate) const fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The key with this id. A token without one is for a set with a single key.
+    pub fn find(&self, id: Option<&str>) -> Option<&Key> {
+        match (id, &*self.0) {
+            (None, [only]) => Some(only),
+            (None, _) => None,
+            (Some(id), keys) => keys.iter().find(|key| key.id.as_deref() == Some(id)),
+        }
+    }
+}
+
+fn key(jwk: &Value) -> Option<Key> {
+    let jwk = Jwk::deserialize(jwk).ok()?;
+    if !matches!(
+        jwk.common.public_key_use,
+        None | Some(PublicKeyUse::Signature)
+    ) {
+        return None;
+    }
+    let mut algorithms = match &jwk.algorithm {
+        AlgorithmParameters::RSA(_) => vec![
+            Algorithm::RS256,
+            Algorithm::RS384,
+            Algorithm::RS512,
+            Algorithm::PS256,
+            Algorithm::PS384,
+            Algorithm::PS512,
+        ],
+        AlgorithmParameters::EllipticCurve(key) => match key.curve {
+            EllipticCurve::P256 => vec![Algorithm::ES256],
+            EllipticCurve::P384 => vec![Algorithm::ES384],
+            _ => return None,
+        },
+        AlgorithmParameters::OctetKeyPair(_) => vec![Algorithm::EdDSA],
+        // A shared secret in a public set protects nothing.
+        _ => return None,
+    };
+    if let Some(named) = jwk.common.key_algorithm {
+        let named = Algorithm::try_from(named).ok()?;
+        algorithms.retain(|algorithm| *algorithm == named);
+    }
+    let key = DecodingKey::from_jwk(&jwk).ok()?;
+    (!algorithms.is_empty()).then_some(Key {
+        id: jwk.common.key_id,
+        key,
+        algorithms,
+    })
+}

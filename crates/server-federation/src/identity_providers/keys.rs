@@ -1,0 +1,214 @@
+//! The public keys of the platforms, fetched before they are needed.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use chancery_authority::{PlatformKeys as Source, PlatformRecord, PlatformSpec};
+use chancery_consensus::Consensus;
+use chancery_credential::PrincipalName;
+use chancery_machine::SystemClock;
+use chancery_revocation::BootTime;
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::sync::{Notify, watch};
+use tracing::{info, warn};
+
+use super::{jwks::ProviderJwks, kubernetes::KubernetesAccess};
+use crate::fetch::Fetcher;
+
+/// How often the replicated list of platforms is looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// How old the keys may become before they are fetched again.
+const FETCH_EVERY: Duration = Duration::from_secs(600);
+/// How soon they are fetched again after a failure, or for a token of an unknown key.
+const FETCH_AGAIN: Duration = Duration::from_secs(10);
+/// How long keys are used that cannot be fetched any more: a platform may have revoked them.
+const KEEP: Duration = Duration::from_secs(24 * 3_600);
+/// How long a request waits for the keys of a platform that has just been put.
+const WAIT: Duration = Duration::from_secs(3);
+
+/// What this node knows about a platform's keys.
+struct Known {
+    platform: Arc<PlatformRecord>,
+    keys: Option<Arc<ProviderJwks>>,
+    /// When the keys came.
+    fetched: BootTime,
+    /// When they were last asked for.
+    asked: BootTime,
+    /// Why they could not be fetched last time.
+    problem: String,
+}
+
+type Table = HashMap<PrincipalName, Arc<Known>>;
+
+/// The keys of every platform. Requests read them, and wait for none but those of a new platform.
+pub struct ProviderKeys {
+    table: watch::Sender<Table>,
+    /// A token named a key that its platform's set lacks, or a platform whose keys never came.
+    wanted: Notify,
+    kubernetes: Arc<KubernetesAccess>,
+}
+
+impl ProviderKeys {
+    pub fn new(kubernetes: Arc<KubernetesAccess>) -> Self {
+        Self {
+            table: watch::Sender::default(),
+            wanted: Notify::new(),
+            kubernetes,
+        }
+    }
+
+    /// As [`Self::of`], after the first try to get the keys.
+    pub async fn tried(&self, platform: &PlatformRecord) -> Option<Arc<ProviderJwks>> {
+        let is_tried = |table: &Table| {
+            let known = table.get(&platform.spec.name);
+            known.is_some_and(|known| *known.platform == *platform)
+        };
+        if !is_tried(&self.table.borrow()) {
+            self.refresh();
+            let mut changes = self.table.subscribe();
+            let trying = changes.wait_for(is_tried);
+            // What came or did not is told by the table.
+            let _ = tokio::time::timeout(WAIT, trying).await.is_ok();
+        }
+        self.of(platform)
+    }
+
+    /// The keys of a platform as it is now; `None` until they were fetched.
+    pub fn of(&self, platform: &PlatformRecord) -> Option<Arc<ProviderJwks>> {
+        let table = self.table.borrow();
+        let known = table.get(&platform.spec.name)?;
+        let is_given = matches!(platform.spec.keys, Source::Given(_));
+        let is_usable = *known.platform == *platform && (is_given || elapsed(known.fetched) < KEEP);
+        known.keys.clone().filter(|_| is_usable)
+    }
+
+    /// How many keys there are of a platform, and why there are not more.
+    pub fn status(&self, name: &PrincipalName) -> (usize, String) {
+        match self.table.borrow().get(name) {
+            Some(known) => {
+                let keys = known.keys.as_ref().map_or(0, |keys| keys.len());
+                (keys, known.problem.clone())
+            }
+            None => (0, "not fetched yet".to_owned()),
+        }
+    }
+
+    /// Has the keys fetched again, soon.
+    pub fn refresh(&self) {
+        self.wanted.notify_one();
+    }
+
+    /// Follows the replicated list of platforms. Never returns.
+    pub async fn run(self: Arc<Self>, consensus: Consensus) {
+        let mut fetches = FuturesUnordered::new();
+        let mut in_flight = HashSet::new();
+        let mut is_wanted = false;
+        loop {
+            let platforms: Vec<Arc<PlatformRecord>> =
+                consensus.read_state(|state| state.platforms().cloned().collect());
+            self.forget_all_but(&platforms);
+            for platform in platforms {
+                let name = platform.spec.name.clone();
+                let known = self.table.borrow().get(&name).cloned();
+                let known = known.filter(|known| known.platform == platform);
+                let is_due = known.as_ref().is_none_or(|known| is_due(known, is_wanted));
+                // One platform that hangs keeps no other waiting.
+                if is_due && in_flight.insert(name.clone()) {
+                    fetches.push(async {
+                        let renewed = Arc::new(self.renew(platform, known).await);
+                        self.table
+                            .send_modify(|table| _ = table.insert(name.clone(), renewed));
+                        name
+                    });
+                }
+            }
+            is_wanted = tokio::select! {
+                () = tokio::time::sleep(LOOK_EVERY) => false,
+                () = self.wanted.notified() => true,
+                Some(name) = fetches.next() => {
+                    in_flight.remove(&name);
+                    false
+                }
+            };
+        }
+    }
+
+    fn forget_all_but(&self, platforms: &[Arc<PlatformRecord>]) {
+        let names: HashSet<_> = platforms.iter().map(|it| &it.spec.name).collect();
+        self.table.send_if_modified(|table| {
+            let before = table.len();
+            table.retain(|name, _| names.contains(name));
+            table.len() != before
+        });
+    }
+
+    async fn renew(&self, platform: Arc<PlatformRecord>, former: Option<Arc<Known>>) -> Known {
+        let name = &platform.spec.name;
+        let now = SystemClock::boot();
+        let (keys, fetched, problem) = match self.fetch(&platform.spec).await {
+            Ok(keys) => {
+                if former.as_ref().is_none_or(|it| !it.problem.is_empty()) {
+                    info!(platform = %name, keys = keys.len(), "its keys are here");
+                }
+                (Some(Arc::new(keys)), now, String::new())
+            }
+            Err(problem) => {
+                if former.as_ref().is_none_or(|it| it.problem != problem) {
+                    warn!(platform = %name, problem, "the keys of a platform cannot be fetched");
+                }
+                let keys = former.as_ref().and_then(|it| it.keys.clone());
+                (keys, former.map_or(now, |former| former.fetched), problem)
+            }
+        };
+        Known {
+            platform,
+            keys,
+            fetched,
+            asked: now,
+            problem,
+        }
+    }
+
+    async fn fetch(&self, spec: &PlatformSpec) -> Result<ProviderJwks, String> {
+        let (url, roots) = match &spec.keys {
+            Source::Given(keys) => return ProviderJwks::parse(keys),
+            Source::Fetched { url, roots } => (url, roots),
+        };
+        let fetcher = Fetcher::new(roots)?;
+        // A Kubernetes API server shows its keys only to whom it knows.
+        let bearer = |url: &str| match self.kubernetes.is_for(url) && !spec.review_url.is_empty() {
+            true => self.kubernetes.token().map(Some),
+            false => Ok(None),
+        };
+        let discovered;
+        let url = if url.is_empty() {
+            let bearer = bearer(&spec.issuer)?;
+            let bearer = bearer.as_deref().map(String::as_str);
+            discovered = fetcher.discover(&spec.issuer, bearer).await?;
+            &discovered
+        } else {
+            url
+        };
+        let bearer = bearer(url)?;
+        let keys = fetcher
+            .get(url, bearer.as_deref().map(String::as_str))
+            .await?;
+        ProviderJwks::parse(&keys).map_err(|why| format!("`{url}`: {why}"))
+    }
+}
+
+fn elapsed(since: BootTime) -> Duration {
+    SystemClock::boot().since(since).unwrap_or_default()
+}
+
+fn is_due(known: &Known, is_wanted: bool) -> bool {
+    let since = elapsed(known.asked);
+    if matches!(known.platform.spec.keys, Source::Given(_)) {
+        return false;
+    }
+    let failed = !known.problem.is_empty();
+    since >= FETCH_EVERY || since >= FETCH_AGAIN && (failed || is_wanted)
+}

@@ -1,0 +1,24 @@
+//! The tokens of platforms that a registrar trusts, by which processes enrol: how this node gets the
+//! platforms' public keys, and how it checks a token.
+
+#[cfg(any(test, fuzzing))]
+#[allow(
+    missing_docs,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing
+)]
+pub mod fuzz_targets;
+mod jwks;
+mod keys;
+mod kubernetes;
+mod review;
+mod token;
+
+pub use jwks::ProviderJwks;
+pub use keys::ProviderKeys;
+pub use kubernetes::KubernetesAccess;
+pub use review::TokenReviewer;
+pub use token::{MAY_ACT, ProviderToken, TokenError, check, issuer_of};
+pub(crate) use token::{signed_claims, signed_hash};

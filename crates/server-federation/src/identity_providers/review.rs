@@ -1,0 +1,72 @@
+//! Has a Kubernetes API server review tokens (`TokenReview`), because only it knows which pods are
+//! gone.
+
+use std::sync::Arc;
+
+use chancery_authority::{PlatformKeys as Source, PlatformSpec};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::kubernetes::KubernetesAccess;
+use crate::fetch::Fetcher;
+
+/// Asks the API server, as this node.
+#[derive(Clone)]
+pub struct TokenReviewer(pub Arc<KubernetesAccess>);
+
+#[derive(Deserialize)]
+struct Review {
+    status: Status,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Status {
+    authenticated: bool,
+    audiences: Vec<String>,
+    error: String,
+}
+
+impl TokenReviewer {
+    /// Whether the platform still stands by the token. `true` without asking, if it has no address
+    /// for reviews.
+    ///
+    /// # Errors
+    /// The server could not be asked.
+    pub async fn stands(&self, platform: &PlatformSpec, token: &str) -> Result<bool, String> {
+        if platform.review_url.is_empty() {
+            return Ok(true);
+        }
+        let roots = match &platform.keys {
+            Source::Fetched { roots, .. } => roots,
+            Source::Given(_) => "",
+        };
+        if !self.0.is_for(&platform.review_url) {
+            return Err(format!(
+                "its API server is `{}`, and this node's configuration names `{}` (kubernetes_server)",
+                platform.review_url, self.0.server
+            ));
+        }
+        let own = self.0.token()?;
+        let review = json!({
+            "apiVersion": "authentication.k8s.io/v1",
+            "kind": "TokenReview",
+            "spec": { "token": token, "audiences": [platform.audience] },
+        });
+        let url = &platform.review_url;
+        let answer = Fetcher::new(roots)?
+            .post(url, Some(&own), review.to_string().into())
+            .await?;
+        let review: Review =
+            serde_json::from_str(&answer).map_err(|error| format!("`{url}`: {error}"))?;
+        let Status {
+            authenticated,
+            audiences,
+            error,
+        } = review.status;
+        if !authenticated && !error.is_empty() {
+            tracing::debug!(error, "a token was reviewed and refused");
+        }
+        Ok(authenticated && audiences.contains(&platform.audience))
+    }
+}

@@ -1,0 +1,270 @@
+//! Checks the form, signature, audience and times of a platform's token. What its claims lead to is
+//! for the replicated rules.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use chancery_authority::{
+    LONGEST_ENROLMENT_MS, MAX_PLATFORM_CLAIMS, NONCE, PlatformClaim, PlatformSpec,
+};
+use chancery_credential::SecretHash;
+use jsonwebtoken::{TokenData, Validation, decode, decode_header, errors::ErrorKind};
+use serde_json::Value;
+use thiserror::Error;
+
+use super::jwks::ProviderJwks;
+
+/// The longest token that is read, bytes.
+const MAX_TOKEN: usize = 16 * 1024;
+/// How far the platform's clock and this node's may be apart.
+const LEEWAY: Duration = Duration::from_secs(60);
+
+/// Who may act for the person whose token it is (RFC 8693 §4.4).
+pub const MAY_ACT: &str = "/may_act/sub";
+
+/// Why a token enrols nobody.
+#[derive(Debug, PartialEq, Eq, Error)]
+pub enum TokenError {
+    /// It is no JWT, or a claim that is always needed is missing.
+    #[error("it is no token of a platform: {0}")]
+    Malformed(String),
+    /// The platform's set has no such key, or not yet.
+    #[error("its key `{0}` is not among those of the platform")]
+    UnknownKey(String),
+    /// The signature does not verify.
+    #[error("its signature is not the platform's")]
+    Signature,
+    /// A claim has another value than the platform was put with, or is out of time.
+    #[error("its claim `{claim}` is {came}, and expected is {expected}")]
+    Claim {
+        /// The name of the claim.
+        claim: &'static str,
+        /// Its value.
+        came: String,
+        /// What it has to be.
+        expected: String,
+    },
+}
+
+/// A token that a platform signed for this cluster, and that is valid now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProviderToken {
+    /// As [`signed_hash`] makes it.
+    pub hash: SecretHash,
+    /// The claims that the platform's rules name, as far as the token has them.
+    pub claims: Vec<PlatformClaim>,
+    /// After how long it has certainly expired.
+    pub valid_ms: u64,
+    /// `exp`, seconds since the Unix epoch.
+    pub expires_at: u64,
+}
+
+/// The issuer that a token names. Only to find its platform: the token is not checked.
+pub fn issuer_of(token: &str) -> Result<String, TokenError> {
+    if token.len() > MAX_TOKEN {
+        return Err(TokenError::Malformed("it is too long".to_owned()));
+    }
+    let claims: Value = jsonwebtoken::dangerous::insecure_decode_claims(token)
+        .map_err(|error| TokenError::Malformed(error.to_string()))?;
+    let issuer = claims.get("iss").and_then(Value::as_str);
+    issuer
+        .map(str::to_owned)
+        .ok_or_else(|| TokenError::Malformed("it names no issuer".to_owned()))
+}
+
+/// Checks a token of a platform. `now_s`: seconds since the Unix epoch.
+pub fn check(
+    token: &str,
+    platform: &PlatformSpec,
+    keys: &ProviderJwks,
+    now_s: u64,
+) -> Result<ProviderToken, TokenError> {
+    if token.len() > MAX_TOKEN {
+        return Err(TokenError::Malformed("it is too long".to_owned()));
+    }
+    let signed = signed_claims(token, keys)?;
+    let expires_at = signed.claims.get("exp").and_then(Value::as_f64);
+    let (claims, valid_ms) = check_claims(&signed.claims, platform, now_s)?;
+    Ok(ProviderToken {
+        hash: signed_hash(token),
+        claims,
+        valid_ms,
+        expires_at: expires_at.unwrap_or_default() as u64,
+    })
+}
+
+/// The header and the claims of a JWT that one of the keys has signed. Whom it is for, and when, is not
+/// checked.
+pub(crate) fn signed_claims(
+    token: &str,
+    keys: &ProviderJwks,
+) -> Result<TokenData<Value>, TokenError> {
+    let malformed = |error: jsonwebtoken::errors::Error| TokenError::Malformed(error.to_string());
+    let header = decode_header(token).map_err(malformed)?;
+    let key = keys.find(header.kid.as_deref()).ok_or_else(|| {
+        TokenError::UnknownKey(shortened(header.kid.as_deref().unwrap_or_default()))
+    })?;
+    let mut validation = Validation::new(header.alg);
+    validation.algorithms.clone_from(&key.algorithms);
+    validation.required_spec_claims.clear();
+    (validation.validate_exp, validation.validate_aud) = (false, false);
+    decode::<Value>(token, &key.key, &validation).map_err(|error| match error.kind() {
+        ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm => TokenError::Signature,
+        _ => malformed(error),
+    })
+}
+
+/// The hash of what was signed: one token may have several signatures.
+pub(crate) fn signed_hash(token: &str) -> SecretHash {
+    let (signed, _) = token.rsplit_once('.').unwrap_or_default();
+    SecretHash::of_secret(signed)
+}
+
+/// Checks whom the claims are for, and when. Returns those that the rules name, and after how long
+/// the token has certainly expired, milliseconds.
+pub(super) fn check_claims(
+    claims: &Value,
+    platform: &PlatformSpec,
+    now_s: u64,
+) -> Result<(Vec<PlatformClaim>, u64), TokenError> {
+    check_addressed(claims, platform)?;
+    let valid_ms = check_times(claims, now_s)?;
+    Ok((named_claims(claims, platform), valid_ms))
+}
+
+fn check_addressed(claims: &Value, platform: &PlatformSpec) -> Result<(), TokenError> {
+    let differs = |claim: &'static str, expected: &str| TokenError::Claim {
+        claim,
+        came: shown(claims.get(claim)),
+        expected: format!("`{expected}`"),
+    };
+    if claims.get("iss").and_then(Value::as_str) != Some(&platform.issuer) {
+        return Err(differs("iss", &platform.issuer));
+    }
+    // A token that others accept too could be replayed by any of them.
+    let audience = match claims.get("aud") {
+        Some(Value::Array(all)) => match &**all {
+            [only] => only.as_str(),
+            _ => None,
+        },
+        other => other.and_then(Value::as_str),
+    };
+    if audience != Some(&platform.audience) {
+        return Err(differs("aud", &platform.audience));
+    }
+    Ok(())
+}
+
+/// Returns after how long the token has certainly expired, milliseconds. If this node's clock is
+/// ahead, the platform's own times count: what bars the token must not end before it.
+fn check_times(claims: &Value, now_s: u64) -> Result<u64, TokenError> {
+    let leeway = LEEWAY.as_secs();
+    let time = |claim: &str| {
+        claims
+            .get(claim)
+            .and_then(Value::as_f64)
+            .map(|it| it as u64)
+    };
+    let wrong = |claim: &'static str, expected: String| TokenError::Claim {
+        claim,
+        came: shown(claims.get(claim)),
+        expected,
+    };
+    let expires = time("exp").ok_or_else(|| wrong("exp", "a time".to_owned()))?;
+    if expires.saturating_add(leeway) <= now_s {
+        return Err(wrong("exp", format!("later than now, {now_s}")));
+    }
+    let valid_ms = (expires.saturating_add(leeway))
+        .saturating_sub(now_s)
+        .saturating_mul(1_000);
+    if valid_ms > LONGEST_ENROLMENT_MS {
+        return Err(wrong("exp", "within a week".to_owned()));
+    }
+    for claim in ["nbf", "iat"] {
+        if time(claim).is_some_and(|from| from > now_s.saturating_add(leeway)) {
+            return Err(wrong(claim, format!("not later than now, {now_s}")));
+        }
+    }
+    let whole_ms = (expires.saturating_add(leeway))
+        .saturating_sub(time("iat").unwrap_or(now_s))
+        .saturating_mul(1_000);
+    Ok(valid_ms.max(whole_ms.min(LONGEST_ENROLMENT_MS)))
+}
+
+/// The claims that the rules name, in order of their names.
+fn named_claims(claims: &Value, platform: &PlatformSpec) -> Vec<PlatformClaim> {
+    let names: BTreeSet<&str> = platform
+        .rules
+        .iter()
+        .flat_map(|rule| {
+            let more = (rule.people.as_ref().map(|_| MAY_ACT)).into_iter();
+            rule.names()
+                .chain(more.chain(rule.operators.as_ref().map(|_| NONCE)))
+        })
+        .collect();
+    let value = |name: &str| match name.starts_with('/') {
+        true => claims.pointer(name),
+        false => claims.get(name),
+    };
+    let claim = |name: &str| {
+        let value = value(name);
+        Some(PlatformClaim {
+            name: name.to_owned(),
+            value: match value? {
+                Value::String(text) => text.clone(),
+                value @ (Value::Number(_) | Value::Bool(_)) => value.to_string(),
+                _ => return None,
+            },
+        })
+    };
+    let single = names.into_iter().filter_map(claim);
+    // Of many values, such as a person's groups, those count that a rule asks for.
+    let is_listed = |expected: &&PlatformClaim| match value(&expected.name) {
+        Some(Value::Array(values)) => values.iter().any(|it| it.as_str() == Some(&expected.value)),
+        _ => false,
+    };
+    let for_operators = (platform.rules.iter()).filter(|rule| rule.operators.is_some());
+    let listed = for_operators
+        .flat_map(|rule| &rule.claims)
+        .filter(is_listed);
+    let listed: BTreeSet<_> = listed.cloned().collect();
+    let mut named: Vec<_> = single.chain(listed).take(MAX_PLATFORM_CLAIMS).collect();
+    named.sort();
+    named
+}
+
+/// A value for a message: escaped, and not longer than a line.
+fn shown(value: Option<&Value>) -> String {
+    value.map_or_else(
+        || "missing".to_owned(),
+        |value| {
+            format!(
+                "`{}`",
+                shortened(value.as_str().unwrap_or(&value.to_string()))
+            )
+        },
+    )
+}
+
+fn shortened(text: &str) -> String {
+    text.chars()
+        .take(200)
+        .flat_map(char::escape_default)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_clock_that_is_ahead_makes_no_token_expire_early() {
+        let claims = json!({ "iat": 1_000, "exp": 4_600 });
+        let lasts = |now_s| check_times(&claims, now_s).unwrap();
+        assert_eq!(lasts(1_000), 3_660_000);
+        assert_eq!(lasts(4_500), 3_660_000);
+        assert_eq!(lasts(900 + 60), 3_700_000);
+        assert!(check_times(&claims, 4_660).is_err());
+    }
+}

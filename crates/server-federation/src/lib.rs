@@ -1,0 +1,24 @@
+//! What a node fetches from other systems and verifies.
+//!
+//! - [`identity_providers`]: the JWKS and tokens of OIDC issuers ("platforms" in the API).
+//! - [`trust_domains`]: the bundles of other SPIFFE trust domains.
+//! - [`suspensions`]: suspensions that propagate between federated clusters.
+//! - [`fetch`]: the HTTPS client that these use.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+pub mod fetch;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+#[allow(
+    missing_docs,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing
+)]
+pub mod fuzz_targets;
+pub mod identity_providers;
+pub mod suspensions;
+pub mod trust_domains;

@@ -1,0 +1,306 @@
+//! Stops the agents that programs of another cluster are here, as soon as that cluster has stopped them.
+//!
+//! Every node runs this task; it acts only while its node leads.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use chancery_authority::{
+    Actor, Command, Evidence, PASSED_STOPS_SINCE, PlatformKeys as Source, PlatformRecord,
+    PlatformSpec, State,
+};
+use chancery_consensus::{Consensus, EnforcementState, Proposal, Wait};
+use chancery_credential::{AboutStops, PrincipalName, Revision, SecretHash, SpiffeId, Subject};
+use chancery_machine::SystemClock;
+use chancery_server_minting::signing_keys::Signer;
+use serde::Deserialize;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{info, warn};
+
+use super::Statement;
+use crate::{
+    fetch::Fetcher,
+    identity_providers::{ProviderKeys, signed_hash},
+};
+
+/// How often the list of platforms is looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often another cluster is asked, and how soon again after a failure.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+const AFTER_FAILURE: Duration = Duration::from_secs(3);
+/// How often an issuer is looked at that is no cluster, or one of a build that passes no stops on.
+const LOOK_AGAIN: Duration = Duration::from_secs(600);
+const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
+/// How long a question waits for what was stopped here a moment ago to be in force.
+const ENFORCEMENT_WAIT: Duration = Duration::from_secs(2);
+
+/// What the task needs of its node.
+#[derive(Clone)]
+struct Node {
+    consensus: Consensus,
+    signer: Arc<Signer>,
+    keys: Arc<ProviderKeys>,
+}
+
+/// Asks every other cluster whose tokens enrol agents here. Never returns.
+pub async fn propagate_suspensions(
+    consensus: Consensus,
+    signer: Arc<Signer>,
+    keys: Arc<ProviderKeys>,
+) {
+    let node = Node {
+        consensus,
+        signer,
+        keys,
+    };
+    let mut asking: BTreeMap<PrincipalName, (Revision, AbortOnDropHandle<()>)> = BTreeMap::new();
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let platforms = node.platforms();
+        asking.retain(|name, (changed_at, task)| {
+            let is_same =
+                |it: &&Arc<PlatformRecord>| it.spec.name == *name && it.changed_at == *changed_at;
+            !task.is_finished() && platforms.iter().any(|it| is_same(&it))
+        });
+        for platform in platforms {
+            let changed_at = platform.changed_at;
+            asking.entry(platform.spec.name.clone()).or_insert_with(|| {
+                let task = tokio::spawn(PolledCluster::of(node.clone(), platform).keep());
+                (changed_at, AbortOnDropHandle::new(task))
+            });
+        }
+    }
+}
+
+impl Node {
+    /// The platforms that may be clusters, while this node leads.
+    fn platforms(&self) -> Vec<Arc<PlatformRecord>> {
+        let status = self.consensus.status();
+        if status.leader != Some(status.node) {
+            return Vec::new();
+        }
+        self.consensus.read_state(|state| {
+            if state.version() < PASSED_STOPS_SINCE {
+                return Vec::new();
+            }
+            let platforms = state
+                .platforms()
+                .filter(|it| !visitors(&it.spec).is_empty());
+            platforms.cloned().collect()
+        })
+    }
+}
+
+/// The SPIFFE IDs for which a platform has rules, each with the agents that its tokens enrol here.
+fn visitors(platform: &PlatformSpec) -> BTreeMap<String, BTreeSet<SpiffeId>> {
+    let mut visitors: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    if matches!(platform.keys, Source::Given(_)) {
+        // Nodes do not call it.
+        return visitors;
+    }
+    for rule in platform.rules.iter().filter(|rule| rule.people.is_none()) {
+        let subject = rule.claims.iter().find(|claim| claim.name == "sub");
+        let subject = subject.filter(|claim| claim.value.parse::<SpiffeId>().is_ok());
+        // A rule that takes part of the name from another claim can lead to many agents.
+        if let (Some(subject), Ok(agent)) = (subject, rule.agent_of(&rule.claims)) {
+            visitors
+                .entry(subject.value.clone())
+                .or_default()
+                .insert(agent);
+        }
+    }
+    visitors
+}
+
+/// The programs of one other cluster.
+struct PolledCluster {
+    node: Node,
+    platform: Arc<PlatformRecord>,
+    /// Their own SPIFFE IDs, and those that they have here.
+    agents: BTreeMap<String, BTreeSet<SpiffeId>>,
+    /// Where to ask, once it is known, and with what.
+    endpoint: Option<(Arc<Fetcher>, String)>,
+    /// Suspensions up to this revision are in force here.
+    in_force: Revision,
+}
+
+impl PolledCluster {
+    fn of(node: Node, platform: Arc<PlatformRecord>) -> Self {
+        Self {
+            agents: visitors(&platform.spec),
+            node,
+            platform,
+            endpoint: None,
+            in_force: Revision(0),
+        }
+    }
+
+    async fn keep(mut self) {
+        let name = self.platform.spec.name.clone();
+        let mut problem = String::new();
+        loop {
+            let pause = match self.ask().await {
+                Ok(pause) => {
+                    if !std::mem::take(&mut problem).is_empty() {
+                        info!(platform = %name, "its cluster says again which agents are stopped");
+                    }
+                    pause
+                }
+                Err(why) => {
+                    if why != problem {
+                        warn!(
+                            platform = %name, why,
+                            "its cluster does not say which agents are stopped there; asking again"
+                        );
+                        problem = why;
+                    }
+                    // It may be elsewhere by now.
+                    self.endpoint = None;
+                    AFTER_FAILURE
+                }
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Asks once, and stops who is stopped there. Returns when to ask again.
+    async fn ask(&mut self) -> Result<Duration, String> {
+        let Source::Fetched { roots, .. } = &self.platform.spec.keys else {
+            return Ok(LOOK_AGAIN);
+        };
+        let Some(keys) = self.node.keys.of(&self.platform) else {
+            // `platform list` says why.
+            return Ok(ASK_EVERY);
+        };
+        let (fetcher, endpoint) = match self.endpoint.clone() {
+            Some(known) => known,
+            None => {
+                let fetcher = Arc::new(Fetcher::new(roots)?);
+                let Some(found) = endpoint_of(&fetcher, &self.platform.spec.issuer).await? else {
+                    return Ok(LOOK_AGAIN);
+                };
+                self.endpoint.insert((fetcher, found)).clone()
+            }
+        };
+        let settings = self.node.consensus.directory().settings();
+        let settings = settings.ok_or("this node does not know its cluster yet")?;
+        let own = settings.issuer_url.clone();
+        let question = Statement::new(
+            (own.clone(), settings.trust_domain.to_string()),
+            self.platform.spec.issuer.clone(),
+            now_s(),
+            self.agents.keys().cloned().collect(),
+            self.stopped_here().await,
+        );
+        let question = question.signed(AboutStops::Question, &self.node.signer);
+        let question = question.ok_or("this node has no key to sign the question with")?;
+        // A JWT has nothing that would have to be escaped.
+        let form = format!("question={question}");
+        let answer = fetcher.post_form(&endpoint, form).await?;
+        let said = Statement::read(answer.trim(), AboutStops::Answer, &keys, &own, now_s());
+        let said = said.map_err(|why| {
+            // It may have signed with a newer key.
+            self.node.keys.refresh();
+            format!("its answer is refused: {why}")
+        })?;
+        let is_new = self.stop(&said, signed_hash(answer.trim())).await?;
+        // Whoever stopped them waits to hear that it is in force here.
+        Ok(if is_new { Duration::ZERO } else { ASK_EVERY })
+    }
+
+    /// Those of the visitors that are stopped on all nodes here.
+    async fn stopped_here(&mut self) -> Vec<String> {
+        let since = |state: &State, agents: &BTreeSet<SpiffeId>| {
+            let since = agents
+                .iter()
+                .map(|id| state.suspended_since(&Subject::Agent(id.clone())));
+            since.collect::<Option<BTreeSet<_>>>()?.pop_last()
+        };
+        let stopped: Vec<_> = self.node.consensus.read_state(|state| {
+            let agents = self.agents.iter();
+            let stopped =
+                agents.filter_map(|(name, here)| Some((name.clone(), since(state, here)?)));
+            stopped.collect()
+        });
+        let newest = stopped.iter().map(|(_, since)| *since).max();
+        if let Some(newest) = newest.filter(|newest| *newest > self.in_force) {
+            let enforcement =
+                self.node
+                    .consensus
+                    .enforcement(newest, Wait::Nodes, ENFORCEMENT_WAIT);
+            if enforcement.await.state == EnforcementState::Enforced {
+                self.in_force = newest;
+            }
+        }
+        let in_force = stopped
+            .into_iter()
+            .filter(|(_, since)| *since <= self.in_force);
+        in_force.map(|(name, _)| name).collect()
+    }
+
+    /// Suspends the agents that the others are here. Returns whether any was not suspended.
+    async fn stop(&self, said: &Statement, evidence: SecretHash) -> Result<bool, String> {
+        let mut is_new = false;
+        let stopped = said.stopped.iter();
+        let stopped = stopped.filter_map(|name| self.agents.get(name));
+        let stopped: Vec<SpiffeId> = stopped.flatten().cloned().collect();
+        for agent in stopped {
+            let subject = Subject::Agent(agent.clone());
+            if (self.node.consensus).read_state(|state| state.is_suspended(&subject)) {
+                continue;
+            }
+            self.suspend(subject, said, evidence).await?;
+            info!(%agent, by = said.trust_domain, "suspended, as the cluster that it comes from has");
+            is_new = true;
+        }
+        Ok(is_new)
+    }
+
+    async fn suspend(
+        &self,
+        subject: Subject,
+        said: &Statement,
+        evidence: SecretHash,
+    ) -> Result<(), String> {
+        let consensus = &self.node.consensus;
+        let proposal = Proposal {
+            command: Command::Suspend(subject),
+            actor: Actor::Platform(self.platform.spec.name.clone()),
+            evidence: Evidence::PlatformToken(evidence),
+            authorised_at: consensus.view().revision(),
+            reason: format!("it is stopped in {}", said.trust_domain.escape_default()),
+            request: consensus.new_request().map_err(|error| error.to_string())?,
+            retried: false,
+            awaited: true,
+        };
+        let outcome = consensus.propose(proposal, PROPOSAL_WAIT).await;
+        let outcome = outcome.map_err(|error| error.to_string())?;
+        outcome
+            .verdict
+            .map(drop)
+            .map_err(|rejection| rejection.to_string())
+    }
+}
+
+/// Where the cluster with this issuer URL says who is stopped; `None` for all other issuers.
+async fn endpoint_of(fetcher: &Fetcher, issuer: &str) -> Result<Option<String>, String> {
+    #[derive(Deserialize)]
+    struct Metadata {
+        chancery_stops_endpoint: Option<String>,
+    }
+    let url = format!(
+        "{}/.well-known/openid-configuration",
+        issuer.trim_end_matches('/')
+    );
+    let metadata = fetcher.get(&url, None).await?;
+    let metadata: Metadata =
+        serde_json::from_str(&metadata).map_err(|error| format!("`{url}`: {error}"))?;
+    Ok(metadata.chancery_stops_endpoint)
+}
+
+fn now_s() -> u64 {
+    SystemClock::wall_ms() / 1_000
+}

@@ -1,0 +1,147 @@
+//! What two clusters tell each other about agents that are stopped: a JWT (RFC 7519) of one form in both
+//! directions.
+
+use chancery_credential::AboutStops;
+use chancery_server_minting::signing_keys::Signer;
+use serde::{Deserialize, Serialize};
+
+use crate::identity_providers::{ProviderJwks, signed_claims};
+
+/// How long a statement counts, seconds.
+const LASTS_S: u64 = 60;
+/// How far the clocks of the two clusters may be apart, seconds.
+const LEEWAY_S: u64 = 60;
+
+/// Which agents are stopped, and for whom that is said.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Statement {
+    /// The issuer URL of the cluster that says it.
+    pub iss: String,
+    /// The issuer URL of the other.
+    pub aud: String,
+    /// The trust domain of the cluster that says it.
+    pub trust_domain: String,
+    iat: u64,
+    exp: u64,
+    /// In a question: the SPIFFE IDs that it is about.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub agents: Vec<String>,
+    /// Those of them that are stopped at the cluster that says it.
+    pub stopped: Vec<String>,
+}
+
+impl Statement {
+    pub fn new(
+        (iss, trust_domain): (String, String),
+        aud: String,
+        now_s: u64,
+        agents: Vec<String>,
+        stopped: Vec<String>,
+    ) -> Self {
+        Self {
+            iss,
+            aud,
+            trust_domain,
+            iat: now_s,
+            exp: now_s.saturating_add(LASTS_S),
+            agents,
+            stopped,
+        }
+    }
+
+    /// `None` if this node has no key now.
+    pub fn signed(&self, kind: AboutStops, signer: &Signer) -> Option<String> {
+        let claims = serde_json::to_string(self).ok()?;
+        signer.statement(|key| key.stops(kind, &claims))
+    }
+
+    /// Reads what one of the keys has signed for the cluster `aud`.
+    pub fn read(
+        text: &str,
+        kind: AboutStops,
+        keys: &ProviderJwks,
+        aud: &str,
+        now_s: u64,
+    ) -> Result<Self, String> {
+        let signed = signed_claims(text, keys).map_err(|error| error.to_string())?;
+        if signed.header.typ.as_deref() != Some(kind.typ()) {
+            return Err(format!("its `typ` is not `{}`", kind.typ()));
+        }
+        let statement: Self =
+            serde_json::from_value(signed.claims).map_err(|error| error.to_string())?;
+        if statement.aud != aud {
+            return Err(format!(
+                "it is for `{}`, and this is `{aud}`",
+                statement.aud.escape_default()
+            ));
+        }
+        let is_over = statement.exp.saturating_add(LEEWAY_S) <= now_s;
+        if is_over || statement.iat > now_s.saturating_add(LEEWAY_S) {
+            return Err(format!(
+                "it counts from {} to {}, and now is {now_s}: compare the clocks of both clusters",
+                statement.iat, statement.exp
+            ));
+        }
+        Ok(statement)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chancery_credential::{Jwk, P256SigningKey, TokenKey};
+
+    use super::*;
+
+    const HERE: &str = "https://here.example";
+
+    fn statement() -> Statement {
+        let from = (
+            "https://there.example".to_owned(),
+            "there.example".to_owned(),
+        );
+        let stopped = vec!["spiffe://here.example/visitor".to_owned()];
+        Statement::new(from, HERE.to_owned(), 1_000, stopped.clone(), stopped)
+    }
+
+    fn key(seed: u8) -> P256SigningKey {
+        P256SigningKey::from_seed(&[seed; 32]).unwrap()
+    }
+
+    fn key_set(key: &P256SigningKey) -> ProviderJwks {
+        let jwk = Jwk::from(TokenKey::P256(*key.public())).to_json();
+        ProviderJwks::parse(&format!(r#"{{"keys":[{jwk}]}}"#)).unwrap()
+    }
+
+    #[test]
+    fn a_statement_counts_for_one_cluster_and_a_minute() {
+        let signer = key(7);
+        let keys = key_set(&signer);
+        let text = signer.stops(
+            AboutStops::Answer,
+            &serde_json::to_string(&statement()).unwrap(),
+        );
+        assert_eq!(
+            Statement::read(&text, AboutStops::Answer, &keys, HERE, 1_030),
+            Ok(statement())
+        );
+        let answer = AboutStops::Answer;
+        let refused =
+            |keys, to, now_s| Statement::read(&text, answer, keys, to, now_s).unwrap_err();
+        assert!(refused(&keys, "https://third.example", 1_030).contains("it is for"));
+        assert!(refused(&keys, HERE, 1_120).contains("compare the clocks"));
+        assert!(refused(&keys, HERE, 900).contains("compare the clocks"));
+        assert!(refused(&key_set(&key(8)), HERE, 1_030).contains("is not among"));
+    }
+
+    #[test]
+    fn an_answer_is_no_question_and_neither_is_another_statement() {
+        let signer = key(7);
+        let claims = serde_json::to_string(&statement()).unwrap();
+        let answer = signer.stops(AboutStops::Answer, &claims);
+        for text in [answer, signer.introspection(&claims)] {
+            let keys = key_set(&signer);
+            let why = Statement::read(&text, AboutStops::Question, &keys, HERE, 1_030);
+            assert!(why.unwrap_err().contains("its `typ` is not"));
+        }
+    }
+}

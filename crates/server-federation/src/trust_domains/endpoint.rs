@@ -1,0 +1,119 @@
+//! The certificate by which this node serves its trust domain's bundle (profile `https_spiffe`): an X.509-SVID
+//! that its issuing CA signs.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use arc_swap::ArcSwapOption;
+use chancery_authority::{BUNDLE_ENDPOINT, State};
+use chancery_consensus::Consensus;
+use chancery_machine::SystemClock;
+use chancery_server_minting::certificates::{Certificates, CertifiedCa};
+use rcgen::KeyPair;
+use rustls::{
+    crypto::aws_lc_rs::sign::any_ecdsa_type,
+    pki_types::{CertificateDer, PrivatePkcs8KeyDer},
+    server::{ClientHello, ResolvesServerCert},
+    sign::CertifiedKey,
+};
+use tracing::{info, warn};
+use zeroize::Zeroizing;
+
+/// How often the issuing CA is looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The life of a certificate, seconds. It is renewed at half of that.
+const LIFE_S: u64 = 24 * 3_600;
+/// How long a former workload root verifies this endpoint, too, seconds. Others know only the bundle that they
+/// read last, and learn of the new root from here. They read it every hour at least.
+const OVERLAP_S: u64 = 2 * 3_600;
+
+/// What handshakes show. Without a certificate they fail.
+#[derive(Default)]
+pub struct EndpointIdentity(ArcSwapOption<CertifiedKey>);
+
+/// The certificate that a former workload root gave the issuing CA. It is for the same key, so that a chain
+/// may lead over it, too.
+struct Former {
+    certificate: Vec<u8>,
+    until_s: u64,
+}
+
+impl EndpointIdentity {
+    /// Keeps the certificate fresh. Never returns.
+    pub async fn run(self: Arc<Self>, consensus: Consensus, certificates: Arc<Certificates>) {
+        let mut present: Option<Arc<CertifiedCa>> = None;
+        let (mut former, mut renew_at) = (Vec::<Former>::new(), 0);
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let now_s = SystemClock::wall_ms() / 1_000;
+            let Some(ca) = certificates.ca() else {
+                continue;
+            };
+            let is_same = present
+                .as_ref()
+                .is_some_and(|before| Arc::ptr_eq(before, &ca));
+            let is_over = former.iter().any(|former| former.until_s <= now_s);
+            if is_same && !is_over && now_s < renew_at {
+                continue;
+            }
+            if let Some(before) = present.replace(ca.clone())
+                && before.root.certificate != ca.root.certificate
+            {
+                former.push(Former {
+                    certificate: before.certificate().to_vec(),
+                    until_s: now_s.saturating_add(OVERLAP_S),
+                });
+            }
+            former.retain(|former| former.until_s > now_s);
+            let id = consensus.read_state(endpoint_id);
+            match certify(&id, &ca, &former, now_s) {
+                Ok((certified, expires_at)) => {
+                    info!(id, "this node serves the bundle with a new certificate");
+                    renew_at = now_s.saturating_add(expires_at.saturating_sub(now_s) / 2);
+                    self.0.store(Some(Arc::new(certified)));
+                }
+                Err(why) => warn!(why, "this node has no certificate to serve the bundle with"),
+            }
+        }
+    }
+}
+
+/// The SPIFFE ID of the endpoint, which no agent has.
+fn endpoint_id(state: &State) -> String {
+    let settings = state.settings();
+    let domain = settings.map_or_else(String::new, |it| it.trust_domain.to_string());
+    format!("spiffe://{domain}{BUNDLE_ENDPOINT}")
+}
+
+/// A new key with its certificate, and when that expires.
+fn certify(
+    id: &str,
+    ca: &CertifiedCa,
+    former: &[Former],
+    now_s: u64,
+) -> Result<(CertifiedKey, u64), String> {
+    let key = KeyPair::generate().map(Zeroizing::new);
+    let key = key.map_err(|error| error.to_string())?;
+    let certified = ca.certify_node(id, &key, now_s, LIFE_S);
+    let (certificate, expires_at) = certified.map_err(|error| error.to_string())?;
+    let private = Zeroizing::new(key.serialize_der());
+    let private = PrivatePkcs8KeyDer::from(private.as_slice());
+    let signing = any_ecdsa_type(&private.into()).map_err(|error| error.to_string())?;
+    let former = former.iter().map(|former| former.certificate.clone());
+    let chain = [certificate, ca.certificate().to_vec()]
+        .into_iter()
+        .chain(former);
+    let chain = chain.map(CertificateDer::from).collect();
+    Ok((CertifiedKey::new(chain, signing), expires_at))
+}
+
+impl ResolvesServerCert for EndpointIdentity {
+    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.0.load_full()
+    }
+}
+
+impl fmt::Debug for EndpointIdentity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EndpointIdentity").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,240 @@
+//! Fetches the bundles of other trust domains, on the leader.
+//!
+//! Every node runs this task; it acts only while its node leads. The log hands the bundles to all nodes, and
+//! keeps the last good one through outages, restarts and changes of the leader.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use chancery_authority::{
+    Actor, BundleProfile, BundleRenewal, Command, Evidence, MAX_REFRESH_FAILURE_BYTES, State,
+    TrustBundle, TrustDomainRecord,
+};
+use chancery_consensus::{Consensus, Proposal};
+use chancery_credential::{Revision, TrustDomain};
+use chancery_machine::SystemClock;
+use chancery_revocation::BootTime;
+use tokio::{sync::Notify, task::JoinSet};
+use tracing::{info, warn};
+
+use super::{bundle::PublishedBundle, spiffe_server::SpiffeServer};
+use crate::fetch::Fetcher;
+
+/// How often the replicated list of trust domains is looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How old a bundle may become whose publisher names no time (SPIFFE Federation §4.1).
+const EVERY: Duration = Duration::from_secs(300);
+/// The shortest and the longest time that a publisher can choose.
+const SOONEST: Duration = Duration::from_secs(10);
+const LATEST: Duration = Duration::from_secs(3_600);
+/// How soon a bundle is asked for again that could not be fetched, unless it is due earlier.
+const AFTER_FAILURE: Duration = Duration::from_secs(60);
+/// The same while there is none at all.
+const WHILE_MISSING: Duration = Duration::from_secs(10);
+const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
+
+/// When a bundle is fetched next.
+struct Schedule {
+    /// The record by which it was asked for.
+    record: Revision,
+    asked: BootTime,
+    /// `None` while an attempt is under way.
+    again_after: Option<Duration>,
+    /// As its publisher wants it.
+    every: Duration,
+}
+
+/// What one attempt led to.
+struct Attempt {
+    record: Arc<TrustDomainRecord>,
+    outcome: Result<PublishedBundle, String>,
+}
+
+/// Keeps the bundles of all other trust domains fresh while this node leads. Never returns.
+pub async fn refresh_bundles(consensus: Consensus, has_new_key: Arc<Notify>) {
+    let mut schedules = BTreeMap::new();
+    // A server that does not answer delays no other.
+    let mut attempts = JoinSet::new();
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(LOOK_EVERY) => {
+                let status = consensus.status();
+                if status.leader == Some(status.node) {
+                    begin_due(&consensus, &mut schedules, &mut attempts);
+                } else {
+                    // Should it lead again, it does not know what others have fetched meanwhile.
+                    schedules.clear();
+                }
+            }
+            () = has_new_key.notified() => {
+                for schedule in schedules.values_mut() {
+                    schedule.again_after = schedule.again_after.map(|after| after.min(SOONEST));
+                }
+            }
+            Some(attempt) = attempts.join_next() => {
+                match attempt {
+                    Ok(attempt) => finish(&consensus, &mut schedules, attempt).await,
+                    // Nobody knows which one it was.
+                    Err(_) => schedules.clear(),
+                }
+            }
+        }
+    }
+}
+
+fn begin_due(
+    consensus: &Consensus,
+    schedules: &mut BTreeMap<TrustDomain, Schedule>,
+    attempts: &mut JoinSet<Attempt>,
+) {
+    let records: Vec<_> = consensus.read_state(|state| state.trust_domains().cloned().collect());
+    schedules.retain(|name, _| records.iter().any(|record| record.spec.name == *name));
+    for record in records {
+        let name = &record.spec.name;
+        let schedule = schedules
+            .get(name)
+            .filter(|it| it.record == record.changed_at);
+        if schedule.is_some_and(|schedule| !schedule.is_due()) {
+            continue;
+        }
+        let schedule = Schedule {
+            record: record.changed_at,
+            asked: SystemClock::boot(),
+            again_after: None,
+            every: schedule.map_or(EVERY, |schedule| schedule.every),
+        };
+        schedules.insert(name.clone(), schedule);
+        let endpoint = consensus.read_state(|state| verifying_bundle(state, &record));
+        attempts.spawn(async move {
+            let outcome = fetch(&record, endpoint).await;
+            Attempt { record, outcome }
+        });
+    }
+}
+
+impl Schedule {
+    fn is_due(&self) -> bool {
+        let passed = SystemClock::boot().since(self.asked).unwrap_or_default();
+        self.again_after.is_some_and(|after| passed >= after)
+    }
+}
+
+/// The bundle by which the server of `record` is verified; `None` for one that is verified by its host's name,
+/// and where there is no bundle.
+fn verifying_bundle(state: &State, record: &TrustDomainRecord) -> Option<TrustBundle> {
+    let BundleProfile::Spiffe { endpoint } = &record.spec.profile else {
+        return None;
+    };
+    let domain: TrustDomain = endpoint.trust_domain().parse().ok()?;
+    if let Some(other) = state.trust_domain(&domain) {
+        return other.bundle().cloned();
+    }
+    // Nobody verifies this cluster's agents by it.
+    let is_own = (state.settings()).is_some_and(|settings| settings.trust_domain == domain);
+    let root = state.workload_root().filter(|_| is_own)?;
+    Some(TrustBundle {
+        x509_authorities: vec![root.certificate.clone()],
+        jwt_authorities: String::new(),
+    })
+}
+
+async fn fetch(
+    record: &TrustDomainRecord,
+    endpoint: Option<TrustBundle>,
+) -> Result<PublishedBundle, String> {
+    let spec = &record.spec;
+    let fetcher = match &spec.profile {
+        BundleProfile::Web { roots } => Fetcher::new(roots)?,
+        BundleProfile::Spiffe { endpoint: id } => {
+            let bundle = endpoint.ok_or_else(|| {
+                format!(
+                    "its endpoint `{id}` cannot be verified: put the trust domain `{}`, too",
+                    id.trust_domain()
+                )
+            })?;
+            Fetcher::verifying(Arc::new(SpiffeServer::new(id.clone(), &bundle)?))?
+        }
+    };
+    let url = &spec.bundle_url;
+    let text = fetcher.get(url, None).await?;
+    PublishedBundle::parse(&text, &spec.name).map_err(|why| format!("`{url}`: {why}"))
+}
+
+/// Records what is new, and plans the next attempt.
+async fn finish(
+    consensus: &Consensus,
+    schedules: &mut BTreeMap<TrustDomain, Schedule>,
+    Attempt { record, outcome }: Attempt,
+) {
+    let name = &record.spec.name;
+    let schedule = schedules.get_mut(name);
+    let Some(schedule) = schedule.filter(|it| it.record == record.changed_at) else {
+        return;
+    };
+    if let Ok(published) = &outcome {
+        let hint = published.refresh_hint.unwrap_or(EVERY);
+        schedule.every = hint.clamp(SOONEST, LATEST);
+    }
+    schedule.again_after = Some(match &outcome {
+        Ok(_) => schedule.every,
+        Err(_) if record.bundle().is_none() => WHILE_MISSING,
+        Err(_) => schedule.every.min(AFTER_FAILURE),
+    });
+    let outcome = outcome.map(|published| published.bundle).map_err(shortened);
+    let (fetched, failure) = (&record.fetched, &record.failure);
+    let is_known = match &outcome {
+        Ok(bundle) => failure.is_none() && fetched.as_ref().is_some_and(|it| it.bundle == *bundle),
+        Err(why) => failure.as_ref().is_some_and(|failure| failure.why == *why),
+    };
+    if is_known {
+        return;
+    }
+    match &outcome {
+        Ok(bundle) => info!(
+            trust_domain = %name,
+            x509_authorities = bundle.x509_authorities.len(),
+            "its bundle has changed, or is back"
+        ),
+        Err(why) => {
+            warn!(trust_domain = %name, why, "the bundle of a trust domain cannot be fetched")
+        }
+    }
+    let renewal = BundleRenewal {
+        trust_domain: name.clone(),
+        changed_at: record.changed_at,
+        outcome,
+    };
+    if let Err(why) = propose(consensus, renewal).await {
+        warn!(trust_domain = %name, why, "its bundle was not recorded; trying again");
+        schedule.again_after = Some(SOONEST);
+    }
+}
+
+/// As long as the log takes it.
+fn shortened(mut why: String) -> String {
+    if why.len() > MAX_REFRESH_FAILURE_BYTES {
+        let mut ends = (0..=MAX_REFRESH_FAILURE_BYTES).rev();
+        why.truncate(ends.find(|at| why.is_char_boundary(*at)).unwrap_or(0));
+    }
+    why
+}
+
+async fn propose(consensus: &Consensus, renewal: BundleRenewal) -> Result<(), String> {
+    let request = consensus.new_request().map_err(|error| error.to_string())?;
+    let proposal = Proposal {
+        command: Command::RenewTrustBundle(renewal),
+        actor: Actor::Node(consensus.node()),
+        evidence: Evidence::Nothing,
+        authorised_at: consensus.view().revision(),
+        reason: "it was published".to_owned(),
+        request,
+        retried: false,
+        awaited: false,
+    };
+    match consensus.propose(proposal, PROPOSAL_WAIT).await {
+        Ok(outcome) => match outcome.verdict {
+            Ok(_) => Ok(()),
+            Err(rejection) => Err(rejection.to_string()),
+        },
+        Err(error) => Err(error.to_string()),
+    }
+}

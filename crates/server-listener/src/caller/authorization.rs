@@ -1,0 +1,231 @@
+//! The authorization of one request's caller, which is checked again for as long as the request
+//! lasts.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use chancery_authority::Evidence;
+use chancery_credential::SecretHash;
+use futures::Stream;
+use tokio::time::Sleep;
+use tokio_stream::wrappers::WatchStream;
+use tonic::Code;
+
+use super::{
+    bounds::QuotaKey,
+    callers::Shared,
+    certified::CertifiedCaller,
+    identity::Identity,
+    refusal::Refusal,
+    route::{Route, Shape},
+    rules::authorize,
+};
+
+/// The longest single sleep until an expiry: the wall clock may be set meanwhile.
+const LONGEST_SLEEP: Duration = Duration::from_secs(60);
+
+/// The value of `expires_at` when the registration does not expire.
+const NEVER: u64 = u64::MAX;
+
+/// An authorized caller, with what it was authorized by.
+pub(super) struct Authorization {
+    shared: Arc<Shared>,
+    route: &'static Route,
+    evidence: Evidence,
+    /// The certificate by which the caller stands for its registered key.
+    certified: Option<Arc<CertifiedCaller>>,
+    /// The hash of the secret of the run that the call is from.
+    run: Option<SecretHash>,
+    identity: Identity,
+    /// The key that its rejections are counted by.
+    quota_key: QuotaKey,
+    /// The generation of the registry at the last check.
+    generation: AtomicU64,
+    /// Seconds since the Unix epoch, or [`NEVER`].
+    expires_at: AtomicU64,
+}
+
+impl Authorization {
+    /// Authorizes the caller for the first time.
+    pub(super) fn begin(
+        shared: Arc<Shared>,
+        route: &'static Route,
+        evidence: Evidence,
+        certified: Option<Arc<CertifiedCaller>>,
+        run: Option<SecretHash>,
+        quota_key: QuotaKey,
+    ) -> Result<Self, Refusal> {
+        // Read before the look-up, so that a change between the two is noticed.
+        let generation = shared.registry.standing_generation();
+        let by = certified.as_deref();
+        let authorized = authorize(route, &evidence, by, &*shared.registry, shared.now())?;
+        if !route.begins_run() {
+            authorized.check_run(run)?;
+        }
+        let authorization = Self {
+            shared,
+            route,
+            evidence,
+            certified,
+            run,
+            identity: authorized.identity,
+            quota_key,
+            generation: AtomicU64::new(generation),
+            expires_at: AtomicU64::new(authorized.expires_at.unwrap_or(NEVER)),
+        };
+        authorization.refuse_if_draining()?;
+        Ok(authorization)
+    }
+
+    pub(super) const fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    pub(super) fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// Refuses the request of a caller that had too many rejections just now. A route that asks for
+    /// no proof is always served, and so is one whose request may prove another caller than the connection does.
+    pub(super) fn check_rejections(&self) -> Result<(), Refusal> {
+        if self.route.asks_for_no_proof() || self.route.shape == Shape::Form {
+            return Ok(());
+        }
+        self.shared.rejections.check(&self.quota_key)
+    }
+
+    /// Counts an answer, if it is a rejection that is the caller's fault.
+    pub(super) fn count(&self, code: Code) {
+        self.shared.rejections.count(&self.quota_key, code);
+    }
+
+    /// Checks the authorization again. That is cheap while no principal has lost its
+    /// authorization.
+    pub(super) fn check(&self) -> Result<(), Refusal> {
+        self.refuse_if_draining()?;
+        if self.route.who.is_anyone() {
+            return Ok(());
+        }
+        let generation = self.shared.registry.standing_generation();
+        let expires_at = self.expires_at.load(Ordering::Relaxed);
+        let unchanged = generation == self.generation.load(Ordering::Relaxed);
+        if unchanged && (expires_at == NEVER || self.shared.now() < expires_at) {
+            return Ok(());
+        }
+        let authorized = authorize(
+            self.route,
+            &self.evidence,
+            self.certified.as_deref(),
+            &*self.shared.registry,
+            self.shared.now(),
+        )?;
+        if !self.route.begins_run() {
+            authorized.check_run(self.run)?;
+        }
+        if !authorized.identity.is_same_principal(&self.identity) {
+            return Err(self.key_moved(&authorized.identity));
+        }
+        self.expires_at
+            .store(authorized.expires_at.unwrap_or(NEVER), Ordering::Relaxed);
+        self.generation.store(generation, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// A stopping node ends its streams, so that their clients go to another node while there
+    /// is time; single requests finish.
+    fn refuse_if_draining(&self) -> Result<(), Refusal> {
+        if !matches!(self.route.shape, Shape::Streaming | Shape::Batches)
+            || !self.shared.is_draining()
+        {
+            return Ok(());
+        }
+        Err(Refusal::new(
+            Code::Unavailable,
+            "DRAINING",
+            "this node is stopping",
+            "open the stream at another node, and send what was not answered there",
+        ))
+    }
+
+    fn key_moved(&self, other: &Identity) -> Refusal {
+        Refusal::new(
+            Code::PermissionDenied,
+            "KEY_MOVED",
+            format!(
+                "the key of this stream is no longer that of {}, it is that of {other}",
+                self.identity
+            ),
+            "open the stream again",
+        )
+    }
+
+    fn until_expiry(&self) -> Option<Duration> {
+        match self.expires_at.load(Ordering::Relaxed) {
+            NEVER => None,
+            at => {
+                Some(Duration::from_secs(at.saturating_sub(self.shared.now())).min(LONGEST_SLEEP))
+            }
+        }
+    }
+}
+
+/// Wakes a stream when its caller may have lost its authorization.
+pub(super) struct Revalidator {
+    authorization: Arc<Authorization>,
+    changes: WatchStream<()>,
+    expiry: Option<Pin<Box<Sleep>>>,
+}
+
+impl Revalidator {
+    pub(super) fn new(authorization: Arc<Authorization>) -> Self {
+        let changes = WatchStream::from_changes(authorization.shared.revalidations());
+        let expiry = authorization
+            .until_expiry()
+            .map(|after| Box::pin(tokio::time::sleep(after)));
+        Self {
+            authorization,
+            changes,
+            expiry,
+        }
+    }
+
+    /// Ready with the refusal once the caller is no longer authorized. Otherwise the task is
+    /// woken when the authorization has to be checked again.
+    pub(super) fn poll_refusal(&mut self, cx: &mut Context<'_>) -> Poll<Refusal> {
+        loop {
+            if let Err(refusal) = self.authorization.check() {
+                return Poll::Ready(refusal);
+            }
+            // The wake-ups are registered after the check that they are to repeat, or a change
+            // between the two would be missed.
+            let is_woken = self.poll_changes(cx) | self.poll_expiry(cx);
+            if !is_woken {
+                return Poll::Pending;
+            }
+        }
+    }
+
+    fn poll_changes(&mut self, cx: &mut Context<'_>) -> bool {
+        matches!(
+            Pin::new(&mut self.changes).poll_next(cx),
+            Poll::Ready(Some(()))
+        )
+    }
+
+    fn poll_expiry(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some(sleep) = &mut self.expiry else {
+            return false;
+        };
+        if sleep.as_mut().poll(cx).is_pending() {
+            return false;
+        }
+        self.expiry = self
+            .authorization
+            .until_expiry()
+            .map(|after| Box::pin(tokio::time::sleep(after.max(Duration::from_millis(50)))));
+        true
+    }
+}

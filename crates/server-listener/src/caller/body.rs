@@ -1,0 +1,178 @@
+//! The bodies of a request and of its answer. The caller's authorization is checked at every
+//! frame.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use tonic::Status;
+use tonic::body::Body;
+use tracing::Span;
+
+use super::{
+    authorization::{Authorization, Revalidator},
+    bounds::QuotaSlots,
+    refusal::Refusal,
+};
+
+type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
+
+/// When the caller's authorization is checked.
+enum Guard {
+    /// For a single request: at each frame.
+    Frames(Arc<Authorization>),
+    /// For a stream: at each frame, and also while no frame comes.
+    Always(Revalidator),
+}
+
+impl Guard {
+    fn poll_refusal(&mut self, cx: &mut Context<'_>) -> Poll<Refusal> {
+        match self {
+            Self::Always(revalidator) => revalidator.poll_refusal(cx),
+            Self::Frames(authorization) => match authorization.check() {
+                Ok(()) => Poll::Pending,
+                Err(refusal) => Poll::Ready(refusal),
+            },
+        }
+    }
+}
+
+/// The body that a service reads. It fails with the refusal once the caller is no longer
+/// authorized, and the service never sees a later message.
+pub(super) struct CheckedRequestBody {
+    inner: Body,
+    guard: Guard,
+    has_ended: bool,
+}
+
+impl CheckedRequestBody {
+    pub(super) fn single(inner: Body, authorization: Arc<Authorization>) -> Body {
+        Body::new(Self {
+            inner,
+            guard: Guard::Frames(authorization),
+            has_ended: false,
+        })
+    }
+
+    pub(super) fn stream(inner: Body, authorization: Arc<Authorization>) -> Body {
+        Body::new(Self {
+            inner,
+            guard: Guard::Always(Revalidator::new(authorization)),
+            has_ended: false,
+        })
+    }
+}
+
+impl HttpBody for CheckedRequestBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        if let Poll::Ready(refusal) = self.guard.poll_refusal(cx) {
+            self.has_ended = true;
+            self.inner = Body::empty();
+            return Poll::Ready(Some(Err(refusal.into())));
+        }
+        Pin::new(&mut self.inner).poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.has_ended || self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.inner.size_hint()
+    }
+}
+
+/// The body that a client reads. It holds the request's slots until it ends. The body of a
+/// stream ends, with the refusal in its trailers, once the caller is no longer authorized: the
+/// service's own body is dropped, with everything that it has not sent yet.
+pub(super) struct CheckedResponseBody {
+    inner: Body,
+    revalidator: Option<Revalidator>,
+    slots: Option<QuotaSlots>,
+    span: Span,
+    has_ended: bool,
+}
+
+impl CheckedResponseBody {
+    pub(super) fn wrap(
+        inner: Body,
+        revalidator: Option<Revalidator>,
+        slots: QuotaSlots,
+        span: Span,
+    ) -> Body {
+        Body::new(Self {
+            inner,
+            revalidator,
+            slots: Some(slots),
+            span,
+            has_ended: false,
+        })
+    }
+
+    fn end(&mut self) {
+        self.has_ended = true;
+        self.inner = Body::empty();
+        self.revalidator = None;
+        self.slots = None;
+    }
+}
+
+impl HttpBody for CheckedResponseBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        let this = &mut *self;
+        if this.has_ended {
+            return Poll::Ready(None);
+        }
+        let span = this.span.clone();
+        let _entered = span.enter();
+        if let Some(revalidator) = &mut this.revalidator
+            && let Poll::Ready(refusal) = revalidator.poll_refusal(cx)
+        {
+            this.end();
+            super::layer::record(&refusal);
+            return Poll::Ready(Some(Ok(Frame::trailers(trailers(refusal)))));
+        }
+        let polled = Pin::new(&mut this.inner).poll_frame(cx);
+        match &polled {
+            Poll::Ready(None | Some(Err(_))) => this.end(),
+            Poll::Ready(Some(Ok(frame))) if frame.is_trailers() => this.end(),
+            _ => {}
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.has_ended || self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        // A stream may end early, so it promises no length.
+        match self.revalidator {
+            Some(_) => SizeHint::default(),
+            None => self.inner.size_hint(),
+        }
+    }
+}
+
+fn trailers(refusal: Refusal) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    let code = refusal.code;
+    if Status::from(refusal).add_header(&mut trailers).is_err() {
+        trailers.clear();
+        // The texts did not fit a header; the code always does.
+        drop(Status::new(code, "").add_header(&mut trailers));
+    }
+    trailers
+}

@@ -1,0 +1,344 @@
+//! Quotas: how many connections, requests and streams a caller may have at a time.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::fmt;
+use std::hash::BuildHasher;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use chancery_consensus::owned_as_one;
+use foldhash::quality::RandomState;
+use parking_lot::Mutex;
+use thiserror::Error;
+
+use super::identity::Identity;
+
+/// The quotas of the callers of a node. All keys of a principal count together, and so do
+/// replicas that share a key; an instance of an agent counts by itself. A stranger is a caller that proved no key, or a key that is not
+/// registered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Bounds {
+    /// Connections.
+    pub connections: Share,
+    /// Single requests in progress.
+    pub requests: Share,
+    /// Streams.
+    pub streams: Share,
+    /// Streams of large messages, each of which can buffer a message that has not arrived
+    /// completely.
+    pub batches: Share,
+    /// Single requests for a page of a list, each of which can buffer a page that its client
+    /// does not read. They count here and not among the requests.
+    pub pages: Share,
+    /// Rejections per second that are the caller's own fault, those of a stream's messages
+    /// included. A caller that has used them up is rejected until the next one is due.
+    pub rejections: Share,
+}
+
+/// The quota of one resource.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Share {
+    /// For one principal.
+    pub principal: u32,
+    /// For all strangers at one address together (of IPv6, in one /64).
+    pub address: u32,
+    /// For all strangers together.
+    pub strangers: u32,
+}
+
+impl Default for Bounds {
+    fn default() -> Self {
+        Self {
+            connections: Share {
+                principal: 256,
+                address: 256,
+                strangers: 2048,
+            },
+            requests: Share {
+                principal: 512,
+                address: 128,
+                strangers: 1024,
+            },
+            streams: Share {
+                principal: 256,
+                address: 32,
+                strangers: 512,
+            },
+            batches: Share {
+                principal: 16,
+                address: 4,
+                strangers: 64,
+            },
+            pages: Share {
+                principal: 16,
+                address: 4,
+                strangers: 64,
+            },
+            rejections: Share {
+                principal: 200,
+                address: 200,
+                strangers: 2048,
+            },
+        }
+    }
+}
+
+/// A caller has used up its quota.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("the quota of {holder} on this node is used up: {bound}")]
+pub struct QuotaExceeded {
+    pub holder: QuotaKey,
+    pub bound: u32,
+}
+
+/// The caller or callers that a quota is counted for.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum QuotaKey {
+    UnknownKeys,
+    Address(IpAddr),
+    Agent(chancery_credential::SpiffeId),
+    Instance(chancery_credential::InstanceNumber),
+    Operator(chancery_credential::PrincipalName),
+    Service(chancery_credential::PrincipalName),
+}
+
+impl QuotaKey {
+    pub fn of(identity: &Identity) -> Self {
+        match identity {
+            Identity::Anyone => Self::UnknownKeys,
+            Identity::Agent { id, .. } => Self::Agent(id.clone()),
+            Identity::Operator { name, .. } => Self::Operator(name.clone()),
+            Identity::Service { name } => Self::Service(name.clone()),
+        }
+    }
+
+    /// The key that connections and requests are counted by. An agent may have thousands of
+    /// instances, so each has a quota of its own. Processor time they share.
+    pub(crate) fn of_process(identity: &Identity) -> Self {
+        match identity {
+            Identity::Agent {
+                instance: Some(number),
+                ..
+            } => Self::Instance(*number),
+            _ => Self::of(identity),
+        }
+    }
+
+    pub fn at(address: IpAddr) -> Self {
+        Self::Address(owned_as_one(address))
+    }
+}
+
+impl fmt::Display for QuotaKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::UnknownKeys => f.write_str("strangers"),
+            Self::Address(address) => write!(f, "strangers at {address}"),
+            Self::Agent(id) => write!(f, "agent:{id}"),
+            Self::Instance(number) => write!(f, "instance {number}"),
+            Self::Operator(name) => write!(f, "operator:{name}"),
+            Self::Service(name) => write!(f, "service:{name}"),
+        }
+    }
+}
+
+/// Counts the slots that each caller holds. Only callers that hold a slot have an entry, so the
+/// quotas bound its size.
+pub struct Tally {
+    shards: Box<[Mutex<HashMap<QuotaKey, u32, RandomState>>]>,
+    /// Seeded differently from the tables, or the keys of one shard would collide in its table.
+    sharding: RandomState,
+    /// How many slots are held, and by how many.
+    held: AtomicU32,
+    holders: AtomicU32,
+}
+
+const SHARDS: u64 = 16;
+/// Of many ordinary callers none has so little, however busy they are.
+const FAR_LESS: u64 = 64;
+
+impl Tally {
+    pub fn new() -> Arc<Self> {
+        Arc::new(Self {
+            shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
+            sharding: RandomState::default(),
+            held: AtomicU32::new(0),
+            holders: AtomicU32::new(0),
+        })
+    }
+
+    /// Takes a slot for `holder`, unless it has `bound` slots already.
+    pub fn take(
+        self: &Arc<Self>,
+        holder: QuotaKey,
+        bound: u32,
+    ) -> Result<QuotaSlot, QuotaExceeded> {
+        let Some(shard) = self.shard(&holder) else {
+            return Err(QuotaExceeded { holder, bound });
+        };
+        let mut counts = shard.lock();
+        let count = counts.entry(holder.clone()).or_insert(0);
+        if *count >= bound {
+            if *count == 0 {
+                counts.remove(&holder);
+            }
+            return Err(QuotaExceeded { holder, bound });
+        }
+        *count += 1;
+        self.held.fetch_add(1, Ordering::Relaxed);
+        if *count == 1 {
+            self.holders.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(QuotaSlot {
+            tally: self.clone(),
+            holder,
+        })
+    }
+
+    /// Takes a slot for `principal`. Without a principal the caller is a stranger at `address`,
+    /// and takes one slot of its address and one of all strangers.
+    pub(super) fn take_within(
+        self: &Arc<Self>,
+        share: Share,
+        principal: Option<QuotaKey>,
+        address: IpAddr,
+    ) -> Result<QuotaSlots, QuotaExceeded> {
+        if let Some(principal) = principal {
+            return Ok((self.take(principal, share.principal)?, None));
+        }
+        let of_address = self.take(QuotaKey::at(address), share.address)?;
+        let of_all = self.take(QuotaKey::UnknownKeys, share.strangers)?;
+        Ok((of_address, Some(of_all)))
+    }
+
+    /// Whether `holder` would have far less than the average with another slot, as beside a flood.
+    pub(super) fn has_few(&self, holder: &QuotaKey) -> bool {
+        let shard = self.shard(holder).map(|shard| shard.lock());
+        let count = shard.and_then(|counts| counts.get(holder).copied());
+        let with_another = u64::from(count.unwrap_or(0)) + 1;
+        let holders = u64::from(self.holders.load(Ordering::Relaxed));
+        with_another * holders * FAR_LESS < u64::from(self.held.load(Ordering::Relaxed))
+    }
+
+    fn shard(&self, holder: &QuotaKey) -> Option<&Mutex<HashMap<QuotaKey, u32, RandomState>>> {
+        let index = self.sharding.hash_one(holder) % SHARDS;
+        self.shards.get(usize::try_from(index).unwrap_or(0))
+    }
+
+    fn release(&self, holder: &QuotaKey) {
+        let Some(shard) = self.shard(holder) else {
+            return;
+        };
+        if let Entry::Occupied(mut entry) = shard.lock().entry(holder.clone()) {
+            match entry.get().checked_sub(1) {
+                Some(left @ 1..) => *entry.get_mut() = left,
+                _ => {
+                    entry.remove();
+                    self.holders.fetch_sub(1, Ordering::Relaxed);
+                }
+            }
+            self.held.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// The slots of one request, stream or connection: two for a stranger, else one.
+pub(super) type QuotaSlots = (QuotaSlot, Option<QuotaSlot>);
+
+/// A slot that a request, stream or connection holds; dropping it frees the slot.
+#[must_use]
+pub struct QuotaSlot {
+    tally: Arc<Tally>,
+    holder: QuotaKey,
+}
+
+impl Drop for QuotaSlot {
+    fn drop(&mut self) {
+        self.tally.release(&self.holder);
+    }
+}
+
+impl fmt::Debug for QuotaSlot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Place").field(&self.holder).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn agent(name: &str) -> QuotaKey {
+        QuotaKey::of(&Identity::Agent {
+            id: format!("spiffe://example.org/{name}").parse().unwrap(),
+            instance: None,
+        })
+    }
+
+    #[test]
+    fn each_holder_has_its_own_places_and_gets_them_back() {
+        let tally = Tally::new();
+        let first = tally.take(agent("a"), 2).unwrap();
+        let second = tally.take(agent("a"), 2).unwrap();
+        assert!(tally.take(agent("a"), 2).is_err());
+        let other = tally.take(agent("b"), 2).unwrap();
+        drop(first);
+        let third = tally.take(agent("a"), 2).unwrap();
+        drop((second, third, other));
+        assert!(tally.shards.iter().all(|shard| shard.lock().is_empty()));
+    }
+
+    #[test]
+    fn an_address_that_is_full_takes_nothing_of_all_strangers() {
+        let share = Share {
+            principal: 1,
+            address: 1,
+            strangers: 2,
+        };
+        let tally = Tally::new();
+        let take = |last: u8| tally.take_within(share, None, [192, 0, 2, last].into());
+        let first = take(1).unwrap();
+        assert_eq!(
+            take(1).unwrap_err().to_string(),
+            "the quota of strangers at 192.0.2.1 on this node is used up: 1"
+        );
+        let _second = take(2).unwrap();
+        assert_eq!(take(3).unwrap_err().holder, QuotaKey::UnknownKeys);
+        let registered = tally.take_within(share, Some(agent("a")), [192, 0, 2, 1].into());
+        assert!(registered.is_ok());
+        drop(first);
+        assert!(take(3).is_ok());
+    }
+
+    #[test]
+    fn who_has_one_request_beside_a_flood_has_few() {
+        let tally = Tally::new();
+        let flood: Vec<_> = (0..100).map(|_| tally.take(agent("a"), 100)).collect();
+        assert!(tally.has_few(&agent("b")) && !tally.has_few(&agent("a")));
+        drop(flood);
+        // Of many callers with one request each nobody has few.
+        let crowd = (0..100).map(|number| tally.take(agent(&format!("c-{number}")), 1));
+        let crowd: Vec<_> = crowd.collect();
+        assert!(!tally.has_few(&agent("b")) && !tally.has_few(&agent("c-1")));
+        drop(crowd);
+        assert_eq!(tally.held.load(Ordering::Relaxed), 0);
+        assert_eq!(tally.holders.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn no_places_leave_no_entry() {
+        let tally = Tally::new();
+        assert!(tally.take(QuotaKey::UnknownKeys, 0).is_err());
+        assert!(tally.shards.iter().all(|shard| shard.lock().is_empty()));
+    }
+
+    #[test]
+    fn an_ipv6_network_is_one_address() {
+        let at = |text: &str| QuotaKey::at(text.parse().unwrap());
+        assert_eq!(at("2001:db8::1"), at("2001:db8::ffff:1"));
+        assert_ne!(at("2001:db8::1"), at("2001:db8:0:1::1"));
+        assert_eq!(at("::ffff:192.0.2.1"), at("192.0.2.1"));
+    }
+}

@@ -1,0 +1,285 @@
+//! The state that the caller layer and the listener share.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chancery_authority::Evidence;
+use chancery_consensus::{Place as EvictingSlot, Places as EvictingSlots};
+use chancery_credential::KeyThumbprint;
+use chancery_revocation::Clock;
+use chancery_wire::reasons;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tonic::Code;
+
+use super::{
+    Connection,
+    bounds::{Bounds, QuotaExceeded, QuotaKey, QuotaSlots, Tally},
+    identity::Identity,
+    layer::CallerLayer,
+    refusal::Refusal,
+    registry::Registry,
+    rejections::Rejections,
+    request_id::RequestIds,
+    route::{Route, Shape},
+    shedding::Shedding,
+};
+
+/// Extra connections for urgent requests, of operators that have used up their quota of
+/// connections: of one operator, and of all. One more closes the oldest, so that an operator
+/// can always connect.
+const URGENT_ONLY_OF_ONE: usize = 8;
+const URGENT_ONLY: usize = 256;
+
+/// The registry, the quotas, and the signal for open streams to check their authorization
+/// again. Cheap to clone; all clones share one state.
+#[derive(Clone)]
+pub struct Callers(Arc<Shared>);
+
+pub(super) struct Shared {
+    pub registry: Arc<dyn Registry>,
+    pub(super) request_ids: RequestIds,
+    clock: Arc<dyn Clock + Send + Sync>,
+    bounds: Bounds,
+    connections: Arc<Tally>,
+    urgent_connections: Arc<EvictingSlots<QuotaKey>>,
+    requests: Arc<Tally>,
+    urgent: Arc<Tally>,
+    streams: Arc<Tally>,
+    batches: Arc<Tally>,
+    pages: Arc<Tally>,
+    forms: Arc<Tally>,
+    pub shedding: Arc<Shedding>,
+    pub(super) rejections: Rejections,
+    revalidate: watch::Sender<()>,
+    draining: AtomicBool,
+}
+
+/// An admitted connection, with its slots.
+#[derive(Debug)]
+#[must_use]
+pub struct Admitted {
+    /// Whether it proved no key, or a key that was not registered then.
+    pub stranger: bool,
+    slots: ConnectionSlots,
+}
+
+#[derive(Debug)]
+enum ConnectionSlots {
+    WithinQuota(Mutex<QuotaSlots>),
+    UrgentOnly(EvictingSlot<QuotaKey>),
+}
+
+impl Admitted {
+    /// Whether it is beyond its operator's quota, and so only carries urgent requests.
+    #[must_use]
+    pub const fn is_urgent_only(&self) -> bool {
+        matches!(self.slots, ConnectionSlots::UrgentOnly(_))
+    }
+
+    /// Resolves when its slot is needed for another connection.
+    pub async fn given_up(&self) {
+        match &self.slots {
+            ConnectionSlots::WithinQuota(_) => std::future::pending().await,
+            ConnectionSlots::UrgentOnly(slot) => slot.given_up().await,
+        }
+    }
+}
+
+impl Callers {
+    /// `process` is a number that no other process has; the request ids that this one makes
+    /// begin with it.
+    #[must_use]
+    pub fn new(
+        registry: Arc<dyn Registry>,
+        clock: Arc<dyn Clock + Send + Sync>,
+        bounds: Bounds,
+        process: u64,
+    ) -> Self {
+        Self(Arc::new(Shared {
+            registry,
+            request_ids: RequestIds::new(process),
+            rejections: Rejections::new(bounds.rejections, clock.clone()),
+            clock,
+            bounds,
+            connections: Tally::new(),
+            urgent_connections: EvictingSlots::within(URGENT_ONLY, URGENT_ONLY_OF_ONE),
+            requests: Tally::new(),
+            urgent: Tally::new(),
+            streams: Tally::new(),
+            batches: Tally::new(),
+            pages: Tally::new(),
+            forms: Tally::new(),
+            shedding: Arc::default(),
+            revalidate: watch::Sender::new(()),
+            draining: AtomicBool::new(false),
+        }))
+    }
+
+    /// The layer to put around every service.
+    #[must_use]
+    pub fn layer(&self) -> CallerLayer {
+        CallerLayer::new(self.0.clone())
+    }
+
+    /// Makes every open stream check its authorization again. To be called after the registry
+    /// has published a change by which a principal lost its authorization; calling it too often
+    /// does no harm.
+    pub fn standing_changed(&self) {
+        self.0.revalidate.send_replace(());
+    }
+
+    /// Ends every stream, and lets none begin: the node is stopping.
+    pub fn drain(&self) {
+        self.0.draining.store(true, Ordering::Release);
+        self.0.revalidate.send_replace(());
+    }
+
+    /// How much of the load this node takes.
+    pub fn shedding(&self) -> Arc<Shedding> {
+        self.0.shedding.clone()
+    }
+
+    pub fn registry(&self) -> &dyn Registry {
+        &*self.0.registry
+    }
+
+    /// Admits a connection whose handshake has proved `proved`. An operator is always admitted:
+    /// whatever its other connections do, it can suspend and revoke.
+    ///
+    /// # Errors
+    ///
+    /// When the caller has used up its quota of connections.
+    pub fn admit(
+        &self,
+        proved: Option<KeyThumbprint>,
+        address: IpAddr,
+    ) -> Result<Admitted, QuotaExceeded> {
+        let principal = self.0.principal(proved);
+        let stranger = principal.is_none();
+        let share = self.0.bounds.connections;
+        let shared = (self.0.connections).take_within(share, principal.clone(), address);
+        let slots = match (shared, principal) {
+            (Ok(slots), _) => ConnectionSlots::WithinQuota(Mutex::new(slots)),
+            (Err(_), Some(operator @ QuotaKey::Operator(_))) => {
+                ConnectionSlots::UrgentOnly(self.0.urgent_connections.take(operator))
+            }
+            (Err(exceeded), _) => return Err(exceeded),
+        };
+        Ok(Admitted { stranger, slots })
+    }
+
+    /// Counts a connection that was admitted as a stranger's for the principal that its key belongs
+    /// to by now: a process enrols on the connection that it goes on using. While that principal's
+    /// quota is used up, the connection still counts as a stranger's.
+    pub fn recount(&self, admitted: &Admitted, key: Option<KeyThumbprint>) {
+        let (true, ConnectionSlots::WithinQuota(slots)) = (admitted.stranger, &admitted.slots)
+        else {
+            return;
+        };
+        let mut slots = slots.lock();
+        let (_, of_strangers) = &*slots;
+        if of_strangers.is_none() {
+            return;
+        }
+        if let Some(principal) = self.0.principal(key) {
+            let bound = self.0.bounds.connections.principal;
+            if let Ok(slot) = self.0.connections.take(principal, bound) {
+                *slots = (slot, None);
+            }
+        }
+    }
+}
+
+impl Shared {
+    /// Seconds since the Unix epoch.
+    pub(super) fn now(&self) -> u64 {
+        self.clock.now().wall
+    }
+
+    /// Changes when open streams have to check their authorization again.
+    pub(super) fn revalidations(&self) -> watch::Receiver<()> {
+        self.revalidate.subscribe()
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        self.draining.load(Ordering::Acquire)
+    }
+
+    /// The key that the rejections of a caller are counted by: the principal whose key was
+    /// proved, or else the strangers of the address.
+    pub(super) fn quota_key(&self, connection: &Connection) -> QuotaKey {
+        let principal = self.principal(connection.account());
+        principal.unwrap_or_else(|| QuotaKey::at(connection.remote.ip()))
+    }
+
+    /// The principal that a key belongs to.
+    fn principal(&self, key: Option<KeyThumbprint>) -> Option<QuotaKey> {
+        let evidence = Evidence::RegisteredKey(key?);
+        let known = self.registry.look_up(&evidence)?;
+        Some(QuotaKey::of_process(&known.identity))
+    }
+
+    /// Whether the caller has far fewer requests in progress than the others, this one included.
+    pub(super) fn has_few_requests(&self, connection: &Connection) -> bool {
+        self.requests.has_few(&self.quota_key(connection))
+    }
+
+    /// Refuses a request that is not urgent on a connection beyond its operator's quota.
+    pub(super) fn check_urgent_only(
+        &self,
+        connection: &Connection,
+        route: &Route,
+    ) -> Result<(), Refusal> {
+        if !connection.urgent_only || route.shape == Shape::Urgent || route.who.is_anyone() {
+            return Ok(());
+        }
+        let caller = self.quota_key(connection);
+        let bound = self.bounds.connections.principal;
+        Err(Refusal::new(
+            Code::Unavailable,
+            "TOO_MANY_CONNECTIONS",
+            format!(
+                "{caller} has {bound} connections open to this node, the most that it allows; any \
+                 further one carries only urgent requests, such as suspending and revoking"
+            ),
+            "close those that are not used, or share one among many calls; or use another node",
+        ))
+    }
+
+    /// Takes the slots of a request of `identity`. A request to a route that is open to anyone
+    /// counts for the principal that sends it, if there is one, so that principals do not
+    /// compete with strangers.
+    pub(super) fn take_slots(
+        &self,
+        identity: &Identity,
+        connection: &Connection,
+        shape: Shape,
+    ) -> Result<QuotaSlots, Refusal> {
+        let (tally, share, what) = match shape {
+            Shape::Streaming => (&self.streams, self.bounds.streams, "streams"),
+            Shape::Batches => (&self.batches, self.bounds.batches, "streams of batches"),
+            Shape::Pages | Shape::HttpPages => (&self.pages, self.bounds.pages, "pages of lists"),
+            Shape::Unary | Shape::Http => (&self.requests, self.bounds.requests, "requests"),
+            Shape::Form => (&self.forms, self.bounds.requests, "forms"),
+            Shape::Urgent => (&self.urgent, self.bounds.requests, "urgent requests"),
+        };
+        let principal = match identity {
+            Identity::Anyone => self.principal(connection.account()),
+            known => Some(QuotaKey::of_process(known)),
+        };
+        tally
+            .take_within(share, principal, connection.remote.ip())
+            .map_err(|QuotaExceeded { holder, bound }| {
+                Refusal::new(
+                    Code::ResourceExhausted,
+                    reasons::TOO_MANY_IN_FLIGHT,
+                    format!(
+                        "{bound} {what} of {holder} are in progress on this node, the most that it allows"
+                    ),
+                    "wait for answers before sending more, or use another node",
+                )
+            })
+    }
+}

@@ -1,0 +1,471 @@
+//! The layer that authorizes the caller of every request.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use chancery_authority::{Evidence, NoStanding};
+use chancery_credential::SecretHash;
+use chancery_machine::SystemClock;
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
+use tonic::body::Body;
+use tonic::{Code, Status};
+use tower::{Layer, Service, ServiceExt};
+use tracing::{Instrument, Span, debug, field, info_span};
+
+use super::{
+    Connection,
+    authorization::{Authorization, Revalidator},
+    body::{CheckedRequestBody, CheckedResponseBody},
+    bounds::{QuotaKey, QuotaSlots},
+    callers::Shared,
+    deadline,
+    durations::record_duration,
+    http_refusal::http_refusal,
+    identity::{Caller, Identity},
+    previous_attempts,
+    refusal::Refusal,
+    request_id::REQUEST_ID,
+    route::{Route, Shape, route_of},
+    rules::{KEY_COPIED, certificate_proves_nothing, registry_is_stale},
+    trace::trace_id,
+};
+use super::{oauth_paths, oauth_refusal};
+use crate::spans::{RequestSpan, note_caller};
+use chancery_wire::headers::RUN_PRODUCT;
+
+/// Puts [`CallerService`] around a service.
+#[derive(Clone)]
+pub struct CallerLayer(Arc<Shared>);
+
+impl CallerLayer {
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        Self(shared)
+    }
+}
+
+impl<S> Layer<S> for CallerLayer {
+    type Service = CallerService<S>;
+
+    fn layer(&self, inner: S) -> Self::Service {
+        CallerService {
+            shared: self.0.clone(),
+            inner,
+        }
+    }
+}
+
+/// Lets a request through to `inner` only if its caller may make it, with a
+/// [`Caller`] in its extensions.
+#[derive(Clone)]
+pub struct CallerService<S> {
+    shared: Arc<Shared>,
+    inner: S,
+}
+
+impl<S> Service<Request<Body>> for CallerService<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
+        + Clone
+        + Send
+        + 'static,
+    S::Future: Send,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+
+    fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        // `oneshot` waits until the clone that serves a request is ready.
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let id = self.shared.request_ids.get_or_make(request.headers());
+        let route = route(&request);
+        let known = route.as_ref().ok().copied();
+        let connection = request.extensions().get::<Connection>();
+        let traced =
+            known.and_then(|it| RequestSpan::begin(it, request.method(), request.headers()));
+        let trace = trace_id(request.headers());
+        let span = info_span!(
+            "request",
+            id = &*id,
+            trace,
+            method = known.map(|route| route.path),
+            remote = connection.map(|connection| field::display(connection.remote)),
+            caller = field::Empty,
+        );
+        if let (None, Some(traced)) = (trace, &traced) {
+            span.record("trace", field::display(traced.trace_id()));
+        }
+        let began = SystemClock::boot();
+        let (shared, inner, within) = (self.shared.clone(), self.inner.clone(), span.clone());
+        let answer = async move {
+            let mut response = serve(shared, inner, route, request, id.clone(), within).await;
+            // The requests of a stream are timed by its service.
+            if let Some(route) = known.filter(|route| !route.shape.is_stream()) {
+                record_duration(
+                    route.path,
+                    SystemClock::boot().since(began).unwrap_or_default(),
+                    1,
+                );
+            }
+            if let Ok(mut id) = HeaderValue::from_str(&id) {
+                // Keeps it out of the connection's table of headers (RFC 7541 §6.2.3), where each
+                // new id would displace the headers that all answers share.
+                id.set_sensitive(true);
+                response.headers_mut().insert(REQUEST_ID, id);
+            }
+            Ok(response)
+        };
+        match traced {
+            None => Box::pin(answer.instrument(span)),
+            Some(traced) => Box::pin(traced.serve(answer.instrument(span))),
+        }
+    }
+}
+
+async fn serve<S>(
+    shared: Arc<Shared>,
+    inner: S,
+    route: Result<&'static Route, Unroutable>,
+    request: Request<Body>,
+    id: Arc<str>,
+    span: Span,
+) -> Response<Body>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Send,
+{
+    let route = match route {
+        Ok(route) => route,
+        Err(Unroutable::Refused(refusal)) => return answer(Shape::Unary, refusal),
+        Err(Unroutable::Plain(status)) => return plain(status),
+    };
+    // A caller of HTTP/1.1 waits for each answer before it asks again on that connection.
+    if request.version() == Version::HTTP_2
+        && let Err(refusal) = shared.shedding.check(route, || {
+            let connection = request.extensions().get::<Connection>();
+            connection.is_some_and(|connection| shared.has_few_requests(connection))
+        })
+    {
+        return answer(route.shape, refusal);
+    }
+    let request = oauth_paths::rooted(route, request);
+    let connection = request.extensions().get::<Connection>().cloned();
+    let limit = deadline::time_limit(request.headers());
+    let admitted = match admit(shared.clone(), route, request, id, limit, &span).await {
+        Ok(admitted) => admitted,
+        Err(mut refusal) => {
+            if let Some(quota_key) = connection.map(|connection| shared.quota_key(&connection)) {
+                let rejections = &shared.rejections;
+                refusal = Box::pin(rejections.delay(&quota_key, limit, refusal)).await;
+            }
+            return answer(route.shape, refusal);
+        }
+    };
+    let AdmittedRequest {
+        request,
+        authorization,
+        slots,
+    } = admitted;
+    let for_body = authorization.clone();
+    let outcome = match route.shape {
+        Shape::Streaming | Shape::Batches => Box::pin(stream(inner, request, for_body)).await,
+        Shape::Unary
+        | Shape::Urgent
+        | Shape::Pages
+        | Shape::Http
+        | Shape::HttpPages
+        | Shape::Form => single(inner, request, for_body, limit).await,
+    };
+    match outcome {
+        Ok((response, revalidator)) => {
+            if route.shape != Shape::Form {
+                authorization.count(code_of(&response));
+            }
+            // Only the body of a stream still does work that could be logged.
+            let span = if route.shape.is_stream() {
+                span
+            } else {
+                Span::none()
+            };
+            response.map(|body| CheckedResponseBody::wrap(body, revalidator, slots, span))
+        }
+        Err(refusal) => answer(route.shape, refusal),
+    }
+}
+
+/// Authorizes the caller. A caller that this node would refuse may have been registered,
+/// resumed or given a role a moment ago, through another node. Such a refusal is final, so it
+/// is sent only by a registry that holds everything that was acknowledged before the request
+/// came. A request that waits for that takes a slot.
+pub(super) async fn authorize(
+    shared: &Arc<Shared>,
+    route: &'static Route,
+    connection: &Connection,
+    run: Option<SecretHash>,
+    quota_key: &QuotaKey,
+) -> Result<Authorization, Refusal> {
+    let evidence = connection.evidence(route);
+    let certified = connection.certified_for(route);
+    let begin = |quota_key| {
+        Authorization::begin(
+            shared.clone(),
+            route,
+            evidence,
+            certified.cloned(),
+            run,
+            quota_key,
+        )
+    };
+    let begin = |quota_key| {
+        begin(quota_key).map_err(|refusal| match &connection.certified {
+            Some(certified) if refusal.reason == NoStanding::Unknown.code() => {
+                certificate_proves_nothing(route, certified)
+            }
+            _ => refusal,
+        })
+    };
+    let refusal = match begin(quota_key.clone()) {
+        Err(refusal) if evidence != Evidence::Nothing && depends_on_registry(&refusal) => refusal,
+        outcome => return outcome,
+    };
+    shared.rejections.check(quota_key)?;
+    let known = shared.registry.look_up(&evidence);
+    let identity = known.map_or(Identity::Anyone, |known| known.identity);
+    let _slots = shared.take_slots(&identity, connection, Shape::Unary)?;
+    if !shared.registry.catch_up().await {
+        return Err(registry_is_stale(&evidence));
+    }
+    debug!(
+        reason = refusal.reason,
+        "authorized again, after the registry has caught up"
+    );
+    // The key may be registered by now; the rejections then count for its owner.
+    begin(shared.quota_key(connection))
+}
+
+/// Whether the answer can be another one with a newer state of the registry.
+fn depends_on_registry(refusal: &Refusal) -> bool {
+    matches!(refusal.code, Code::PermissionDenied | Code::Unauthenticated)
+}
+
+/// A request whose caller was authorized, with its slots.
+struct AdmittedRequest {
+    request: Request<Body>,
+    authorization: Arc<Authorization>,
+    slots: QuotaSlots,
+}
+
+async fn admit(
+    shared: Arc<Shared>,
+    route: &'static Route,
+    mut request: Request<Body>,
+    id: Arc<str>,
+    limit: Duration,
+    span: &Span,
+) -> Result<AdmittedRequest, Refusal> {
+    let answer_by = SystemClock::boot().plus(limit);
+    let connection = request.extensions().get::<Connection>().cloned();
+    let connection = connection.ok_or_else(not_from_the_listener)?;
+    // Read before the look-up: the caller is authorized at this revision or a later one.
+    let authorised_at = shared.registry.revision();
+    shared.check_urgent_only(&connection, route)?;
+    let quota_key = shared.quota_key(&connection);
+    let run = run_of(request.headers());
+    let authorization = authorize(&shared, route, &connection, run, &quota_key)
+        .await
+        .map_err(|refusal| counted(&shared, route, &connection, refusal))?;
+    let authorization = Arc::new(authorization);
+    span.record("caller", field::display(authorization.identity()));
+    note_caller(authorization.identity());
+    authorization.check_rejections()?;
+    let retried = previous_attempts::any_in(request.headers());
+    let slots = shared.take_slots(authorization.identity(), &connection, route.shape)?;
+    request.extensions_mut().insert(Caller {
+        identity: authorization.identity().clone(),
+        evidence: connection.evidence(route),
+        certificate: connection.proved.map(|proved| proved.certificate),
+        certified: connection.certified_for(route).cloned(),
+        address: connection.remote.ip().to_canonical(),
+        authorised_at,
+        request_id: id,
+        retried,
+        answer_by,
+        authorization: authorization.clone(),
+    });
+    Ok(AdmittedRequest {
+        request,
+        authorization,
+        slots,
+    })
+}
+
+/// Reports a copied key, and one that is not registered.
+pub(super) fn reported(
+    shared: &Shared,
+    route: &Route,
+    connection: &Connection,
+    refusal: Refusal,
+) -> Refusal {
+    let address = connection.remote.ip().to_canonical();
+    let evidence = connection.evidence(route);
+    if refusal.reason == KEY_COPIED {
+        shared.registry.report_copy(&evidence, address);
+    } else if refusal.reason == NoStanding::Unknown.code()
+        && let Evidence::RegisteredKey(key) = evidence
+    {
+        shared.registry.report_unknown(key, address);
+    }
+    refusal
+}
+
+/// The same, and counts the refusal of the caller.
+fn counted(shared: &Shared, route: &Route, connection: &Connection, refusal: Refusal) -> Refusal {
+    let refusal = reported(shared, route, connection, refusal);
+    // The key may have been registered while the request waited.
+    let quota_key = shared.quota_key(connection);
+    shared.rejections.count(&quota_key, refusal.code);
+    shared.rejections.check(&quota_key).err().unwrap_or(refusal)
+}
+
+type Outcome = Result<(Response<Body>, Option<Revalidator>), Refusal>;
+
+async fn single<S>(
+    inner: S,
+    request: Request<Body>,
+    authorization: Arc<Authorization>,
+    limit: Duration,
+) -> Outcome
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+{
+    let request = request.map(|body| CheckedRequestBody::single(body, authorization));
+    match tokio::time::timeout(limit, inner.oneshot(request)).await {
+        Ok(Ok(response)) => Ok((response, None)),
+        Ok(Err(never)) => match never {},
+        Err(_) => Err(deadline::exceeded(limit)),
+    }
+}
+
+async fn stream<S>(inner: S, request: Request<Body>, authorization: Arc<Authorization>) -> Outcome
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+{
+    let mut revalidator = Revalidator::new(authorization.clone());
+    let request = request.map(|body| CheckedRequestBody::stream(body, authorization));
+    let response = tokio::select! {
+        biased;
+        refusal = std::future::poll_fn(|cx| revalidator.poll_refusal(cx)) => return Err(refusal),
+        response = inner.oneshot(request) => match response {
+            Ok(response) => response,
+            Err(never) => match never {},
+        },
+    };
+    Ok((response, Some(revalidator)))
+}
+
+/// The code by which an answer is counted. An answer of gRPC has it in its headers when there
+/// is no message; with messages it counts as `Ok`.
+pub fn code_of(response: &Response<Body>) -> Code {
+    match response.headers().get(Status::GRPC_STATUS) {
+        Some(code) => Code::from_bytes(code.as_bytes()),
+        None if response.status() == StatusCode::TOO_MANY_REQUESTS => Code::ResourceExhausted,
+        None if response.status().is_client_error() => Code::InvalidArgument,
+        None => Code::Ok,
+    }
+}
+
+/// The hash of the secret that the calls of a program's run carry, among the products in `user-agent`.
+pub(super) fn run_of(headers: &http::HeaderMap) -> Option<SecretHash> {
+    let products = headers.get(header::USER_AGENT)?.to_str().ok()?;
+    let mut products = products.split(' ');
+    let secret = products.find_map(|product| product.strip_prefix(RUN_PRODUCT))?;
+    Some(SecretHash::of_secret(secret))
+}
+
+/// Why a request has no route.
+enum Unroutable {
+    /// The request is gRPC, and so is the refusal.
+    Refused(Refusal),
+    /// The request is not gRPC, or not of the kind that its path needs: the answer is an HTTP
+    /// status.
+    Plain(StatusCode),
+}
+
+fn route(request: &Request<Body>) -> Result<&'static Route, Unroutable> {
+    let path = request.uri().path();
+    let is_grpc = is_grpc(request);
+    let Some(route) = route_of(path).or_else(|| oauth_paths::route_below(path)) else {
+        return Err(if is_grpc {
+            Unroutable::Refused(not_in_table(path))
+        } else {
+            Unroutable::Plain(StatusCode::NOT_FOUND)
+        });
+    };
+    if !route.takes(request.method()) {
+        return Err(Unroutable::Plain(StatusCode::METHOD_NOT_ALLOWED));
+    }
+    if !route.shape.is_http() {
+        if request.version() != Version::HTTP_2 {
+            return Err(Unroutable::Plain(StatusCode::HTTP_VERSION_NOT_SUPPORTED));
+        }
+        if !is_grpc {
+            return Err(Unroutable::Plain(StatusCode::UNSUPPORTED_MEDIA_TYPE));
+        }
+    }
+    Ok(route)
+}
+
+fn is_grpc(request: &Request<Body>) -> bool {
+    request
+        .headers()
+        .get(header::CONTENT_TYPE)
+        .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+pub(super) fn not_in_table(path: &str) -> Refusal {
+    Refusal::new(
+        Code::PermissionDenied,
+        "METHOD_NOT_IN_TABLE",
+        format!("this node has no method {path}"),
+        "check the name; if it is new, ask a node that has been upgraded",
+    )
+}
+
+fn not_from_the_listener() -> Refusal {
+    Refusal::new(
+        Code::Internal,
+        "CALLER_NOT_JUDGED",
+        "this node does not know where the request came from",
+        "report this as a defect of chancery; ask another node",
+    )
+}
+
+/// The answer that carries a refusal.
+fn answer(shape: Shape, refusal: Refusal) -> Response<Body> {
+    record(&refusal);
+    let status = Status::from(refusal);
+    match shape {
+        Shape::Http | Shape::HttpPages => http_refusal(&status),
+        Shape::Form => oauth_refusal::refusal(&status),
+        Shape::Unary | Shape::Urgent | Shape::Pages | Shape::Streaming | Shape::Batches => {
+            status.into_http()
+        }
+    }
+}
+
+fn plain(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = status;
+    response
+}
+
+/// Counts and logs a refusal of the layer.
+pub(super) fn record(refusal: &Refusal) {
+    metrics::counter!("chancery_requests_refused_total", "reason" => refusal.reason).increment(1);
+    debug!(reason = refusal.reason, "refused");
+}

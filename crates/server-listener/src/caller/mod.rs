@@ -1,0 +1,117 @@
+//! Which principal is calling, and whether it may: the one layer that every service is behind.
+//!
+//! A caller is identified by the key that its TLS handshake proved, looked up in the replicated
+//! registry. Whatever else the certificate or the request says about the caller is ignored, unless a
+//! node issued the certificate: then it stands for the registered key by which it was obtained.
+//!
+//! ```text
+//!  handshake ──CallerKey──► Registry ──Registration──► table of `chancery_authority` ──► service
+//!                              ▲                             ▲
+//!                              └── again for every message ──┘
+//! ```
+//!
+//! The look-up and the rules run on every request and on every message of a stream. A stream
+//! whose principal loses its authorization ends at once, even if no message comes.
+//!
+//! - [`Callers`]: the state that the layer and the listener share; makes the layer.
+//! - [`Caller`]: the caller of a request, for the service.
+//! - [`CertifiedCaller`]: an agent that calls with its certificate.
+//! - [`route`]: which method needs which operation.
+//! - [`refuse`]: makes every refusal.
+
+mod authorization;
+mod body;
+mod bounds;
+mod callers;
+mod certified;
+mod deadline;
+mod durations;
+#[cfg(any(test, fuzzing))]
+#[allow(
+    missing_docs,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing
+)]
+pub mod fuzz_targets;
+mod http_refusal;
+mod identity;
+mod layer;
+mod oauth_paths;
+pub mod oauth_refusal;
+mod of_open_route;
+mod previous_attempts;
+mod refusal;
+mod registry;
+mod rejections;
+mod request_id;
+pub mod route;
+mod rules;
+mod shedding;
+mod trace;
+
+use std::sync::Arc;
+
+use chancery_authority::Evidence;
+use chancery_credential::KeyThumbprint;
+
+pub use bounds::{Bounds, QuotaExceeded, QuotaSlot, Share};
+pub use bounds::{QuotaKey, Tally};
+pub use callers::{Admitted, Callers};
+pub use certified::CertifiedCaller;
+pub use durations::record_duration;
+pub use http_refusal::http_refusal;
+pub(crate) use http_refusal::http_status;
+pub use identity::{Caller, Identity};
+pub use layer::code_of;
+pub use layer::{CallerLayer, CallerService};
+pub use refusal::reason_of;
+pub use refusal::{DOMAIN, Refusal, refuse};
+pub use registry::{Registration, Registry, copied_key_reason};
+pub use request_id::REQUEST_ID;
+pub use shedding::Shedding;
+
+/// What the listener knows about a connection. It puts this into the extensions of every
+/// request.
+#[derive(Debug, Clone)]
+pub struct Connection {
+    /// The address of the client, for the log and for the quotas of strangers.
+    pub remote: std::net::SocketAddr,
+    /// The key that the handshake proved; `None` without a client certificate.
+    pub proved: Option<crate::tls::CallerKey>,
+    /// The agent that its certificate proves, if a node issued that.
+    pub certified: Option<Arc<CertifiedCaller>>,
+    /// The registered key that one request proves by what it contains. It counts before what the connection
+    /// proves.
+    pub asserted: Option<KeyThumbprint>,
+    /// Whether it is beyond its operator's quota: see [`Admitted::is_urgent_only`].
+    pub urgent_only: bool,
+}
+
+impl Connection {
+    /// The certificate of an agent that a caller on this connection may use for `route`.
+    #[must_use]
+    pub fn certified_for(&self, route: &route::Route) -> Option<&Arc<CertifiedCaller>> {
+        let certified = self.certified.as_ref().filter(|_| self.asserted.is_none());
+        certified.filter(|it| it.not_in_force.is_none() && route.takes_certificates())
+    }
+
+    /// How a caller on this connection proves its identity for `route`.
+    #[must_use]
+    pub fn evidence(&self, route: &route::Route) -> Evidence {
+        let certified = self.certified_for(route).map(|certified| certified.key);
+        let proved = self.proved.map(|proved| proved.key);
+        self.asserted.or(certified).or(proved).into()
+    }
+
+    /// The key whose principal its quotas are counted for.
+    pub fn account(&self) -> Option<KeyThumbprint> {
+        let certified = self.certified.as_ref();
+        let certified = certified.filter(|it| it.not_in_force.is_none());
+        let certified = certified.map(|certified| certified.key);
+        self.asserted
+            .or(certified)
+            .or(self.proved.map(|proved| proved.key))
+    }
+}

@@ -1,0 +1,147 @@
+//! Refusals in the words of OAuth (RFC 6749 §5.2).
+
+use http::{HeaderValue, Response, StatusCode, header};
+use serde::Serialize;
+use tonic::{Code, Status, body::Body};
+use tonic_types::StatusExt;
+
+use crate::caller::{http_status, reason_of};
+
+/// The pause before another try when the refusal names none, seconds.
+const PAUSE_S: u64 = 1;
+
+#[derive(Serialize)]
+struct ErrorBody<'a> {
+    error: &'a str,
+    error_description: String,
+}
+
+/// The answer that carries a refusal of the API.
+pub fn refusal(status: &Status) -> Response<Body> {
+    let details = status.get_error_details();
+    let (code, error) = error_of(status.code(), &reason_of(status));
+    let remedy = details
+        .localized_message()
+        .map_or("", |text| text.message.as_str());
+    let body = ErrorBody {
+        error,
+        error_description: description(status.message(), remedy),
+    };
+    let body = serde_json::to_vec(&body).unwrap_or_default();
+    let mut response = Response::new(Body::new(axum::body::Body::from(body)));
+    *response.status_mut() = code;
+    let headers = response.headers_mut();
+    let json = HeaderValue::from_static("application/json");
+    headers.insert(header::CONTENT_TYPE, json);
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    if error == "temporarily_unavailable" {
+        let pause = details.retry_info().and_then(|info| info.retry_delay);
+        let seconds = pause.map_or(PAUSE_S, |pause| {
+            pause.as_secs() + u64::from(pause.subsec_nanos() > 0)
+        });
+        headers.insert(header::RETRY_AFTER, HeaderValue::from(seconds));
+    }
+    response
+}
+
+/// The status and the error code. Clients act by both: some forget what they know at `invalid_client`, and
+/// none tries again at the other errors with 400.
+fn error_of(code: Code, reason: &str) -> (StatusCode, &'static str) {
+    let named = match reason {
+        "USE_DPOP_NONCE" => Some("use_dpop_nonce"),
+        "INVALID_DPOP_PROOF" => Some("invalid_dpop_proof"),
+        // A change came between, and the same request can succeed.
+        "AUTHORISED_AHEAD" | "PLATFORM_CHANGED" => {
+            return (StatusCode::SERVICE_UNAVAILABLE, "temporarily_unavailable");
+        }
+        // The client may have a token, but for a key that it has to prove.
+        "BEARER_NOT_GRANTED" => Some("invalid_request"),
+        "INVALID_TARGET" | "AUDIENCE_NOT_DELEGATED" => Some("invalid_target"),
+        "INVALID_SCOPE"
+        | "NOT_GRANTED"
+        | "PERSON_NOT_GRANTED"
+        | "SCOPE_NOT_DELEGATED"
+        | "TOOL_CALLS_NOT_GRANTED"
+        | "TOOL_CALLS_NOT_DELEGATED" => Some("invalid_scope"),
+        "UNSUPPORTED_GRANT_TYPE" => Some("unsupported_grant_type"),
+        "SUBJECT_TOKEN_NOT_IN_FORCE"
+        | "SUBJECT_TOKEN_FOR_ONE_REQUEST"
+        | "AGENT_IN_CHAIN"
+        | "AGENT_UNKNOWN"
+        | "CHAIN_TOO_LONG"
+        | "DELEGATION_TOO_DEEP"
+        | "MAY_NOT_ACT"
+        | "PERSON_SUSPENDED"
+        | "PLATFORM_UNKNOWN"
+        | "PLATFORM_NO_RULE"
+        | "PLATFORM_TOKEN_INVALID"
+        | "PLATFORM_TOKEN_GONE"
+        | "PLATFORM_TOKEN_BARRED" => Some("invalid_grant"),
+        _ => None,
+    };
+    if let Some(error) = named {
+        return (StatusCode::BAD_REQUEST, error);
+    }
+    match code {
+        Code::Unauthenticated => (StatusCode::UNAUTHORIZED, "invalid_client"),
+        Code::PermissionDenied => (StatusCode::BAD_REQUEST, "unauthorized_client"),
+        Code::ResourceExhausted | Code::Unavailable | Code::DeadlineExceeded => {
+            (http_status(code), "temporarily_unavailable")
+        }
+        Code::Unknown | Code::Internal | Code::DataLoss => (http_status(code), "server_error"),
+        _ => (StatusCode::BAD_REQUEST, "invalid_request"),
+    }
+}
+
+/// What happened and what to do, in the characters that an error description may have.
+fn description(message: &str, remedy: &str) -> String {
+    let text = match remedy {
+        "" => message.to_owned(),
+        remedy => format!("{message}; {remedy}"),
+    };
+    let allowed = |character| match character {
+        '"' => '\'',
+        '\\' => '/',
+        ' '..='~' => character,
+        _ => '?',
+    };
+    text.chars().map(allowed).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::caller::refuse;
+
+    #[tokio::test]
+    async fn a_refusal_says_what_to_do_in_characters_that_clients_take() {
+        let status = refuse(
+            Code::PermissionDenied,
+            "AGENT_SUSPENDED",
+            "`Jürgen\\\"s` is\nsuspended",
+            "ask a responder",
+        );
+        let response = refusal(&status);
+        assert_eq!(response.status(), StatusCode::BAD_REQUEST);
+        let body = axum::body::to_bytes(axum::body::Body::new(response.into_body()), 4096);
+        let json: serde_json::Value = serde_json::from_slice(&body.await.unwrap()).unwrap();
+        assert_eq!(
+            json,
+            serde_json::json!({
+                "error": "unauthorized_client",
+                "error_description": "`J?rgen/'s` is?suspended; ask a responder",
+            })
+        );
+    }
+
+    #[test]
+    fn a_client_learns_whether_to_try_again() {
+        let retried = refusal(&refuse(Code::Unavailable, "STALE", "too old", ""));
+        assert_eq!(retried.status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(retried.headers()[header::RETRY_AFTER], "1");
+        let changed = refuse(Code::FailedPrecondition, "PLATFORM_CHANGED", "changed", "");
+        assert_eq!(refusal(&changed).headers()[header::RETRY_AFTER], "1");
+        let final_one = refusal(&refuse(Code::PermissionDenied, "NOT_GRANTED", "no", ""));
+        assert_eq!(final_one.headers().get(header::RETRY_AFTER), None);
+    }
+}

@@ -1,0 +1,64 @@
+//! Requests whose route is open to anyone, and that then ask for something that is not: the OAuth endpoints
+//! find out who asks by what a request contains. Until then nobody knows whose refusal it would be, so the layer
+//! neither counts nor limits the refusals of these requests.
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+use tonic::Status;
+
+use super::{
+    Connection,
+    identity::Caller,
+    layer::{authorize, not_in_table, reported, run_of},
+    route::route_of,
+};
+
+impl Caller {
+    /// The same caller, authorized for a method of the API. `connection` has the key that the request proves by
+    /// what it contains, if it does.
+    ///
+    /// # Errors
+    /// The refusal that a call of the method would have.
+    pub async fn authorized_for(
+        &self,
+        method: &'static str,
+        connection: &Connection,
+        headers: &HeaderMap,
+    ) -> Result<Self, Status> {
+        let route = route_of(method).ok_or_else(|| not_in_table(method))?;
+        self.check_rejections_of(connection)?;
+        let shared = self.authorization.shared();
+        let authorised_at = shared.registry.revision();
+        let quota_key = shared.quota_key(connection);
+        let authorization = authorize(shared, route, connection, run_of(headers), &quota_key)
+            .await
+            .map_err(|refusal| reported(shared, route, connection, refusal))?;
+        Ok(Self {
+            identity: authorization.identity().clone(),
+            evidence: connection.evidence(route),
+            certified: connection.certified_for(route).cloned(),
+            authorised_at,
+            authorization: Arc::new(authorization),
+            ..self.clone()
+        })
+    }
+
+    /// Refuses a request while whoever it proves has too many rejections, or the strangers at its address if it
+    /// proves nobody.
+    ///
+    /// # Errors
+    /// `TOO_MANY_REJECTIONS`.
+    pub fn check_rejections_of(&self, connection: &Connection) -> Result<(), Status> {
+        let shared = self.authorization.shared();
+        let quota_key = shared.quota_key(connection);
+        shared.rejections.check(&quota_key).map_err(Status::from)
+    }
+
+    /// Counts a refusal for the same.
+    pub fn count_refusal_of(&self, connection: &Connection, refusal: &Status) {
+        let shared = self.authorization.shared();
+        let quota_key = shared.quota_key(connection);
+        shared.rejections.count(&quota_key, refusal.code());
+    }
+}

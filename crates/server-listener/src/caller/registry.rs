@@ -1,0 +1,66 @@
+//! What the caller layer needs of the replicated registry.
+
+use std::net::IpAddr;
+
+use chancery_authority::{Evidence, NoStanding};
+use chancery_credential::{CertificateStatement, KeyThumbprint, Revision, SecretHash};
+use chancery_revocation::Verdict;
+use futures::future::BoxFuture;
+
+use super::identity::Identity;
+
+/// The registration of a principal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Registration {
+    /// The principal. Never [`Identity::Anyone`].
+    pub identity: Identity,
+    /// Why it may not call, other than because its registration has expired.
+    pub barred: Option<NoStanding>,
+    /// When the registration expires, seconds since the Unix epoch; `None`: never.
+    pub expires_at: Option<u64>,
+    /// If only one run of a program may use the key: the hash of the secret that comes with its calls.
+    pub exclusive: Option<SecretHash>,
+}
+
+/// The registry of principals, as this node has applied it.
+///
+/// An implementation publishes changed records first and raises the generation after: the layer
+/// reads them in the opposite order, so that the records that it reads are never older than the
+/// generation.
+pub trait Registry: Send + Sync + 'static {
+    /// The registration of the principal that `evidence` proves.
+    fn look_up(&self, evidence: &Evidence) -> Option<Registration>;
+
+    /// Judges the certificate of an agent, for the key `certified`.
+    fn judge_certificate(
+        &self,
+        certificate: &CertificateStatement,
+        certified: &KeyThumbprint,
+    ) -> Verdict<()>;
+
+    /// Has the instance of an agent suspended whose key was used from `address` by another program than the
+    /// only one that may.
+    fn report_copy(&self, evidence: &Evidence, address: IpAddr);
+
+    /// Notes that a key was used from `address` that nobody has registered at present.
+    fn report_unknown(&self, key: KeyThumbprint, address: IpAddr);
+
+    /// A number that changes each time that a principal loses its authorization.
+    fn standing_generation(&self) -> u64;
+
+    /// The revision up to which the registry has been published.
+    fn revision(&self) -> Revision;
+
+    /// Whether the registry is proved to be recent. If it is not, a key that is missing from it
+    /// may have been registered meanwhile.
+    fn is_fresh(&self) -> bool;
+
+    /// Waits until the registry holds everything that was acknowledged before this call,
+    /// usually one tick. Returns whether it does.
+    fn catch_up(&self) -> BoxFuture<'_, bool>;
+}
+
+/// The audit log's reason for suspending an instance whose key is used from two addresses.
+pub fn copied_key_reason(former: IpAddr, from: IpAddr) -> String {
+    format!("there is a copy of its key: used from {former}, and now from {from}")
+}

@@ -1,0 +1,266 @@
+//! The limit on rejections: a caller that is rejected too often is not served for a moment, and
+//! no other caller is affected. Its answers are delayed until the moment is over, so that
+//! sending more requests gets it no more answers and costs the node next to nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chancery_revocation::Clock;
+use chancery_wire::reasons;
+use tokio::sync::Semaphore;
+use tonic::Code;
+
+use super::{
+    bounds::{QuotaKey, Share, Tally},
+    refusal::Refusal,
+};
+use crate::rate_limit::Rates;
+
+/// The longest delay of an answer.
+const LONGEST_DELAY: Duration = Duration::from_millis(500);
+/// The answers that can be delayed at a time, at about 4 KiB each; one more is sent at once.
+const DELAYED: Share = Share {
+    principal: 2048,
+    address: 512,
+    strangers: 4096,
+};
+/// The same, for all callers together.
+const DELAYED_OF_ALL: usize = 8192;
+
+/// Counts the rejections of each caller.
+pub(super) struct Rejections {
+    share: Share,
+    delayed: Arc<Tally>,
+    delayed_of_all: Arc<Semaphore>,
+    rates: Rates<QuotaKey, Arc<dyn Clock + Send + Sync>>,
+}
+
+impl Rejections {
+    pub(super) fn new(share: Share, clock: Arc<dyn Clock + Send + Sync>) -> Self {
+        Self {
+            share,
+            delayed: Tally::new(),
+            delayed_of_all: Arc::new(Semaphore::new(DELAYED_OF_ALL)),
+            rates: Rates::new(clock),
+        }
+    }
+
+    /// Refuses a request of `caller` while it has too many rejections.
+    ///
+    /// # Errors
+    /// `TOO_MANY_REJECTIONS`, with the time until it is served again.
+    pub(super) fn check(&self, caller: &QuotaKey) -> Result<(), Refusal> {
+        let mut waits = [Some(caller), all_of(caller)].into_iter().flatten();
+        match waits.find_map(|holder| self.rates.debt(holder)) {
+            Some(wait) => Err(too_many(caller, self.bound(caller), wait)),
+            None => Ok(()),
+        }
+    }
+
+    /// Counts an answer to `caller`, if it is a rejection that is the caller's fault.
+    pub(super) fn count(&self, caller: &QuotaKey, code: Code) {
+        if !is_callers_fault(code) {
+            return;
+        }
+        for holder in [Some(caller), all_of(caller)].into_iter().flatten() {
+            // If none is left, the next `check` refuses.
+            let _ = self.rates.take(holder, self.bound(holder));
+        }
+    }
+
+    /// Delays a refusal of [`check`](Self::check) until `caller` would be served again, but for
+    /// no more than half of `limit`, the time that it has for an answer. Returns any other
+    /// refusal at once.
+    pub(super) async fn delay(
+        &self,
+        caller: &QuotaKey,
+        limit: Duration,
+        refusal: Refusal,
+    ) -> Refusal {
+        let Some(wait) = refusal
+            .retry_after
+            .filter(|_| refusal.reason == reasons::TOO_MANY_REJECTIONS)
+        else {
+            return refusal;
+        };
+        let slot = |holder: &QuotaKey| self.delayed.take(holder.clone(), share_of(DELAYED, holder));
+        let (Ok(_slot), Ok(_of_all)) = (slot(caller), all_of(caller).map(slot).transpose()) else {
+            return refusal;
+        };
+        let Ok(_of_everybody) = self.delayed_of_all.try_acquire() else {
+            return refusal;
+        };
+        let delayed = wait.min(LONGEST_DELAY).min(limit / 2);
+        tokio::time::sleep(delayed).await;
+        refusal.retry_after(wait.saturating_sub(delayed))
+    }
+
+    fn bound(&self, holder: &QuotaKey) -> u32 {
+        share_of(self.share, holder)
+    }
+}
+
+const fn share_of(share: Share, holder: &QuotaKey) -> u32 {
+    match holder {
+        QuotaKey::UnknownKeys => share.strangers,
+        QuotaKey::Address(_) => share.address,
+        QuotaKey::Agent(_)
+        | QuotaKey::Instance(_)
+        | QuotaKey::Operator(_)
+        | QuotaKey::Service(_) => share.principal,
+    }
+}
+
+/// Strangers are counted by their address, and all of them together.
+fn all_of(caller: &QuotaKey) -> Option<&'static QuotaKey> {
+    matches!(caller, QuotaKey::Address(_)).then_some(&QuotaKey::UnknownKeys)
+}
+
+/// Whether a correct request of the same caller would have had another answer. Quotas do not
+/// count, since they are enforced already, and outages are the node's fault.
+const fn is_callers_fault(code: Code) -> bool {
+    matches!(
+        code,
+        Code::InvalidArgument
+            | Code::NotFound
+            | Code::AlreadyExists
+            | Code::PermissionDenied
+            | Code::FailedPrecondition
+            | Code::OutOfRange
+            | Code::Unimplemented
+            | Code::Unauthenticated
+    )
+}
+
+fn too_many(caller: &QuotaKey, bound: u32, wait: Duration) -> Refusal {
+    Refusal::new(
+        Code::ResourceExhausted,
+        reasons::TOO_MANY_REJECTIONS,
+        format!("{bound} requests of {caller} were refused within a second, the most that this node allows"),
+        "find out why they were refused, and send no more like them; wait as long as the answer says",
+    )
+    .retry_after(wait)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chancery_revocation::{BootTime, Now};
+    use futures::FutureExt;
+    use parking_lot::Mutex;
+
+    struct ManualClock(Mutex<BootTime>);
+
+    impl Clock for ManualClock {
+        fn now(&self) -> Now {
+            Now {
+                wall: 0,
+                boot: *self.0.lock(),
+            }
+        }
+    }
+
+    const SHARE: Share = Share {
+        principal: 4,
+        address: 2,
+        strangers: 3,
+    };
+
+    fn rejections() -> (Arc<ManualClock>, Rejections) {
+        let clock = Arc::new(ManualClock(Mutex::default()));
+        (clock.clone(), Rejections::new(SHARE, clock))
+    }
+
+    fn agent(name: &str) -> QuotaKey {
+        QuotaKey::Agent(format!("spiffe://example.org/{name}").parse().unwrap())
+    }
+
+    /// How many of ten wrong requests are answered.
+    fn answered(rejections: &Rejections, caller: &QuotaKey) -> usize {
+        let send = |_: &usize| {
+            let answered = rejections.check(caller).is_ok();
+            if answered {
+                rejections.count(caller, Code::NotFound);
+            }
+            answered
+        };
+        (0..10).filter(send).count()
+    }
+
+    #[test]
+    fn a_caller_that_is_rejected_too_often_is_refused_until_the_next_is_due() {
+        let (clock, rejections) = rejections();
+        let (flood, other) = (agent("flood"), agent("other"));
+        // The fifth is answered too: it exceeds the quota, but is counted only afterwards.
+        assert_eq!(answered(&rejections, &flood), 5);
+        let refusal = rejections.check(&flood).unwrap_err();
+        assert_eq!(refusal.reason, "TOO_MANY_REJECTIONS");
+        assert!(refusal.message.contains("agent:spiffe://example.org/flood"));
+        assert_eq!(rejections.check(&other), Ok(()), "others are untouched");
+
+        *clock.0.lock() = BootTime::default().plus(refusal.retry_after.unwrap());
+        assert_eq!(rejections.check(&flood), Ok(()));
+    }
+
+    #[test]
+    fn what_is_not_the_caller_s_fault_does_not_count() {
+        let (_, rejections) = rejections();
+        let caller = agent("unlucky");
+        for _ in 0..100 {
+            for code in [Code::Ok, Code::Unavailable, Code::ResourceExhausted] {
+                rejections.count(&caller, code);
+            }
+        }
+        assert_eq!(rejections.check(&caller), Ok(()));
+    }
+
+    #[test]
+    fn strangers_count_for_their_address_and_together() {
+        let (_, rejections) = rejections();
+        let at = |last: u8| QuotaKey::at([192, 0, 2, last].into());
+        assert_eq!(answered(&rejections, &at(1)), 3);
+        assert_eq!(rejections.check(&at(2)), Ok(()));
+        // Three were the quota of all strangers; one more rejection blocks all of them.
+        assert_eq!(answered(&rejections, &at(2)), 1);
+        assert!(rejections.check(&at(3)).is_err());
+        assert_eq!(rejections.check(&agent("known")), Ok(()));
+    }
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    fn rejected(caller: &QuotaKey, wait: Duration) -> Refusal {
+        too_many(caller, 4, wait)
+    }
+
+    #[tokio::test]
+    async fn only_the_refusal_of_a_caller_with_too_many_rejections_is_delayed() {
+        let (_, rejections) = rejections();
+        let caller = agent("flood");
+        let wait = Duration::from_millis(20);
+        let answer = rejections.delay(&caller, HOUR, rejected(&caller, wait));
+        assert_eq!(answer.await.retry_after, Some(Duration::ZERO));
+        // A caller with less time gets the answer in time, with the wait that is left.
+        let answer = rejections.delay(&caller, wait, rejected(&caller, HOUR));
+        assert_eq!(answer.await.retry_after, Some(HOUR - wait / 2));
+
+        let other = Refusal::new(Code::NotFound, "UNKNOWN", "", "").retry_after(HOUR);
+        let answer = rejections.delay(&caller, HOUR, other.clone());
+        assert_eq!(answer.now_or_never(), Some(other));
+    }
+
+    #[tokio::test]
+    async fn the_number_of_delayed_answers_is_limited() {
+        let (_, rejections) = rejections();
+        let (flood, other) = (agent("flood"), agent("other"));
+        let delay = |caller| rejections.delay(caller, HOUR, rejected(caller, HOUR));
+        let mut delayed: Vec<_> = (0..DELAYED.principal)
+            .map(|_| Box::pin(delay(&flood)))
+            .collect();
+        assert!(delayed.iter_mut().all(|one| one.now_or_never().is_none()));
+        let answer = delay(&flood).now_or_never();
+        assert_eq!(answer, Some(rejected(&flood, HOUR)));
+        assert_eq!(delay(&other).now_or_never(), None, "others have their own");
+        drop(delayed);
+        assert_eq!(delay(&flood).now_or_never(), None, "their slots are free");
+    }
+}

@@ -1,0 +1,201 @@
+//! The rules of authorization, as one pure function.
+
+use chancery_authority::{Evidence, NoStanding};
+use chancery_credential::SecretHash;
+use chancery_wire::reasons;
+use tonic::Code;
+
+use super::{
+    certified::CertifiedCaller,
+    identity::Identity,
+    refusal::Refusal,
+    registry::{Registration, Registry},
+    route::Route,
+};
+
+/// A caller that may make its request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct AuthorizedCaller {
+    pub identity: Identity,
+    /// When its registration expires, seconds since the Unix epoch.
+    pub expires_at: Option<u64>,
+    /// See [`Registration::exclusive`].
+    exclusive: Option<SecretHash>,
+}
+
+impl AuthorizedCaller {
+    /// Refuses a caller that has the key of an instance, and not the secret of the only run that may use
+    /// it. `run`: the hash of the secret that came.
+    pub(super) fn check_run(&self, run: Option<SecretHash>) -> Result<(), Refusal> {
+        if self.exclusive.is_none() || self.exclusive == run {
+            return Ok(());
+        }
+        Err(Refusal::new(
+            Code::PermissionDenied,
+            KEY_COPIED,
+            format!(
+                "only one run of a program may use this key of {}, and the call is not from it",
+                self.identity
+            ),
+            "look for a copy of the key; the instance is suspended",
+        ))
+    }
+}
+
+/// The reason of [`AuthorizedCaller::check_run`].
+pub(super) const KEY_COPIED: &str = "KEY_COPIED";
+
+/// Whether the caller that proved `evidence` may call `route` at `now` (seconds since the Unix
+/// epoch). `certified`: the certificate by which it stands for the key in `evidence`.
+pub(super) fn authorize(
+    route: &Route,
+    evidence: &Evidence,
+    certified: Option<&CertifiedCaller>,
+    registry: &dyn Registry,
+    now: u64,
+) -> Result<AuthorizedCaller, Refusal> {
+    if route.who.is_anyone() {
+        return Ok(AuthorizedCaller {
+            identity: Identity::Anyone,
+            expires_at: None,
+            exclusive: None,
+        });
+    }
+    if *evidence == Evidence::Nothing {
+        return Err(no_certificate(route));
+    }
+    let until = certified.map(|certified| certified.claims.exp);
+    if until.is_some_and(|until| until <= now) {
+        return Err(certificate_expired());
+    }
+    // Freshness is checked last, and only before a refusal: that of a registry that may be old
+    // is not final.
+    let authorized = by_registration(route, evidence, registry, now).map_err(|refusal| {
+        if registry.is_fresh() {
+            refusal
+        } else {
+            registry_is_stale(evidence)
+        }
+    })?;
+    if certified.is_some_and(|certified| !certified.names(&authorized.identity)) {
+        return Err(unknown(evidence));
+    }
+    Ok(AuthorizedCaller {
+        expires_at: authorized.expires_at.into_iter().chain(until).min(),
+        // A certificate has an owner of its own.
+        exclusive: authorized.exclusive.filter(|_| certified.is_none()),
+        ..authorized
+    })
+}
+
+fn by_registration(
+    route: &Route,
+    evidence: &Evidence,
+    registry: &dyn Registry,
+    now: u64,
+) -> Result<AuthorizedCaller, Refusal> {
+    let registration = (registry.look_up(evidence)).ok_or_else(|| unknown(evidence))?;
+    check_registration(&registration, now)?;
+    if !registration.identity.is_among(route.who) {
+        return Err(not_permitted(route, &registration.identity));
+    }
+    Ok(AuthorizedCaller {
+        identity: registration.identity,
+        expires_at: registration.expires_at,
+        exclusive: registration.exclusive,
+    })
+}
+
+fn check_registration(registration: &Registration, now: u64) -> Result<(), Refusal> {
+    let has_ended = registration.expires_at.is_some_and(|at| at <= now);
+    let ended = has_ended.then_some(NoStanding::Expired);
+    match registration.barred.clone().or(ended) {
+        None => Ok(()),
+        Some(why) => Err(Refusal::new(
+            Code::PermissionDenied,
+            why.code(),
+            format!("{} may not call: {why}", registration.identity),
+            why.remedy(),
+        )),
+    }
+}
+
+fn no_certificate(route: &Route) -> Refusal {
+    Refusal::new(
+        Code::Unauthenticated,
+        "NO_CERTIFICATE",
+        format!(
+            "{} is for {}, and no client certificate was presented",
+            route.path, route.who
+        ),
+        "connect with the certificate and key of a registered principal; a self-signed certificate will do",
+    )
+}
+
+fn certificate_expired() -> Refusal {
+    Refusal::new(
+        Code::Unauthenticated,
+        "CERTIFICATE_EXPIRED",
+        "the agent's certificate that the connection began with has expired",
+        "connect again with the next certificate, which the registered key gets at half of its life",
+    )
+}
+
+/// For a caller whose certificate is the only thing that a node knows of it.
+pub(super) fn certificate_proves_nothing(route: &Route, certified: &CertifiedCaller) -> Refusal {
+    let why = match &certified.not_in_force {
+        Some(reason) => format!("the certificate of the agent is not in force: {reason}"),
+        None => format!(
+            "{} takes no certificate of an agent as evidence",
+            route.path
+        ),
+    };
+    Refusal::new(
+        Code::Unauthenticated,
+        NoStanding::Unknown.code(),
+        why,
+        "call with the agent's registered key, which also gets the next certificate",
+    )
+}
+
+fn unknown(evidence: &Evidence) -> Refusal {
+    let remedy = match evidence {
+        Evidence::RegisteredKey(key) => format!(
+            "if you had signed in, run `chancery login`; otherwise register the key whose \
+             SubjectPublicKeyInfo has the SHA-256 {key}, or connect with a registered one; an instance \
+             that has ended enrols again"
+        ),
+        Evidence::Nothing | Evidence::EnrolmentSecret(_) | Evidence::PlatformToken(_) => {
+            NoStanding::Unknown.remedy().to_owned()
+        }
+    };
+    Refusal::new(
+        Code::Unauthenticated,
+        NoStanding::Unknown.code(),
+        format!("{evidence} is not registered, or its registration has ended"),
+        remedy,
+    )
+}
+
+/// A refusal that is not final: the caller may have been registered, resumed or given a role
+/// meanwhile, and this node may have to catch up.
+pub(super) fn registry_is_stale(evidence: &Evidence) -> Refusal {
+    Refusal::new(
+        Code::Unavailable,
+        reasons::STALE,
+        format!(
+            "this node's registry does not allow {evidence} to make this request, but it may be \
+             outdated"
+        ),
+        "ask another node; this one answers again once it has caught up with the leader",
+    )
+}
+
+fn not_permitted(route: &Route, caller: &Identity) -> Refusal {
+    Refusal::new(
+        Code::PermissionDenied,
+        "METHOD_NOT_PERMITTED",
+        format!("{caller} may not call {}", route.path),
+        format!("it is for {}; call with the key of one of them", route.who),
+    )
+}

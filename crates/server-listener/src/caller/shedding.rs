@@ -1,0 +1,174 @@
+//! Refuses requests while more come than this node can answer.
+//!
+//! Without it all would wait equally long, until their callers have given up and ask again, and the node
+//! would work for nobody. The sign is how long requests wait for their turn to have something signed:
+//! the least wait of an interval, which a burst does not raise (as CoDel judges a queue, RFC 8289). The share
+//! of requests that are taken follows it.
+
+use std::{
+    sync::atomic::{AtomicU32, AtomicU64, Ordering},
+    time::Duration,
+};
+
+use chancery_machine::SystemClock;
+use chancery_revocation::BootTime;
+use chancery_wire::reasons;
+use tonic::Code;
+
+use super::{refusal::Refusal, route::Route};
+
+/// A request that waits longer than this, at best, waits in a queue that does not end by itself.
+const TOLERATED_US: u64 = 50_000;
+const INTERVAL_US: u64 = 100_000;
+/// A wait that shows that there is no queue.
+const NONE_US: u64 = TOLERATED_US / 10;
+/// After so long without a request, nothing is left of the load.
+const FORGOTTEN_US: u64 = 1_000_000;
+/// The share that stands for all requests, and the smallest.
+const ALL: u32 = 1_024;
+const LEAST: u32 = 16;
+const SHORTEST_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE: Duration = Duration::from_secs(4);
+
+/// How much of the load this node takes.
+#[derive(Debug)]
+pub struct Shedding {
+    began: BootTime,
+    /// When the present interval ends, in microseconds since `began`.
+    ends_us: AtomicU64,
+    /// The least wait for a permit in this interval, of the requests that did not get one at once.
+    least_wait_us: AtomicU64,
+    /// Of [`ALL`].
+    share: AtomicU32,
+    requests: AtomicU32,
+}
+
+impl Default for Shedding {
+    fn default() -> Self {
+        Self {
+            began: SystemClock::boot(),
+            ends_us: AtomicU64::new(0),
+            least_wait_us: AtomicU64::new(u64::MAX),
+            share: AtomicU32::new(ALL),
+            requests: AtomicU32::new(0),
+        }
+    }
+}
+
+impl Shedding {
+    /// Refuses a request if it is one too many, unless its caller `has_few` beside others: a flood is no
+    /// reason to refuse those who are not part of it.
+    pub fn check(&self, route: &Route, has_few: impl FnOnce() -> bool) -> Result<(), Refusal> {
+        let passed = SystemClock::boot().since(self.began).unwrap_or_default();
+        let share = self.share_at(in_micros(passed));
+        if share == ALL || !route.can_be_shed() {
+            return Ok(());
+        }
+        // Evenly spread, whatever the share is.
+        let number = self.requests.fetch_add(1, Ordering::Relaxed);
+        if number.wrapping_mul(share) % ALL < share || has_few() {
+            return Ok(());
+        }
+        metrics::counter!("chancery_requests_shed_total").increment(1);
+        let pause = (SHORTEST_PAUSE * ALL / share.max(1)).min(LONGEST_PAUSE);
+        Err(Refusal::new(
+            Code::Unavailable,
+            reasons::OVERLOADED,
+            "more requests come than this node can answer",
+            "ask again later; if this lasts, add a node or give the nodes more processors",
+        )
+        .retry_after(pause))
+    }
+
+    /// A request had to wait so long for its turn.
+    pub fn waited_for_permit(&self, waited: Duration) {
+        (self.least_wait_us).fetch_min(in_micros(waited), Ordering::Relaxed);
+    }
+
+    /// The share that is taken at `now_us`.
+    fn share_at(&self, now_us: u64) -> u32 {
+        let ends_us = self.ends_us.load(Ordering::Relaxed);
+        let share = self.share.load(Ordering::Relaxed);
+        let next_us = now_us.saturating_add(INTERVAL_US);
+        let is_first = now_us >= ends_us
+            && (self.ends_us)
+                .compare_exchange(ends_us, next_us, Ordering::Relaxed, Ordering::Relaxed)
+                .is_ok();
+        if !is_first {
+            return share;
+        }
+        let least_us = match self.least_wait_us.swap(u64::MAX, Ordering::Relaxed) {
+            // Nobody had to wait.
+            u64::MAX => 0,
+            least_us => least_us,
+        };
+        let share = if now_us.saturating_sub(ends_us) > FORGOTTEN_US {
+            ALL
+        } else if least_us > TOLERATED_US {
+            (share * 3 / 4).max(LEAST)
+        } else if least_us < NONE_US {
+            share * 2
+        } else {
+            share + share / 8 + 1
+        };
+        let share = share.min(ALL);
+        self.share.store(share, Ordering::Relaxed);
+        share
+    }
+}
+
+fn in_micros(span: Duration) -> u64 {
+    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The share after so many intervals in which the least wait was this.
+    fn after(shedding: &Shedding, from: &mut u64, intervals: u64, wait_us: u64) -> u32 {
+        let mut share = 0;
+        for _ in 0..intervals {
+            *from += INTERVAL_US;
+            shedding.waited_for_permit(Duration::from_micros(wait_us + 500_000));
+            shedding.waited_for_permit(Duration::from_micros(wait_us));
+            share = shedding.share_at(*from);
+        }
+        share
+    }
+
+    #[test]
+    fn a_lasting_queue_is_shortened_and_its_end_is_noticed_within_a_second() {
+        let (shedding, mut now) = (Shedding::default(), 0);
+        assert_eq!(after(&shedding, &mut now, 10, 20_000), ALL, "a busy node");
+        let overloaded = after(&shedding, &mut now, 10, 200_000);
+        assert!(overloaded < ALL / 10, "{overloaded}");
+        assert_eq!(after(&shedding, &mut now, 200, 200_000), LEAST);
+        assert_eq!(after(&shedding, &mut now, 7, 100), ALL, "the load ended");
+    }
+
+    #[test]
+    fn a_burst_and_an_old_load_refuse_nobody() {
+        let (shedding, mut now) = (Shedding::default(), 0);
+        after(&shedding, &mut now, 10, 200_000);
+        now += 2 * FORGOTTEN_US;
+        shedding.waited_for_permit(Duration::from_millis(200));
+        assert_eq!(shedding.share_at(now), ALL, "the load is forgotten");
+        shedding.waited_for_permit(Duration::from_millis(900));
+        shedding.waited_for_permit(Duration::from_millis(1));
+        assert_eq!(shedding.share_at(now + INTERVAL_US), ALL, "a burst");
+        assert_eq!(shedding.share_at(now + 2 * INTERVAL_US), ALL, "no wait");
+    }
+
+    #[test]
+    fn the_share_that_is_taken_is_spread_evenly() {
+        for share in [16_u32, 100, 341, 1_000] {
+            let taken = |number: &u32| number.wrapping_mul(share) % ALL < share;
+            let count = (0..ALL).filter(taken).count();
+            assert!(
+                count.abs_diff(share as usize) <= share as usize / 8,
+                "{share}: {count}"
+            );
+        }
+    }
+}

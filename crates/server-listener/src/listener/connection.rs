@@ -1,0 +1,331 @@
+//! One connection: its handshake, and the requests on it.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper::service::{HttpService, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use thiserror::Error;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
+use tower::{Service, ServiceExt};
+use tracing::debug;
+
+use super::{
+    brief_requests::{BriefRequests, Driven},
+    coalesced_writes::CoalescedWrites,
+    handshakes::Handshake,
+    idle::{Activity, Sending},
+    limits::Limits,
+};
+use crate::{
+    caller::{
+        Callers, CertifiedCaller, Connection,
+        route::{Route, route_of},
+    },
+    tls::{ALPN_H2, CallerKey},
+};
+
+/// What all connections of a listener share.
+#[derive(Clone)]
+pub(super) struct ListenerContext {
+    pub acceptor: TlsAcceptor,
+    pub callers: Callers,
+    pub limits: Limits,
+    /// Cancelled when the node stops: connections finish their requests and take no new ones.
+    pub drain: CancellationToken,
+    /// Cancelled when the time for that is up: connections close at once.
+    pub cut: CancellationToken,
+}
+
+/// The slots of a connection: one for its handshake, one for as long as it is open.
+pub(super) struct Slots {
+    pub handshake: Handshake,
+    pub connection: OwnedSemaphorePermit,
+}
+
+/// Serves one connection to its end.
+pub(super) async fn serve<S>(
+    context: ListenerContext,
+    service: S,
+    tcp: TcpStream,
+    remote: SocketAddr,
+    slots: Slots,
+) where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
+        + Clone
+        + Send
+        + 'static,
+    S::Future: Send,
+{
+    let Slots {
+        handshake,
+        connection: _slot,
+    } = slots;
+    let accepted = tokio::select! {
+        () = context.drain.cancelled() => return,
+        () = handshake.given_up() => Err(HandshakeError::GivenUp),
+        accepted = shake_hands(&context, tcp) => accepted,
+    };
+    drop(handshake);
+    let (mut tls, proved) = match accepted {
+        Ok(accepted) => accepted,
+        Err(failure) => {
+            metrics::counter!("chancery_handshakes_failed_total", "reason" => failure.reason())
+                .increment(1);
+            return debug!(%remote, %failure, "handshake failed");
+        }
+    };
+    let admitted = match (context.callers).admit(proved.map(|it| it.key), remote.ip()) {
+        Ok(admitted) => Arc::new(admitted),
+        Err(crowded) => {
+            metrics::counter!("chancery_connections_refused_total", "reason" => "crowded")
+                .increment(1);
+            debug!(%remote, %crowded, "connection refused");
+            drop(tokio::time::timeout(context.limits.linger, tls.shutdown()).await);
+            return;
+        }
+    };
+    metrics::gauge!("chancery_connections").increment(1.0);
+    let presented = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let certified = match (presented, &proved) {
+        (Some(certificate), Some(proved)) if admitted.stranger => {
+            context.callers.certified(certificate, proved).await
+        }
+        _ => None,
+    };
+    let is_proved = |certified: &Arc<CertifiedCaller>| certified.not_in_force.is_none();
+    let is_stranger = admitted.stranger && !certified.as_ref().is_some_and(is_proved);
+    // An operator with a connection beyond its quota is to use its other ones.
+    let idle = if is_stranger || admitted.is_urgent_only() {
+        context.limits.stranger_idle
+    } else {
+        context.limits.idle
+    };
+    let connection = Connection {
+        remote,
+        proved,
+        certified,
+        asserted: None,
+        urgent_only: admitted.is_urgent_only(),
+    };
+    let account = connection.account();
+    let given_up = admitted.given_up();
+    let service = {
+        let (callers, admitted) = (context.callers.clone(), admitted.clone());
+        // The request may have enrolled the key, or waited until this node knew it.
+        service.map_response(move |response| {
+            callers.recount(&admitted, account);
+            response
+        })
+    };
+    serve_http(&context, service, tls, connection, (idle, given_up)).await;
+    metrics::gauge!("chancery_connections").decrement(1.0);
+    drop(admitted);
+}
+
+/// Why a handshake failed.
+#[derive(Debug, Error)]
+enum HandshakeError {
+    #[error("it took too long")]
+    TooSlow,
+    #[error("its slot was needed for a later handshake")]
+    GivenUp,
+    #[error(transparent)]
+    Refused(std::io::Error),
+    #[error("the client's certificate cannot be read")]
+    Unreadable,
+}
+
+impl HandshakeError {
+    /// The label of its counter.
+    fn reason(&self) -> &'static str {
+        match self {
+            Self::TooSlow => "time",
+            Self::GivenUp => "crowded",
+            Self::Refused(_) => "tls",
+            Self::Unreadable => "certificate",
+        }
+    }
+}
+
+async fn shake_hands(
+    context: &ListenerContext,
+    tcp: TcpStream,
+) -> Result<(TlsStream<TcpStream>, Option<CallerKey>), HandshakeError> {
+    let tls = tokio::time::timeout(context.limits.handshake_time, context.acceptor.accept(tcp))
+        .await
+        .map_err(|_| HandshakeError::TooSlow)?
+        .map_err(HandshakeError::Refused)?;
+    let proved = match tls.get_ref().1.peer_certificates().and_then(<[_]>::first) {
+        // A caller whose certificate cannot be read is refused, and not taken for one without a
+        // certificate.
+        Some(certificate) => Some(CallerKey::of(certificate).ok_or(HandshakeError::Unreadable)?),
+        None => None,
+    };
+    Ok((tls, proved))
+}
+
+async fn serve_http<S>(
+    context: &ListenerContext,
+    inner: S,
+    tls: TlsStream<TcpStream>,
+    connection: Connection,
+    ends: (Duration, impl Future<Output = ()>),
+) where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
+        + Clone
+        + Send
+        + 'static,
+    S::Future: Send,
+{
+    let activity = Arc::new(Activity::default());
+    let is_h2 = tls.get_ref().1.alpn_protocol() == Some(ALPN_H2);
+    let service = {
+        let activity = activity.clone();
+        let connection = connection.clone();
+        move |request| answer(inner.clone(), activity.clone(), connection.clone(), request)
+    };
+    let ended = if is_h2 {
+        let io = TokioIo::new(CoalescedWrites::new(tls));
+        let requests = BriefRequests::default();
+        let announcer = requests.clone();
+        let service = service_fn(move |request: Request<Incoming>| {
+            let route = route_of(request.uri().path());
+            announcer.announce(route.is_some_and(Route::is_brief));
+            service(request)
+        });
+        let serving = http2_of(&context.limits, requests.clone()).serve_connection(io, service);
+        run(context, &activity, ends, requests.drive(serving)).await
+    } else {
+        let io = TokioIo::new(tls);
+        run(
+            context,
+            &activity,
+            ends,
+            http1_of(&context.limits).serve_connection(io, service_fn(service)),
+        )
+        .await
+    };
+    if let Err(error) = ended {
+        debug!(remote = %connection.remote, %error, "connection ended");
+    }
+}
+
+async fn answer<S>(
+    inner: S,
+    activity: Arc<Activity>,
+    connection: Connection,
+    request: Request<Incoming>,
+) -> Result<Response<Sending>, Infallible>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+{
+    let in_flight = activity.begin();
+    let mut request = request.map(Body::new);
+    request.extensions_mut().insert(connection);
+    let response = inner.oneshot(request).await?;
+    Ok(response.map(|body| in_flight.until_sent(body)))
+}
+
+/// Drives a connection until it ends, is idle or stalled for too long, its slot is needed for
+/// another, or the node stops.
+async fn run<C>(
+    context: &ListenerContext,
+    activity: &Activity,
+    (idle, given_up): (Duration, impl Future<Output = ()>),
+    connection: C,
+) -> Result<(), hyper::Error>
+where
+    C: Closable,
+{
+    let mut connection = pin!(connection);
+    tokio::select! {
+        ended = connection.as_mut() => return ended,
+        () = activity.idle(idle) => {}
+        () = activity.stalled(context.limits.send_time) => {}
+        () = given_up => {}
+        () = context.drain.cancelled() => {}
+    }
+    connection.as_mut().close();
+    // A node that stops waits for its own, longer limit and then closes the connection.
+    let linger = async {
+        if context.drain.is_cancelled() {
+            std::future::pending::<()>().await;
+        }
+        tokio::time::sleep(context.limits.linger).await;
+    };
+    tokio::select! {
+        ended = connection.as_mut() => ended,
+        () = linger => Ok(()),
+        () = context.cut.cancelled() => Ok(()),
+    }
+}
+
+/// A connection that can be told to finish its requests and take no new ones.
+trait Closable: Future<Output = Result<(), hyper::Error>> {
+    fn close(self: Pin<&mut Self>);
+}
+
+impl<S> Closable
+    for Driven<http2::Connection<TokioIo<CoalescedWrites<TlsStream<TcpStream>>>, S, BriefRequests>>
+where
+    S: HttpService<Incoming, ResBody = Sending, Error = Infallible>,
+    S::Future: Send + 'static,
+{
+    fn close(self: Pin<&mut Self>) {
+        self.get_mut().connection().graceful_shutdown();
+    }
+}
+
+impl<S> Closable for http1::Connection<TokioIo<TlsStream<TcpStream>>, S>
+where
+    S: HttpService<Incoming, ResBody = Sending, Error = Infallible>,
+{
+    fn close(self: Pin<&mut Self>) {
+        self.graceful_shutdown();
+    }
+}
+
+fn http2_of(limits: &Limits, executor: BriefRequests) -> http2::Builder<BriefRequests> {
+    let mut builder = http2::Builder::new(executor);
+    builder
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(limits.streams)
+        .max_header_list_size(limits.header_bytes)
+        .max_frame_size(limits.frame_bytes)
+        .initial_stream_window_size(limits.stream_window)
+        .initial_connection_window_size(limits.connection_window)
+        .max_send_buf_size(limits.send_buffer)
+        .max_pending_accept_reset_streams(limits.pending_accept_resets)
+        .max_local_error_reset_streams(limits.local_error_resets)
+        .keep_alive_interval(limits.ping_every)
+        .keep_alive_timeout(limits.ping_time);
+    builder
+}
+
+fn http1_of(limits: &Limits) -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(limits.http1_head_time)
+        .max_buf_size(
+            usize::try_from(limits.header_bytes)
+                .unwrap_or(usize::MAX)
+                .max(8192),
+        )
+        .max_headers(64)
+        .keep_alive(true);
+    builder
+}

@@ -1,0 +1,471 @@
+//! The order in which principals get their requests signed or verified.
+//!
+//! Requests are cheap to read and expensive to sign. Served in the order in which they come,
+//! one principal's thousand pipelined requests would be signed before the single request of
+//! another that came just after them. Here each principal that waits has a queue of its own,
+//! and the queues are served in rotation: a principal with few requests waits for one permit of
+//! each other principal, however many requests those have.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    future::poll_fn,
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
+
+use chancery_machine::SystemClock;
+use chancery_revocation::BootTime;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::caller::{Identity, QuotaKey, Shedding};
+
+/// A number of permits, given out fairly. Cheap to clone; all clones share them.
+///
+/// The number of waiting requests is bounded by what each principal may have in flight
+/// ([`Bounds`](crate::caller::Bounds)); each takes a few words of memory.
+#[derive(Clone)]
+pub struct FairScheduler(Arc<Mutex<Queues>>);
+
+struct Queues {
+    /// Permits that are not in use. There are none while a request waits.
+    free: usize,
+    /// Free permits given since we last yielded to other tasks.
+    at_once: u32,
+    /// Every principal that has a queue, once; the next first.
+    rotation: VecDeque<QuotaKey>,
+    /// The queues, none of which is empty.
+    waiting: HashMap<QuotaKey, VecDeque<Waiter>>,
+    /// How many single requests are served together. On a busy node a request that is served runs only
+    /// after all others that came meanwhile have been read: one at a time, the node would do little else
+    /// than read.
+    together: usize,
+}
+
+struct Waiter {
+    /// Whether it is a single request, which needs its permit for one signature.
+    is_single: bool,
+    sender: oneshot::Sender<Grant>,
+}
+
+/// A permit, and when it was given.
+struct Grant {
+    permit: Permit,
+    at: BootTime,
+}
+
+/// A permit to sign or verify for a fraction of a millisecond: one request, or a few that came
+/// together. Dropping it passes it on.
+#[must_use]
+pub struct Permit(Option<FairScheduler>);
+
+/// Permits of one principal for work that comes in pieces: one permit covers several small
+/// pieces.
+pub struct PermitBudget {
+    scheduler: FairScheduler,
+    holder: QuotaKey,
+    permit: Option<Permit>,
+    /// The number of pieces that its permit still covers.
+    left: usize,
+}
+
+impl PermitBudget {
+    /// The number of pieces that a permit covers, if they are the smallest that there are.
+    pub const PIECES: usize = 128;
+
+    /// Waits for a permit, unless the last one still covers `pieces`. Until the next call or a
+    /// [`pause`](Self::pause), the caller must not wait for anything else.
+    pub async fn acquire(&mut self, pieces: usize) {
+        if !self.is_enough(pieces) {
+            self.pause();
+            self.permit = Some(self.scheduler.take(self.holder.clone()).await);
+            self.left = Self::PIECES;
+        }
+        self.left = self.left.saturating_sub(pieces);
+    }
+
+    /// Whether it has a permit that covers so many pieces.
+    pub const fn is_enough(&self, pieces: usize) -> bool {
+        self.permit.is_some() && self.left >= pieces
+    }
+
+    /// Passes the permit on.
+    pub fn pause(&mut self) {
+        self.permit = None;
+    }
+}
+
+impl FairScheduler {
+    /// The number of free permits that single requests get before we yield to other tasks: less
+    /// than half a millisecond of work.
+    const BEFORE_YIELD: u32 = 16;
+    /// What a single request costs.
+    const ONE: Duration = Duration::from_micros(32);
+    /// The most that are served together.
+    const MOST_TOGETHER: usize = 1_024;
+
+    /// A scheduler with `permits` permits, at least one: as many as there are threads that can
+    /// use them.
+    pub fn new(permits: usize) -> Self {
+        Self(Arc::new(Mutex::new(Queues {
+            free: permits.max(1),
+            at_once: 0,
+            rotation: VecDeque::new(),
+            waiting: HashMap::new(),
+            together: 1,
+        })))
+    }
+
+    /// Waits for a permit of `caller`, for a single request.
+    ///
+    /// Nearly always a permit is free and no other task is about to ask for one: then it is
+    /// given at once, and the task need not be scheduled a second time. Whether others are
+    /// about to ask is known only once they have run, so after
+    /// [`BEFORE_YIELD`](Self::BEFORE_YIELD) such permits the next is taken as
+    /// [`take`](Self::take) does. A flood of single requests is that many signatures ahead of
+    /// the others, and no more.
+    ///
+    /// Requests that have to wait for long are reported to `shedding`, which then lets fewer in.
+    pub async fn take_one(&self, caller: &Identity, shedding: &Shedding) -> Permit {
+        if self.0.lock().take_at_once() {
+            return Permit(Some(self.clone()));
+        }
+        let came = SystemClock::boot();
+        let permit = match self.take_or_wait(QuotaKey::of(caller), true) {
+            Ok(permit) => self.after_others(permit).await,
+            Err(waiter) => self.granted(waiter.await),
+        };
+        shedding.waited_for_permit(SystemClock::boot().since(came).unwrap_or_default());
+        permit
+    }
+
+    /// Waits for a permit of `holder`, which must not wait for anything else while it has the
+    /// permit.
+    pub async fn take(&self, holder: QuotaKey) -> Permit {
+        let permit = match self.take_or_wait(holder, false) {
+            Ok(permit) => permit,
+            Err(waiter) => self.granted(waiter.await),
+        };
+        self.after_others(permit).await
+    }
+
+    async fn after_others(&self, permit: Permit) -> Permit {
+        // Ready tasks run in the order in which they became ready. If the permit is held for
+        // one round of them, the tasks behind this one join their queues first, and the queues
+        // decide which request is next.
+        yield_to_others().await;
+        self.0.lock().at_once = 0;
+        permit
+    }
+
+    /// A budget of `holder`, without a permit yet.
+    pub fn series(&self, holder: QuotaKey) -> PermitBudget {
+        PermitBudget {
+            scheduler: self.clone(),
+            holder,
+            permit: None,
+            left: 0,
+        }
+    }
+
+    /// The permit that a queue gave.
+    fn granted(&self, grant: Result<Grant, oneshot::error::RecvError>) -> Permit {
+        // The queues live as long as the permits, so this is never an error.
+        let Ok(grant) = grant else {
+            return Permit(None);
+        };
+        // While it became this task's turn, so many could have been served.
+        let many = SystemClock::boot()
+            .since(grant.at)
+            .unwrap_or_default()
+            .as_micros()
+            / Self::ONE.as_micros();
+        let many = usize::try_from(many).unwrap_or(usize::MAX);
+        self.0.lock().together = many.clamp(1, Self::MOST_TOGETHER);
+        grant.permit
+    }
+
+    fn take_or_wait(
+        &self,
+        holder: QuotaKey,
+        is_single: bool,
+    ) -> Result<Permit, oneshot::Receiver<Grant>> {
+        let mut queues = self.0.lock();
+        if queues.take_free() {
+            return Ok(Permit(Some(self.clone())));
+        }
+        let (sender, receiver) = oneshot::channel();
+        queues.push(holder, Waiter { is_single, sender });
+        Err(receiver)
+    }
+
+    /// Gives a permit to the next request that still waits for one. Single requests behind it are served
+    /// with it, without a permit to pass on.
+    fn pass_on(self) {
+        let mut queues = self.0.lock();
+        let at = SystemClock::boot();
+        loop {
+            let Some(next) = queues.pop() else {
+                queues.free += 1;
+                return;
+            };
+            let permit = Permit(Some(self.clone()));
+            match next.sender.send(Grant { permit, at }) {
+                Ok(()) => break,
+                // The request was cancelled meanwhile. Its permit is not passed on when dropped
+                // here: the queues are locked.
+                Err(mut unused) => unused.permit.0 = None,
+            }
+        }
+        let mut others = queues.together.saturating_sub(1);
+        while others > 0 && queues.is_single_next() {
+            let Some(next) = queues.pop() else { return };
+            let permit = Permit(None);
+            // One that was cancelled costs nothing.
+            if next.sender.send(Grant { permit, at }).is_ok() {
+                others -= 1;
+            }
+        }
+    }
+}
+
+impl Queues {
+    const fn take_at_once(&mut self) -> bool {
+        let is_given = self.at_once < FairScheduler::BEFORE_YIELD && self.take_free();
+        if is_given {
+            self.at_once += 1;
+        }
+        is_given
+    }
+
+    const fn take_free(&mut self) -> bool {
+        let is_free = self.free > 0;
+        if is_free {
+            self.free -= 1;
+        }
+        is_free
+    }
+
+    fn push(&mut self, holder: QuotaKey, waiter: Waiter) {
+        let queue = self.waiting.entry(holder.clone()).or_default();
+        if queue.is_empty() {
+            self.rotation.push_back(holder);
+        }
+        // Cancelled requests are dropped before the queue would grow for them.
+        if queue.len() == queue.capacity() {
+            queue.retain(|waiter| !waiter.sender.is_closed());
+        }
+        queue.push_back(waiter);
+    }
+
+    fn is_single_next(&self) -> bool {
+        let next = self.rotation.front().and_then(|it| self.waiting.get(it));
+        next.and_then(VecDeque::front)
+            .is_some_and(|waiter| waiter.is_single)
+    }
+
+    /// The first request of the next queue, which goes to the end of the rotation.
+    fn pop(&mut self) -> Option<Waiter> {
+        loop {
+            let holder = self.rotation.pop_front()?;
+            let Some(queue) = self.waiting.get_mut(&holder) else {
+                continue;
+            };
+            let first = queue.pop_front();
+            if queue.is_empty() {
+                self.waiting.remove(&holder);
+            } else {
+                self.rotation.push_back(holder);
+            }
+            if first.is_some() {
+                return first;
+            }
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        if let Some(scheduler) = self.0.take() {
+            scheduler.pass_on();
+        }
+    }
+}
+
+/// Lets every task run that is ready now.
+async fn yield_to_others() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if has_yielded {
+            return Poll::Ready(());
+        }
+        has_yielded = true;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use super::*;
+
+    fn identity(name: &str) -> Identity {
+        Identity::Agent {
+            id: format!("spiffe://example.org/{name}").parse().unwrap(),
+            instance: None,
+        }
+    }
+
+    fn agent(name: &str) -> QuotaKey {
+        QuotaKey::of(&identity(name))
+    }
+
+    /// The order in which principals are served when their requests come in the order of
+    /// `asking`.
+    async fn served(at_once: usize, asking: impl Iterator<Item = &'static str>) -> Vec<String> {
+        let scheduler = FairScheduler::new(at_once);
+        let order = Arc::new(Mutex::new(Vec::new()));
+        let tasks: Vec<_> = asking
+            .map(|name| {
+                let (scheduler, order) = (scheduler.clone(), order.clone());
+                tokio::spawn(async move {
+                    let _permit = scheduler.take(agent(name)).await;
+                    order.lock().push(name.to_owned());
+                })
+            })
+            .collect();
+        for task in tasks {
+            task.await.unwrap();
+        }
+        assert_eq!(scheduler.0.lock().free, at_once, "every permit came back");
+        assert!(scheduler.0.lock().waiting.is_empty());
+        order.lock().clone()
+    }
+
+    /// Of a flood, only the requests are served first that had a permit already, and one more.
+    #[tokio::test]
+    async fn one_request_does_not_wait_behind_the_flood_of_another_principal() {
+        for at_once in [1, 2, 8] {
+            let flood = std::iter::repeat_n("flood", 1_000);
+            let order = served(at_once, flood.chain(["single"])).await;
+            assert_eq!(order.len(), 1_001);
+            let place = order.iter().position(|name| name == "single").unwrap();
+            assert!(place <= at_once + 1, "{place} of {at_once} at once");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_single_request_gets_a_free_permit_at_once_until_others_have_to_run() {
+        let (scheduler, shedding) = (FairScheduler::new(1), Shedding::default());
+        let caller = identity("a");
+        for _ in 0..FairScheduler::BEFORE_YIELD {
+            assert!(futures::poll!(pin!(scheduler.take_one(&caller, &shedding))).is_ready());
+        }
+        let mut next = pin!(scheduler.take_one(&caller, &shedding));
+        assert!(futures::poll!(next.as_mut()).is_pending());
+        drop(next.await);
+        assert!(futures::poll!(pin!(scheduler.take_one(&caller, &shedding))).is_ready());
+    }
+
+    /// Each request is done when it is served, so that there is never more than one in
+    /// progress.
+    #[tokio::test]
+    async fn a_single_request_waits_for_few_of_a_flood_of_single_requests() {
+        let (scheduler, order) = (FairScheduler::new(1), Arc::new(Mutex::new(Vec::new())));
+        let flood = std::iter::repeat_n("flood", 1_000);
+        let tasks: Vec<_> = (flood.chain(["single"]))
+            .map(|name| {
+                let (scheduler, order) = (scheduler.clone(), order.clone());
+                tokio::spawn(async move {
+                    let _permit = scheduler
+                        .take_one(&identity(name), &Shedding::default())
+                        .await;
+                    order.lock().push(name);
+                })
+            })
+            .collect();
+        for task in tasks {
+            task.await.unwrap();
+        }
+        let place = order.lock().iter().position(|name| *name == "single");
+        assert!(
+            place.unwrap() <= FairScheduler::BEFORE_YIELD as usize + 2,
+            "{place:?}"
+        );
+    }
+
+    #[tokio::test]
+    async fn principals_that_ask_for_much_are_served_in_turn() {
+        let floods = ["a", "b", "c"].into_iter();
+        let floods = floods.flat_map(|name| std::iter::repeat_n(name, 200));
+        let order = served(1, floods).await;
+        for names in order.get(3..303).unwrap().chunks(3) {
+            let mut names = names.to_vec();
+            names.sort();
+            assert_eq!(names, ["a", "b", "c"]);
+        }
+    }
+
+    #[tokio::test]
+    async fn within_a_principal_the_first_is_first() {
+        let scheduler = FairScheduler::new(1);
+        let held = scheduler.take(agent("a")).await;
+        let places: Vec<_> = (0..5)
+            .map(|_| scheduler.take_or_wait(agent("a"), false))
+            .collect();
+        drop(held);
+        for place in places {
+            // Each request is served once the one before it is done, and not earlier.
+            let mut place = place.err().unwrap();
+            drop(place.try_recv().unwrap().permit);
+        }
+        assert_eq!(scheduler.0.lock().free, 1);
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_request_keeps_no_permit() {
+        let scheduler = FairScheduler::new(1);
+        let held = scheduler.take(agent("a")).await;
+        let gone = scheduler.take_or_wait(agent("b"), false).err().unwrap();
+        let mut waits = scheduler.take_or_wait(agent("c"), false).err().unwrap();
+        drop(gone);
+        drop(held);
+        let permit = waits.try_recv().unwrap().permit;
+        // The request is cancelled after it was given the permit.
+        let given = scheduler.take_or_wait(agent("d"), false).err().unwrap();
+        drop(permit);
+        drop(given);
+        assert_eq!(scheduler.0.lock().free, 1);
+    }
+
+    #[tokio::test]
+    async fn small_pieces_share_a_permit_and_no_more_than_it_covers() {
+        let scheduler = FairScheduler::new(1);
+        let mut series = scheduler.series(agent("a"));
+        series.acquire(1).await;
+        let mut waits = scheduler.take_or_wait(agent("b"), false).err().unwrap();
+        series.acquire(PermitBudget::PIECES - 1).await;
+        assert!(waits.try_recv().is_err(), "the permit is not used up");
+        tokio::join!(series.acquire(1), async { drop(waits.await.unwrap()) });
+        series.pause();
+        assert_eq!(scheduler.0.lock().free, 1);
+    }
+
+    /// Requests that are cancelled again and again while none is served.
+    #[tokio::test]
+    async fn cancelled_requests_take_no_memory() {
+        let scheduler = FairScheduler::new(1);
+        let held = scheduler.take(agent("a")).await;
+        let _waits = scheduler.take_or_wait(agent("b"), false).err().unwrap();
+        for _ in 0..10_000 {
+            drop(scheduler.take_or_wait(agent("b"), false));
+        }
+        let longest = scheduler.0.lock().waiting.values().map(VecDeque::len).max();
+        assert!(longest.unwrap() <= 8, "{longest:?}");
+        drop(held);
+    }
+}

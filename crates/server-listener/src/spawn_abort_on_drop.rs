@@ -1,0 +1,69 @@
+//! Work of a stream that continues whether or not its caller reads.
+//!
+//! A stream's answers are polled only while there is room to send them. Work inside of them that
+//! waits for a [turn](crate::scheduler::FairScheduler), and gets one while the caller does not read,
+//! would keep it for as long. So a few streams that are never read could keep the turns from all
+//! other callers.
+
+use std::future::Future;
+
+use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument;
+
+/// Starts the work in a task of its own, which is aborted when the returned future is dropped.
+pub fn spawn_abort_on_drop<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> impl Future<Output = T> + Send + 'static {
+    let working = AbortOnDropHandle::new(tokio::spawn(work.in_current_span()));
+    async move {
+        match working.await {
+            Ok(done) => done,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime is shutting down, and this task with it.
+            Err(_) => std::future::pending().await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures::poll;
+
+    use super::*;
+    use crate::{caller::QuotaKey, scheduler::FairScheduler};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_turn_of_a_stream_that_is_not_read_is_not_kept_from_others() {
+        let scheduler = FairScheduler::new(1);
+        let first = scheduler.take(QuotaKey::UnknownKeys).await;
+        let waiting = scheduler.clone();
+        let mut unread = std::pin::pin!(spawn_abort_on_drop(async move {
+            let _turn = waiting.take(QuotaKey::UnknownKeys).await;
+        }));
+        assert!(poll!(&mut unread).is_pending(), "it waits behind the first");
+        drop(first);
+        let another = scheduler.take(QuotaKey::UnknownKeys);
+        let another = tokio::time::timeout(Duration::from_secs(60), another).await;
+        drop(another.unwrap());
+        unread.await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn work_ends_with_the_stream_that_it_is_for() {
+        let scheduler = FairScheduler::new(1);
+        let held = scheduler.clone();
+        let (begun, has_begun) = tokio::sync::oneshot::channel();
+        let work = spawn_abort_on_drop(async move {
+            let _turn = held.take(QuotaKey::UnknownKeys).await;
+            begun.send(()).unwrap();
+            std::future::pending::<()>().await;
+        });
+        has_begun.await.unwrap();
+        drop(work);
+        let another = scheduler.take(QuotaKey::UnknownKeys);
+        let another = tokio::time::timeout(Duration::from_secs(60), another).await;
+        drop(another.unwrap());
+    }
+}

@@ -1,0 +1,230 @@
+//! This node's issuing CA: its key, and the certificate that the operator's root gave it.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use chancery_admission::{AdmissionError, IssuingCaKey};
+use chancery_authority::{
+    Actor, CERTIFICATES_SINCE, Command, Evidence, IssuingCaRecord, State, WorkloadRootRecord,
+};
+use chancery_consensus::{Consensus, Proposal};
+use chancery_credential::{CertificateStatement, PeerPublicKey};
+use chancery_keystore::CertificateKey;
+use chancery_machine::SystemClock;
+use rcgen::{Issuer, KeyPair};
+use tracing::{info, warn};
+
+use super::{
+    signing_request::SigningRequest,
+    svid::{self, DnsName},
+};
+
+/// How often the replicated state is looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How long the node waits for the answer to its offer, and how long until it makes another one.
+const OFFER_WAIT: Duration = Duration::from_secs(5);
+
+const DAY_S: u64 = 86_400;
+const MONTH_S: u64 = 30 * DAY_S;
+
+/// The CA with its certificate, as it signs now.
+pub struct CertifiedCa {
+    issuer: Issuer<'static, CertificateKey>,
+    /// Seconds since the Unix epoch.
+    expires_at: u64,
+    record: Arc<IssuingCaRecord>,
+    /// The root that certified it.
+    pub root: Arc<WorkloadRootRecord>,
+}
+
+impl CertifiedCa {
+    pub fn new(
+        key: &IssuingCaKey,
+        record: Arc<IssuingCaRecord>,
+        root: Arc<WorkloadRootRecord>,
+    ) -> Result<Self, rcgen::Error> {
+        let key = key.for_certificates();
+        let key = key.map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
+        let (_, certificate) = x509_parser::parse_x509_certificate(&record.certificate)
+            .map_err(|_| rcgen::Error::CouldNotParseCertificate)?;
+        let expires_at = certificate.validity().not_after.timestamp();
+        Ok(Self {
+            issuer: Issuer::from_ca_cert_der(&record.certificate.to_vec().into(), key)?,
+            expires_at: u64::try_from(expires_at).unwrap_or(0),
+            record,
+            root,
+        })
+    }
+
+    /// Its certificate, DER.
+    pub fn certificate(&self) -> &[u8] {
+        &self.record.certificate
+    }
+
+    /// Signs a certificate with this statement.
+    pub fn sign(
+        &self,
+        statement: &CertificateStatement,
+        names: &[DnsName],
+        request: &SigningRequest,
+    ) -> Result<Vec<u8>, rcgen::Error> {
+        svid::certificate(statement, names, request, &self.issuer)
+    }
+
+    /// Certifies a key of this node itself under `id`, from `now_s` on and for so many seconds, or as long as
+    /// the CA lasts. Returns when the certificate expires, too.
+    pub fn certify_node(
+        &self,
+        id: &str,
+        key: &KeyPair,
+        now_s: u64,
+        seconds: u64,
+    ) -> Result<(Vec<u8>, u64), rcgen::Error> {
+        let expires_at = now_s.saturating_add(seconds).min(self.expires_at);
+        let signed = svid::certificate_of_node(id, key, now_s, expires_at, &self.issuer);
+        Ok((signed?, expires_at))
+    }
+
+    pub const fn issuer(&self) -> &Issuer<'static, CertificateKey> {
+        &self.issuer
+    }
+}
+
+/// The node's issuing CA. Requests read it without waiting.
+pub struct IssuingCa {
+    /// Where the key is.
+    directory: PathBuf,
+    key: ArcSwap<IssuingCaKey>,
+    certified: ArcSwapOption<CertifiedCa>,
+}
+
+impl IssuingCa {
+    pub fn new(directory: &Path) -> Result<Self, AdmissionError> {
+        Ok(Self {
+            directory: directory.to_owned(),
+            key: ArcSwap::from_pointee(IssuingCaKey::load_or_create(directory)?),
+            certified: ArcSwapOption::empty(),
+        })
+    }
+
+    /// The CA, if the workload root has certified it. In the last hour of its certificate it certifies
+    /// nobody any more: the agents' certificates would end with it.
+    pub fn certified(&self) -> Option<Arc<CertifiedCa>> {
+        let now_s = SystemClock::wall_ms() / 1_000;
+        let certified = self.certified.load_full();
+        certified.filter(|ca| ca.expires_at > now_s.saturating_add(3_600))
+    }
+
+    /// Offers the key to the cluster, and follows its certificate. Never returns.
+    pub async fn run(self: Arc<Self>, consensus: Consensus) {
+        let node = consensus.node();
+        let mut warned_at = 0;
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let read = |state: &State| {
+                let ca = state.issuing_ca(node).cloned();
+                let root = state.workload_root().cloned();
+                (state.version(), ca, root)
+            };
+            let (version, ca, root) = consensus.read_state(read);
+            let key = self.key.load_full();
+            let own = ca.filter(|ca| ca.key == *key.public());
+            match (own, root) {
+                (None, _) if version >= CERTIFICATES_SINCE => {
+                    offer(&consensus, key.public()).await;
+                }
+                (Some(ca), _) if ca.is_void => self.renew_key(),
+                (Some(ca), Some(root)) if !ca.certificate.is_empty() => self.follow(ca, root),
+                (_, root) => {
+                    self.certified.store(None);
+                    if root.is_some() {
+                        // Agents expect one here.
+                        metrics::gauge!("chancery_issuing_ca_remaining_seconds").set(0.0);
+                    }
+                }
+            }
+            self.warn_of_end(&mut warned_at);
+        }
+    }
+
+    /// Makes another key, because this node was revoked and readmitted since it made this one.
+    fn renew_key(&self) {
+        self.certified.store(None);
+        match IssuingCaKey::renew(&self.directory) {
+            Ok(key) => self.key.store(Arc::new(key)),
+            Err(error) => warn!(%error, "this node's issuing CA gets no new key"),
+        }
+    }
+
+    /// Warns once a day in the last month of the certificate.
+    fn warn_of_end(&self, warned_at: &mut u64) {
+        let now_s = SystemClock::wall_ms() / 1_000;
+        let Some(ca) = self.certified.load_full() else {
+            return;
+        };
+        let left = ca.expires_at.saturating_sub(now_s);
+        #[expect(clippy::cast_precision_loss, reason = "a gauge is a float")]
+        metrics::gauge!("chancery_issuing_ca_remaining_seconds").set(left as f64);
+        if left < MONTH_S && now_s.abs_diff(*warned_at) > DAY_S {
+            *warned_at = now_s;
+            let days = left / DAY_S;
+            warn!(
+                days,
+                "this node will certify no agents any more: an admin has to type `chancery \
+                 workload-root renew`"
+            );
+        }
+    }
+
+    /// Signs with this certificate from now on.
+    fn follow(&self, record: Arc<IssuingCaRecord>, root: Arc<WorkloadRootRecord>) {
+        let present = self.certified.load();
+        let is_same = |ca: &Arc<CertifiedCa>| ca.record == record && ca.root == root;
+        if present.as_ref().is_some_and(is_same) {
+            return;
+        }
+        match CertifiedCa::new(&self.key.load(), record, root) {
+            Ok(certified) => {
+                info!("this node certifies agents");
+                self.certified.store(Some(Arc::new(certified)));
+            }
+            Err(error) => warn!(%error, "the certificate of this node's issuing CA cannot be used"),
+        }
+    }
+}
+
+async fn offer(consensus: &Consensus, key: &PeerPublicKey) {
+    let Ok(request) = consensus.new_request() else {
+        return;
+    };
+    let node = consensus.node();
+    let proposal = Proposal {
+        command: Command::OfferIssuingCa {
+            node,
+            key: key.clone(),
+        },
+        actor: Actor::Node(node),
+        evidence: Evidence::Nothing,
+        authorised_at: consensus.view().revision(),
+        reason: "its issuing CA".to_owned(),
+        request,
+        retried: false,
+        awaited: false,
+    };
+    let why = match consensus.propose(proposal, OFFER_WAIT).await {
+        Ok(outcome) => match outcome.verdict {
+            Ok(_) => return,
+            Err(rejection) => rejection.to_string(),
+        },
+        Err(error) => error.to_string(),
+    };
+    warn!(
+        why,
+        "the key of this node's issuing CA was not taken; trying again"
+    );
+    tokio::time::sleep(OFFER_WAIT).await;
+}

@@ -1,0 +1,93 @@
+//! Certificates for agents (X.509-SVIDs), which this node's issuing CA signs.
+//!
+//! ```text
+//! key file ─► offered through the log ─► certified by the operator's workload root ─► signs
+//! ```
+
+#[cfg(any(test, fuzzing))]
+#[allow(
+    missing_docs,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing
+)]
+pub mod fuzz_targets;
+mod issuing_ca;
+mod revocation_list;
+mod signing_request;
+mod svid;
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use chancery_admission::AdmissionError;
+use chancery_consensus::Consensus;
+use chancery_machine::SystemClock;
+use chancery_records::Filter;
+use tracing::warn;
+
+pub use issuing_ca::CertifiedCa;
+pub use revocation_list::NoList;
+pub use signing_request::SigningRequest;
+pub use svid::{AUDIENCE, DnsName};
+
+use issuing_ca::IssuingCa;
+use revocation_list::RevocationList;
+
+use crate::issued::IssuedCredentials;
+
+/// The certificates of this node, in its one revocation list.
+pub(crate) type IssuedCertificates = IssuedCredentials<()>;
+
+/// What a node needs to certify agents.
+pub struct Certificates {
+    ca: Arc<IssuingCa>,
+    pub issued: Arc<IssuedCertificates>,
+    pub list: RevocationList,
+}
+
+impl Certificates {
+    /// `directory`: where the key of the issuing CA is.
+    pub fn new(directory: &Path, consensus: &Consensus) -> Result<Self, AdmissionError> {
+        let ca = Arc::new(IssuingCa::new(directory)?);
+        let issued = Arc::new(IssuedCertificates::default());
+        Ok(Self {
+            list: RevocationList::new(consensus.clone(), ca.clone(), issued.clone()),
+            ca,
+            issued,
+        })
+    }
+
+    /// The issuing CA, if the workload root has certified it.
+    pub fn ca(&self) -> Option<Arc<CertifiedCa>> {
+        self.ca.certified()
+    }
+
+    /// Follows the certificate of the issuing CA. Never returns. `records`: the directory of this
+    /// node's issuance records. Until they are read, which takes a while, there is no revocation list.
+    pub async fn run(self: Arc<Self>, records: PathBuf, consensus: Consensus) {
+        let issued = self.issued.clone();
+        // This machine's clock may be ahead after a start, and would hide those that are in force.
+        let calendar_ms = consensus.read_state(chancery_authority::State::calendar_ms);
+        let recalled = tokio::task::spawn_blocking(move || {
+            let now_s = SystemClock::wall_ms().min(calendar_ms) / 1_000;
+            let filter = Filter {
+                audience: Some(AUDIENCE.to_owned()),
+                ..Filter::default()
+            };
+            let recalled = issued.recall(&records, filter, |_| (), now_s, SystemClock::boot());
+            if let Err(why) = recalled {
+                warn!(
+                    why,
+                    "the records of this node are damaged: the revocation list may lack certificates \
+                     until they expire"
+                );
+            }
+            issued.set_whole();
+        });
+        let (_, ()) = tokio::join!(recalled, self.ca.clone().run(consensus));
+    }
+}

@@ -1,0 +1,154 @@
+//! What an agent's certificate says (the X.509-SVID standard).
+
+use std::{fmt, str::FromStr, time::Duration};
+
+use chancery_credential::{CERTIFICATE_STATEMENT, CertificateStatement, Claims};
+use chancery_keystore::CertificateKey;
+use rcgen::{
+    CertificateParams, CustomExtension, DistinguishedName, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, SanType, SerialNumber,
+};
+use time::OffsetDateTime;
+
+use super::signing_request::SigningRequest;
+
+/// The `aud` in the claims of a certificate: it is for whoever verifies it.
+pub const AUDIENCE: &str = "x509-svid";
+
+/// How far a verifier's clock may be behind this node's. TLS libraries know no leeway.
+pub(super) const BACKDATED: Duration = Duration::from_secs(60);
+
+/// A DNS name (RFC 1123 §2.1) in a certificate, without a wildcard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DnsName(String);
+
+impl fmt::Display for DnsName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl FromStr for DnsName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, &'static str> {
+        let is_label = |label: &str| {
+            !label.is_empty()
+                && label.len() <= 63
+                && !label.starts_with('-')
+                && !label.ends_with('-')
+                && (label.bytes())
+                    .all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'-')
+        };
+        let is_name = text.len() <= 253 && text.split('.').all(is_label);
+        // An IP address is no name.
+        let last = text.rsplit('.').next().unwrap_or_default();
+        let is_address = last.bytes().all(|it| it.is_ascii_digit());
+        if is_name && !is_address {
+            Ok(Self(text.to_owned()))
+        } else {
+            Err("expected a DNS name in lower case, without a wildcard")
+        }
+    }
+}
+
+/// Signs the certificate of an agent. It has the agent's id as its only URI, and the statement in an
+/// extension for verifiers that know it; others pass over it.
+pub(super) fn certificate(
+    statement: &CertificateStatement,
+    names: &[DnsName],
+    request: &SigningRequest,
+    ca: &Issuer<'_, CertificateKey>,
+) -> Result<Vec<u8>, rcgen::Error> {
+    let claims = &statement.claims;
+    let mut params = params_for(claims.sub.as_str(), claims.iat, claims.exp)?;
+    params.serial_number = Some(SerialNumber::from_slice(&serial_of(claims)));
+    for name in names {
+        let name = name.0.as_str().try_into()?;
+        params.subject_alt_names.push(SanType::DnsName(name));
+    }
+    params
+        .custom_extensions
+        .push(CustomExtension::from_oid_content(
+            &CERTIFICATE_STATEMENT,
+            statement.to_extension(),
+        ));
+    Ok(params.signed_by(&request.key, ca)?.der().to_vec())
+}
+
+/// Signs a certificate of the node itself. It has no statement, so that it is nobody's who calls a node or a
+/// service.
+pub(super) fn certificate_of_node(
+    id: &str,
+    key: &KeyPair,
+    issued_at: u64,
+    expires_at: u64,
+    ca: &Issuer<'_, CertificateKey>,
+) -> Result<Vec<u8>, rcgen::Error> {
+    let params = params_for(id, issued_at, expires_at)?;
+    Ok(params.signed_by(key, ca)?.der().to_vec())
+}
+
+/// What every certificate of a workload has. The times are seconds since the Unix epoch.
+fn params_for(
+    id: &str,
+    issued_at: u64,
+    expires_at: u64,
+) -> Result<CertificateParams, rcgen::Error> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.subject_alt_names = vec![SanType::URI(id.try_into()?)];
+    params.not_before = time(issued_at.saturating_sub(BACKDATED.as_secs()))?;
+    // The last second of its validity is part of it (RFC 5280 §4.1.2.5).
+    params.not_after = time(expires_at.saturating_sub(1))?;
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![
+        ExtendedKeyUsagePurpose::ServerAuth,
+        ExtendedKeyUsagePurpose::ClientAuth,
+    ];
+    params.use_authority_key_identifier_extension = true;
+    Ok(params)
+}
+
+/// The serial number: the credential's id behind a 1, so that it is positive and always as long.
+pub(super) fn serial_of(claims: &Claims) -> [u8; 17] {
+    serial(claims.jti)
+}
+
+pub(super) fn serial(id: chancery_credential::TokenId) -> [u8; 17] {
+    let mut serial = [1; 17];
+    if let Some(rest) = serial.get_mut(1..) {
+        rest.copy_from_slice(id.as_bytes());
+    }
+    serial
+}
+
+fn time(seconds: u64) -> Result<OffsetDateTime, rcgen::Error> {
+    let seconds = i64::try_from(seconds).map_err(|_| rcgen::Error::Time)?;
+    OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| rcgen::Error::Time)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dns_name_is_one_host() {
+        for name in ["billing", "billing.prod.example.org", "a-1.b"] {
+            assert_eq!(name.parse::<DnsName>().unwrap().to_string(), name);
+        }
+        for wrong in [
+            "",
+            "*.example.org",
+            "Billing",
+            "a..b",
+            "-a",
+            "10.0.0.1",
+            "a_b",
+            "a b",
+        ] {
+            assert!(wrong.parse::<DnsName>().is_err(), "{wrong}");
+        }
+    }
+}

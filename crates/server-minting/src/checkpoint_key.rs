@@ -1,0 +1,131 @@
+//! The key with which this node signs checkpoints of the heads' tree: Ed25519, in a file of its own, since it signs for
+//! auditors and proves nothing to the cluster.
+
+use std::{io, path::Path};
+
+use chancery_admission::{AdmissionError, read_private, write_new_private};
+use chancery_credential::SigningKey;
+use chancery_transparency::{Checkpoint, Note, VerifierKey, sign};
+use pem::Pem;
+use thiserror::Error;
+use zeroize::Zeroizing;
+
+use crate::signing_keys::key_page;
+
+/// In the node's directory.
+const FILE: &str = "checkpoint.key";
+const LABEL: &str = "PRIVATE KEY";
+/// PKCS#8 for an Ed25519 key (RFC 8410 §7), up to the 32 bytes of the seed.
+const PKCS8: [u8; 16] = [
+    0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
+];
+
+/// Why the key cannot be loaded.
+#[derive(Debug, Error)]
+pub enum CheckpointKeyError {
+    /// The file cannot be read or written.
+    #[error(transparent)]
+    File(#[from] AdmissionError),
+    /// The file at this path holds something else.
+    #[error(
+        "`{0}` is not the Ed25519 private key that this node made: put it back, or remove the file, and the node \
+         makes another one, which auditors have to add to theirs"
+    )]
+    Invalid(String),
+    /// The system gave no memory or no entropy.
+    #[error("the system gave no {what}: {source}")]
+    System {
+        /// What the key needs.
+        what: &'static str,
+        /// The system's error.
+        source: io::Error,
+    },
+}
+
+/// The key.
+pub struct CheckpointKey(SigningKey);
+
+impl CheckpointKey {
+    /// Reads the key; makes it at the first start.
+    ///
+    /// # Errors
+    /// The file cannot be written, or holds something else.
+    pub fn load(directory: &Path) -> Result<Self, CheckpointKeyError> {
+        let path = directory.join(FILE);
+        if !path.exists() {
+            write_new_private(&path, new_key()?.as_bytes())?;
+        }
+        let text = read_private(&path)?;
+        let broken = || CheckpointKeyError::Invalid(path.display().to_string());
+        let seed = seed_of(&text).ok_or_else(broken)?;
+        let page = key_page().map_err(|source| CheckpointKeyError::System {
+            what: "memory",
+            source,
+        })?;
+        let copied = SigningKey::draw(Box::new(page), |to| {
+            to.copy_from_slice(&*seed);
+            Ok::<_, CheckpointKeyError>(())
+        });
+        copied.map(Self)
+    }
+
+    /// The signed note that this node has this checkpoint, and the public half of the key; `None` when a note cannot have
+    /// the name of the log.
+    pub fn sign(&self, checkpoint: &Checkpoint) -> Option<(Note, VerifierKey)> {
+        let public = VerifierKey::new(&checkpoint.origin, self.0.public())?;
+        let note = sign(&checkpoint.to_string(), &checkpoint.origin, &self.0)?;
+        Some((note, public))
+    }
+}
+
+fn new_key() -> Result<Zeroizing<String>, CheckpointKeyError> {
+    let mut der = Zeroizing::new([0; 48]);
+    let (head, seed) = der.split_at_mut(PKCS8.len());
+    head.copy_from_slice(&PKCS8);
+    getrandom::fill(seed).map_err(|error| CheckpointKeyError::System {
+        what: "entropy",
+        source: io::Error::other(error),
+    })?;
+    Ok(Zeroizing::new(pem::encode(&Pem::new(LABEL, der.to_vec()))))
+}
+
+fn seed_of(text: &str) -> Option<Zeroizing<[u8; 32]>> {
+    let der = Zeroizing::new(pem::parse(text).ok()?.into_contents());
+    let seed = der.strip_prefix(&PKCS8)?;
+    Some(Zeroizing::new(seed.try_into().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use chancery_transparency::TreeHead;
+
+    use super::*;
+
+    #[test]
+    fn the_key_is_made_once_and_another_file_is_refused() {
+        let home = tempfile::tempdir().unwrap();
+        let load = || CheckpointKey::load(home.path());
+        let checkpoint = Checkpoint {
+            origin: "example.org/log".to_owned(),
+            tree: TreeHead {
+                size: 1,
+                root: [1; 32],
+            },
+        };
+        let (first, again) = (load().unwrap(), load().unwrap());
+        let (note, _) = first.sign(&checkpoint).unwrap();
+        let (_, public) = again.sign(&checkpoint).unwrap();
+        assert_eq!(note.is_signed_by(&public), Some(true));
+
+        let path = home.path().join(FILE);
+        fs::write(&path, "something else").unwrap();
+        let refused = load().map(drop).unwrap_err();
+        assert!(
+            matches!(refused, CheckpointKeyError::Invalid(_)),
+            "{refused}"
+        );
+        assert!(refused.to_string().contains("checkpoint.key"), "{refused}");
+    }
+}

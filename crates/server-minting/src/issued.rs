@@ -1,0 +1,371 @@
+//! What this node has issued and has not expired: lists of revoked credentials are made from it.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet, VecDeque},
+    io::ErrorKind,
+    ops::ControlFlow,
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use chancery_credential::{Claims, GrantSetName, KeyId, OwnerName, Revision, SpiffeId, TokenId};
+use chancery_records::{Filter, Found, find};
+use chancery_revocation::{
+    BootTime, Clock, Facts, Limits, Reason, Verdict, View, judge_certificate_facts,
+};
+use parking_lot::Mutex;
+
+/// The most that are kept. When there are more, this node issues no further one until some expire.
+const MOST: usize = 1 << 20;
+/// The most of one agent, so that others get some, too.
+const MOST_OF_AGENT: u32 = 1 << 16;
+/// How much later than by this node's clock a credential may expire by that of a verifier.
+const LATER: Duration = Duration::from_secs(60);
+/// No credential lasts longer.
+pub(crate) const LONGEST: Duration = Duration::from_secs(3_600);
+/// When there is no room, how often all are looked through for some that have expired.
+const SWEPT_EVERY: Duration = Duration::from_secs(10);
+
+/// What revocation depends on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IssuedCredential {
+    pub id: TokenId,
+    subject: SpiffeId,
+    actors: Box<[SpiffeId]>,
+    owners: Box<[OwnerName]>,
+    grant_sets: Box<[GrantSetName]>,
+    ancestors: Box<[TokenId]>,
+    revision: Revision,
+    issued_at: u64,
+    expires_at: u64,
+    /// When it has certainly expired. A wall clock that is ahead for a moment must take no revoked
+    /// credential off a list.
+    ends: BootTime,
+}
+
+/// `issued_at` and `expires_at`: seconds. Clock rates are within 10 %.
+fn end(now: BootTime, issued_at: u64, expires_at: u64) -> BootTime {
+    let lasts = Duration::from_secs(expires_at.saturating_sub(issued_at));
+    now.plus(lasts + lasts / 10 + LATER)
+}
+
+impl IssuedCredential {
+    fn of(claims: &Claims, now: BootTime) -> Self {
+        Self {
+            id: claims.jti,
+            subject: claims.sub.clone(),
+            actors: claims.act.clone().into(),
+            owners: claims.own.clone().into(),
+            grant_sets: claims.set.clone().into(),
+            ancestors: claims.anc.clone().into(),
+            revision: claims.rev,
+            issued_at: claims.iat,
+            expires_at: claims.exp,
+            ends: end(now, claims.iat, claims.exp),
+        }
+    }
+
+    fn from_record(found: &Found, now: BootTime) -> Option<Self> {
+        let actors = found.actors.iter().map(|id| id.parse().ok());
+        let owners = found.owners.iter().map(|name| name.parse().ok());
+        let grant_sets = found.grant_sets.iter().map(|name| name.parse().ok());
+        Some(Self {
+            id: found.id,
+            subject: found.subject.parse().ok()?,
+            actors: actors.collect::<Option<_>>()?,
+            owners: owners.collect::<Option<_>>()?,
+            grant_sets: grant_sets.collect::<Option<_>>()?,
+            ancestors: found.ancestors.clone().into(),
+            revision: found.revision,
+            issued_at: found.issued_at,
+            expires_at: found.expires_at,
+            ends: end(now, found.issued_at, found.expires_at),
+        })
+    }
+
+    /// Whether it was revoked, by the judgement that every credential gets. One that has only expired
+    /// was not.
+    pub(crate) fn is_revoked(&self, view: &View, clock: &impl Clock) -> bool {
+        let facts = Facts {
+            // Its id names the issuer.
+            key_id: KeyId::from_bytes([0; 32]),
+            token_id: self.id,
+            revision: self.revision,
+            subject: &self.subject,
+            actors: &self.actors,
+            owners: &self.owners,
+            grant_sets: &self.grant_sets,
+            ancestors: &self.ancestors,
+            issued_at: self.issued_at,
+            expires_at: self.expires_at,
+        };
+        // Of the clock and the settings only the time at which it was issued counted.
+        let limits = Limits {
+            leeway: u64::MAX,
+            ttl_cap: u64::MAX,
+        };
+        let verdict = judge_certificate_facts(&facts, None, limits, view, clock);
+        let was_revoked = |reason: &Reason| !matches!(reason, Reason::Expired { .. });
+        matches!(verdict, Verdict::Refused(reason) if was_revoked(&reason))
+    }
+}
+
+/// Credentials in lists, each of which has a name `L`.
+pub struct IssuedCredentials<L>(Mutex<Kept<L>>);
+
+struct Kept<L> {
+    /// How many of them each agent has.
+    of_agents: HashMap<SpiffeId, u32>,
+    /// How many there are.
+    count: usize,
+    /// Whether those of this node's former processes are among them.
+    is_whole: bool,
+    /// Each list in the order in which they were issued.
+    lists: BTreeMap<L, VecDeque<Arc<IssuedCredential>>>,
+    /// When all were last looked through for some that have expired.
+    swept: BootTime,
+}
+
+impl<L> Default for IssuedCredentials<L> {
+    fn default() -> Self {
+        Self(Mutex::new(Kept {
+            of_agents: HashMap::new(),
+            count: 0,
+            is_whole: false,
+            lists: BTreeMap::new(),
+            swept: BootTime(0),
+        }))
+    }
+}
+
+impl<L: Ord + Copy> IssuedCredentials<L> {
+    /// Reads those of this node's former processes from its records. `now_s`: seconds since the Unix
+    /// epoch, and not later than it is.
+    ///
+    /// # Errors
+    /// What is wrong with the records: some credentials may be missing.
+    pub(crate) fn recall(
+        &self,
+        directory: &Path,
+        filter: Filter,
+        list_of: impl Fn(&TokenId) -> L,
+        now_s: u64,
+        now: BootTime,
+    ) -> Result<(), String> {
+        let filter = Filter {
+            since: Some(now_s.saturating_sub(LONGEST.as_secs())),
+            ..filter
+        };
+        let mut recalled = Vec::new();
+        let read = find(directory, &filter, &mut |found| {
+            let credential = IssuedCredential::from_record(&found, now);
+            recalled.extend(credential.filter(|it| it.expires_at > now_s));
+            ControlFlow::Continue(())
+        });
+        self.0.lock().put_before(recalled, list_of);
+        match read {
+            Ok(damage) => damage.first().map_or(Ok(()), |damage| {
+                let (segment, what) = (damage.segment, &damage.what);
+                Err(format!("segment {segment}: {what}"))
+            }),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Says that those of this node's former processes are among them, as far as that can be.
+    pub(crate) fn set_whole(&self) {
+        self.0.lock().is_whole = true;
+    }
+
+    /// Whether those of this node's former processes are among them.
+    pub fn is_whole(&self) -> bool {
+        self.0.lock().is_whole
+    }
+
+    /// Adds a credential to a list; `None` if there is no room.
+    pub fn add(&self, list: L, claims: &Claims, now: BootTime) -> Option<Arc<IssuedCredential>> {
+        let credential = Arc::new(IssuedCredential::of(claims, now));
+        let mut kept = self.0.lock();
+        kept.drop_first_ended(now);
+        if kept.is_full_for(&claims.sub) {
+            kept.drop_ended(now);
+            if kept.is_full_for(&claims.sub) {
+                return None;
+            }
+        }
+        *kept.of_agents.entry(claims.sub.clone()).or_default() += 1;
+        kept.count += 1;
+        kept.lists
+            .entry(list)
+            .or_default()
+            .push_back(credential.clone());
+        Some(credential)
+    }
+
+    /// Those of a list that may not have expired; `None` if there never was one, or all have.
+    pub fn list(&self, list: &L, now: BootTime) -> Option<Vec<Arc<IssuedCredential>>> {
+        let kept = self.0.lock();
+        let present = kept.lists.get(list)?.iter().filter(|it| it.ends > now);
+        Some(present.cloned().collect()).filter(|present: &Vec<_>| !present.is_empty())
+    }
+}
+
+impl<L: Ord + Copy> Kept<L> {
+    fn is_full_for(&self, agent: &SpiffeId) -> bool {
+        let of_agent = self.of_agents.get(agent).copied().unwrap_or(0);
+        self.count >= MOST || of_agent >= MOST_OF_AGENT
+    }
+
+    /// Adds what the records have to the lists, before what this process has issued.
+    fn put_before(&mut self, recalled: Vec<IssuedCredential>, list_of: impl Fn(&TokenId) -> L) {
+        // The records may have some of this process by now.
+        let own = self.lists.values().flatten().map(|it| it.id);
+        let own: HashSet<TokenId> = own.collect();
+        let mut lists: BTreeMap<L, VecDeque<_>> = BTreeMap::new();
+        for credential in recalled {
+            if !own.contains(&credential.id) {
+                let list = lists.entry(list_of(&credential.id)).or_default();
+                list.push_back(Arc::new(credential));
+            }
+        }
+        for (list, mut issued) in std::mem::take(&mut self.lists) {
+            lists.entry(list).or_default().append(&mut issued);
+        }
+        self.lists = lists;
+        self.recount();
+    }
+
+    /// Drops what has expired at the beginning of the first list.
+    fn drop_first_ended(&mut self, now: BootTime) {
+        while let Some(mut first) = self.lists.first_entry() {
+            match first.get().front() {
+                Some(credential) if credential.ends > now => return,
+                Some(_) => {
+                    let ended = first.get_mut().pop_front();
+                    self.count -= 1;
+                    if let Some(ended) = ended {
+                        forget(&mut self.of_agents, &ended.subject);
+                    }
+                }
+                None => {
+                    first.remove();
+                }
+            }
+        }
+    }
+
+    /// Drops all that have expired, also behind others that last longer. That takes a while, so it is
+    /// done seldom.
+    fn drop_ended(&mut self, now: BootTime) {
+        if now.since(self.swept).is_some_and(|age| age < SWEPT_EVERY) {
+            return;
+        }
+        self.swept = now;
+        for list in self.lists.values_mut() {
+            list.retain(|it| it.ends > now);
+        }
+        self.lists.retain(|_, list| !list.is_empty());
+        self.recount();
+    }
+
+    fn recount(&mut self) {
+        self.of_agents.clear();
+        self.count = 0;
+        for credential in self.lists.values().flatten() {
+            let count = self.of_agents.entry(credential.subject.clone());
+            *count.or_default() += 1;
+            self.count += 1;
+        }
+    }
+}
+
+fn forget(of_agents: &mut HashMap<SpiffeId, u32>, agent: &SpiffeId) {
+    if let Some(count) = of_agents.get_mut(agent) {
+        *count -= 1;
+        if *count == 0 {
+            of_agents.remove(agent);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chancery_credential::Scopes;
+
+    use super::*;
+
+    fn claims(id: u8, issued_at: u64, lasts: u64) -> Claims {
+        let agent: SpiffeId = "spiffe://example.org/a".parse().unwrap();
+        Claims {
+            iss: "https://issuer.example.org".into(),
+            sub: agent.clone(),
+            aud: "https://ledger.example".parse().unwrap(),
+            client_id: agent,
+            iat: issued_at,
+            exp: issued_at + lasts,
+            jti: TokenId::from_bytes([id; 16]),
+            scope: Scopes::default(),
+            rev: Revision(5),
+            own: Vec::new(),
+            set: Vec::new(),
+            anc: Vec::new(),
+            act: Vec::new(),
+            cnf: None,
+            narrowed: None,
+        }
+    }
+
+    fn at(seconds: u64) -> BootTime {
+        BootTime(0).plus(Duration::from_secs(seconds))
+    }
+
+    fn listed(issued: &IssuedCredentials<u8>, list: u8, now: BootTime) -> Vec<u8> {
+        let found = issued.list(&list, now).unwrap_or_default();
+        found.iter().map(|it| it.id.as_bytes()[0]).collect()
+    }
+
+    #[test]
+    fn a_wall_clock_that_is_ahead_takes_no_credential_off_the_list() {
+        let issued = IssuedCredentials::default();
+        assert!(issued.add(1, &claims(1, 1_000, 300), at(0)).is_some());
+        let ahead = claims(2, 1_000 + 86_400, 300);
+        assert!(issued.add(1, &ahead, at(1)).is_some());
+        assert_eq!(listed(&issued, 1, at(2)), [1, 2]);
+        assert!(issued.add(1, &claims(3, 1_400, 300), at(400)).is_some());
+        assert_eq!(listed(&issued, 1, at(400)), [3]);
+    }
+
+    #[test]
+    fn a_list_is_gone_once_all_in_it_have_expired() {
+        let issued = IssuedCredentials::default();
+        assert!(issued.add(1, &claims(1, 1_000, 300), at(0)).is_some());
+        assert!(issued.add(2, &claims(2, 1_000, 900), at(0)).is_some());
+        assert_eq!(issued.list(&3, at(1)), None);
+        assert_eq!(issued.list(&1, at(400)), None);
+        assert!(issued.add(2, &claims(3, 1_400, 300), at(400)).is_some());
+        assert_eq!(listed(&issued, 2, at(400)), [2, 3]);
+        let kept = issued.0.lock();
+        assert_eq!((kept.lists.len(), kept.count), (1, 2));
+    }
+
+    #[test]
+    fn an_agent_that_asks_without_end_leaves_room_for_others() {
+        let issued = IssuedCredentials::default();
+        // It lasts longer than all behind it.
+        assert!(issued.add(1, &claims(1, 1_000, 3_000), at(0)).is_some());
+        let bad = claims(2, 1_000, 300);
+        for _ in 1..MOST_OF_AGENT {
+            assert!(issued.add(1, &bad, at(0)).is_some());
+        }
+        assert!(issued.add(1, &bad, at(0)).is_none());
+        let other = Claims {
+            sub: "spiffe://example.org/b".parse().unwrap(),
+            ..claims(3, 1_000, 300)
+        };
+        assert!(issued.add(1, &other, at(0)).is_some());
+        assert!(issued.add(1, &bad, at(400)).is_some(), "most have expired");
+        assert_eq!(listed(&issued, 1, at(400)), [1, 2]);
+    }
+}

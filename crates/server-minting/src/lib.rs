@@ -1,0 +1,30 @@
+//! Issues tokens and certificates from a node's own state, and manages the keys that sign them.
+//!
+//! - [`tokens`]: authorizes and signs one mint, exchange or certificate.
+//! - [`signing_keys`]: keys that exist only in the memory of this process.
+//! - [`persistent_keys`]: ES256 keys that survive a restart, encrypted on disk.
+//! - [`certificates`]: the node's issuing CA and its revocation list.
+//! - [`status_lists`]: token status lists.
+//! - [`log_heads`], [`checkpoint_key`]: commit the issuance log to the cluster's log, and sign checkpoints of it.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+pub mod certificates;
+pub mod checkpoint_key;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+#[allow(
+    missing_docs,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing
+)]
+pub mod fuzz_targets;
+mod issued;
+pub mod log_heads;
+pub mod persistent_keys;
+pub mod signing_keys;
+pub mod status_lists;
+pub mod tokens;

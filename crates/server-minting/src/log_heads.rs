@@ -1,0 +1,170 @@
+//! Notes in the cluster's log how far the records of this node's mints reach, with the root of a tree over them. Whoever
+//! rewrites or shortens the files afterwards is found by `chancery records verify --log`, and each mint can be proved.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    thread,
+    time::Duration,
+};
+
+use chancery_authority::{Actor, Command, Evidence, RECORDS_HEADS_SINCE, RecordsHead, State};
+use chancery_consensus::{Consensus, Proposal};
+use chancery_records::{Recorder, next_head};
+use tokio::{
+    sync::{Mutex, oneshot},
+    time::MissedTickBehavior,
+};
+use tracing::warn;
+
+const EVERY: Duration = Duration::from_secs(60);
+/// When the first head is noted, after the start.
+const FIRST: Duration = Duration::from_secs(5);
+/// How long a node that stops waits for the answer.
+const WAIT: Duration = Duration::from_secs(2);
+
+/// Whether somebody waits for a head.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Urgency {
+    None,
+    Awaited,
+}
+
+/// The heads of this node's records.
+pub struct LogHeads {
+    consensus: Consensus,
+    recorder: Arc<Recorder>,
+    /// Where the records are.
+    directory: PathBuf,
+    /// The segment and the number of records of the last head that the log has; `None` while that is not known.
+    noted: Mutex<Option<(u64, u64)>>,
+}
+
+impl LogHeads {
+    pub fn of(consensus: Consensus, recorder: Arc<Recorder>, directory: PathBuf) -> Self {
+        Self {
+            consensus,
+            recorder,
+            directory,
+            noted: Mutex::new(None),
+        }
+    }
+
+    /// Where the records are.
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Notes them until the node stops.
+    pub async fn run(self: Arc<Self>) {
+        tokio::time::sleep(FIRST).await;
+        let mut interval = tokio::time::interval(EVERY);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            interval.tick().await;
+            if let Err(why) = self.note(Urgency::None).await {
+                warn!(
+                    why,
+                    "how far the records of mints reach was not noted in the log; it is a minute later"
+                );
+            }
+        }
+    }
+
+    /// Notes how far the synced records reach, unless nothing was minted since the last time. There is one head for each
+    /// segment that has something new.
+    ///
+    /// # Errors
+    /// The log takes none now, or the records cannot be read.
+    pub async fn note(&self, urgency: Urgency) -> Result<(), String> {
+        let is_known = self.consensus.read_state(State::version) >= RECORDS_HEADS_SINCE;
+        let Some(present) = self.recorder.head().filter(|_| is_known) else {
+            return Ok(());
+        };
+        let mut noted = self.noted.lock().await;
+        // Until a head is noted it is not known which one is the last: the answer may get lost.
+        let mut last = match noted.take() {
+            Some(last) => Some(last),
+            None => self.last().await.map_err(|error| error.to_string())?,
+        };
+        while last != Some((present.segment, present.records)) {
+            let head = self.next(last, present, urgency).await;
+            let Some(head) = head.map_err(|error| error.to_string())? else {
+                break;
+            };
+            if head.tree.is_none() {
+                warn!(
+                    segment = head.segment,
+                    "records of mints are not as they were written: see `chancery records verify`"
+                );
+            }
+            if self.consensus.status().leader.is_none() {
+                return Err("the cluster has no leader".to_owned());
+            }
+            self.propose(head).await?;
+            last = Some((head.segment, head.records));
+        }
+        *noted = last;
+        Ok(())
+    }
+
+    /// The last head that this node noted, as far as it has applied the log.
+    async fn last(&self) -> io::Result<Option<(u64, u64)>> {
+        let node = self.consensus.node();
+        let read = self.consensus.heads(move |tree, _| {
+            let mut last = None;
+            tree.heads_of(node, |_, head| {
+                last = Some((head.segment, head.records));
+                false
+            })?;
+            Ok(last)
+        });
+        read.await
+    }
+
+    /// Reads the records of the next head, on a thread of its own.
+    async fn next(
+        &self,
+        last: Option<(u64, u64)>,
+        present: RecordsHead,
+        urgency: Urgency,
+    ) -> io::Result<Option<RecordsHead>> {
+        let directory = self.directory.clone();
+        let (answer, answered) = oneshot::channel();
+        let reading = move || {
+            if urgency == Urgency::None {
+                // Mints go first. Without the right to step back the thread works as it is.
+                let own = rustix::thread::gettid();
+                let _ = rustix::process::setpriority_process(Some(own), 10);
+            }
+            let is_wanted = || !answer.is_closed();
+            let read = next_head(&directory, last, &present, &is_wanted);
+            let _ = answer.send(read);
+        };
+        thread::Builder::new()
+            .name("records-heads".to_owned())
+            .spawn(reading)?;
+        answered.await.map_err(io::Error::other)?
+    }
+
+    async fn propose(&self, head: RecordsHead) -> Result<(), String> {
+        let request = self.consensus.new_request();
+        let proposal = Proposal {
+            command: Command::NoteRecords(head),
+            actor: Actor::Node(self.consensus.node()),
+            evidence: Evidence::Nothing,
+            authorised_at: self.consensus.view().revision(),
+            reason: "every minute".to_owned(),
+            request: request.map_err(|error| error.to_string())?,
+            retried: false,
+            awaited: false,
+        };
+        let outcome = self.consensus.propose(proposal, WAIT).await;
+        let outcome = outcome.map_err(|error| error.to_string())?;
+        outcome
+            .verdict
+            .map(drop)
+            .map_err(|rejection| rejection.to_string())
+    }
+}

@@ -1,0 +1,209 @@
+//! The sealing keys that this process keeps for its peers.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use chancery_consensus::{SealingAnswer, SealingKey, SealingKeys, SealingRequest};
+use chancery_credential::NodeNumber;
+use chancery_revocation::{BootTime, Clock};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::TELL_EVERY;
+
+/// A node has two lasting issuers at most, and one more while it replaces them.
+const MOST_KEYS: usize = 3;
+/// How long the process that left keys has to be silent until another one gets them.
+const SILENCE: Duration = TELL_EVERY.saturating_mul(4);
+
+/// What peers left here. Nobody gets it back while the process runs that left it: whoever copied a node's disk
+/// is refused for as long as the node itself is heard.
+#[derive(Debug)]
+pub struct Escrow<C> {
+    peers: Mutex<BTreeMap<NodeNumber, Peer>>,
+    /// Whether this node signs with a lasting issuer that verifiers know.
+    signs: AtomicBool,
+    /// Notified when a peer's process is a new one: it has nothing of what was left there.
+    pub(super) restarted: Arc<Notify>,
+    clock: C,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    keys: Vec<SealingKey>,
+    /// When the process last proved that it has the sealed keys, unless it has said that it ends.
+    heard: Option<BootTime>,
+    /// When it last asked for keys that it lacks.
+    wanted: Option<BootTime>,
+}
+
+impl Peer {
+    /// Whether a new process seems to ask. One that lacks a key asks again and again: answering each time with
+    /// a question of its own would keep two such processes busy with each other.
+    fn begins_to_want(&mut self, now: BootTime) -> bool {
+        let before = self.wanted.replace(now);
+        before.is_none_or(|before| now.since(before) >= Some(TELL_EVERY))
+    }
+}
+
+impl<C: Clock> Escrow<C> {
+    pub fn new(clock: C) -> Self {
+        Self {
+            peers: Mutex::default(),
+            signs: AtomicBool::new(false),
+            restarted: Arc::default(),
+            clock,
+        }
+    }
+
+    pub(super) fn set_signs(&self, signs: bool) {
+        self.signs.store(signs, Ordering::Release);
+    }
+}
+
+impl<C: Clock + Send + Sync + 'static> SealingKeys for Escrow<C> {
+    fn exchange(&self, from: NodeNumber, request: &SealingRequest) -> SealingAnswer {
+        let now = self.clock.now().boot;
+        let mut peers = self.peers.lock();
+        let is_new = !peers.contains_key(&from);
+        let peer = peers.entry(from).or_default();
+        let begins_to_want = !request.wanted.is_empty() && peer.begins_to_want(now);
+        if is_new || begins_to_want {
+            self.restarted.notify_one();
+        }
+        for (key, _) in &request.kept {
+            peer.keys.retain(|kept| kept.issuer != key.issuer);
+            peer.keys.push(key.clone());
+            peer.heard = (!request.leaving).then_some(now);
+        }
+        let too_many = peer.keys.len().saturating_sub(MOST_KEYS);
+        peer.keys.drain(..too_many);
+        let silent_for = peer.heard.map(|heard| now.since(heard).unwrap_or_default());
+        let too_early = silent_for.is_some_and(|silent| silent < SILENCE);
+        let is_wanted = |key: &&SealingKey| !too_early && request.wanted.contains(&key.issuer);
+        SealingAnswer {
+            returned: peer.keys.iter().filter(is_wanted).cloned().collect(),
+            too_early,
+            signs: self.signs.load(Ordering::Acquire),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chancery_credential::IssuerNumber;
+    use chancery_revocation::Now;
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    const NODE: NodeNumber = NodeNumber(2);
+
+    #[derive(Clone, Default)]
+    struct Time(Arc<Mutex<Duration>>);
+
+    impl Clock for Time {
+        fn now(&self) -> Now {
+            Now {
+                wall: 0,
+                boot: BootTime(0).plus(*self.0.lock()),
+            }
+        }
+    }
+
+    #[derive(Default)]
+    struct Peers {
+        time: Time,
+    }
+
+    impl Peers {
+        fn pass(&self, time: Duration) {
+            *self.time.0.lock() += time;
+        }
+    }
+
+    fn key(issuer: u32) -> SealingKey {
+        SealingKey {
+            issuer: IssuerNumber(issuer),
+            key: [7; 32],
+        }
+    }
+
+    fn leaves(escrow: &Escrow<Time>, issuer: u32, leaving: bool) {
+        let request = SealingRequest {
+            kept: vec![(key(issuer), Vec::new())],
+            leaving,
+            ..SealingRequest::default()
+        };
+        escrow.exchange(NODE, &request);
+    }
+
+    fn wants(escrow: &Escrow<Time>, issuer: u32) -> SealingAnswer {
+        let request = SealingRequest {
+            wanted: vec![IssuerNumber(issuer)],
+            ..SealingRequest::default()
+        };
+        escrow.exchange(NODE, &request)
+    }
+
+    #[test]
+    fn who_copied_a_disk_gets_nothing_while_the_node_is_heard() {
+        let peers = Peers::default();
+        let escrow = Escrow::new(peers.time.clone());
+        for _ in 0..100 {
+            leaves(&escrow, 7, false);
+            peers.pass(TELL_EVERY);
+            let thief = wants(&escrow, 7);
+            assert!(thief.too_early && thief.returned.is_empty());
+        }
+        // The node crashes, and its next process asks.
+        peers.pass(SILENCE);
+        let answer = wants(&escrow, 7);
+        assert_eq!((answer.too_early, answer.returned), (false, vec![key(7)]));
+    }
+
+    #[test]
+    fn a_process_that_says_goodbye_is_followed_at_once() {
+        let peers = Peers::default();
+        let escrow = Escrow::new(peers.time.clone());
+        leaves(&escrow, 7, false);
+        leaves(&escrow, 7, true);
+        assert_eq!(wants(&escrow, 7).returned, [key(7)]);
+        assert_eq!(wants(&escrow, 8).returned, []);
+    }
+
+    #[test]
+    fn a_process_that_asks_again_and_again_is_told_everything_once() {
+        let peers = Peers::default();
+        let escrow = Escrow::new(peers.time.clone());
+        let is_told = || escrow.restarted.notified().now_or_never().is_some();
+        wants(&escrow, 7);
+        assert!(is_told());
+        for _ in 0..100 {
+            peers.pass(TELL_EVERY / 10);
+            wants(&escrow, 7);
+            assert!(!is_told(), "two that lack a key would never stop asking");
+        }
+        leaves(&escrow, 8, false);
+        peers.pass(TELL_EVERY);
+        wants(&escrow, 8);
+        assert!(is_told(), "its next process");
+    }
+
+    #[test]
+    fn only_the_newest_keys_are_kept() {
+        let peers = Peers::default();
+        let escrow = Escrow::new(peers.time.clone());
+        for issuer in 1..=10 {
+            leaves(&escrow, issuer, true);
+        }
+        assert_eq!(wants(&escrow, 7).returned, []);
+        assert_eq!(wants(&escrow, 8).returned, [key(8)]);
+    }
+}

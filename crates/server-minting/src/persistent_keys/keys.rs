@@ -1,0 +1,146 @@
+//! The private keys of lasting issuers: made and sealed, or opened after a restart.
+
+use std::{cell::RefCell, io, sync::Arc, time::Duration};
+
+use chancery_authority::IssuerRecord;
+use chancery_credential::{IssuerNumber, KeyId, P256SigningKey};
+use tracing::{info, warn};
+
+use super::{
+    Facts, Held, KeyMetadata, PersistentIssuers,
+    sealed::{KeyBinding, OtherKey, Sealed},
+};
+use crate::signing_keys::{PersistentIssuer, key_page};
+
+impl PersistentIssuers {
+    /// Opens what the outside key opens of the former process's issuers. Returns those that have no file, and
+    /// those for which peers may have the key.
+    pub(super) async fn open_files(
+        &mut self,
+        facts: &Facts,
+    ) -> (Vec<IssuerNumber>, Vec<Arc<IssuerRecord>>) {
+        let (mut lost, mut wanted) = (Vec::new(), Vec::new());
+        for record in &facts.open {
+            if self.holds(record.number) {
+                continue;
+            }
+            let Some(sealed) = self.read(record).await else {
+                lost.push(record.number);
+                continue;
+            };
+            let outside_key = self.outside_key.clone();
+            let opened = outside_key.and_then(|key| self.unseal(record, &sealed, &key, None).ok());
+            match opened {
+                Some((issuer, made)) => self.hold(issuer, made).await,
+                None => wanted.push(record.clone()),
+            }
+        }
+        (lost, wanted)
+    }
+
+    /// What is on the disk of an issuer's key; `None` if nothing is.
+    pub async fn read(&self, record: &IssuerRecord) -> Option<Vec<Sealed>> {
+        let (files, key) = (self.files.clone(), record.keys.p256?.key_id());
+        let read = tokio::task::spawn_blocking(move || files.read(key)).await;
+        read.ok().filter(|sealed| !sealed.is_empty())
+    }
+
+    /// The private key of an issuer, sealed anew with what is configured now. `kept`: its sealing key, if the
+    /// peers had it; else it gets another one.
+    pub(super) fn unseal(
+        &self,
+        record: &IssuerRecord,
+        sealed: &[Sealed],
+        key: &[u8],
+        kept: Option<[u8; 32]>,
+    ) -> Result<(PersistentIssuer, KeyMetadata), OtherKey> {
+        let lead = sealed.first().map_or(Duration::ZERO, |sealed| sealed.lead);
+        let place = self.place();
+        let draw = |scalar: &mut [u8; 32]| {
+            let opens = |sealed: &Sealed| sealed.open(key, place, scalar).is_ok();
+            let is_open = sealed.iter().any(opens);
+            is_open
+                .then_some(())
+                .ok_or_else(|| io::Error::other(OtherKey))
+        };
+        let (private, made) = self.make(lead, kept, draw).map_err(|_| OtherKey)?;
+        if record.keys.p256.as_ref() != Some(private.public()) {
+            return Err(OtherKey);
+        }
+        let issuer = PersistentIssuer {
+            number: record.number,
+            opened_at: record.opened_at,
+            key: private,
+        };
+        Ok((issuer, made))
+    }
+
+    /// A private key that `draw` writes, sealed.
+    pub(super) fn make(
+        &self,
+        lead: Duration,
+        kept: Option<[u8; 32]>,
+        draw: impl Fn(&mut [u8; 32]) -> io::Result<()>,
+    ) -> io::Result<(P256SigningKey, KeyMetadata)> {
+        let sealing_key = match kept {
+            Some(key) => key,
+            None => random()?,
+        };
+        let salts = [random()?, random()?];
+        let place = self.place();
+        let outside_key = self.outside_key.as_ref().map(|key| key.as_slice());
+        let sealed = RefCell::new(Vec::new());
+        let key = P256SigningKey::draw(Box::new(key_page()?), |scalar| {
+            draw(scalar)?;
+            let keys = [Some(&sealing_key[..]), outside_key].into_iter().flatten();
+            let made = keys.zip(salts).map(|(key, salt)| {
+                let made = Sealed::seal(key, salt, scalar, place, lead);
+                made.map_err(|_| io::Error::other("the key was not sealed"))
+            });
+            *sealed.borrow_mut() = made.collect::<io::Result<Vec<_>>>()?;
+            io::Result::Ok(())
+        });
+        let made = KeyMetadata {
+            sealing_key,
+            sealed: sealed.into_inner(),
+            lead,
+        };
+        let key = key.map_err(|error| io::Error::other(error.to_string()))?;
+        Ok((key, made))
+    }
+
+    pub fn place(&self) -> KeyBinding {
+        KeyBinding {
+            lineage: self.commands.consensus.view().lineage(),
+            node: self.commands.consensus.node(),
+        }
+    }
+
+    pub(super) async fn hold(&mut self, issuer: PersistentIssuer, made: KeyMetadata) {
+        info!(issuer = %issuer.number, "this process has the key of the lasting issuer");
+        let is_saved = self.save(issuer.key.public().key_id(), &made).await;
+        self.held.push(Held {
+            issuer: Arc::new(issuer),
+            made,
+            is_saved,
+        });
+        self.held.sort_by_key(|held| held.issuer.number);
+        self.told_at = None;
+    }
+
+    pub(super) async fn save(&self, key: KeyId, made: &KeyMetadata) -> bool {
+        let (files, sealed) = (self.files.clone(), made.sealed.clone());
+        let written = tokio::task::spawn_blocking(move || files.write(key, &sealed)).await;
+        let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
+        if let Err(error) = &written {
+            warn!(%error, "the key of a lasting issuer was not saved: until it is, it ends with this process");
+        }
+        written.is_ok()
+    }
+}
+
+fn random() -> io::Result<[u8; 32]> {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes)?;
+    Ok(bytes)
+}

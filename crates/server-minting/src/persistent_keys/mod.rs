@@ -1,0 +1,440 @@
+//! Issuers that outlive this node's process, for verifiers that know nothing but the key set and read it
+//! seldom. Tokens by ES256 are signed with them.
+//!
+//! ```text
+//! open ─► published for a while ─► signs for most of a day ─► retired
+//!   │                                ▲
+//!   ├─► the key, sealed: this node's disk ──► the next process
+//!   └─► the sealing key: the memory of the peers ──┘
+//! ```
+//!
+//! - `plan`: when an issuer signs, and when the next one is opened. Pure;
+//! - `keys`: making private keys, and opening those of the former process;
+//! - `sealed`: the key on the disk;
+//! - `escrow`: what this process keeps for its peers.
+
+mod escrow;
+#[cfg(any(test, fuzzing))]
+#[allow(missing_docs)]
+pub mod fuzz_targets;
+mod keys;
+mod plan;
+mod sealed;
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use chancery_authority::{
+    EpochRecord, IssuerRecord, LASTING_ISSUERS_SINCE, MAX_REVOKED_TOKENS, NodeRecord, State,
+};
+use chancery_consensus::{Exchange, SealingAnswer, SealingKey, SealingRequest};
+use chancery_credential::{IssuerNumber, KeyBytes, NodeNumber, SigningKey};
+use chancery_machine::SystemClock;
+use chancery_revocation::BootTime;
+use futures::future::join_all;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+use zeroize::Zeroizing;
+
+use self::{
+    plan::{ClusterState, Known},
+    sealed::{Files, KeyBinding, Sealed},
+};
+use crate::signing_keys::{DrawSeed, IssuerCommands, PersistentIssuer, Signer};
+
+pub use escrow::Escrow;
+
+/// How often the state is looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The same, while this process lacks a key.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+/// How often peers are told the sealing keys again, and that this process runs.
+const TELL_EVERY: Duration = Duration::from_secs(2);
+const PEER_WAIT: Duration = Duration::from_secs(1);
+/// How long a new process refuses ES256 tokens while a peer that does not answer may have its key.
+const LONGEST_RECOVERY: Duration = Duration::from_secs(30);
+/// How long a process that ends waits for peers to keep its keys.
+const LONGEST_FAREWELL: Duration = Duration::from_secs(3);
+/// Until this age, verifiers know the other issuer of a process as little as a new one.
+const JUST_STARTED: Duration = Duration::from_secs(10 * 60);
+
+/// Where a node's sealed keys are, and what seals them.
+pub struct Sealing {
+    pub data_dir: PathBuf,
+    /// A secret from outside the node's disk, which opens them, too.
+    pub outside_key: Option<Zeroizing<Vec<u8>>>,
+}
+
+/// Keeps this node supplied with a lasting issuer.
+pub struct PersistentIssuers {
+    commands: IssuerCommands,
+    signer: Arc<Signer>,
+    escrow: Arc<Escrow<SystemClock>>,
+    draw_seed: DrawSeed,
+    outside_key: Option<Zeroizing<Vec<u8>>>,
+    files: Files,
+    held: Vec<Held>,
+    /// When peers were last told everything.
+    told_at: Option<BootTime>,
+    /// Whether a peer signs with a lasting issuer that verifiers know. `None` until one has answered.
+    others_sign: Option<bool>,
+    started: BootTime,
+    /// Since when the cluster knows this process by an issuer of its own.
+    present_since: Option<BootTime>,
+}
+
+/// A lasting issuer whose key this process has.
+struct Held {
+    issuer: Arc<PersistentIssuer>,
+    made: KeyMetadata,
+    is_saved: bool,
+}
+
+/// What came of an exchange with all peers.
+struct EscrowOutcome {
+    /// How many answered.
+    answered: usize,
+    /// The issuers whose sealing keys none of them has.
+    lost: Vec<IssuerNumber>,
+}
+
+/// What belongs to a private key besides itself.
+struct KeyMetadata {
+    /// What seals it, for the peers to keep.
+    sealing_key: [u8; 32],
+    sealed: Vec<Sealed>,
+    lead: Duration,
+}
+
+/// The part of the state that matters here.
+struct Facts {
+    is_allowed: bool,
+    open: Vec<Arc<IssuerRecord>>,
+    /// Of these, those whose room for revoked tokens is half used.
+    filling: Vec<IssuerNumber>,
+    peers: Vec<NodeNumber>,
+    epoch: Option<EpochRecord>,
+    log_time_ms: u64,
+}
+
+impl Facts {
+    fn read(state: &State, node: NodeNumber) -> Self {
+        let mints = |node: &NodeRecord| node.stands() && !node.check_only;
+        let peers = state.nodes().filter(|it| it.number != node && mints(it));
+        Self {
+            is_allowed: state.version() >= LASTING_ISSUERS_SINCE
+                && state.node(node).is_some_and(|node| mints(node)),
+            open: state.lasting_issuers_of(node).cloned().collect(),
+            filling: (state.lasting_issuers_of(node).map(|record| record.number))
+                .filter(|number| state.revoked_tokens(*number) > MAX_REVOKED_TOKENS / 2)
+                .collect(),
+            peers: peers.map(|it| it.number).collect(),
+            epoch: state.epoch(),
+            log_time_ms: state.log_time_ms(),
+        }
+    }
+
+    fn known(&self, held: &[Held]) -> Vec<Known> {
+        let known = held.iter().filter_map(|held| {
+            let mut open = self.open.iter();
+            let record = open.find(|record| record.number == held.issuer.number)?;
+            Some(Known {
+                number: record.number,
+                age: Duration::from_millis(record.age_ms(self.log_time_ms)?),
+                lead: held.made.lead,
+                is_filling: self.filling.contains(&record.number),
+            })
+        });
+        known.collect()
+    }
+}
+
+impl PersistentIssuers {
+    pub fn new(
+        commands: IssuerCommands,
+        signer: Arc<Signer>,
+        escrow: Arc<Escrow<SystemClock>>,
+        draw_seed: DrawSeed,
+        sealing: Sealing,
+    ) -> Self {
+        // Until the state says otherwise: an issuer that only this process has would sign tokens that
+        // nobody knows.
+        signer.await_lasting(true);
+        Self {
+            commands,
+            signer,
+            escrow,
+            draw_seed,
+            outside_key: sealing.outside_key,
+            files: Files::of(&sealing.data_dir),
+            held: Vec::new(),
+            told_at: None,
+            others_sign: None,
+            started: SystemClock::boot(),
+            present_since: None,
+        }
+    }
+
+    /// Runs until the node drains; then leaves everything to its next process.
+    pub async fn run(mut self, drain: CancellationToken) {
+        tokio::select! {
+            () = self.keep() => {}
+            () = drain.cancelled() => {}
+        }
+        self.signer.set_lasting(None);
+        // The others may stop next, so each of them gets it, also one that is just starting.
+        let facts = self.facts();
+        if !facts.open.iter().any(|record| self.holds(record.number)) {
+            return;
+        }
+        let leaving = async {
+            while self.talk(&facts, &[], true).await.answered < facts.peers.len() {
+                tokio::time::sleep(ASK_EVERY).await;
+            }
+        };
+        let _ = tokio::time::timeout(LONGEST_FAREWELL, leaving).await;
+    }
+
+    async fn keep(&mut self) {
+        while self.commands.consensus.view().freshness().is_none() {
+            let _ = self.commands.consensus.prove_now(PEER_WAIT).await;
+        }
+        let restarted = self.escrow.restarted.clone();
+        loop {
+            let pause = self.look().await;
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                () = restarted.notified() => self.told_at = None,
+            }
+        }
+    }
+
+    fn facts(&self) -> Facts {
+        let node = self.commands.consensus.node();
+        (self.commands.consensus).read_state(|state| Facts::read(state, node))
+    }
+
+    /// Does what is due, and returns how long nothing will be.
+    async fn look(&mut self) -> Duration {
+        let facts = self.facts();
+        let is_open = |held: &Held| {
+            let mut open = facts.open.iter();
+            open.any(|record| record.number == held.issuer.number)
+        };
+        self.held.retain(is_open);
+        if !facts.is_allowed {
+            self.signer.set_lasting(None);
+            self.signer.await_lasting(false);
+            return LOOK_EVERY;
+        }
+        let now = SystemClock::boot();
+        if self.signer.active().is_some() {
+            self.present_since.get_or_insert(now);
+        }
+        let (mut lost, mut wanted) = self.open_files(&facts).await;
+        if self
+            .told_at
+            .is_none_or(|at| now.since(at) >= Some(TELL_EVERY))
+            || !wanted.is_empty()
+        {
+            lost.extend(self.talk(&facts, &wanted, false).await.lost);
+            wanted.retain(|record| !lost.contains(&record.number) && !self.holds(record.number));
+        }
+        for number in lost {
+            warn!(
+                issuer = %number,
+                "the key of a lasting issuer is lost: verifiers that read the key set seldom refuse ES256 \
+                 tokens of this node until they know another one"
+            );
+            if !self.commands.retire(number, "its key is lost").await {
+                return LOOK_EVERY;
+            }
+        }
+        let waited = self.present_since.and_then(|since| now.since(since));
+        if !wanted.is_empty() && waited.is_none_or(|waited| waited < LONGEST_RECOVERY) {
+            self.signer.await_lasting(true);
+            return ASK_EVERY;
+        }
+        self.choose(&facts).await;
+        self.replace(&facts).await
+    }
+
+    fn holds(&self, number: IssuerNumber) -> bool {
+        self.held.iter().any(|held| held.issuer.number == number)
+    }
+
+    /// Tells the peers the sealing keys, and asks for those of the wanted issuers.
+    async fn talk(
+        &mut self,
+        facts: &Facts,
+        wanted: &[Arc<IssuerRecord>],
+        leaving: bool,
+    ) -> EscrowOutcome {
+        for index in 0..self.held.len() {
+            let Some(held) = self.held.get(index).filter(|held| !held.is_saved) else {
+                continue;
+            };
+            let is_saved = self
+                .save(held.issuer.key.public().key_id(), &held.made)
+                .await;
+            if let Some(held) = self.held.get_mut(index) {
+                held.is_saved = is_saved;
+            }
+        }
+        let numbers: Vec<_> = wanted.iter().map(|record| record.number).collect();
+        let consensus = &self.commands.consensus;
+        let asked = facts.peers.iter().map(|peer| {
+            let request = self.request(*peer, &numbers, leaving);
+            consensus.exchange_sealing_keys(*peer, request, PEER_WAIT)
+        });
+        let answers = join_all(asked).await;
+        let heard = || answers.iter().flatten();
+        metrics::gauge!("chancery_sealing_key_keepers").set(heard().count() as f64);
+        if heard().next().is_some() {
+            self.others_sign = Some(heard().any(|answer| answer.signs));
+        }
+        self.told_at = Some(SystemClock::boot());
+        let keys: Vec<_> = heard()
+            .flat_map(|answer| &answer.returned)
+            .cloned()
+            .collect();
+        for record in wanted {
+            let own = keys.iter().filter(|key| key.issuer == record.number);
+            let Some(sealed) = self.read(record).await else {
+                continue;
+            };
+            let opened = own.filter_map(|key| {
+                let opened = self.unseal(record, &sealed, &key.key, Some(key.key));
+                opened.ok()
+            });
+            if let Some((issuer, made)) = { opened }.next() {
+                self.hold(issuer, made).await;
+            }
+        }
+        let has_none =
+            |answer: &Option<SealingAnswer>| answer.as_ref().is_some_and(|it| !it.too_early);
+        let is_sure = answers.iter().all(has_none);
+        let lost = numbers
+            .into_iter()
+            .filter(|number| is_sure && !self.holds(*number));
+        EscrowOutcome {
+            answered: heard().count(),
+            lost: lost.collect(),
+        }
+    }
+
+    fn request(&self, to: NodeNumber, wanted: &[IssuerNumber], leaving: bool) -> SealingRequest {
+        let KeyBinding { lineage, node } = self.place();
+        let exchange = Exchange {
+            lineage,
+            from: node,
+            to,
+        };
+        let kept = self.held.iter().map(|held| {
+            let key = SealingKey {
+                issuer: held.issuer.number,
+                key: held.made.sealing_key,
+            };
+            let proof = held.issuer.key.sign(&exchange.kept_message(&key, leaving));
+            (key, proof.to_vec())
+        });
+        // Before it has an issuer of its own, a process can prove nothing.
+        let active = self.signer.active().filter(|_| !wanted.is_empty());
+        let proof = active.map(|issuer| issuer.ed25519.sign(&exchange.wanted_message(wanted)));
+        SealingRequest {
+            kept: kept.collect(),
+            leaving,
+            wanted: wanted.to_vec(),
+            proof: proof.map(|proof| proof.to_vec()).unwrap_or_default(),
+        }
+    }
+
+    /// Signs with the newest issuer that verifiers know, and retires those before it.
+    async fn choose(&mut self, facts: &Facts) {
+        let signing = plan::signing(&facts.known(&self.held));
+        let issuer = signing.and_then(|known| {
+            let mut held = self.held.iter();
+            held.find(|held| held.issuer.number == known.number)
+        });
+        let present = self.signer.lasting().map(|issuer| issuer.number);
+        if present != issuer.map(|held| held.issuer.number) {
+            self.signer
+                .set_lasting(issuer.map(|held| held.issuer.clone()));
+        }
+        let is_well_known = signing.is_some_and(|known| plan::is_well_known(&known));
+        self.escrow.set_signs(is_well_known);
+        let may_others = self.others_sign.unwrap_or(!facts.peers.is_empty());
+        self.signer.await_lasting(may_others);
+        let Some(signing) = signing else {
+            return;
+        };
+        for record in facts.open.iter().filter(|it| it.number < signing.number) {
+            let reason = "its node signs with another";
+            if self.commands.retire(record.number, reason).await {
+                self.held.retain(|held| held.issuer.number != record.number);
+            }
+        }
+    }
+
+    /// Opens the next issuer if it is time.
+    async fn replace(&mut self, facts: &Facts) -> Duration {
+        // Alone, and without an outside key, it would end with this process.
+        let lasts = !facts.peers.is_empty() || self.outside_key.is_some();
+        let is_asked = facts.peers.is_empty() || self.others_sign.is_some();
+        let is_due = plan::next_is_due(&facts.known(&self.held));
+        if !lasts || !is_asked || !is_due || self.signer.active().is_none() {
+            let is_starting = self.signer.active().is_none();
+            return if is_starting { ASK_EVERY } else { LOOK_EVERY };
+        }
+        match self.open(facts).await {
+            true => Duration::ZERO,
+            false => LOOK_EVERY,
+        }
+    }
+
+    async fn open(&mut self, facts: &Facts) -> bool {
+        let Some(epoch) = facts.epoch else {
+            return false;
+        };
+        let age = SystemClock::boot().since(self.started);
+        let circumstances = ClusterState {
+            has_other: !self.held.is_empty(),
+            others_sign: self.others_sign == Some(true),
+            has_just_started: age.is_none_or(|age| age < JUST_STARTED),
+            emergency: epoch.emergency,
+        };
+        let lead = circumstances.lead();
+        // Every issuer has a key for EdDSA. This one never signs with it.
+        let room = Box::new(Box::new(KeyBytes::default()));
+        let ed25519 = SigningKey::draw(room, |seed| (self.draw_seed)(seed));
+        let made = self.make(lead, None, |key| (self.draw_seed)(key));
+        let ((key, made), ed25519) = match (made, ed25519) {
+            (Ok(made), Ok(ed25519)) => (made, ed25519),
+            (Err(error), _) | (_, Err(error)) => {
+                warn!(%error, "no lasting issuer was opened");
+                return false;
+            }
+        };
+        // Before it is opened, so that a crash in between loses nothing.
+        if !self.save(key.public().key_id(), &made).await {
+            return false;
+        }
+        let opened = (self.commands).open(epoch.number, &ed25519, Some(&key), true);
+        let Ok(opened) = opened.await else {
+            return false;
+        };
+        info!(issuer = %opened.number, lead_s = lead.as_secs(), "lasting issuer opened");
+        let issuer = PersistentIssuer {
+            number: opened.number,
+            opened_at: opened.at,
+            key,
+        };
+        self.hold(issuer, made).await;
+        let held = self
+            .held
+            .iter()
+            .map(|held| held.issuer.key.public().key_id());
+        let (files, held) = (self.files.clone(), held.collect::<Vec<_>>());
+        let _ = tokio::task::spawn_blocking(move || files.keep_only(&held)).await;
+        true
+    }
+}

@@ -1,0 +1,174 @@
+//! When a lasting issuer signs, and when the next one is opened. Pure.
+//!
+//! ```text
+//! age      0 ─────────── 3 h ─────────────────────── 21 h ─────── 24 h
+//! first    published     signs ───────────────────────────────────► retired
+//! second                                             published      signs ─►
+//! ```
+
+use std::time::Duration;
+
+use chancery_credential::IssuerNumber;
+
+/// How long an issuer is published before it takes over from another: longer than the slowest verifiers
+/// wait until they read the key set again (AWS API Gateway: two hours).
+const TAKEOVER_LEAD: Duration = Duration::from_secs(3 * 3_600);
+/// How long it is published before it signs on a node that has no other: longer than Envoy and Istio
+/// wait.
+const FIRST_LEAD: Duration = Duration::from_secs(30 * 60);
+/// The age at which the next one is opened.
+const NEXT_AFTER: Duration = Duration::from_secs(21 * 3_600);
+
+/// A lasting issuer whose key this process has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Known {
+    pub number: IssuerNumber,
+    /// By log time, as all times here.
+    pub age: Duration,
+    /// How long after its opening it signs.
+    pub lead: Duration,
+    /// Half of the tokens that can be revoked by their id are.
+    pub(super) is_filling: bool,
+}
+
+/// What is known of the cluster when an issuer is opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ClusterState {
+    /// Another lasting issuer of this node signs meanwhile.
+    pub(super) has_other: bool,
+    /// Other nodes sign with lasting issuers that verifiers know.
+    pub(super) others_sign: bool,
+    /// The process has just started, so its other issuer is as unknown to verifiers as this one.
+    pub(super) has_just_started: bool,
+    /// The newest epoch is one of an emergency, which retired every lasting issuer.
+    pub emergency: bool,
+}
+
+impl ClusterState {
+    /// How long a new issuer waits before it signs.
+    pub(super) const fn lead(self) -> Duration {
+        if self.has_other {
+            TAKEOVER_LEAD
+        } else if self.others_sign || !(self.has_just_started || self.emergency) {
+            FIRST_LEAD
+        } else {
+            Duration::ZERO
+        }
+    }
+}
+
+/// The issuer that signs: the newest whose lead has passed.
+pub(super) fn signing(known: &[Known]) -> Option<Known> {
+    let ready = known.iter().filter(|issuer| issuer.age >= issuer.lead);
+    ready.max_by_key(|issuer| issuer.number).copied()
+}
+
+/// Whether verifiers that read the key set now and then know the issuer.
+pub(super) fn is_well_known(issuer: &Known) -> bool {
+    issuer.age >= FIRST_LEAD
+}
+
+/// Whether it is time to open another one.
+pub(super) fn next_is_due(known: &[Known]) -> bool {
+    let newest = known.iter().max_by_key(|issuer| issuer.number);
+    newest.is_none_or(|newest| newest.age >= NEXT_AFTER || newest.is_filling)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    fn known(number: u32, age: Duration, lead: Duration) -> Known {
+        Known {
+            number: IssuerNumber(number),
+            age,
+            lead,
+            is_filling: false,
+        }
+    }
+
+    /// A verifier that reads the key set every two hours, at the worst moment, for a week.
+    #[test]
+    fn who_reads_the_key_set_every_two_hours_knows_each_key_before_it_signs() {
+        let started = ClusterState {
+            has_other: false,
+            others_sign: false,
+            has_just_started: true,
+            emergency: false,
+        };
+        let mut issuers = vec![(0, started.lead())];
+        let mut published_at = vec![0_u64];
+        let (minute, mut signers) = (Duration::from_secs(60), Vec::new());
+        for now in 0..7 * 24 * 60 {
+            let known: Vec<_> = (issuers.iter().enumerate())
+                .map(|(index, (opened, lead))| {
+                    known(index as u32, minute * (now - opened) as u32, *lead)
+                })
+                .collect();
+            let signing = signing(&known).unwrap().number.0 as usize;
+            let published = published_at[signing];
+            assert!(
+                published == 0 || now - published >= 120,
+                "issuer {signing} at minute {now}"
+            );
+            signers.push(signing);
+            if next_is_due(&known) {
+                let again = ClusterState {
+                    has_other: true,
+                    ..started
+                };
+                issuers.push((now, again.lead()));
+                published_at.push(now);
+            }
+        }
+        signers.dedup();
+        assert_eq!(signers, [0, 1, 2, 3, 4, 5, 6, 7]);
+    }
+
+    #[test]
+    fn a_node_that_joins_later_waits_until_its_key_is_known() {
+        let joins = ClusterState {
+            has_other: false,
+            others_sign: true,
+            has_just_started: true,
+            emergency: false,
+        };
+        assert_eq!(joins.lead(), FIRST_LEAD);
+        let young = known(1, HOUR / 4, joins.lead());
+        assert_eq!(signing(&[young]), None);
+        assert!(!is_well_known(&young));
+        let old = known(1, HOUR, joins.lead());
+        assert_eq!(signing(&[old]), Some(old));
+    }
+
+    #[test]
+    fn an_issuer_with_very_many_revoked_tokens_is_replaced_before_there_is_no_room() {
+        let young = known(1, HOUR, Duration::ZERO);
+        assert!(!next_is_due(&[young]));
+        let filling = Known {
+            is_filling: true,
+            ..young
+        };
+        assert!(next_is_due(&[filling]));
+        let next = known(2, Duration::ZERO, TAKEOVER_LEAD);
+        assert!(!next_is_due(&[filling, next]));
+    }
+
+    #[test]
+    fn after_an_emergency_a_new_key_signs_at_once_unless_others_are_known() {
+        let emergency = ClusterState {
+            has_other: false,
+            others_sign: false,
+            has_just_started: false,
+            emergency: true,
+        };
+        assert_eq!(emergency.lead(), Duration::ZERO);
+        let joins_later = ClusterState {
+            others_sign: true,
+            ..emergency
+        };
+        assert_eq!(joins_later.lead(), FIRST_LEAD);
+    }
+}

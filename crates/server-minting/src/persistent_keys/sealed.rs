@@ -1,0 +1,243 @@
+//! The key of a lasting issuer on this node's disk: encrypted, with a key that is not there.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use aws_lc_rs::{
+    aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
+    error::Unspecified,
+    hkdf::{HKDF_SHA256, Salt},
+};
+use chancery_admission::{create_private_directory, write_new_private};
+use chancery_credential::{KeyId, Lineage, NodeNumber};
+use thiserror::Error;
+
+const DIRECTORY: &str = "lasting-issuers";
+const LABEL: &str = "CHANCERY SEALED KEY";
+const LEAD: usize = 8;
+const SALT: usize = 32;
+const KEY: usize = 32;
+const TAG: usize = 16;
+
+/// It was sealed with another key, or for another node.
+#[derive(Debug, Error)]
+#[error("another key sealed it")]
+pub struct OtherKey;
+
+/// A sealed private key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sealed {
+    /// How long after its opening the issuer signs.
+    pub lead: Duration,
+    salt: [u8; SALT],
+    /// Followed by the tag.
+    encrypted: [u8; KEY + TAG],
+}
+
+/// What a sealed key belongs to. It opens for nothing else.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyBinding {
+    pub lineage: Lineage,
+    pub node: NodeNumber,
+}
+
+impl KeyBinding {
+    fn bytes(self, lead: Duration) -> Vec<u8> {
+        let Lineage { generation, random } = self.lineage;
+        let numbers = [generation, random, self.node.0, lead.as_secs()];
+        numbers.into_iter().flat_map(u64::to_be_bytes).collect()
+    }
+}
+
+impl Sealed {
+    /// Seals `key`. The salt is random, so each file has an encryption key of its own, and the nonce can
+    /// be constant.
+    pub(super) fn seal(
+        sealing_key: &[u8],
+        salt: [u8; SALT],
+        key: &[u8; KEY],
+        place: KeyBinding,
+        lead: Duration,
+    ) -> Result<Self, Unspecified> {
+        let mut encrypted = [0; KEY + TAG];
+        let (room, end) = encrypted.split_at_mut(KEY);
+        room.copy_from_slice(key);
+        let cipher = cipher(sealing_key, &salt)?;
+        let about = Aad::from(place.bytes(lead));
+        let tag = cipher.seal_in_place_separate_tag(nonce(), about, room)?;
+        end.copy_from_slice(tag.as_ref());
+        Ok(Self {
+            lead,
+            salt,
+            encrypted,
+        })
+    }
+
+    /// Writes the private key into `key`.
+    pub fn open(
+        &self,
+        sealing_key: &[u8],
+        place: KeyBinding,
+        key: &mut [u8; KEY],
+    ) -> Result<(), OtherKey> {
+        let cipher = cipher(sealing_key, &self.salt).map_err(|_| OtherKey)?;
+        let about = Aad::from(place.bytes(self.lead));
+        let (encrypted, tag) = self.encrypted.split_at(KEY);
+        cipher
+            .open_separate_gather(nonce(), about, encrypted, tag, key)
+            .map_err(|_| OtherKey)
+    }
+
+    fn block(&self) -> pem::Pem {
+        let lead = self.lead.as_secs().to_be_bytes();
+        let parts: [&[u8]; 3] = [&lead, &self.salt, &self.encrypted];
+        pem::Pem::new(LABEL, parts.concat())
+    }
+
+    fn of_block(block: &pem::Pem) -> Option<Self> {
+        let (lead, rest) = block.contents().split_at_checked(LEAD)?;
+        let (salt, encrypted) = rest.split_at_checked(SALT)?;
+        Some(Self {
+            lead: Duration::from_secs(u64::from_be_bytes(lead.try_into().ok()?)),
+            salt: salt.try_into().ok()?,
+            encrypted: encrypted.try_into().ok()?,
+        })
+    }
+}
+
+/// The file of one private key, which each of several keys may open.
+pub(super) fn to_pem(sealed: &[Sealed]) -> String {
+    sealed.iter().map(|it| pem::encode(&it.block())).collect()
+}
+
+/// Empty if it is no such file.
+pub(super) fn parse(text: &str) -> Vec<Sealed> {
+    let blocks = pem::parse_many(text).unwrap_or_default();
+    let own = blocks.iter().filter(|block| block.tag() == LABEL);
+    own.filter_map(Sealed::of_block).collect()
+}
+
+fn cipher(sealing_key: &[u8], salt: &[u8]) -> Result<LessSafeKey, Unspecified> {
+    let derived = Salt::new(HKDF_SHA256, salt).extract(sealing_key);
+    let about: [&[u8]; 1] = [b"chancery lasting issuer"];
+    let key = UnboundKey::from(derived.expand(&about, &AES_256_GCM)?);
+    Ok(LessSafeKey::new(key))
+}
+
+fn nonce() -> Nonce {
+    Nonce::assume_unique_for_key([0; 12])
+}
+
+/// The files of a node's sealed keys.
+#[derive(Clone, Debug)]
+pub(super) struct Files(PathBuf);
+
+impl Files {
+    pub(super) fn of(data_dir: &Path) -> Self {
+        Self(data_dir.join(DIRECTORY))
+    }
+
+    fn path(&self, key: KeyId) -> PathBuf {
+        self.0.join(format!("{key}.pem"))
+    }
+
+    /// What is there of the private key that belongs to `key`.
+    pub(super) fn read(&self, key: KeyId) -> Vec<Sealed> {
+        let text = chancery_admission::read_private(&self.path(key));
+        text.map(|text| parse(&text)).unwrap_or_default()
+    }
+
+    /// Replaces the file of a key.
+    pub(super) fn write(&self, key: KeyId, sealed: &[Sealed]) -> io::Result<()> {
+        create_private_directory(&self.0).map_err(io::Error::other)?;
+        let next = self.0.join("next.pem");
+        // Left by a process that was killed.
+        let _ = fs::remove_file(&next);
+        write_new_private(&next, to_pem(sealed).as_bytes()).map_err(io::Error::other)?;
+        fs::rename(&next, self.path(key))
+    }
+
+    /// Removes the files of other keys than these.
+    pub(super) fn keep_only(&self, keys: &[KeyId]) {
+        let kept: Vec<_> = keys.iter().map(|key| self.path(*key)).collect();
+        for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
+            if !kept.contains(&entry.path()) {
+                // What is left takes a few bytes, and opens for nobody.
+                let _ = fs::remove_file(entry.path());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLACE: KeyBinding = KeyBinding {
+        lineage: Lineage {
+            generation: 1,
+            random: 2,
+        },
+        node: NodeNumber(3),
+    };
+    const LEAD: Duration = Duration::from_secs(60);
+
+    fn sealed() -> Sealed {
+        Sealed::seal(&[1; 32], [2; 32], &[7; 32], PLACE, LEAD).unwrap()
+    }
+
+    #[test]
+    fn a_sealed_key_opens_with_its_sealing_key_on_its_node_alone() {
+        let (sealed, mut key) = (sealed(), [0; 32]);
+        sealed.open(&[1; 32], PLACE, &mut key).unwrap();
+        assert_eq!(key, [7; 32]);
+        let elsewhere = KeyBinding {
+            node: NodeNumber(4),
+            ..PLACE
+        };
+        let sooner = Sealed {
+            lead: Duration::ZERO,
+            ..sealed.clone()
+        };
+        assert!(sealed.open(&[3; 32], PLACE, &mut key).is_err());
+        assert!(sealed.open(&[1; 32], elsewhere, &mut key).is_err());
+        assert!(sooner.open(&[1; 32], PLACE, &mut key).is_err());
+    }
+
+    #[test]
+    fn a_file_is_in_the_corpus() {
+        let whole = to_pem(&[sealed(), sealed()]);
+        let cut = to_pem(&[sealed()]).replacen('A', "", 4);
+        for (name, text) in [("ok-whole", &whole), ("bad-cut", &cut)] {
+            chancery_fuzzing::keep("sealed_key", name, text.as_bytes());
+        }
+    }
+
+    #[test]
+    fn the_file_has_no_byte_of_the_key_and_is_read_as_it_was_written() {
+        let home = tempfile::tempdir().unwrap();
+        let files = Files::of(home.path());
+        let [first, second] = [5, 6].map(|seed| {
+            let key = chancery_credential::P256SigningKey::from_seed(&[seed; 32]).unwrap();
+            key.public().key_id()
+        });
+        assert_eq!(files.read(first), []);
+        let sealed = sealed();
+        assert!(!sealed.encrypted.windows(4).any(|bytes| bytes == [7; 4]));
+        files.write(first, std::slice::from_ref(&sealed)).unwrap();
+        files
+            .write(first, &[sealed.clone(), sealed.clone()])
+            .unwrap();
+        files.write(second, std::slice::from_ref(&sealed)).unwrap();
+        assert_eq!(files.read(first), [sealed.clone(), sealed.clone()]);
+        files.keep_only(&[second]);
+        assert_eq!(files.read(first), [], "it signs no more");
+        assert_eq!(files.read(second), [sealed]);
+
+        fs::write(files.path(second), "nonsense").unwrap();
+        assert_eq!(files.read(second), []);
+    }
+}

@@ -1,0 +1,135 @@
+//! The commands by which a process opens and retires its issuers.
+
+use std::time::Duration;
+
+use chancery_authority::{
+    Actor, Answer, Command, Evidence, OpenIssuer, ProvedP256Key, open_issuer_message,
+};
+use chancery_consensus::{Consensus, Outcome, Proposal};
+use chancery_credential::{
+    EpochNumber, IssuerNumber, P256SigningKey, PeerSigningKey, Revision, SigningKey,
+};
+use tracing::warn;
+
+/// How long the node waits for the answer to one proposal.
+pub(super) const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
+
+/// Sends them, in the name of this process.
+pub struct IssuerCommands {
+    pub consensus: Consensus,
+    pub peer_key: PeerSigningKey,
+    /// Random, drawn when the process started.
+    pub process: u64,
+}
+
+/// Why no issuer was opened.
+pub enum OpenError {
+    /// Another epoch or issuer is newer: read the state again.
+    Superseded,
+    /// This node may not open an issuer: wait for a change.
+    Barred,
+    /// No leader, or no answer: try again later.
+    Unavailable,
+}
+
+/// An issuer that was opened, and the revision at which it was.
+pub struct Opened {
+    pub number: IssuerNumber,
+    pub at: Revision,
+}
+
+impl IssuerCommands {
+    /// Opens an issuer with these keys. `lasting`: later processes of this node may sign with it.
+    pub async fn open(
+        &self,
+        epoch: EpochNumber,
+        ed25519: &SigningKey,
+        p256: Option<&P256SigningKey>,
+        lasting: bool,
+    ) -> Result<Opened, OpenError> {
+        let node = self.consensus.node();
+        let former = self
+            .consensus
+            .read_state(|state| state.node(node).and_then(|node| node.newest_issuer));
+        let mut command = OpenIssuer {
+            node,
+            epoch,
+            process: self.process,
+            former,
+            keys: vec![ed25519.public()],
+            peer_signature: Vec::new(),
+            key_signatures: Vec::new(),
+            p256: p256.map(|key| ProvedP256Key {
+                key: *key.public(),
+                signature: Vec::new(),
+            }),
+            lasting,
+        };
+        let message = open_issuer_message(self.consensus.view().lineage(), &command);
+        command.peer_signature = self.peer_key.sign(&message);
+        if command.peer_signature.is_empty() {
+            return Err(OpenError::Unavailable);
+        }
+        command.key_signatures = vec![ed25519.sign(&message).to_vec()];
+        if let (Some(proved), Some(key)) = (&mut command.p256, p256) {
+            proved.signature = key.sign(&message).to_vec();
+        }
+        let outcome = self
+            .propose(Command::OpenIssuer(command), "open an issuer")
+            .await?;
+        match outcome.verdict {
+            Ok(Answer::Issuer(number)) => Ok(Opened {
+                number,
+                at: outcome.revision,
+            }),
+            Ok(_) => Err(OpenError::Superseded),
+            Err(rejection) => {
+                warn!(%rejection, "the cluster refused this node an issuer");
+                match rejection.code() {
+                    "NODE_BARRED" | "NODE_RETIRING" | "NODE_CHECK_ONLY" | "PEER_PROOF_WRONG" => {
+                        Err(OpenError::Barred)
+                    }
+                    _ => Err(OpenError::Superseded),
+                }
+            }
+        }
+    }
+
+    /// Retires an issuer that does not sign. `false` without an answer of the cluster: the leader's maintenance
+    /// then retires the issuer when it is over.
+    pub(crate) async fn retire(&self, number: IssuerNumber, reason: &str) -> bool {
+        let retired = self.propose(Command::RetireIssuer(number), reason).await;
+        if retired.is_err() {
+            warn!(issuer = %number, "the issuer could not be retired now; the leader will retire it later");
+        }
+        retired.is_ok()
+    }
+
+    /// Sends a command, with the same request id for every try, so that a command whose answer
+    /// was lost is answered and not repeated.
+    async fn propose(&self, command: Command, reason: &str) -> Result<Outcome, OpenError> {
+        let request = self.consensus.new_request();
+        let mut proposal = Proposal {
+            command,
+            actor: Actor::Node(self.consensus.node()),
+            evidence: Evidence::Nothing,
+            authorised_at: self.consensus.view().revision(),
+            reason: reason.to_owned(),
+            request: request.map_err(|_| OpenError::Unavailable)?,
+            retried: false,
+            awaited: false,
+        };
+        for _ in 0..3 {
+            match self
+                .consensus
+                .propose(proposal.clone(), PROPOSAL_WAIT)
+                .await
+            {
+                Ok(outcome) => return Ok(outcome),
+                Err(error) => warn!(%error, "a command of this node was not answered"),
+            }
+            proposal.retried = true;
+        }
+        Err(OpenError::Unavailable)
+    }
+}

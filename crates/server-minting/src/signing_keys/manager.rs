@@ -1,0 +1,345 @@
+//! The life of this process's issuers: they are opened, follow the newest epoch, and are
+//! retired.
+
+use std::{io, sync::Arc, time::Duration};
+
+use chancery_authority::{ALGORITHMS_SINCE, Event, IssuerStanding, NodeRecord, State};
+use chancery_consensus::{Events, Missed, Step};
+use chancery_credential::{EpochNumber, IssuerNumber, NoKey, P256SigningKey, SigningKey};
+use chancery_machine::SystemClock;
+use chancery_revocation::{BootTime, Change, Clock};
+use metrics::counter;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::{
+    commands::{IssuerCommands, OpenError, PROPOSAL_WAIT},
+    locked_page::LockedPage,
+    signer::{ActiveIssuer, Signer},
+};
+
+const RETRY_MIN: Duration = Duration::from_millis(50);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+
+/// Draws the 32 bytes that a signing key is made of (RFC 8032 §5.1.5), directly into the memory
+/// of the key, so that no copy is made. The source is an argument, so that a test can choose
+/// the bytes and look for the key.
+pub type DrawSeed = Box<dyn Fn(&mut [u8; 32]) -> io::Result<()> + Send + Sync>;
+
+/// The number of issuers that have not expired that a node has after rotations and some
+/// restarts. A node with more seems to crash again and again: its process has to run for some
+/// time before it opens another issuer, longer with each one, so that a crash loop never uses
+/// up all issuers that the cluster allows a node.
+const USUAL_ISSUERS: usize = 22;
+const LONGEST_WAIT: Duration = Duration::from_secs(64);
+
+/// The task that keeps this process supplied with an issuer that signs.
+pub struct IssuerManager {
+    pub commands: IssuerCommands,
+    pub signer: Arc<Signer>,
+    pub draw_seed: DrawSeed,
+    pub started: BootTime,
+}
+
+/// How long a process has to run before it opens an issuer, if its node has `issuers` that have
+/// not expired.
+fn required_uptime(issuers: usize) -> Duration {
+    match issuers.checked_sub(USUAL_ISSUERS) {
+        None | Some(0) => Duration::ZERO,
+        Some(more) => {
+            let doublings = u32::try_from(more - 1).unwrap_or(u32::MAX).min(6);
+            Duration::from_secs(1 << doublings).min(LONGEST_WAIT)
+        }
+    }
+}
+
+/// An open issuer that signs only once the rotation lead has passed.
+struct WaitingIssuer {
+    issuer: ActiveIssuer,
+    lead: Duration,
+}
+
+impl WaitingIssuer {
+    /// How much of the lead is left.
+    fn left(&self) -> Duration {
+        let passed = SystemClock
+            .now()
+            .boot
+            .since(self.issuer.known_since)
+            .unwrap_or_default();
+        self.lead.saturating_sub(passed)
+    }
+}
+
+impl IssuerManager {
+    /// Runs until the node drains; then wipes the key and retires the issuer.
+    pub async fn run(self, drain: CancellationToken) {
+        let mut events = self.commands.consensus.events();
+        tokio::select! {
+            () = self.keep_signing(&mut events) => {}
+            () = drain.cancelled() => {}
+        }
+        if let Some(number) = self.signer.clear() {
+            self.retire(number).await;
+        }
+    }
+
+    async fn retire(&self, number: IssuerNumber) {
+        let reason = "its process signs with another";
+        self.commands.retire(number, reason).await;
+    }
+
+    /// Waits until this process has proved itself fresh. An issuer opened earlier would name
+    /// the epoch and the former issuer of an old state.
+    async fn wait_until_fresh(&self) {
+        while self.commands.consensus.view().freshness().is_none() {
+            let _ = self.commands.consensus.prove_now(PROPOSAL_WAIT).await;
+        }
+    }
+
+    async fn keep_signing(&self, events: &mut Events) {
+        self.wait_until_fresh().await;
+        let mut waiting: Option<WaitingIssuer> = None;
+        let mut retry = RETRY_MIN;
+        let mut follow_at = Some(SystemClock::boot());
+        loop {
+            let follow_in = follow_at.map_or(Duration::MAX, left_until);
+            let lead = waiting.as_ref().map_or(Duration::MAX, WaitingIssuer::left);
+            tokio::select! {
+                step = events.next() => {
+                    if matches!(step, Err(Missed::Closed)) {
+                        return;
+                    }
+                    if self.may_need_issuer(step, &mut waiting) {
+                        follow_at = Some(SystemClock::boot());
+                    }
+                }
+                () = sleep_at_most(follow_in), if follow_at.is_some() => {
+                    follow_at = match self.follow_epoch(&mut waiting).await {
+                        Ok(()) => {
+                            retry = RETRY_MIN;
+                            None
+                        }
+                        Err(OpenError::Barred) => None,
+                        Err(OpenError::Superseded | OpenError::Unavailable) => {
+                            let again = SystemClock::boot().plus(retry);
+                            retry = (retry * 2).min(RETRY_MAX);
+                            Some(again)
+                        }
+                    };
+                }
+                () = sleep_at_most(lead), if waiting.is_some() => {
+                    if let Some(next) = waiting.take_if(|next| next.left().is_zero()) {
+                        self.switch(next.issuer).await;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Whether the applied step may require another issuer. The key of an issuer of this
+    /// process that is no longer open is wiped before anything else happens.
+    fn may_need_issuer(
+        &self,
+        step: Result<Step, Missed>,
+        waiting: &mut Option<WaitingIssuer>,
+    ) -> bool {
+        let Ok(Step::Applied { events, .. }) = step else {
+            // Steps were missed: read the state instead.
+            self.wipe_closed(waiting);
+            return true;
+        };
+        let us = self.commands.consensus.node();
+        events.iter().any(|event| match event {
+            Event::EpochOpened { .. } => true,
+            Event::NodeChanged(node) => *node == us,
+            Event::View(
+                Change::IssuerRevoked(_) | Change::IssuerRetired { .. } | Change::IssuerExpired(_),
+            ) => {
+                self.wipe_closed(waiting);
+                true
+            }
+            _ => false,
+        })
+    }
+
+    /// Wipes the keys of issuers that are no longer open.
+    fn wipe_closed(&self, waiting: &mut Option<WaitingIssuer>) {
+        let open = |number: IssuerNumber| {
+            self.commands.consensus.read_state(|state| {
+                state
+                    .issuer(number)
+                    .is_some_and(|issuer| issuer.standing == IssuerStanding::Open)
+            })
+        };
+        if waiting
+            .as_ref()
+            .is_some_and(|next| !open(next.issuer.number))
+        {
+            *waiting = None;
+        }
+        let is_closed = self
+            .signer
+            .active()
+            .is_some_and(|active| !open(active.number));
+        if let Some(number) = is_closed.then(|| self.signer.clear()).flatten() {
+            warn!(issuer = %number, "the issuer of this process was revoked or retired; its key is wiped");
+        }
+    }
+
+    /// Gives this process an issuer of the newest epoch, if it has none.
+    async fn follow_epoch(&self, waiting: &mut Option<WaitingIssuer>) -> Result<(), OpenError> {
+        let node = self.commands.consensus.node();
+        let may_open = |node: &Arc<NodeRecord>| node.stands() && !node.check_only;
+        let (newest, may_open) = self
+            .commands
+            .consensus
+            .read_state(|state| (state.epoch(), state.node(node).is_some_and(may_open)));
+        // The cluster would refuse it. Only a command about this node changes that.
+        if !may_open {
+            return Err(OpenError::Barred);
+        }
+        let Some(newest) = newest else {
+            return Err(OpenError::Unavailable);
+        };
+        let (epoch, emergency) = (newest.number, newest.emergency);
+        // No issuer signs now: to wait for the lead would spare verifiers a refetch of the
+        // keys, and stop all mints of this node.
+        if self.signer.active().is_none()
+            && let Some(next) = waiting.take()
+        {
+            self.switch(next.issuer).await;
+        }
+        let followed = waiting
+            .as_ref()
+            .map(|next| next.issuer.epoch)
+            .or_else(|| self.signer.active().map(|active| active.epoch));
+        if followed.is_some_and(|followed| followed >= epoch) {
+            return Ok(());
+        }
+        self.check_uptime()?;
+        let issuer = self.open(epoch).await?;
+        let signing = self.signer.active().is_some();
+        if signing && !emergency {
+            let lead = self
+                .commands
+                .consensus
+                .directory()
+                .settings()
+                .map_or(0, |settings| settings.rotation_lead_ms());
+            info!(issuer = %issuer.number, epoch = %issuer.epoch, lead_ms = lead, "issuer opened; it signs once the rotation lead has passed");
+            *waiting = Some(WaitingIssuer {
+                issuer,
+                lead: Duration::from_millis(lead),
+            });
+        } else {
+            *waiting = None;
+            self.switch(issuer).await;
+        }
+        Ok(())
+    }
+
+    /// Whether this process has run for long enough to open another issuer.
+    fn check_uptime(&self) -> Result<(), OpenError> {
+        let node = self.commands.consensus.node();
+        let issuers = self
+            .commands
+            .consensus
+            .read_state(|state| state.issuers_of(node).count());
+        let uptime = SystemClock::boot().since(self.started).unwrap_or_default();
+        let left = required_uptime(issuers).saturating_sub(uptime);
+        if left.is_zero() {
+            return Ok(());
+        }
+        warn!(
+            issuers,
+            left_s = left.as_secs(),
+            "this node was started often lately: it opens another issuer once it has run for a while"
+        );
+        Err(OpenError::Unavailable)
+    }
+
+    async fn open(&self, epoch: EpochNumber) -> Result<ActiveIssuer, OpenError> {
+        let (ed25519, p256) = self.make_keys().map_err(|error| {
+            warn!(%error, "the system gave no memory or no entropy for a signing key");
+            OpenError::Unavailable
+        })?;
+        let opened = self
+            .commands
+            .open(epoch, &ed25519, p256.as_ref(), false)
+            .await?;
+        Ok(ActiveIssuer {
+            number: opened.number,
+            epoch,
+            opened_at: opened.at,
+            known_since: SystemClock.now().boot,
+            follows_another: self.signer.has_signed(),
+            ed25519,
+            p256,
+        })
+    }
+
+    /// Makes a key for each algorithm that the cluster version has.
+    fn make_keys(&self) -> io::Result<(SigningKey, Option<P256SigningKey>)> {
+        let ed25519 = SigningKey::draw(Box::new(key_page()?), |seed| (self.draw_seed)(seed))?;
+        if self.commands.consensus.read_state(State::version) < ALGORITHMS_SINCE {
+            return Ok((ed25519, None));
+        }
+        let p256 = P256SigningKey::draw(Box::new(key_page()?), |seed| (self.draw_seed)(seed));
+        let p256 = p256.map_err(|error| match error {
+            NoKey::Source(error) => error,
+            NoKey::NotRandom => io::Error::other(error.to_string()),
+        })?;
+        Ok((ed25519, Some(p256)))
+    }
+
+    /// Signs with `issuer` from now on. The key of the former issuer is wiped, then that issuer
+    /// is retired.
+    async fn switch(&self, issuer: ActiveIssuer) {
+        info!(issuer = %issuer.number, epoch = %issuer.epoch, "signing");
+        if let Some(former) = self.signer.switch_to(issuer) {
+            self.retire(former).await;
+        }
+    }
+}
+
+/// Memory for one key. Memory that the system did not fully protect is only logged and counted:
+/// signing matters more.
+pub(crate) fn key_page() -> io::Result<LockedPage> {
+    let (page, exposed) = LockedPage::new()?;
+    for exposed in &exposed {
+        warn!(error = %exposed.source, "a signing key's memory is not protected: {}", exposed.how);
+    }
+    if !exposed.is_empty() {
+        counter!("chancery_signing_keys_exposed_total").increment(1);
+    }
+    Ok(page)
+}
+
+fn left_until(time: BootTime) -> Duration {
+    time.since(SystemClock::boot()).unwrap_or_default()
+}
+
+async fn sleep_at_most(duration: Duration) {
+    tokio::time::sleep(duration.min(Duration::from_secs(86_400))).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crash_loop_never_takes_all_issuers_that_a_node_may_have() {
+        assert_eq!(required_uptime(USUAL_ISSUERS), Duration::ZERO);
+        // Each process opens one if it runs for long enough, and none expires meanwhile.
+        for lasts in [0, 1, 5, 30, 60] {
+            let lasts = Duration::from_secs(lasts);
+            let most = (0..).find(|issuers| required_uptime(*issuers) > lasts);
+            let most = most.unwrap_or(usize::MAX);
+            assert!(
+                most < chancery_authority::MAX_NODE_ISSUERS,
+                "{most}, {lasts:?}"
+            );
+        }
+    }
+}

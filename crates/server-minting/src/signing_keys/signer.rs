@@ -1,0 +1,149 @@
+//! The issuer that signs now, for the mints to read.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use arc_swap::ArcSwapOption;
+use chancery_credential::{
+    Algorithm, Claims, EpochNumber, IssuerNumber, Malformed, P256SigningKey, Revision, SigningKey,
+    StatusReference,
+};
+use chancery_revocation::{BootTime, IssuerState, View};
+
+/// An open issuer of this process. Its keys are wiped when the last mint that holds them is done.
+#[derive(Debug)]
+pub struct ActiveIssuer {
+    pub number: IssuerNumber,
+    pub epoch: EpochNumber,
+    /// The revision at which it was opened: no token under it has a smaller `rev`.
+    pub opened_at: Revision,
+    /// When this process applied the command that opened the issuer: verifiers can know it from
+    /// then on. In a planned rotation it starts to sign a lead later; at the start of a process
+    /// it signs at once, and the node is settling.
+    pub known_since: BootTime,
+    /// Whether this process signed with another issuer before.
+    pub follows_another: bool,
+    /// Signs by EdDSA.
+    pub ed25519: SigningKey,
+    /// Signs by ES256. There is none before cluster version 4.
+    pub p256: Option<P256SigningKey>,
+}
+
+impl ActiveIssuer {
+    /// A signed token; `None` if the issuer has no key for the algorithm.
+    pub fn token(
+        &self,
+        algorithm: Algorithm,
+        claims: &Claims,
+        status: Option<&StatusReference>,
+    ) -> Option<Result<String, Malformed>> {
+        match algorithm {
+            Algorithm::EdDsa => Some(match status {
+                Some(status) => self.ed25519.listed_token(claims, status),
+                None => self.ed25519.token(claims),
+            }),
+            Algorithm::Es256 => Some(es256_token(self.p256.as_ref()?, claims, status)),
+        }
+    }
+
+    /// Whether the issuer is open in `view`: it may have been revoked or retired a moment ago.
+    pub fn is_open_in(&self, view: &View) -> bool {
+        view.issuer(self.number)
+            .is_some_and(|issuer| issuer.state == IssuerState::Open)
+    }
+}
+
+/// An issuer of this node that outlives its processes. It signs by ES256 alone.
+#[derive(Debug)]
+pub struct PersistentIssuer {
+    pub number: IssuerNumber,
+    pub opened_at: Revision,
+    pub key: P256SigningKey,
+}
+
+impl PersistentIssuer {
+    /// A signed token.
+    pub fn token(
+        &self,
+        claims: &Claims,
+        status: Option<&StatusReference>,
+    ) -> Result<String, Malformed> {
+        es256_token(&self.key, claims, status)
+    }
+}
+
+fn es256_token(
+    key: &P256SigningKey,
+    claims: &Claims,
+    status: Option<&StatusReference>,
+) -> Result<String, Malformed> {
+    match status {
+        Some(status) => key.listed_token(claims, status),
+        None => key.token(claims),
+    }
+}
+
+/// Holds the issuers that sign now. Readers never wait.
+#[derive(Debug, Default)]
+pub struct Signer {
+    active: ArcSwapOption<ActiveIssuer>,
+    lasting: ArcSwapOption<PersistentIssuer>,
+    awaits_lasting: AtomicBool,
+    has_signed: AtomicBool,
+}
+
+impl Signer {
+    /// The issuer that signs now; `None` before the first and after a revocation.
+    pub fn active(&self) -> Option<Arc<ActiveIssuer>> {
+        self.active.load_full()
+    }
+
+    /// Signs with `issuer` from now on, and returns the former one.
+    pub(crate) fn switch_to(&self, issuer: ActiveIssuer) -> Option<IssuerNumber> {
+        self.has_signed.store(true, Ordering::Release);
+        self.active
+            .swap(Some(Arc::new(issuer)))
+            .map(|former| former.number)
+    }
+
+    /// Whether there was ever an issuer that signed.
+    pub(crate) fn has_signed(&self) -> bool {
+        self.has_signed.load(Ordering::Acquire)
+    }
+
+    /// The lasting issuer that signs now.
+    pub fn lasting(&self) -> Option<Arc<PersistentIssuer>> {
+        self.lasting.load_full()
+    }
+
+    /// Signs a statement of this node by ES256, with the key that verifiers know best. `None` without a
+    /// key.
+    pub fn statement(&self, sign: impl Fn(&P256SigningKey) -> String) -> Option<String> {
+        if let Some(lasting) = self.lasting() {
+            return Some(sign(&lasting.key));
+        }
+        Some(sign(self.active()?.p256.as_ref()?))
+    }
+
+    /// Signs with this lasting issuer from now on, or with none.
+    pub(crate) fn set_lasting(&self, issuer: Option<Arc<PersistentIssuer>>) {
+        self.lasting.store(issuer);
+    }
+
+    /// Whether no other issuer may sign in the place of a lasting one: this node will have one soon, or
+    /// other nodes have one that verifiers know.
+    pub(crate) fn awaits_lasting(&self) -> bool {
+        self.awaits_lasting.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn await_lasting(&self, awaits: bool) {
+        self.awaits_lasting.store(awaits, Ordering::Release);
+    }
+
+    /// Stops signing, and returns the issuer that signed.
+    pub fn clear(&self) -> Option<IssuerNumber> {
+        self.active.swap(None).map(|former| former.number)
+    }
+}

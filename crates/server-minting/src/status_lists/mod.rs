@@ -1,0 +1,215 @@
+//! Status lists (draft-ietf-oauth-status-list): verifiers that know nothing but the key set read there
+//! that a token was revoked.
+//!
+//! ```text
+//! mint ─► the next place, which the token's id and its record have ─► its facts are kept here
+//! list ─► the facts of its tokens, judged as always ─► a bit for each
+//! ```
+
+mod compressed;
+
+use std::{
+    collections::HashMap,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+
+use chancery_authority::State;
+use chancery_consensus::{Consensus, NotNow, StatusList};
+use chancery_credential::{IssuerNumber, NodeNumber, StatusListId, StatusPlace};
+use chancery_machine::SystemClock;
+use chancery_records::Filter;
+use chancery_revocation::{BootTime, Issuer, IssuerState, Stale, View};
+use chancery_server_listener::caller::route::STATUS_LIST_PATH;
+use chancery_server_replica::feed::recent::Recent;
+use futures::{FutureExt as _, future::BoxFuture};
+use parking_lot::Mutex;
+use tracing::warn;
+
+use compressed::compressed;
+
+use crate::issued::{IssuedCredentials, LONGEST};
+
+/// The most lists that are held, own and others', of up to 20 KiB.
+const MOST_HELD: usize = 1_024;
+/// How often the records are read again while something is wrong with them.
+const RECALL_EVERY: Duration = Duration::from_secs(60);
+
+/// The tokens of this node that are in status lists, and the newest lists.
+pub struct StatusLists {
+    pub issued: Arc<IssuedCredentials<StatusListId>>,
+    /// How many tokens this process has put into lists.
+    count: AtomicU32,
+    /// The first issuer of this process that has lists. Those of former processes have lower numbers.
+    first: AtomicU32,
+    recent: Arc<Recent>,
+    held: Mutex<HashMap<StatusListId, StatusList>>,
+    /// When the next list may be made. One is made at a time, and most of the time none: anybody can
+    /// ask for them.
+    next_at: tokio::sync::Mutex<BootTime>,
+}
+
+impl StatusLists {
+    pub fn new(recent: Arc<Recent>) -> Self {
+        Self {
+            issued: Arc::default(),
+            count: AtomicU32::new(0),
+            first: AtomicU32::new(u32::MAX),
+            recent,
+            held: Mutex::default(),
+            next_at: tokio::sync::Mutex::new(BootTime(0)),
+        }
+    }
+
+    /// A place that no other token has. `issuer` is the one that this process has for itself now: no
+    /// other process ever has it.
+    pub(crate) fn next_place(&self, issuer: IssuerNumber) -> StatusPlace {
+        if self.first.load(Ordering::Relaxed) > issuer.0 {
+            self.first.fetch_min(issuer.0, Ordering::Relaxed);
+        }
+        // After 2^32 tokens this process has another issuer.
+        StatusPlace::new(issuer, self.count.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// The newest list, if this node has it and nothing was revoked since. Tokens that were minted since
+    /// are in it, too, as valid: none leaves its node revoked.
+    pub fn current(&self, list: &StatusListId) -> Option<StatusList> {
+        let revoked_at = self.recent.revoked_at();
+        let held = self.held.lock().get(list).cloned();
+        held.filter(|held| held.revision >= revoked_at)
+    }
+
+    /// Keeps a list until something is revoked.
+    pub fn hold(&self, id: StatusListId, list: StatusList) {
+        let revoked_at = self.recent.revoked_at();
+        let mut held = self.held.lock();
+        if held.len() >= MOST_HELD {
+            held.retain(|_, held| held.revision >= revoked_at);
+        }
+        let is_newer = |former: &StatusList| former.revision < list.revision;
+        if held.get(&id).map_or(held.len() < MOST_HELD, is_newer) {
+            held.insert(id, list);
+        }
+    }
+
+    /// Reads the tokens of this node's former processes from its records. Never returns. Until then this
+    /// node makes no lists of them: one that lacks a token would have it as valid.
+    pub async fn run(self: Arc<Self>, records: PathBuf, consensus: Consensus) {
+        let started = SystemClock::boot();
+        loop {
+            // This machine's clock may be ahead after a start, and would hide those that are in force.
+            let now_s =
+                SystemClock::wall_ms().min(consensus.read_state(State::calendar_ms)) / 1_000;
+            let (lists, records) = (self.clone(), records.clone());
+            let recall = move || lists.recall(&records, now_s, SystemClock::boot());
+            match tokio::task::spawn_blocking(recall).await {
+                Ok(Ok(())) => break,
+                Ok(Err(why)) => warn!(
+                    why,
+                    "the records of this node are damaged: there are no status lists for tokens that it \
+                     minted before it started, until they expire"
+                ),
+                Err(error) => {
+                    warn!(%error, "the records of this node were not read for status lists")
+                }
+            }
+            tokio::time::sleep(RECALL_EVERY).await;
+            let age = SystemClock::boot().since(started);
+            if age.is_some_and(|age| age > LONGEST + LONGEST / 10) {
+                break;
+            }
+        }
+        self.issued.set_whole();
+        std::future::pending().await
+    }
+
+    fn recall(&self, records: &Path, now_s: u64, now: BootTime) -> Result<(), String> {
+        let filter = Filter {
+            listed: true,
+            ..Filter::default()
+        };
+        let list_of = |id: &_| StatusPlace::of(id).list;
+        (self.issued).recall(records, filter, list_of, now_s, now)
+    }
+
+    async fn make(
+        &self,
+        list: StatusListId,
+        view: &Arc<View>,
+    ) -> Result<Option<StatusList>, NotNow> {
+        if list.issuer.0 < self.first.load(Ordering::Relaxed) && !self.issued.is_whole() {
+            return Err("it has just started, and still reads its records");
+        }
+        let mut next_at = self.next_at.lock().await;
+        if let Some(current) = self.current(&list) {
+            return Ok(Some(current));
+        }
+        if let Some(rest) = next_at.since(SystemClock::boot()) {
+            tokio::time::sleep(rest).await;
+        }
+        let begun = SystemClock::boot();
+        let (issued, view) = (self.issued.clone(), view.clone());
+        let made = tokio::task::spawn_blocking(move || made(&issued, &list, &view)).await;
+        let made = made.map_err(|_| "it is stopping")?;
+        let ended = SystemClock::boot();
+        *next_at = ended.plus(3 * ended.since(begun).unwrap_or_default());
+        let made = made.map_err(|Stale| "it cannot prove that its state is recent")?;
+        if let Some(made) = &made {
+            self.hold(list, made.clone());
+        }
+        Ok(made)
+    }
+}
+
+/// Judges all tokens of a list. The view is read before the tokens: one that is added later is judged
+/// once more by whoever adds it.
+fn made(
+    issued: &IssuedCredentials<StatusListId>,
+    list: &StatusListId,
+    view: &View,
+) -> Result<Option<StatusList>, Stale> {
+    let clock = SystemClock;
+    let (made, _) = view.answer(&clock, |serving| {
+        let Some(tokens) = issued.list(list, SystemClock::boot()) else {
+            return Ok(None);
+        };
+        let revoked = tokens.iter().filter(|token| token.is_revoked(view, &clock));
+        let places = revoked.map(|token| StatusPlace::of(&token.id).index);
+        Ok::<_, Stale>(Some(StatusList {
+            revision: serving.revision(),
+            compressed: compressed(StatusPlace::LIST_LENGTH, places).into(),
+        }))
+    })?;
+    Ok(made)
+}
+
+impl chancery_consensus::StatusLists for StatusLists {
+    fn find<'a>(
+        &'a self,
+        list: StatusListId,
+        view: &'a Arc<View>,
+    ) -> BoxFuture<'a, Result<Option<StatusList>, NotNow>> {
+        self.make(list, view).boxed()
+    }
+}
+
+/// Any list of a node whose issuers were all revoked, as that of a stolen one, which nobody asks.
+pub fn all_revoked(view: &View, node: NodeNumber) -> Option<StatusList> {
+    let revision = view.revision();
+    let issuers = view.issuers();
+    let is_revoked = |issuer: &Issuer| issuer.node != node || issuer.state == IssuerState::Revoked;
+    issuers.iter().all(is_revoked).then(|| StatusList {
+        revision,
+        compressed: compressed(StatusPlace::LIST_LENGTH, 0..StatusPlace::LIST_LENGTH).into(),
+    })
+}
+
+/// The URL of a list, in the tokens and in the list itself.
+pub fn uri(issuer_url: &str, list: &StatusListId) -> String {
+    let path = STATUS_LIST_PATH.replace("{list}", &list.to_string());
+    format!("{}{path}", issuer_url.trim_end_matches('/'))
+}

@@ -1,0 +1,404 @@
+//! Decides what a request may have: the least of what is requested, granted and capped. Pure.
+
+use std::time::{Duration, SystemTime};
+
+use chancery_authority::{AgentEntry, Directory, GrantSetEntry, NoStanding, Settings};
+use chancery_credential::{
+    Algorithm, Audience, AudiencePattern, Conditions, Grant, GrantSetName, Restrictions, Scope,
+    Scopes, ToolCallRefusal, excess_tool_calls,
+};
+use chancery_wire::reasons;
+use thiserror::Error;
+
+/// The longest life of a token for one request, seconds.
+const TRANSACTION_S: u64 = 60;
+/// The longest life of one that counts once, seconds. A node that stops waits that long for its use.
+const SINGLE_USE_S: u64 = 30;
+/// The life of both when the request does not name one, seconds.
+const TRANSACTION_DEFAULT_S: u64 = 10;
+
+/// A request for a token, parsed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokenRequest {
+    pub audience: Audience,
+    pub scopes: Scopes,
+    /// Seconds; 0 means the cluster's default.
+    pub ttl_seconds: u32,
+    /// When the token has expired at the latest, seconds since the Unix epoch; 0: no limit of its own.
+    pub until: u64,
+    pub bearer: Bearer,
+    /// Signs the token if nobody chose an algorithm for the audience.
+    pub algorithm: Algorithm,
+    /// What else is to narrow the token. Its `depth` follows from the grant.
+    pub narrowed: Restrictions,
+}
+
+/// Whether a token is to be a bearer token, which is bound to no key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bearer {
+    No,
+    Yes,
+    /// If the grants of all that act allow it: for clients that cannot ask for it.
+    AsGranted,
+}
+
+impl From<bool> for Bearer {
+    fn from(is_wanted: bool) -> Self {
+        if is_wanted { Self::Yes } else { Self::No }
+    }
+}
+
+/// Why a mint is refused. The caller, or its registrar, has to correct it.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum MintRefusal {
+    #[error("{0}")]
+    NoStanding(NoStanding),
+    #[error("the grant set `{0}` is suspended")]
+    GrantSetSuspended(String),
+    #[error("all minting is suspended")]
+    EverythingSuspended,
+    #[error("no grant covers audience `{audience}` with scopes `{scopes}`: {missing}")]
+    NotGranted {
+        audience: String,
+        scopes: String,
+        missing: String,
+    },
+    #[error("the grant for audience `{audience}` counts {when}")]
+    NotNow { audience: String, when: String },
+    #[error("the grant for audience `{audience}` does not allow these calls of tools: {excess}")]
+    ToolCallsNotGranted {
+        audience: String,
+        excess: ToolCallRefusal,
+    },
+    #[error("the grant for audience `{0}` lets no other agent act by its tokens")]
+    DelegationNotGranted(String),
+    #[error("a bearer token was requested, but the grant binds tokens to the caller's certificate")]
+    BearerNotGranted,
+    #[error(
+        "a JWT-SVID is bound to no key, and the grant binds tokens to the caller's certificate"
+    )]
+    SvidNotGranted,
+    #[error("the agent has the id of the nodes themselves, and no agent is certified under it")]
+    IdReserved,
+    #[error("what the token was requested by has expired")]
+    RequestedTooLate,
+    #[error("a lifetime of {asked} s was requested, but at most {cap} s are granted")]
+    TtlOverCap { asked: u32, cap: u64 },
+}
+
+impl MintRefusal {
+    /// Stable, for programs.
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::NoStanding(why) => why.code(),
+            Self::GrantSetSuspended(_) => reasons::GRANT_SET_SUSPENDED,
+            Self::EverythingSuspended => reasons::EVERYTHING_SUSPENDED,
+            Self::NotGranted { .. } => "NOT_GRANTED",
+            Self::NotNow { .. } => "GRANT_NOT_IN_FORCE",
+            Self::ToolCallsNotGranted { .. } => "TOOL_CALLS_NOT_GRANTED",
+            Self::DelegationNotGranted(_) => "DELEGATION_NOT_GRANTED",
+            Self::BearerNotGranted | Self::SvidNotGranted => "BEARER_NOT_GRANTED",
+            Self::IdReserved => "AGENT_ID_RESERVED",
+            Self::RequestedTooLate => "PLATFORM_TOKEN_INVALID",
+            Self::TtlOverCap { .. } => "TTL_OVER_CAP",
+        }
+    }
+
+    /// What to do about it.
+    pub const fn remedy(&self) -> &'static str {
+        match self {
+            Self::NoStanding(why) => why.remedy(),
+            Self::GrantSetSuspended(_) | Self::EverythingSuspended => {
+                "a responder has to resume it before anything is minted"
+            }
+            Self::NotGranted { .. }
+            | Self::ToolCallsNotGranted { .. }
+            | Self::DelegationNotGranted(_) => "ask for less, or have a registrar widen the grants",
+            Self::NotNow { .. } => "ask within that time, or have a registrar change the grant",
+            Self::BearerNotGranted => "ask without `bearer`, and present the same certificate",
+            Self::SvidNotGranted => "have a registrar add `bearer` to the grant for the service",
+            Self::IdReserved => "have a registrar register the agent under another id",
+            Self::RequestedTooLate => "send the platform's next token",
+            Self::TtlOverCap { .. } => "ask for a shorter lifetime, or for the default with 0",
+        }
+    }
+}
+
+/// What the request is allowed to have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Allowed {
+    pub ttl_seconds: u64,
+    pub bearer: bool,
+    /// The grant set whose grant it is minted under, if it is not an inline one.
+    pub set: Option<GrantSetName>,
+    /// The audience of that grant.
+    pub grant: AudiencePattern,
+    pub narrowed: Restrictions,
+}
+
+/// Finds the one grant that covers audience and scopes together. Grants are not combined, so a
+/// token never has more than a single grant allows.
+///
+/// `now` is in seconds since the Unix epoch, no earlier than log time.
+pub fn authorize(
+    wanted: &TokenRequest,
+    agent: &AgentEntry,
+    directory: &Directory,
+    settings: &Settings,
+    now: u64,
+) -> Result<Allowed, MintRefusal> {
+    check_authorization(agent, directory, now)?;
+    let grant = find_grant(wanted, agent, directory, now)?;
+    let mut cap = cap(&grant, agent, settings, now);
+    if wanted.until != 0 {
+        let left = wanted.until.checked_sub(now).filter(|left| *left > 0);
+        cap = cap.min(left.ok_or(MintRefusal::RequestedTooLate)?);
+    }
+    let (cap, default) = match &wanted.narrowed.transaction {
+        None => (cap, settings.ttl_default_s),
+        Some(transaction) if transaction.single_use => {
+            (cap.min(SINGLE_USE_S), TRANSACTION_DEFAULT_S)
+        }
+        Some(_) => (cap.min(TRANSACTION_S), TRANSACTION_DEFAULT_S),
+    };
+    let ttl_seconds = match wanted.ttl_seconds {
+        0 => default.min(cap),
+        asked if u64::from(asked) <= cap => u64::from(asked),
+        asked => return Err(MintRefusal::TtlOverCap { asked, cap }),
+    };
+    let mut narrowed = wanted.narrowed.clone();
+    // A JWT-SVID allows nothing that could be limited.
+    let limited = grant.limited.as_ref().filter(|_| !narrowed.svid);
+    if let Some(conditions) = limited {
+        narrowed.depth = conditions.depth;
+        // Whoever asks for no limits gets those of the grant.
+        if narrowed.tool_calls.is_empty() {
+            narrowed.tool_calls.clone_from(&conditions.tool_calls);
+        }
+    }
+    Ok(Allowed {
+        ttl_seconds,
+        bearer: match wanted.bearer {
+            Bearer::No => false,
+            Bearer::Yes => true,
+            Bearer::AsGranted => grant.bearer,
+        },
+        set: grant.set,
+        grant: grant.audience,
+        narrowed,
+    })
+}
+
+/// The grant that covers a request, as far as a token depends on it.
+pub(super) struct Granted {
+    audience: AudiencePattern,
+    max_ttl_seconds: u32,
+    pub bearer: bool,
+    limited: Option<Box<Conditions>>,
+    /// The set that has it, if it is not an inline one.
+    pub set: Option<GrantSetName>,
+}
+
+impl Granted {
+    /// For what needs no grant.
+    pub(super) fn to_anybody() -> Self {
+        Self {
+            audience: AudiencePattern::any(),
+            max_ttl_seconds: 0,
+            bearer: false,
+            limited: None,
+            set: None,
+        }
+    }
+
+    fn by(grant: &Grant, set: Option<&GrantSetName>) -> Self {
+        Self {
+            audience: grant.audience.clone(),
+            max_ttl_seconds: grant.max_ttl_seconds,
+            bearer: grant.bearer,
+            limited: grant.limited.clone(),
+            set: set.cloned(),
+        }
+    }
+
+    pub(super) fn conditions(&self) -> &Conditions {
+        self.limited.as_deref().unwrap_or(Conditions::NONE)
+    }
+
+    /// When a token that is minted now expires at the latest, seconds since the Unix epoch.
+    pub(super) fn ends_at(&self, now: u64) -> u64 {
+        let longest = match self.max_ttl_seconds {
+            0 => u64::MAX,
+            seconds => now.saturating_add(u64::from(seconds)),
+        };
+        match self.conditions().until {
+            0 => longest,
+            until => longest.min(until),
+        }
+    }
+}
+
+/// The longest lifetime, seconds: a token expires no later than the grant and the registration that it
+/// was minted under.
+pub(super) fn cap(grant: &Granted, agent: &AgentEntry, settings: &Settings, now: u64) -> u64 {
+    let granted = match grant.max_ttl_seconds {
+        0 => settings.ttl_cap_s,
+        granted => settings.ttl_cap_s.min(u64::from(granted)),
+    };
+    let ends = [agent.expires_at, grant.conditions().until];
+    let ends = ends.into_iter().filter(|end| *end != 0);
+    ends.fold(granted, |cap, end| cap.min(end.saturating_sub(now)))
+}
+
+pub(super) fn check_authorization(
+    agent: &AgentEntry,
+    directory: &Directory,
+    now: u64,
+) -> Result<(), MintRefusal> {
+    if directory.everything_suspended() {
+        return Err(MintRefusal::EverythingSuspended);
+    }
+    directory
+        .check_agent(agent, now)
+        .map_err(MintRefusal::NoStanding)
+}
+
+/// The first grant that covers the whole request. Inline grants come first; a request for a bearer token
+/// needs a grant that allows those.
+pub(super) fn find_grant(
+    wanted: &TokenRequest,
+    agent: &AgentEntry,
+    directory: &Directory,
+    now: u64,
+) -> Result<Granted, MintRefusal> {
+    let mut closest = Missing::Audience;
+    // One that narrows the token counts if no other does.
+    let mut narrow = None;
+    for grant in &agent.terms.grants {
+        match missing(wanted, grant, now) {
+            None if grant.conditions().narrow_tokens() => {
+                narrow = narrow.or_else(|| Some(Granted::by(grant, None)));
+            }
+            None => return Ok(Granted::by(grant, None)),
+            Some(missing) => closest = closest.max(missing),
+        }
+    }
+    for name in &agent.terms.grant_sets {
+        let Some(set) = directory.grant_set(name) else {
+            continue;
+        };
+        match find_in_set(wanted, &set, now) {
+            Ok(granted) if granted.conditions().narrow_tokens() => {
+                narrow = narrow.or(Some(granted))
+            }
+            Ok(granted) => return Ok(granted),
+            Err(missing) => closest = closest.max(missing),
+        }
+    }
+    narrow.ok_or_else(|| closest.refusal(wanted))
+}
+
+fn find_in_set(wanted: &TokenRequest, set: &GrantSetEntry, now: u64) -> Result<Granted, Missing> {
+    let name = &set.record.name;
+    let (mut closest, mut narrow) = (Missing::Audience, None);
+    for grant in &set.record.grants {
+        match missing(wanted, grant, now) {
+            None if set.suspended => closest = Missing::Suspended(name.clone()),
+            None if grant.conditions().narrow_tokens() => {
+                narrow = narrow.or_else(|| Some(Granted::by(grant, Some(name))));
+            }
+            None => return Ok(Granted::by(grant, Some(name))),
+            Some(missing) => closest = closest.max(missing),
+        }
+    }
+    narrow.ok_or(closest)
+}
+
+/// The grant of a set that covers the whole request, for a person whose set it is.
+pub(super) fn find_for_person(
+    wanted: &TokenRequest,
+    name: &GrantSetName,
+    directory: &Directory,
+    now: u64,
+) -> Result<Granted, MintRefusal> {
+    let found = match directory.grant_set(name) {
+        Some(set) => find_in_set(wanted, &set, now),
+        None => Err(Missing::Audience),
+    };
+    found.map_err(|missing| missing.refusal(wanted))
+}
+
+/// What keeps a grant from covering a request. The later ones are closer to what was wanted.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Missing {
+    Audience,
+    Scope(Scope),
+    ToolCalls(ToolCallRefusal),
+    Delegation,
+    /// When the grant begins and ends.
+    Time(u64, u64),
+    Bearer,
+    Suspended(GrantSetName),
+}
+
+fn missing(wanted: &TokenRequest, grant: &Grant, now: u64) -> Option<Missing> {
+    if !grant.audience.matches(&wanted.audience) {
+        return Some(Missing::Audience);
+    }
+    if let Some(scope) = grant.missing_scope(&wanted.scopes) {
+        return Some(Missing::Scope(scope.clone()));
+    }
+    if let Some(conditions) = &grant.limited {
+        let asked = &wanted.narrowed.tool_calls;
+        let allowed = &conditions.tool_calls;
+        if !allowed.is_empty()
+            && let Some(excess) = excess_tool_calls(allowed, asked)
+        {
+            return Some(Missing::ToolCalls(excess));
+        }
+        if wanted.narrowed.may_act.is_some() && conditions.depth == Some(0) {
+            return Some(Missing::Delegation);
+        }
+        if !conditions.count_at(now) {
+            return Some(Missing::Time(conditions.from, conditions.until));
+        }
+    }
+    (wanted.bearer == Bearer::Yes && !grant.bearer).then_some(Missing::Bearer)
+}
+
+impl Missing {
+    fn refusal(self, wanted: &TokenRequest) -> MintRefusal {
+        let audience = wanted.audience.to_string();
+        let not_granted = |missing: String| MintRefusal::NotGranted {
+            audience: audience.clone(),
+            scopes: wanted.scopes.to_string(),
+            missing,
+        };
+        match self {
+            Self::Audience => not_granted("none is for this audience".to_owned()),
+            Self::Scope(scope) => not_granted(format!("`{scope}` is missing")),
+            Self::ToolCalls(excess) => MintRefusal::ToolCallsNotGranted { audience, excess },
+            Self::Delegation => MintRefusal::DelegationNotGranted(audience),
+            Self::Time(from, until) => MintRefusal::NotNow {
+                audience,
+                when: match (from, until) {
+                    (from, 0) => format!("from {} on", date(from)),
+                    (0, until) => format!("until {}", date(until)),
+                    (from, until) => format!("from {} until {}", date(from), date(until)),
+                },
+            },
+            Self::Bearer if wanted.narrowed.svid => MintRefusal::SvidNotGranted,
+            Self::Bearer => MintRefusal::BearerNotGranted,
+            Self::Suspended(name) => MintRefusal::GrantSetSuspended(name.to_string()),
+        }
+    }
+}
+
+/// Seconds since the Unix epoch, as RFC 3339 has them. Later than that format can say, the number.
+fn date(seconds: u64) -> String {
+    let at = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds));
+    match at.filter(|_| seconds < 253_402_300_800) {
+        Some(at) => humantime::format_rfc3339_seconds(at).to_string(),
+        None => seconds.to_string(),
+    }
+}

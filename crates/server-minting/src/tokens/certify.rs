@@ -1,0 +1,159 @@
+//! The certificate of an agent: authorized as a mint is, and judged by the same facts.
+
+use std::sync::Arc;
+
+use chancery_authority::{AgentEntry, BUNDLE_ENDPOINT, Directory, Settings, WhenBehind};
+use chancery_credential::{
+    Algorithm, Audience, CertificateStatement, Claims, GrantSetName, Restrictions, Scopes,
+};
+use chancery_records::Issued;
+use chancery_revocation::{Clock, Serving};
+
+use super::{
+    authorize::{Bearer, Granted, MintRefusal, TokenRequest, cap, check_authorization, find_grant},
+    minter::{MintError, Minter, Requester},
+};
+use crate::{
+    certificates::{AUDIENCE, CertifiedCa, DnsName, IssuedCertificates, SigningRequest},
+    issued::IssuedCredentials,
+};
+
+/// What a certificate is allowed to have.
+pub(super) struct AllowedCertificate {
+    ttl_seconds: u64,
+    /// The grant sets whose grants allow its names.
+    sets: Vec<GrantSetName>,
+}
+
+/// An agent may always have its own id certified, and a DNS name if a grant has the scope
+/// `certificate` for the audience `dns:NAME`. A certificate lasts as long as a token may.
+pub(super) fn authorise_certificate(
+    names: &[DnsName],
+    agent: &AgentEntry,
+    directory: &Directory,
+    settings: &Settings,
+    now: u64,
+) -> Result<AllowedCertificate, MintRefusal> {
+    check_authorization(agent, directory, now)?;
+    let mut allowed = AllowedCertificate {
+        ttl_seconds: cap(&Granted::to_anybody(), agent, settings, now),
+        sets: Vec::new(),
+    };
+    for name in names {
+        let not_granted = || MintRefusal::NotGranted {
+            audience: format!("dns:{name}"),
+            scopes: "certificate".to_owned(),
+            missing: "the name cannot be granted".to_owned(),
+        };
+        let audience = format!("dns:{name}").parse().map_err(|_| not_granted())?;
+        let scope = "certificate".parse().map_err(|_| not_granted())?;
+        let wanted = TokenRequest {
+            audience,
+            scopes: Scopes::new([scope]).map_err(|_| not_granted())?,
+            ttl_seconds: 0,
+            until: 0,
+            bearer: Bearer::No,
+            algorithm: Algorithm::default(),
+            narrowed: Restrictions::default(),
+        };
+        let granted = find_grant(&wanted, agent, directory, now)?;
+        allowed.ttl_seconds = allowed.ttl_seconds.min(cap(&granted, agent, settings, now));
+        if let Some(set) = granted.set.filter(|set| !allowed.sets.contains(set)) {
+            allowed.sets.push(set);
+        }
+    }
+    Ok(allowed)
+}
+
+/// A certificate, with the claims that it has.
+pub struct IssuedSvid {
+    /// DER.
+    pub certificate: Vec<u8>,
+    pub claims: Claims,
+}
+
+impl<C: Clock + Clone> Minter<C> {
+    /// Certifies the key of a request for `requester`, in the order of [`mint`](Self::mint). The
+    /// certificate may leave the node once its record [is synced](Self::synced): after a crash, the
+    /// revocation list is made from the records.
+    pub fn certify(
+        &self,
+        requester: Requester<'_>,
+        request: &SigningRequest,
+        names: &[DnsName],
+        ca: &Arc<CertifiedCa>,
+        issued: &IssuedCertificates,
+    ) -> Result<IssuedSvid, MintError> {
+        let read = |serving: &Serving| {
+            if requester.agent.path() == BUNDLE_ENDPOINT {
+                return Err(MintRefusal::IdReserved.into());
+            }
+            let ground = self.ground(serving, requester)?;
+            let allowed = authorise_certificate(
+                names,
+                &ground.agent,
+                &self.directory,
+                &ground.settings,
+                ground.now,
+            )?;
+            self.take_from_rate(&ground.agent)?;
+            let audience: Audience =
+                AUDIENCE
+                    .parse()
+                    .map_err(|error: chancery_credential::AudienceError| {
+                        MintError::Encoding(error.to_string())
+                    })?;
+            let claims = ground.claims(
+                requester,
+                audience,
+                Scopes::default(),
+                allowed.ttl_seconds,
+                allowed.sets,
+                None,
+            )?;
+            let signer = &ground.issuer.ed25519;
+            let statement =
+                CertificateStatement::sign(&claims, &request.thumbprint, requester.key, signer);
+            let signed = ca.sign(&statement, names, request);
+            let certificate = signed.map_err(|error| MintError::Encoding(error.to_string()))?;
+            Ok::<_, MintError>((certificate, claims))
+        };
+        let ((certificate, claims), _) = self.view.answer(&self.clock, read)?;
+        self.enlist(issued, (), &claims)?
+            .ok_or(MintError::TooManyCertificates)?;
+        self.records.record(
+            Issued {
+                address: requester.address,
+                ..Issued::new(claims.clone(), requester.key)
+            },
+            WhenBehind::Refuse,
+        )?;
+        Ok(IssuedSvid {
+            certificate,
+            claims,
+        })
+    }
+
+    /// Adds a credential to those from which a list of revoked ones is made, before anybody has it.
+    /// `None`: there is no room.
+    ///
+    /// A list that was made before knows nothing of it, and counts until something else is revoked. So what
+    /// was revoked until now must not leave.
+    pub(super) fn enlist<L: Ord + Copy>(
+        &self,
+        issued: &IssuedCredentials<L>,
+        list: L,
+        claims: &Claims,
+    ) -> Result<Option<()>, MintError> {
+        match issued.add(list, claims, self.clock.now().boot) {
+            None => Ok(None),
+            Some(added) if added.is_revoked(&self.view, &self.clock) => Err(MintError::Revoked),
+            Some(_) => Ok(Some(())),
+        }
+    }
+
+    /// Waits until the records of all that was issued before are on the disk.
+    pub async fn synced(&self) -> Result<(), MintError> {
+        Ok(self.records.synced().await?)
+    }
+}

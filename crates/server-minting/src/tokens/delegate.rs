@@ -1,0 +1,124 @@
+//! Exchanges (RFC 8693): a token by which an agent acts for somebody else. It is never more than both
+//! may, and ends with all that it comes from.
+
+use chancery_credential::{CertificateThumbprint, Claims, GrantSetName, KeyId, SpiffeId};
+use chancery_revocation::{Clock, Facts, Limits, Reason, Verdict, judge_facts};
+
+use super::{
+    authorize::{Bearer, MintRefusal, TokenRequest, find_for_person},
+    chain::{NotDelegated, act_by, add_missing, restrict},
+    minter::{IssuingState, MintError, Minter, Requester},
+};
+
+/// Whoever delegates.
+#[derive(Clone, Copy)]
+pub enum Delegator<'a> {
+    /// An agent, or a chain of them: the token that the caller sent. Its signature was verified.
+    Agent {
+        key_id: KeyId,
+        claims: &'a Claims,
+        /// Whether the caller proved what the token is bound to.
+        is_proved: bool,
+    },
+    /// A person who signed in at a platform.
+    Person(&'a SignedIn<'a>),
+}
+
+/// A person, as a platform's token shows one that the caller may act for.
+pub struct SignedIn<'a> {
+    pub id: SpiffeId,
+    /// What the person may do.
+    pub grant_set: GrantSetName,
+    /// When the platform's token expires, seconds since the Unix epoch.
+    pub expires_at: u64,
+    /// Whether the person is suspended now, or the name is that of an agent.
+    pub is_barred: &'a (dyn Fn() -> bool + Sync),
+}
+
+impl<C: Clock + Clone> Minter<C> {
+    /// Makes a token one by which the requester acts for `delegator`.
+    pub(super) fn delegate(
+        &self,
+        claims: &mut Claims,
+        delegator: Delegator<'_>,
+        (requester, wanted): (Requester<'_>, &TokenRequest),
+        ground: &IssuingState,
+    ) -> Result<(), MintError> {
+        // Its subject would be whoever delegates, and libraries for SPIFFE look at nothing else.
+        if wanted.narrowed.svid {
+            return Err(NotDelegated::Svid.into());
+        }
+        match delegator {
+            Delegator::Person(person) => {
+                let certificate = requester.certificate;
+                self.act_for_person(claims, person, (certificate, wanted), ground)?;
+            }
+            Delegator::Agent {
+                key_id,
+                claims: parent,
+                is_proved,
+            } => {
+                let may_act = parent.restrictions().may_act.as_ref() == Some(requester.agent);
+                if !is_proved && !may_act {
+                    let named = parent.restrictions().may_act.clone();
+                    return Err(NotDelegated::MayNotAct(named).into());
+                }
+                self.check_parent(key_id, parent, ground)?;
+                act_by(claims, parent, wanted)?;
+            }
+        }
+        claims.client_id = claims.acting_agent().clone();
+        Ok(())
+    }
+
+    /// Judges the token that was sent, after the revision was read that the new one names.
+    fn check_parent(
+        &self,
+        key_id: KeyId,
+        parent: &Claims,
+        ground: &IssuingState,
+    ) -> Result<(), MintError> {
+        let limits = Limits {
+            leeway: ground.settings.leeway_s,
+            ttl_cap: ground.settings.ttl_cap_s,
+        };
+        let facts = Facts::of(key_id, parent);
+        match judge_facts(&facts, limits, &self.view, &self.clock) {
+            Verdict::Valid(..) => Ok(()),
+            Verdict::Refused(reason) => Err(NotDelegated::NotInForce(reason).into()),
+            _ => Err(MintError::Stale),
+        }
+    }
+
+    fn act_for_person(
+        &self,
+        claims: &mut Claims,
+        person: &SignedIn<'_>,
+        (certificate, wanted): (Option<CertificateThumbprint>, &TokenRequest),
+        ground: &IssuingState,
+    ) -> Result<(), MintError> {
+        if (person.is_barred)() {
+            return Err(NotDelegated::PersonBarred(person.id.clone()).into());
+        }
+        let directory = &self.directory;
+        let granted = find_for_person(wanted, &person.grant_set, directory, ground.now)
+            .map_err(|refusal| NotDelegated::Person(Box::new(refusal)))?;
+        if wanted.bearer == Bearer::AsGranted && !granted.bearer && claims.is_bearer() {
+            claims.cnf = Some(certificate.ok_or(MintRefusal::BearerNotGranted)?);
+        }
+        let conditions = granted.conditions();
+        let ends = [person.expires_at, granted.ends_at(ground.now)];
+        claims.exp = ends.into_iter().fold(claims.exp, u64::min);
+        if claims.exp <= claims.iat {
+            return Err(NotDelegated::NotInForce(Reason::Expired {
+                expires_at: claims.exp,
+            })
+            .into());
+        }
+        restrict(claims, conditions.depth, &conditions.tool_calls)?;
+        let agent = std::mem::replace(&mut claims.sub, person.id.clone());
+        claims.act = vec![agent];
+        add_missing(&mut claims.set, std::slice::from_ref(&person.grant_set));
+        Ok(())
+    }
+}

@@ -1,0 +1,489 @@
+//! One mint: the order in which the state is read, and the signature.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use chancery_authority::{AgentEntry, Directory, Principal, Settings, WhenBehind};
+use chancery_credential::{
+    Algorithm, Audience, CertificateThumbprint, Claims, GrantSetName, KeyThumbprint, Restrictions,
+    Revision, Scopes, SpiffeId, StatusPlace, StatusReference, TokenId,
+};
+use chancery_records::{GrantUsed, Issued, Network, Recorder, Refused, Unrecorded};
+use chancery_revocation::{
+    Clock, Facts, IssuerState, Limits, Reason, Serving, Stale, Verdict, View,
+    judge_certificate_facts,
+};
+use chancery_server_listener::{
+    caller::{CertifiedCaller, Identity},
+    rate_limit::Rates,
+};
+use chancery_wire::reasons;
+use thiserror::Error;
+
+use super::{
+    authorize::{MintRefusal, TokenRequest, authorize},
+    chain::{NotDelegated, add_missing, check_length},
+    delegate::Delegator,
+    single_use::SingleUse,
+    throttle::Throttles,
+    token_ids,
+};
+use crate::{
+    signing_keys::{ActiveIssuer, PersistentIssuer, Signer},
+    status_lists::{self, StatusLists},
+};
+
+/// Why there is no token.
+#[derive(Debug, Error)]
+pub enum MintError {
+    /// Final: the caller may not have the token.
+    #[error(transparent)]
+    Refused(#[from] MintRefusal),
+    /// Final: the token that the caller sent cannot be exchanged for what it wants.
+    #[error(transparent)]
+    NotDelegated(#[from] NotDelegated),
+    /// The proved key does not, or no longer, belong to the agent.
+    #[error("the key that was proved no longer belongs to agent `{0}`")]
+    KeyLost(SpiffeId),
+    /// What would be minted is not in force, because the caller's certificate is not.
+    #[error("the certificate that the caller presented is not in force any more: {0}")]
+    Certificate(Reason),
+    /// The agent has used up its rate of mints on this node.
+    #[error("the registration gives {rate} mints a second on each node, and they are used up")]
+    RateLimited {
+        /// The mints per second.
+        rate: u32,
+        /// The time until the next mint is allowed.
+        wait: Duration,
+    },
+    /// The agent is slowed, and has minted as much as it may.
+    #[error(
+        "the agent is slowed to {tokens} tokens within five minutes on each node, and they are used up"
+    )]
+    Slowed {
+        /// The tokens within five minutes.
+        tokens: u64,
+        /// The time until the next mint is allowed.
+        wait: Duration,
+    },
+    /// This node cannot prove that its state is recent.
+    #[error("this node cannot prove that its state is recent enough")]
+    Stale,
+    /// This node has no issuer in its view yet.
+    #[error("this node has no open issuer")]
+    NoIssuer,
+    /// The present issuer is older than the cluster version that has the algorithm.
+    #[error("this node has no key for {0} yet, which the audience asks for")]
+    NoKey(Algorithm),
+    /// The system gave no entropy.
+    #[error("the system gave no entropy: {0}")]
+    Entropy(String),
+    /// The mint could not be recorded.
+    #[error(transparent)]
+    Unrecorded(#[from] Unrecorded),
+    /// This node certified as many agents as it can revoke.
+    #[error("this node has issued as many certificates as it can list as revoked")]
+    TooManyCertificates,
+    /// This node minted as many tokens that are in status lists as it can list as revoked.
+    #[error("this node, or the agent here, has as many tokens in status lists as there can be")]
+    TooManyListed,
+    /// The agent, or what it asked by, was stopped in this moment.
+    #[error("what was minted has been revoked already")]
+    Revoked,
+    /// This node remembers as many tokens that count once as it can.
+    #[error("this node waits for the use of as many tokens that count once as it can remember")]
+    TooManyUnused,
+    /// The token would exceed its bounds.
+    #[error("the token cannot be encoded: {0}")]
+    Encoding(String),
+}
+
+impl MintError {
+    /// The code of a refusal that is not the node's fault. Records count these.
+    const fn refusal(&self) -> Option<&'static str> {
+        match self {
+            Self::Refused(refusal) => Some(refusal.code()),
+            Self::NotDelegated(refusal) => Some(refusal.code()),
+            Self::RateLimited { .. } | Self::Slowed { .. } => Some(reasons::RATE_LIMITED),
+            _ => None,
+        }
+    }
+}
+
+impl From<Stale> for MintError {
+    fn from(_: Stale) -> Self {
+        Self::Stale
+    }
+}
+
+/// A token, with the facts about it that the answer contains.
+pub struct MintedToken {
+    pub token: String,
+    pub id: TokenId,
+    pub expires_at: u64,
+    /// The seconds from its issue to its expiry.
+    pub expires_in: u64,
+    /// The state it was minted from.
+    pub revision: Revision,
+    /// Whether it is in a status list: then it may leave the node once its record
+    /// [is synced](Minter::synced), as after a crash the list is made from the records.
+    pub is_listed: bool,
+}
+
+/// A signed token that may not be returned yet.
+struct Signed {
+    token: String,
+    claims: Claims,
+    /// The grant that allowed it.
+    grant: GrantUsed,
+    when_behind: WhenBehind,
+    /// Its place in a status list.
+    place: Option<StatusPlace>,
+}
+
+/// Mints from this node's own state.
+pub struct Minter<C: Clock + Clone> {
+    pub view: Arc<View>,
+    pub directory: Arc<Directory>,
+    pub signer: Arc<Signer>,
+    pub records: Arc<Recorder>,
+    /// What the agents with a rate limit have left of it.
+    pub rates: Rates<SpiffeId, C>,
+    pub single_use: Arc<SingleUse<C>>,
+    pub status_lists: Arc<StatusLists>,
+    /// What the agents that are slowed have left.
+    pub throttles: Throttles,
+    pub clock: C,
+}
+
+/// The agent that requests a token, the key that it proved, and the certificate that carried
+/// the key.
+#[derive(Debug, Clone, Copy)]
+pub struct Requester<'a> {
+    pub agent: &'a SpiffeId,
+    pub key: KeyThumbprint,
+    /// `None` if the request proved the key by what it contains.
+    pub certificate: Option<CertificateThumbprint>,
+    /// The certificate that proved the agent in place of `key`.
+    pub certified: Option<&'a CertifiedCaller>,
+    /// Where it calls from.
+    pub address: Option<IpAddr>,
+}
+
+/// What a credential is issued by, read after the revision that it names.
+pub(super) struct IssuingState {
+    rev: Revision,
+    pub issuer: Arc<ActiveIssuer>,
+    pub agent: AgentEntry,
+    pub settings: Arc<Settings>,
+    /// Seconds since the Unix epoch, no earlier than log time.
+    pub now: u64,
+}
+
+impl IssuingState {
+    /// The claims of a credential that the requester gets. `sets`: the grant sets whose grants allow
+    /// it.
+    pub(super) fn claims(
+        &self,
+        requester: Requester<'_>,
+        audience: Audience,
+        scope: Scopes,
+        ttl_seconds: u64,
+        mut sets: Vec<GrantSetName>,
+        cnf: Option<CertificateThumbprint>,
+    ) -> Result<Claims, MintError> {
+        let instance = self.agent.instance.as_ref();
+        sets.extend(instance.map(|it| it.record.number.set_name()));
+        Ok(Claims {
+            iss: self.settings.issuer_url.clone(),
+            sub: requester.agent.clone(),
+            aud: audience,
+            client_id: requester.agent.clone(),
+            iat: self.now,
+            exp: self.now.saturating_add(ttl_seconds),
+            jti: token_ids::draw(self.issuer.number)
+                .map_err(|error| MintError::Entropy(error.to_string()))?,
+            scope,
+            rev: self.rev,
+            own: self.agent.terms.owners.to_vec(),
+            set: sets,
+            anc: Vec::new(),
+            act: Vec::new(),
+            cnf,
+            narrowed: None,
+        })
+    }
+}
+
+impl<C: Clock + Clone> Minter<C> {
+    /// Mints for `requester`, and reads the state in the order that [`View::answer`] prescribes. A
+    /// revocation that races with a mint is therefore newer than the token's `rev`: the token
+    /// is revoked from its first moment, and never outlives the revocation.
+    ///
+    /// Its record is handed over last, when nothing else can fail: no token is returned without
+    /// a record (unless the settings say `drop`), and none is recorded that is not returned.
+    ///
+    /// If there is a `delegator`, the requester acts for it by the token.
+    pub fn mint_for(
+        &self,
+        requester: Requester<'_>,
+        wanted: &TokenRequest,
+        delegator: Option<Delegator<'_>>,
+    ) -> Result<MintedToken, MintError> {
+        let minted = self.mint_recorded(requester, wanted, delegator);
+        if let Err(error) = &minted
+            && let Some(refusal) = error.refusal()
+        {
+            self.records.refused(Refused {
+                agent: requester.agent.clone(),
+                audience: Some(wanted.audience.clone()),
+                network: requester.address.map(Network::of),
+                refusal,
+                at: self.clock.now().wall,
+            });
+        }
+        minted
+    }
+
+    fn mint_recorded(
+        &self,
+        requester: Requester<'_>,
+        wanted: &TokenRequest,
+        delegator: Option<Delegator<'_>>,
+    ) -> Result<MintedToken, MintError> {
+        let read =
+            |serving: &Serving| self.authorise_and_sign(serving, requester, wanted, delegator);
+        let (signed, current) = self.view.answer(&self.clock, read)?;
+        let Signed {
+            token,
+            claims,
+            grant,
+            when_behind,
+            place,
+        } = signed;
+        let minted = MintedToken {
+            token,
+            id: claims.jti,
+            expires_at: claims.exp,
+            expires_in: claims.exp.saturating_sub(claims.iat),
+            revision: current.revision,
+            is_listed: place.is_some(),
+        };
+        if is_for_one_use(claims.restrictions()) {
+            let lasts = Duration::from_secs(minted.expires_in);
+            if !self.single_use.add(minted.id, lasts) {
+                return Err(MintError::TooManyUnused);
+            }
+        }
+        if let Some(place) = place {
+            self.enlist(&self.status_lists.issued, place.list, &claims)?
+                .ok_or(MintError::TooManyListed)?;
+        }
+        let issued = Issued {
+            listed: minted.is_listed,
+            grant: Some(grant),
+            address: requester.address,
+            ..Issued::new(claims, requester.key)
+        };
+        self.records.record(issued, when_behind)?;
+        Ok(minted)
+    }
+
+    fn authorise_and_sign(
+        &self,
+        serving: &Serving,
+        requester: Requester<'_>,
+        wanted: &TokenRequest,
+        delegator: Option<Delegator<'_>>,
+    ) -> Result<Signed, MintError> {
+        let ground = self.ground(serving, requester)?;
+        let IssuingState {
+            agent,
+            settings,
+            now,
+            ..
+        } = &ground;
+        let allowed = authorize(wanted, agent, &self.directory, settings, *now)?;
+        let is_bound_to_certificate = !allowed.bearer && allowed.narrowed.key.is_none();
+        if is_bound_to_certificate && requester.certificate.is_none() {
+            return Err(MintRefusal::BearerNotGranted.into());
+        }
+        self.take_from_rate(agent)?;
+        let chosen = self.directory.token_form(&wanted.audience);
+        let algorithm = match wanted.narrowed.svid {
+            // Libraries for SPIFFE know no EdDSA.
+            true => Algorithm::Es256,
+            false => chosen.map_or(wanted.algorithm, |chosen| chosen.algorithm),
+        };
+        let lasting = match algorithm {
+            // Only the process that minted a token for one use knows whether it was used.
+            Algorithm::Es256 if !is_for_one_use(&allowed.narrowed) => self.lasting(ground.rev)?,
+            _ => None,
+        };
+        let grant = GrantUsed {
+            set: allowed.set.clone(),
+            audience: allowed.grant,
+        };
+        let mut claims = ground.claims(
+            requester,
+            wanted.audience.clone(),
+            wanted.scopes.clone(),
+            allowed.ttl_seconds,
+            allowed.set.into_iter().collect(),
+            requester.certificate.filter(|_| is_bound_to_certificate),
+        )?;
+        if let Some(lasting) = &lasting {
+            claims.jti = token_ids::draw(lasting.number)
+                .map_err(|error| MintError::Entropy(error.to_string()))?;
+        }
+        // A token for one request has expired before a list is read again.
+        let is_listed = chosen.is_some_and(|chosen| chosen.status_list)
+            && allowed.narrowed.transaction.is_none();
+        let place = is_listed.then(|| self.status_lists.next_place(ground.issuer.number));
+        if let Some(place) = place {
+            claims.jti = place.put_into(claims.jti);
+        }
+        claims.narrowed = allowed.narrowed.boxed();
+        if let Some(delegator) = delegator {
+            self.delegate(&mut claims, delegator, (requester, wanted), &ground)?;
+        }
+        if let Some(certified) = requester.certified {
+            self.derive(&mut claims, certified, &ground)?;
+        }
+        if delegator.is_some() {
+            check_length(&claims)?;
+        }
+        let status = place.map(|place| StatusReference {
+            uri: status_lists::uri(&claims.iss, &place.list),
+            index: place.index,
+        });
+        let token = match lasting {
+            Some(lasting) => Some(lasting.token(&claims, status.as_ref())),
+            None => ground.issuer.token(algorithm, &claims, status.as_ref()),
+        };
+        let token = token
+            .ok_or(MintError::NoKey(algorithm))?
+            .map_err(|error| MintError::Encoding(error.to_string()))?;
+        Ok(Signed {
+            token,
+            claims,
+            grant,
+            when_behind: match place {
+                // What has no record would be missing in the list after a restart.
+                Some(_) => WhenBehind::Refuse,
+                None => settings.records_when_behind,
+            },
+            place,
+        })
+    }
+
+    /// Makes a token one that was obtained by a certificate: it does not outlive that, and whatever revokes
+    /// the certificate revokes the token, also while it is minted.
+    fn derive(
+        &self,
+        claims: &mut Claims,
+        certified: &CertifiedCaller,
+        ground: &IssuingState,
+    ) -> Result<(), MintError> {
+        let instance = ground.agent.instance.as_ref();
+        let identity = Identity::Agent {
+            id: ground.agent.id.clone(),
+            instance: instance.map(|instance| instance.record.number),
+        };
+        if !certified.names(&identity) {
+            return Err(MintError::KeyLost(ground.agent.id.clone()));
+        }
+        let limits = Limits {
+            leeway: ground.settings.leeway_s,
+            ttl_cap: u64::MAX,
+        };
+        let facts = Facts::of_certificate(&certified.claims);
+        let verdict = judge_certificate_facts(&facts, None, limits, &self.view, &self.clock);
+        if let Verdict::Refused(reason) = verdict {
+            return Err(MintError::Certificate(reason));
+        }
+        claims.exp = claims.exp.min(certified.claims.exp);
+        claims.anc.push(certified.claims.jti);
+        add_missing(&mut claims.own, &certified.claims.own);
+        add_missing(&mut claims.set, &certified.claims.set);
+        Ok(())
+    }
+
+    /// Reads what a credential is issued by, in the order that [`mint`](Self::mint) needs.
+    pub(super) fn ground(
+        &self,
+        serving: &Serving,
+        requester: Requester<'_>,
+    ) -> Result<IssuingState, MintError> {
+        let rev = serving.view_revision();
+        let issuer = self.issuer(rev)?;
+        let agent = self.agent(requester)?;
+        let settings = self.directory.settings().ok_or(MintError::Stale)?;
+        if self.records.refuses(settings.records_when_behind) {
+            return Err(Unrecorded::Full.into());
+        }
+        Ok(IssuingState {
+            rev,
+            issuer,
+            agent,
+            settings,
+            now: self.clock.now().wall.max(serving.time()),
+        })
+    }
+
+    /// Counts a mint against the rate that the registration has now, on this node. A request
+    /// that was refused before this does not count; one that fails after it does.
+    pub(super) fn take_from_rate(&self, agent: &AgentEntry) -> Result<(), MintError> {
+        let rate = agent.terms.limits.rate;
+        let limited = |wait| MintError::RateLimited { rate, wait };
+        self.rates.take(&agent.id, rate).map_err(limited)?;
+        let now = self.clock.now().wall;
+        let now_ms = now.saturating_mul(1_000);
+        let Some(slowed) = self.directory.slowed(&agent.id, now_ms) else {
+            return Ok(());
+        };
+        let throttles = self.throttles.take(&agent.id, slowed, now);
+        throttles.map_err(|wait| MintError::Slowed {
+            tokens: slowed.tokens,
+            wait,
+        })
+    }
+
+    /// The issuer that signs. A process signs only from a state in which its issuer is open:
+    /// verifiers would refuse any other token.
+    fn issuer(&self, rev: Revision) -> Result<Arc<ActiveIssuer>, MintError> {
+        let active = self.signer.active().ok_or(MintError::NoIssuer)?;
+        if active.opened_at <= rev && active.is_open_in(&self.view) {
+            Ok(active)
+        } else {
+            Err(MintError::NoIssuer)
+        }
+    }
+
+    /// The issuer for tokens whose verifiers may know nothing but the key set, and that seldom. `None`
+    /// if no node has one that they know.
+    fn lasting(&self, rev: Revision) -> Result<Option<Arc<PersistentIssuer>>, MintError> {
+        let is_open = |issuer: &Arc<PersistentIssuer>| {
+            let known = self.view.issuer(issuer.number);
+            issuer.opened_at <= rev && known.is_some_and(|known| known.state == IssuerState::Open)
+        };
+        match self.signer.lasting().filter(is_open) {
+            None if self.signer.awaits_lasting() => Err(MintError::NoIssuer),
+            lasting => Ok(lasting),
+        }
+    }
+
+    /// The registration that the proved key belongs to *now*, after the revision was read. If
+    /// the key was removed since the request came in, the watermark of the removal is not above
+    /// the token's `rev`, and would not revoke it.
+    fn agent(&self, requester: Requester<'_>) -> Result<AgentEntry, MintError> {
+        match self.directory.principal(&requester.key) {
+            Some(Principal::Agent(entry)) if entry.id == *requester.agent => Ok(entry),
+            _ => Err(MintError::KeyLost(requester.agent.clone())),
+        }
+    }
+}
+
+fn is_for_one_use(restrictions: &Restrictions) -> bool {
+    let transaction = restrictions.transaction.as_ref();
+    transaction.is_some_and(|transaction| transaction.single_use)
+}

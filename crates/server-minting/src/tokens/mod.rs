@@ -1,0 +1,30 @@
+//! The minting of tokens from this node's own state: without a consensus round, a forwarded
+//! request or a database.
+//!
+//! - [`authorize`]: decides what a request may have. Pure.
+//! - [`Minter`]: the order in which a mint reads the node's state, the signature, and the
+//!   record.
+//! - [`Delegator`]: for whom a token is minted when another one is exchanged.
+//! - [`SingleUse`]: the tokens that count once.
+//! - [`FairScheduler`]: the order in which waiting principals are served.
+
+mod authorize;
+mod certify;
+mod chain;
+mod delegate;
+#[cfg(test)]
+mod delegation_tests;
+mod minter;
+mod single_use;
+#[cfg(any(test, feature = "test-support"))]
+pub mod test_support;
+#[cfg(test)]
+mod tests;
+pub mod throttle;
+mod token_ids;
+
+pub use authorize::{Bearer, TokenRequest, authorize};
+pub use chain::{act_by, check_length};
+pub use delegate::{Delegator, SignedIn};
+pub use minter::{MintError, Minter, Requester};
+pub use single_use::SingleUse;

@@ -1,0 +1,234 @@
+//! The tokens of this process that count once. What is remembered is which were *not* used yet: a process
+//! that forgets, or that is another one, refuses.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
+
+use chancery_consensus::{Redeemed, Redemptions};
+use chancery_credential::TokenId;
+use chancery_revocation::{BootTime, Clock};
+use foldhash::quality::RandomState;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// The most that are remembered, about 100 MB: those of half a minute at 28,000 a second.
+const MOST: usize = 1 << 20;
+/// Tokens are spread over so many tables, each with a lock of its own.
+const SHARDS: usize = 64;
+/// How often a node that stops looks whether the last ones have expired.
+const LOOK_AGAIN: Duration = Duration::from_millis(250);
+
+/// The tokens that count once, until they expire.
+#[derive(Debug)]
+pub struct SingleUse<C> {
+    shards: Box<[Mutex<Shard>]>,
+    /// How many were not used yet.
+    open: AtomicUsize,
+    /// Wakes [`settled`](Self::settled) when there is none left.
+    used_up: Notify,
+    clock: C,
+}
+
+#[derive(Debug, Default)]
+struct Shard {
+    tokens: HashMap<TokenId, Entry, RandomState>,
+    /// When they expire.
+    ends: BTreeSet<(BootTime, TokenId)>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    ends: BootTime,
+    /// The attempt that used the token.
+    used_by: Option<[u8; 32]>,
+}
+
+impl<C: Clock> SingleUse<C> {
+    pub fn new(clock: C) -> Self {
+        Self {
+            shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
+            open: AtomicUsize::new(0),
+            used_up: Notify::new(),
+            clock,
+        }
+    }
+
+    /// Remembers a token that is about to be returned, and that can be used for so long. Returns whether
+    /// there was room.
+    pub fn add(&self, token: TokenId, lasts: Duration) -> bool {
+        let now = self.clock.now().boot;
+        let Some(shard) = self.shard(&token) else {
+            return false;
+        };
+        let mut shard = shard.lock();
+        self.expire(&mut shard, now);
+        if shard.tokens.len() >= MOST / SHARDS {
+            return false;
+        }
+        let ends = now.plus(lasts);
+        shard.ends.insert((ends, token));
+        let used_by = None;
+        shard.tokens.insert(token, Entry { ends, used_by });
+        self.open.fetch_add(1, Ordering::AcqRel);
+        true
+    }
+
+    /// Waits until all were used or have expired.
+    pub async fn settled(&self) {
+        loop {
+            let used_up = self.used_up.notified();
+            let now = self.clock.now().boot;
+            for shard in &self.shards {
+                self.expire(&mut shard.lock(), now);
+            }
+            if self.open.load(Ordering::Acquire) == 0 {
+                return;
+            }
+            drop(tokio::time::timeout(LOOK_AGAIN, used_up).await);
+        }
+    }
+
+    /// The random part of an id spreads tokens evenly.
+    fn shard(&self, token: &TokenId) -> Option<&Mutex<Shard>> {
+        let [.., last] = *token.as_bytes();
+        self.shards.get(usize::from(last) % SHARDS)
+    }
+
+    /// Forgets what has expired.
+    fn expire(&self, shard: &mut Shard, now: BootTime) {
+        while let Some(first) = shard.ends.first().filter(|(ends, _)| *ends <= now).copied() {
+            shard.ends.remove(&first);
+            let forgotten = shard.tokens.remove(&first.1);
+            if forgotten.is_some_and(|entry| entry.used_by.is_none()) {
+                self.close_one();
+            }
+        }
+    }
+
+    fn close_one(&self) {
+        if self.open.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.used_up.notify_waiters();
+        }
+    }
+}
+
+impl<C: Clock + Send + Sync + 'static> Redemptions for SingleUse<C> {
+    fn redeem(&self, token: &TokenId, attempt: [u8; 32]) -> Redeemed {
+        let now = self.clock.now().boot;
+        let Some(shard) = self.shard(token) else {
+            return Redeemed::Void;
+        };
+        let mut shard = shard.lock();
+        let entry = shard.tokens.get_mut(token).filter(|it| now < it.ends);
+        match entry {
+            None => Redeemed::Void,
+            Some(entry) => match entry.used_by {
+                Some(former) if former == attempt => Redeemed::Accepted,
+                Some(_) => Redeemed::Used,
+                None => {
+                    entry.used_by = Some(attempt);
+                    self.close_one();
+                    Redeemed::Accepted
+                }
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicU64;
+
+    use chancery_credential::IssuerNumber;
+    use chancery_revocation::Now;
+
+    use super::*;
+
+    const LASTS: Duration = Duration::from_secs(10);
+
+    #[derive(Default)]
+    struct Seconds(AtomicU64);
+
+    impl Clock for Seconds {
+        fn now(&self) -> Now {
+            let seconds = self.0.load(Ordering::Relaxed);
+            Now {
+                wall: seconds,
+                boot: BootTime(seconds * 1_000_000_000),
+            }
+        }
+    }
+
+    fn token(number: u8) -> TokenId {
+        TokenId::new(IssuerNumber(1), [number; 12])
+    }
+
+    #[test]
+    fn a_token_is_used_once_and_a_lost_answer_is_no_second_use() {
+        let tokens = SingleUse::new(Seconds::default());
+        assert!(tokens.add(token(1), LASTS));
+        assert_eq!(tokens.redeem(&token(1), [1; 32]), Redeemed::Accepted);
+        assert_eq!(tokens.redeem(&token(1), [1; 32]), Redeemed::Accepted);
+        assert_eq!(tokens.redeem(&token(1), [2; 32]), Redeemed::Used);
+        // Another process minted it, or this one forgot it.
+        assert_eq!(tokens.redeem(&token(2), [1; 32]), Redeemed::Void);
+    }
+
+    #[test]
+    fn an_expired_token_is_void_and_leaves_nothing() {
+        let tokens = SingleUse::new(Seconds::default());
+        for number in 0..100 {
+            assert!(tokens.add(token(number), LASTS));
+        }
+        tokens.clock.0.store(10, Ordering::Relaxed);
+        assert_eq!(tokens.redeem(&token(1), [1; 32]), Redeemed::Void);
+        for shard in &tokens.shards {
+            tokens.expire(&mut shard.lock(), tokens.clock.now().boot);
+            assert!(shard.lock().tokens.is_empty() && shard.lock().ends.is_empty());
+        }
+        assert_eq!(tokens.open.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn there_is_a_limit() {
+        let tokens = SingleUse::new(Seconds::default());
+        let same_shard = |number: u32| {
+            let [a, b, c, d] = number.to_be_bytes();
+            TokenId::new(IssuerNumber(1), [a, b, c, d, 0, 0, 0, 0, 0, 0, 0, 0])
+        };
+        let most = u32::try_from(MOST / SHARDS).unwrap();
+        assert!((0..most).all(|number| tokens.add(same_shard(number), LASTS)));
+        assert!(!tokens.add(same_shard(most), LASTS));
+    }
+
+    #[tokio::test]
+    async fn a_node_that_stops_waits_for_the_last_use() {
+        let tokens = SingleUse::new(Seconds::default());
+        tokens.settled().await;
+        tokens.add(token(1), LASTS);
+        let settled = tokens.settled();
+        tokio::pin!(settled);
+        let waits = futures::poll!(&mut settled);
+        assert!(waits.is_pending());
+        assert_eq!(tokens.redeem(&token(1), [1; 32]), Redeemed::Accepted);
+        settled.await;
+    }
+
+    #[tokio::test]
+    async fn a_node_that_stops_waits_for_the_one_that_lasts_longest() {
+        let tokens = SingleUse::new(Seconds::default());
+        // Both are in one table.
+        tokens.add(token(1), 3 * LASTS);
+        tokens.add(token(65), LASTS);
+        tokens.clock.0.store(11, Ordering::Relaxed);
+        let settled = tokens.settled();
+        tokio::pin!(settled);
+        let waiting = tokio::time::timeout(2 * LOOK_AGAIN, &mut settled).await;
+        assert!(waiting.is_err(), "the first token can still be used");
+        tokens.clock.0.store(30, Ordering::Relaxed);
+        settled.await;
+    }
+}

@@ -1,0 +1,284 @@
+//! What may be minted, and what no longer may be after a change.
+
+use chancery_authority::{Command, SettingsChange, WhenBehind};
+use chancery_credential::{
+    Algorithm, Conditions, Grant, Restrictions, StatusPlace, Subject, ToolCalls, UnverifiedToken,
+};
+use chancery_revocation::{Now, Proof, Reason, Verdict, judge};
+use chancery_server_replica::test_support::{agent, grant, key};
+
+use super::{
+    MintError, Requester, TokenRequest,
+    authorize::{Bearer, MintRefusal},
+    test_support::{FRESH, MinterFixture, NOW, ROOM, certificate},
+};
+
+const LEDGER: &str = "https://ledger.example/v1";
+
+impl MinterFixture {
+    fn refusal(&self, wanted: &TokenRequest) -> MintRefusal {
+        match self.mint(wanted) {
+            Err(MintError::Refused(refusal)) => refusal,
+            other => panic!("not refused: {other:?}"),
+        }
+    }
+
+    fn judged(&self, token: &str) -> Verdict<()> {
+        let proof = Proof {
+            certificate: Some(certificate()),
+        };
+        match judge(token, &self.expected(), &proof, &self.fixture.view, &NOW) {
+            Verdict::Valid(_, standing) => Verdict::Valid((), standing),
+            Verdict::Refused(reason) => Verdict::Refused(reason),
+            Verdict::Behind(behind) => Verdict::Behind(behind),
+            _ => Verdict::Stale,
+        }
+    }
+}
+
+fn wanted(audience: &str, scopes: &str) -> TokenRequest {
+    TokenRequest {
+        audience: audience.parse().unwrap(),
+        scopes: scopes.parse().unwrap(),
+        ttl_seconds: 0,
+        until: 0,
+        bearer: Bearer::No,
+        algorithm: Algorithm::default(),
+        narrowed: Restrictions::default(),
+    }
+}
+
+#[test]
+fn one_grant_has_to_cover_all_that_is_asked() {
+    let node = MinterFixture::default();
+    assert!(node.mint(&wanted(LEDGER, "ledger:read")).is_ok());
+    for (audience, scopes) in [
+        (LEDGER, "ledger:write"),
+        (LEDGER, "ledger:read mail:send"),
+        ("https://mail.example/v1", "ledger:read"),
+        ("https://other.example/v1", "ledger:read"),
+    ] {
+        let refusal = node.refusal(&wanted(audience, scopes));
+        assert!(
+            matches!(refusal, MintRefusal::NotGranted { .. }),
+            "{audience} {scopes}: {refusal}"
+        );
+    }
+}
+
+/// A list that was made before has a new token as valid, until something else is revoked.
+#[test]
+fn what_is_revoked_while_it_is_minted_for_a_list_never_leaves() {
+    let mut node = MinterFixture::default();
+    node.fixture.order(Command::PutAudience {
+        audience: LEDGER.parse().unwrap(),
+        algorithm: None,
+        status_list: Some(true),
+    });
+    let token = node.mint(&wanted(LEDGER, "ledger:read")).unwrap();
+    let claims = UnverifiedToken::parse(&token).unwrap().claims().clone();
+    let (minter, list) = (&node.minter, StatusPlace::of(&claims.jti).list);
+    let enlist = || minter.enlist(&minter.status_lists.issued, list, &claims);
+    assert!(matches!(enlist(), Ok(Some(()))));
+    let subject = Subject::Agent(node.agent.clone());
+    node.fixture.order(Command::Suspend(subject));
+    assert!(matches!(enlist(), Err(MintError::Revoked)));
+}
+
+#[test]
+fn a_grant_says_for_how_long_and_whether_without_a_binding() {
+    let node = MinterFixture::default();
+    let bearer = |audience, scopes| TokenRequest {
+        bearer: Bearer::Yes,
+        ..wanted(audience, scopes)
+    };
+    assert!(
+        node.mint(&bearer("https://mail.example/v1", "mail:send"))
+            .is_ok()
+    );
+    let refusal = node.refusal(&bearer(LEDGER, "ledger:read"));
+    assert_eq!(refusal, MintRefusal::BearerNotGranted);
+
+    let lasting = |seconds| TokenRequest {
+        ttl_seconds: seconds,
+        ..wanted("https://mail.example/v1", "mail:send")
+    };
+    assert!(node.mint(&lasting(60)).is_ok());
+    let (asked, cap) = (61, 60);
+    assert_eq!(
+        node.refusal(&lasting(61)),
+        MintRefusal::TtlOverCap { asked, cap }
+    );
+}
+
+#[test]
+fn who_is_suspended_mints_nothing_until_resumed() {
+    let mut node = MinterFixture::default();
+    let wanted = wanted(LEDGER, "ledger:read");
+    let held = node.mint(&wanted).unwrap();
+    let subjects = [
+        Subject::Agent(node.agent.clone()),
+        Subject::Owner("payments".parse().unwrap()),
+        Subject::Everything,
+    ];
+    for subject in subjects {
+        node.fixture.order(Command::Suspend(subject.clone()));
+        let refusal = node.refusal(&wanted);
+        assert!(
+            refusal.code().ends_with("_SUSPENDED"),
+            "{subject}: {refusal}"
+        );
+        node.fixture.order(Command::Resume(subject));
+        let again = node.mint(&wanted).unwrap();
+        assert!(matches!(node.judged(&again), Verdict::Valid(..)));
+    }
+    assert!(
+        matches!(node.judged(&held), Verdict::Refused(_)),
+        "revoked for good"
+    );
+}
+
+/// The request came in with a key that was the agent's then.
+#[test]
+fn a_key_that_was_taken_away_mints_nothing() {
+    let mut node = MinterFixture::default();
+    let mut spec = agent("billing", Vec::new());
+    let read = grant("https://ledger.example/*", &["ledger:read"], 0, false);
+    spec.terms_mut().grants = [read].into();
+    spec.keys = [key("another")].into();
+    node.fixture.order(Command::UpdateAgent {
+        spec,
+        keep_tokens: true,
+        changed_at: None,
+    });
+    let refused = node.mint(&wanted(LEDGER, "ledger:read")).unwrap_err();
+    assert!(matches!(refused, MintError::KeyLost(_)), "{refused}");
+}
+
+#[test]
+fn an_issuer_that_was_revoked_signs_nothing_more() {
+    let mut node = MinterFixture::default();
+    let wanted = wanted(LEDGER, "ledger:read");
+    let held = node.mint(&wanted).unwrap();
+    let number = node.minter.signer.active().unwrap().number;
+    node.fixture.order(Command::RevokeIssuer(number));
+    let refused = node.mint(&wanted).unwrap_err();
+    assert!(matches!(refused, MintError::NoIssuer), "{refused}");
+    assert_eq!(
+        node.judged(&held),
+        Verdict::Refused(Reason::IssuerRevoked(number))
+    );
+}
+
+#[test]
+fn a_node_that_is_not_fresh_gives_no_token_away() {
+    let mut node = MinterFixture::default();
+    node.minter.clock = Now {
+        boot: NOW.boot.plus(FRESH),
+        ..NOW
+    };
+    // A request that it would refuse may have been granted meanwhile.
+    for scope in ["ledger:read", "ledger:write"] {
+        let refused = node.mint(&wanted(LEDGER, scope)).unwrap_err();
+        assert!(matches!(refused, MintError::Stale), "{scope}: {refused}");
+    }
+}
+
+#[test]
+fn no_token_is_given_without_a_record_of_it_unless_the_cluster_says_so() {
+    let mut node = MinterFixture::default();
+    let wanted = wanted(LEDGER, "ledger:read");
+    for _ in 0..ROOM {
+        node.mint(&wanted).unwrap();
+    }
+    let refused = node.mint(&wanted).unwrap_err();
+    assert!(matches!(refused, MintError::Unrecorded(_)), "{refused}");
+    assert_eq!(node.minter.records.waiting(), ROOM);
+
+    node.fixture.order(Command::SetSettings(SettingsChange {
+        records_when_behind: Some(WhenBehind::Drop),
+        ..SettingsChange::default()
+    }));
+    node.mint(&wanted).unwrap();
+    assert_eq!(node.minter.records.waiting(), ROOM, "it was dropped");
+    let refused = node.mint(&wanted).unwrap_err();
+    assert!(
+        matches!(refused, MintError::Unrecorded(_)),
+        "no more are dropped than the file says may be: {refused}"
+    );
+}
+
+/// What is refused after the signature leaves no record either.
+#[test]
+fn what_was_not_given_was_not_recorded() {
+    let mut node = MinterFixture::default();
+    let wanted = wanted(LEDGER, "ledger:read");
+    node.mint(&wanted).unwrap();
+    assert_eq!(node.minter.records.waiting(), 1);
+    node.minter.clock = Now {
+        boot: NOW.boot.plus(FRESH),
+        ..NOW
+    };
+    node.mint(&wanted).unwrap_err();
+    assert_eq!(node.minter.records.waiting(), 1);
+}
+
+#[test]
+fn a_grant_that_limits_tools_lets_an_agent_prove_itself() {
+    let mut node = MinterFixture::default();
+    let limits = Conditions {
+        depth: Some(1),
+        tool_calls: vec![ToolCalls {
+            tool: "pay".parse().unwrap(),
+            actions: Vec::new(),
+            locations: Vec::new(),
+            arguments: Vec::new(),
+        }],
+        ..Conditions::default()
+    };
+    let limited = Grant {
+        limited: limits.boxed(),
+        ..grant("https://pay.example/v1", &["pay:send"], 0, true)
+    };
+    let spec = agent(
+        "buyer",
+        vec![limited, grant(LEDGER, &["ledger:read"], 0, false)],
+    );
+    let id = spec.id.clone();
+    node.fixture.order(Command::RegisterAgent(spec));
+    let requester = Requester {
+        agent: &id,
+        key: key("buyer"),
+        certificate: Some(certificate()),
+        certified: None,
+        address: None,
+    };
+    let svid = |audience| TokenRequest {
+        bearer: Bearer::Yes,
+        narrowed: Restrictions {
+            svid: true,
+            ..Restrictions::default()
+        },
+        ..wanted(audience, "")
+    };
+    let mint = |audience| node.minter.mint_for(requester, &svid(audience), None);
+    assert!(mint("https://pay.example/v1").is_ok());
+    let Err(MintError::Refused(refusal)) = mint(LEDGER) else {
+        panic!("it was not refused");
+    };
+    assert!(refusal.remedy().contains("add `bearer`"), "{refusal}");
+}
+
+#[test]
+fn a_token_ends_with_what_it_was_requested_by_and_is_refused_after_it() {
+    let node = MinterFixture::default();
+    let until = |until| TokenRequest {
+        until,
+        ..wanted(LEDGER, "ledger:read")
+    };
+    let token = node.mint(&until(NOW.wall + 7)).unwrap();
+    let claims = UnverifiedToken::parse(&token).unwrap().claims().clone();
+    assert_eq!(claims.exp, NOW.wall + 7);
+    let refusal = node.refusal(&until(NOW.wall));
+    assert_eq!(refusal.code(), "PLATFORM_TOKEN_INVALID");
+}

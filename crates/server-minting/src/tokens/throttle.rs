@@ -1,0 +1,55 @@
+//! Agents that are slowed: within five minutes each gets as many tokens as it is allowed, whenever it asks for them. What it
+//! usually does still works, since that comes in bursts, too.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use chancery_authority::Slowed;
+use chancery_credential::SpiffeId;
+use parking_lot::Mutex;
+
+const WINDOW_S: u64 = 300;
+
+/// What the slowed agents minted here in the present five minutes.
+#[derive(Debug, Default)]
+pub struct Throttles(Mutex<BTreeMap<SpiffeId, (u64, u64)>>);
+
+impl Throttles {
+    /// Counts a token of an agent. `now`: seconds since the Unix epoch.
+    ///
+    /// # Errors
+    /// The time until the next one is allowed.
+    pub fn take(&self, agent: &SpiffeId, slowed: Slowed, now: u64) -> Result<(), Duration> {
+        let window = now / WINDOW_S;
+        let mut minted = self.0.lock();
+        if !minted.contains_key(agent) {
+            minted.retain(|_, (of_window, _)| *of_window == window);
+        }
+        let (of_window, count) = minted.entry(agent.clone()).or_default();
+        if *of_window != window {
+            (*of_window, *count) = (window, 0);
+        }
+        if *count >= slowed.tokens {
+            return Err(Duration::from_secs((window + 1) * WINDOW_S - now));
+        }
+        *count += 1;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_agent_gets_what_it_is_allowed_every_five_minutes() {
+        let (throttles, agent) = (Throttles::default(), "spiffe://a.b/c".parse().unwrap());
+        let slowed = Slowed {
+            tokens: 2,
+            until_ms: 1_000_000,
+        };
+        let take = |now| throttles.take(&agent, slowed, now);
+        assert_eq!([take(300), take(310)], [Ok(()), Ok(())]);
+        assert_eq!(take(320), Err(Duration::from_secs(280)));
+        assert_eq!(take(600), Ok(()));
+    }
+}

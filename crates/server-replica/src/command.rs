@@ -1,0 +1,281 @@
+//! Turns a call into a command, and the outcome of the command into an answer.
+
+use std::time::Duration;
+
+use chancery_authority::{Actor, Answer, Command, Evidence, Kind, Reason, Rejection, RequestId};
+use chancery_consensus::{Enforcement, Outcome, Proposal, ProposeError, Wait};
+use chancery_credential::Revision;
+use chancery_machine::SystemClock;
+use chancery_revocation::Clock;
+use chancery_server_listener::caller::{Caller, refuse};
+use chancery_wire::{reasons, v1};
+use tonic::{Code, Status};
+
+use crate::{Replica, enforcement, parse, reason};
+
+/// How long a call waits for its command when the client does not say.
+const DEFAULT_WAIT: Duration = Duration::from_secs(5);
+const LONGEST_WAIT: Duration = Duration::from_secs(60);
+/// How long before the caller's deadline an answer is sent, so that it arrives in time.
+const ANSWER_MARGIN: Duration = Duration::from_millis(100);
+/// How far a request id may be ahead of the cluster's time: half of what `apply` allows ahead of
+/// log time. With more, a copy that was rejected through another node as too far ahead could wait
+/// here until its time is acceptable, and be carried out after all.
+const MOST_AHEAD_MS: u64 = 30_000;
+
+/// A committed command: its revision, its answer, and how far it is enforced.
+pub struct CommittedCommand {
+    pub revision: Revision,
+    pub answer: Answer,
+    pub enforcement: Enforcement,
+    pub reason_cut: bool,
+}
+
+impl Replica {
+    /// Proposes a command in the caller's name and waits until this node has applied it, then until
+    /// it is enforced as far as the caller wants or the caller's time is up; the answer says how
+    /// far. A retry with the same request id gets the same answer, and waits for the same change.
+    pub async fn command(
+        &self,
+        caller: &Caller,
+        meta: Option<v1::CommandMeta>,
+        command: Command,
+    ) -> Result<CommittedCommand, Status> {
+        let actor = caller.actor()?;
+        self.command_of(caller, actor, caller.evidence, meta, command)
+            .await
+    }
+
+    /// The same for a caller that proved in its request who it is.
+    pub async fn command_of(
+        &self,
+        caller: &Caller,
+        actor: Actor,
+        evidence: Evidence,
+        meta: Option<v1::CommandMeta>,
+        command: Command,
+    ) -> Result<CommittedCommand, Status> {
+        let meta = meta.unwrap_or_default();
+        let within = wait_at_most(&meta)?.min(answered_within(caller));
+        let wait = enforcement::wait_of(meta.wait, &command)?;
+        let request = match &meta.request_id {
+            Some(id) if command.is_stop() => request_id(id, u64::MAX)?,
+            Some(id) => request_id(id, self.latest_time_ms())?,
+            None => self.new_request()?,
+        };
+        let (reason, reason_cut) = reason::recorded(meta.reason, &command)?;
+        let proposal = Proposal {
+            command,
+            actor,
+            evidence,
+            authorised_at: caller.authorised_at,
+            reason,
+            request,
+            retried: caller.retried,
+            awaited: wait != Wait::Committed,
+        };
+        let began = SystemClock.now().boot;
+        match self.consensus.propose(proposal, within).await {
+            Ok(Outcome {
+                revision,
+                verdict: Ok(answer),
+            }) => {
+                if let Some(why) = answer.pending() {
+                    return Err(rejected(&why));
+                }
+                let passed = SystemClock.now().boot.since(began).unwrap_or_default();
+                let left = within.saturating_sub(passed);
+                let enforcement = self.wait_enforced(revision, wait, left).await;
+                Ok(CommittedCommand {
+                    revision,
+                    answer,
+                    enforcement,
+                    reason_cut,
+                })
+            }
+            Ok(Outcome {
+                verdict: Err(rejection),
+                ..
+            }) => Err(rejected(&rejection)),
+            Err(error) => Err(not_proposed(&error)),
+        }
+    }
+
+    /// The later of the calendar and this node's clock: either may be behind.
+    fn latest_time_ms(&self) -> u64 {
+        let calendar_ms = self
+            .consensus
+            .read_state(chancery_authority::State::calendar_ms);
+        calendar_ms.max(SystemClock::wall_ms())
+    }
+
+    /// A request id for a caller that chose none, and so does not retry.
+    pub fn new_request(&self) -> Result<RequestId, Status> {
+        self.consensus.new_request().map_err(|_| {
+            refuse(
+                Code::Unavailable,
+                "NO_ENTROPY",
+                "this node got no random numbers from its operating system",
+                "ask another node",
+            )
+        })
+    }
+
+    /// The part that every answer to a command has.
+    pub fn committed(&self, done: &CommittedCommand) -> v1::Committed {
+        v1::Committed {
+            consistency_token: self.token_for(done.revision),
+            enforcement: Some(enforcement::message(&done.enforcement)),
+            reason_cut: done.reason_cut,
+        }
+    }
+}
+
+/// How long an answer may take. It is sent before the caller's deadline, since an answer at the
+/// deadline is never seen.
+pub fn answered_within(caller: &Caller) -> Duration {
+    let left = caller.answer_by.since(SystemClock::boot());
+    left.unwrap_or_default().saturating_sub(ANSWER_MARGIN)
+}
+
+/// The id that a caller chose, checked when the time is `now_ms`. A stop may name any time: should
+/// the log reject that time, the stop is proposed again with log time.
+pub fn request_id(wire: &v1::RequestId, now_ms: u64) -> Result<RequestId, Status> {
+    let random = wire
+        .random
+        .as_slice()
+        .try_into()
+        .map_err(|_| parse::invalid("meta.request_id.random", "expected 16 bytes"))?;
+    let ahead_ms = wire.time_ms.saturating_sub(now_ms);
+    if ahead_ms > MOST_AHEAD_MS {
+        let why = format!(
+            "it is {ahead_ms} ms ahead of the cluster's time: compare `date -u` on the client and \
+             on the nodes, one of the clocks is wrong"
+        );
+        return Err(parse::invalid("meta.request_id.time_ms", why));
+    }
+    Ok(RequestId {
+        time_ms: wire.time_ms,
+        random,
+    })
+}
+
+pub fn wait_at_most(wire: &v1::CommandMeta) -> Result<Duration, Status> {
+    wait_limit("meta.wait_at_most", wire.wait_at_most)
+}
+
+/// How long an answer may take; [`DEFAULT_WAIT`] when the caller does not say.
+pub fn wait_limit(name: &str, wire: Option<prost_types::Duration>) -> Result<Duration, Status> {
+    let Some(requested) = wire else {
+        return Ok(DEFAULT_WAIT);
+    };
+    let requested =
+        Duration::try_from(requested).map_err(|_| parse::invalid(name, "it is negative"))?;
+    Ok(requested.min(LONGEST_WAIT))
+}
+
+/// A rejection is a committed answer: it is final for this request id.
+pub fn rejected(rejection: &Rejection) -> Status {
+    let of_this_node = matches!(rejection.reason(), Reason::ViaUnknown | Reason::ViaBarred);
+    let code = match rejection.kind() {
+        // Another node may be able to carry it out, and a client tries the next one.
+        _ if of_this_node => Code::Unavailable,
+        Kind::NotFound => Code::NotFound,
+        Kind::AlreadyExists => Code::AlreadyExists,
+        Kind::PermissionDenied => Code::PermissionDenied,
+        Kind::FailedPrecondition => Code::FailedPrecondition,
+        Kind::InvalidArgument => Code::InvalidArgument,
+        Kind::ResourceExhausted => Code::ResourceExhausted,
+    };
+    refuse(
+        code,
+        rejection.code(),
+        rejection.fault(),
+        rejection.remedy(),
+    )
+}
+
+fn not_proposed(error: &ProposeError) -> Status {
+    match error {
+        ProposeError::Unknown(_) => refuse(
+            Code::Unavailable,
+            reasons::OUTCOME_UNKNOWN,
+            format!("it is not known whether the command was committed: {error}"),
+            "send it again with the same request id",
+        ),
+        // Only this node is refused, since it was removed or revoked. Nothing was changed, and a
+        // client tries the next node.
+        ProposeError::Refused(_) => refuse(
+            Code::Unavailable,
+            "NODE_NOT_ADMITTED",
+            error.to_string(),
+            "use another node; an operator has to check this one",
+        ),
+        ProposeError::TooLarge { .. } => refuse(
+            Code::InvalidArgument,
+            "TOO_LARGE",
+            error.to_string(),
+            "send less in one command",
+        ),
+        ProposeError::NoRoom => refuse(
+            Code::ResourceExhausted,
+            "DISKS_FULL",
+            "the disks of most nodes are nearly full, and the room that is left is kept for \
+             suspensions and revocations",
+            "free some space on the nodes' disks, and send it again",
+        ),
+        _ => refuse(
+            Code::Unavailable,
+            "NO_LEADER",
+            format!("nothing was changed: {error}"),
+            "send it again, to any node",
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tonic_types::StatusExt;
+
+    #[test]
+    fn a_rejection_that_concerns_this_node_sends_the_client_to_another() {
+        for reason in [Reason::ViaUnknown, Reason::ViaBarred] {
+            let status = rejected(&Rejection::new(reason, 7));
+            assert_eq!(status.code(), Code::Unavailable);
+        }
+    }
+
+    #[test]
+    fn a_request_id_that_is_far_ahead_is_refused_at_once() {
+        let now_ms = SystemClock::wall_ms();
+        let at = |time_ms| {
+            let wire = v1::RequestId {
+                time_ms,
+                random: vec![7; 16],
+            };
+            request_id(&wire, now_ms)
+        };
+        assert!(at(now_ms + MOST_AHEAD_MS / 2).is_ok() && at(0).is_ok());
+        let status = at(now_ms + 2 * MOST_AHEAD_MS).unwrap_err();
+        assert_eq!(status.code(), Code::InvalidArgument);
+        assert!(status.message().contains("one of the clocks is wrong"));
+    }
+
+    #[test]
+    fn a_rejection_tells_the_caller_what_to_do() {
+        for reason in Reason::ALL {
+            let rejection = Rejection::new(*reason, "x");
+            let status = rejected(&rejection);
+            let details = status.get_error_details();
+            assert_eq!(details.error_info().unwrap().reason, rejection.code());
+            let remedy = &details.localized_message().unwrap().message;
+            assert_eq!(remedy, rejection.remedy());
+            assert!(!remedy.is_empty(), "{reason:?}");
+            assert!(
+                !status.message().contains(remedy.as_str()),
+                "once is enough"
+            );
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Reads that are no older than a state the client has already seen, and never
+//! older than the freshness bound.
+
+use std::time::Duration;
+
+use chancery_authority::State;
+use chancery_credential::{ConsistencyToken, Revision};
+use chancery_machine::SystemClock;
+use chancery_revocation::{Clock, Current, Stale};
+use chancery_server_listener::caller::refuse;
+use chancery_wire::reasons;
+use tonic::{Code, Status};
+
+use crate::{Replica, parse};
+
+/// How long a call waits for a proof of freshness.
+const PROOF_WAIT: Duration = Duration::from_millis(1500);
+
+impl Replica {
+    /// The consistency token of `revision` in this lineage.
+    pub fn token_for(&self, revision: Revision) -> String {
+        ConsistencyToken {
+            lineage: self.consensus.view().lineage(),
+            revision,
+        }
+        .to_string()
+    }
+
+    /// Waits until this node's state includes the state that `min_revision` names, for at most one
+    /// proof of freshness that began after the call arrived: a revision that is unknown even then
+    /// was never committed, or not in this cluster.
+    pub async fn wait_for_min_revision(&self, min_revision: &str) -> Result<(), Status> {
+        self.wait_for_token("min_revision", min_revision).await
+    }
+
+    /// Whether this node's state already includes the one that `min_revision` names. Once true, it
+    /// stays true: states only advance.
+    pub fn has_applied(&self, min_revision: &str) -> bool {
+        let view = self.consensus.view();
+        let is_applied = |state: ConsistencyToken| {
+            state.lineage == view.lineage() && state.revision <= view.revision()
+        };
+        min_revision.is_empty() || min_revision.parse().is_ok_and(is_applied)
+    }
+
+    /// Like [`Self::wait_for_min_revision`], for a field called `name`.
+    pub async fn wait_for_token(&self, name: &str, min_revision: &str) -> Result<(), Status> {
+        if min_revision.is_empty() {
+            return Ok(());
+        }
+        let token: ConsistencyToken = parse::field(name, min_revision)?;
+        if token.lineage != self.consensus.view().lineage() {
+            return Err(refuse(
+                Code::FailedPrecondition,
+                reasons::OTHER_LINEAGE,
+                format!(
+                    "`{name}` is from another lineage: the cluster was restored, or the token is \
+                     from another cluster"
+                ),
+                format!("discard what was cached from the other lineage, and send no `{name}`"),
+            ));
+        }
+        self.wait_for_revision(name, token.revision).await
+    }
+
+    /// Waits until this node's state includes the revision, in this lineage, that the field `name`
+    /// names.
+    pub(crate) async fn wait_for_revision(
+        &self,
+        name: &str,
+        revision: Revision,
+    ) -> Result<(), Status> {
+        self.catch_up_to(revision).await?;
+        if revision <= self.consensus.view().revision() {
+            return Ok(());
+        }
+        Err(refuse(
+            Code::FailedPrecondition,
+            reasons::REVISION_UNKNOWN,
+            format!("`{name}` names a revision that this cluster never committed"),
+            "take the token from an answer of this cluster",
+        ))
+    }
+
+    /// Waits until this node's state includes `revision`, or until a proof of freshness that began
+    /// after this call shows that the state is complete. It waits for the next proof that the node
+    /// makes anyway, so callers cost the leader nothing, however many they are.
+    pub async fn catch_up_to(&self, revision: Revision) -> Result<(), Status> {
+        if revision <= self.consensus.view().revision() {
+            return Ok(());
+        }
+        // Boxed: few calls wait, and the future of every call would have room for the timers.
+        Box::pin(async {
+            tokio::select! {
+                true = self.consensus.wait_revision(revision, PROOF_WAIT) => Ok(()),
+                proved = self.next_proof() => proved,
+                else => Err(stale()),
+            }
+        })
+        .await
+    }
+
+    /// Waits for the node's next proof of freshness that begins after this call.
+    pub async fn next_proof(&self) -> Result<(), Status> {
+        let proof = Box::pin(self.consensus.next_proof(PROOF_WAIT));
+        proof.await.map_err(|_| stale())
+    }
+
+    /// Makes a proof of freshness now.
+    pub async fn prove(&self) -> Result<(), Status> {
+        self.consensus
+            .prove_now(PROOF_WAIT)
+            .await
+            .map_err(|_| stale())
+    }
+
+    /// Reads the node's state, and returns how current it is. The clock is read last, so the age is
+    /// never understated.
+    pub fn read<T>(&self, read: impl FnOnce() -> T) -> Result<(T, Current), Status> {
+        let view = self.consensus.view();
+        view.answer(&SystemClock, |_| Ok::<_, Stale>(read()))
+            .map_err(|_| stale())
+    }
+
+    /// Reads the replicated state, which can be ahead of the revision that readers see, and waits
+    /// until they see it. Returns a revision that covers all that was read. No entry is applied
+    /// while `read` runs.
+    pub async fn read_state<T>(
+        &self,
+        read: impl FnOnce(&State) -> T,
+    ) -> Result<(T, Revision), Status> {
+        let consensus = &self.consensus;
+        let read = || consensus.read_state(|state| (read(state), state.revision()));
+        let ((found, revision), current) = self.read(read)?;
+        self.catch_up_to(revision).await?;
+        Ok((found, revision.max(current.revision)))
+    }
+
+    /// What `find` finds in this node's state. When it finds nothing, it is called again after a
+    /// proof of freshness that began after this call: callers take "not found" as final, so an old
+    /// state must not answer it.
+    ///
+    /// # Errors
+    /// `STALE` without such a proof: another node may have the answer.
+    pub async fn find<T>(&self, find: impl Fn() -> Option<T>) -> Result<Option<T>, Status> {
+        if let Some(found) = find() {
+            return Ok(Some(found));
+        }
+        self.next_proof().await?;
+        Ok(find())
+    }
+
+    /// The same for what an answer shows: see [`Self::read_state`].
+    pub async fn find_in_state<T>(
+        &self,
+        find: impl Fn(&State) -> Option<T>,
+    ) -> Result<(Option<T>, Revision), Status> {
+        let found = self.read_state(&find).await?;
+        if found.0.is_some() {
+            return Ok(found);
+        }
+        self.next_proof().await?;
+        self.read_state(&find).await
+    }
+
+    /// How old this node's state can be at most, in milliseconds; `None` before
+    /// the first proof of this process.
+    pub fn age_ms(&self) -> Option<u64> {
+        let proved = self.consensus.view().freshness()?;
+        let age = SystemClock.now().boot.since(proved.as_of)?;
+        u64::try_from(age.as_millis()).ok()
+    }
+}
+
+/// The refusal of a node that cannot prove that its state is recent.
+pub fn stale() -> Status {
+    refuse(
+        Code::Unavailable,
+        reasons::STALE,
+        "this node cannot prove that its state is recent enough to answer",
+        "ask another node; this one answers again once it reaches the leader",
+    )
+}

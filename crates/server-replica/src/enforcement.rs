@@ -1,0 +1,181 @@
+//! How far a change is enforced, on the wire; and how far a command waits when its caller does not
+//! say.
+
+use std::time::Duration;
+
+use chancery_authority::Command;
+use chancery_consensus::{Enforcement, EnforcementState, Wait};
+use chancery_credential::Revision;
+use chancery_machine::SystemClock;
+use chancery_wire::v1;
+use metrics::histogram;
+use tonic::Status;
+
+use crate::{Replica, parse};
+
+impl Replica {
+    /// Waits until the revision is enforced as far as `wait` says, or `within` has passed. The
+    /// revision is known to be committed, so the result is never `Unknown`.
+    pub async fn wait_enforced(
+        &self,
+        revision: Revision,
+        wait: Wait,
+        within: Duration,
+    ) -> Enforcement {
+        if wait == Wait::Committed {
+            return Enforcement::only(EnforcementState::Committed);
+        }
+        let began = SystemClock::boot();
+        let mut enforcement = self.consensus.enforcement(revision, wait, within).await;
+        if enforcement.state == EnforcementState::Enforced {
+            histogram!("chancery_enforcement_seconds")
+                .record(SystemClock::boot().since(began).unwrap_or_default());
+        }
+        if enforcement.state == EnforcementState::Unknown {
+            enforcement.state = EnforcementState::Committed;
+        }
+        if enforcement.state == EnforcementState::Committed && enforcement.waiting_for.is_empty() {
+            // No leader has said which ones: any node may still serve without the change.
+            enforcement.waiting_for = self.consensus.read_state(|state| {
+                let nodes = state.nodes().filter(|node| node.removed_at.is_none());
+                nodes.map(|node| node.number).collect()
+            });
+        }
+        enforcement
+    }
+}
+
+/// How far a command waits to be enforced.
+pub(crate) fn wait_of(wire: i32, command: &Command) -> Result<Wait, Status> {
+    Ok(match read_wait(wire)? {
+        Some(wait) => wait,
+        None if changes_existing(command) => Wait::Nodes,
+        None => Wait::Committed,
+    })
+}
+
+/// What the caller requested; `None` when it leaves the choice to the cluster.
+pub fn read_wait(wire: i32) -> Result<Option<Wait>, Status> {
+    match v1::Wait::try_from(wire) {
+        Ok(v1::Wait::Unspecified) => Ok(None),
+        Ok(v1::Wait::Committed) => Ok(Some(Wait::Committed)),
+        Ok(v1::Wait::Nodes) => Ok(Some(Wait::Nodes)),
+        Ok(v1::Wait::Verifiers) => Ok(Some(Wait::Verifiers)),
+        Err(_) => Err(parse::invalid(
+            "wait",
+            format!("{wire} is not a value of `Wait` that this node knows"),
+        )),
+    }
+}
+
+/// Whether the command changes or ends something that exists: its caller expects it to be enforced
+/// everywhere. What a command only adds is available on the node that answered, and soon on the
+/// others.
+const fn changes_existing(command: &Command) -> bool {
+    match command {
+        Command::UpdateAgent { .. }
+        | Command::RemoveAgent(_)
+        | Command::Suspend(_)
+        | Command::Resume(_)
+        | Command::RevokeTokens(_)
+        | Command::RevokeToken { .. }
+        | Command::PutGrantSet { .. }
+        | Command::RemoveGrantSet(_)
+        | Command::UpdateOperator(_)
+        | Command::UpdateService(_)
+        | Command::RemoveOperator(_)
+        | Command::RemoveService(_)
+        | Command::RevokeIssuer(_)
+        | Command::RevokeEpoch(_)
+        | Command::RevokeNode(_)
+        | Command::RetireNode(_)
+        | Command::RemoveNode { .. }
+        | Command::EndInstance(_)
+        | Command::PutAudience { .. }
+        | Command::RemoveAudience(_)
+        | Command::PutPlatform(_)
+        | Command::SignIn(_)
+        | Command::SignOut
+        | Command::ShareGrantSet { .. }
+        | Command::RemovePlatform(_)
+        | Command::CertifyIssuingCas(_)
+        | Command::PutTrustDomain(_)
+        | Command::RemoveTrustDomain(_)
+        | Command::SetSettings(_)
+        | Command::Approve(_) => true,
+        Command::Bootstrap(_)
+        | Command::Tick
+        | Command::RegisterAgent(_)
+        | Command::RegisterAgents(_)
+        | Command::AddOwner { .. }
+        | Command::AddOperator(_)
+        | Command::AddService(_)
+        | Command::OpenEpoch { .. }
+        | Command::OpenIssuer(_)
+        | Command::RetireIssuer(_)
+        | Command::ExpireIssuer(_)
+        | Command::AdmitNode(_)
+        | Command::ReadmitNode { .. }
+        | Command::ExpireRegistrations
+        | Command::SeatNode { .. }
+        | Command::RaiseFloor(_)
+        | Command::ForgetFormer(_)
+        | Command::CompareState { .. }
+        | Command::RaiseVersion(_)
+        | Command::AddEnrolment(_)
+        | Command::Enrol { .. }
+        | Command::RenewInstances(_)
+        | Command::ExpireInstances
+        | Command::BeginRun { .. }
+        | Command::EnrolByPlatform(_)
+        | Command::OfferIssuingCa { .. }
+        | Command::KeepPublicKey(_)
+        | Command::RenewTrustBundle(_)
+        | Command::NoteRecords(_)
+        | Command::RaiseFinding(_)
+        | Command::CloseFinding { .. }
+        | Command::SlowAgent { .. }
+        | Command::Decline(_) => false,
+    }
+}
+
+pub fn message(enforcement: &Enforcement) -> v1::Enforcement {
+    let state = match enforcement.state {
+        EnforcementState::Unknown => v1::EnforcementState::Unknown,
+        EnforcementState::Committed => v1::EnforcementState::Committed,
+        EnforcementState::Enforced => v1::EnforcementState::Enforced,
+    };
+    let numbers = |nodes: &[chancery_credential::NodeNumber]| nodes.iter().map(|n| n.0).collect();
+    let span = |span: Option<Duration>| span.and_then(|span| span.try_into().ok());
+    v1::Enforcement {
+        state: state.into(),
+        waited_out: numbers(&enforcement.waited_out),
+        waiting_for: numbers(&enforcement.waiting_for),
+        at_most: span(enforcement.at_most),
+        verifiers: enforcement.verifiers,
+        verifiers_at_most: span(enforcement.verifiers_at_most),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_ends_something_is_waited_for_on_all_nodes_and_what_only_adds_is_not() {
+        let suspend = Command::Suspend(chancery_credential::Subject::Everything);
+        let unspecified = v1::Wait::Unspecified.into();
+        assert_eq!(wait_of(unspecified, &suspend).unwrap(), Wait::Nodes);
+        let add = Command::AddOwner {
+            name: "team".parse().unwrap(),
+            description: String::new(),
+        };
+        assert_eq!(wait_of(unspecified, &add).unwrap(), Wait::Committed);
+        let verifiers = v1::Wait::Verifiers.into();
+        assert_eq!(wait_of(verifiers, &add).unwrap(), Wait::Verifiers);
+        assert!(
+            wait_of(77, &suspend).is_err(),
+            "an unknown value must not shorten the wait"
+        );
+    }
+}

@@ -1,0 +1,247 @@
+//! Changes since a revision, for services that poll: a page of changes, or of everything in force.
+//!
+//! ```text
+//!  since ─┬─ a revision whose changes are kept ─► the changes after it
+//!         ├─ none, another lineage, older ─────► everything in force, page by page
+//!         └─ a place in that listing ──────────► the next page
+//! ```
+//!
+//! Each page of a full listing is read from the state at that moment, so what was dropped between
+//! two pages is in none of them. The `next` of the last page therefore asks for the changes since
+//! before the first page, and the poller may judge tokens only after it has read these too.
+
+use std::{fmt, str::FromStr};
+
+use chancery_authority::ViewPlace;
+use chancery_credential::{ConsistencyToken, IssuerNumber, Revision};
+use chancery_revocation::Change;
+use chancery_server_listener::caller::{Identity, QuotaKey};
+use tonic::Status;
+
+use super::{RevocationFeed, snapshot::Part};
+use crate::parse;
+
+/// The position from which a poller continues.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Since {
+    Beginning,
+    /// The poller has every change up to here.
+    Known(ConsistencyToken),
+    /// The poller is reading the full listing, which began at this revision.
+    Within(ConsistencyToken, ViewPlace),
+}
+
+/// The text is no valid `since`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected the `next` of an earlier answer, a consistency token, or nothing")]
+pub struct InvalidSince;
+
+/// The content of one answer.
+#[derive(Debug)]
+pub struct Page {
+    /// The poller has to discard what it knew before.
+    pub resync: bool,
+    pub changes: Vec<Change>,
+    /// The `since` of the next request.
+    pub next: String,
+    pub more: bool,
+    /// The revision up to which the poller is complete when `more` is false.
+    pub revision: Revision,
+    pub age_ms: u64,
+}
+
+impl RevocationFeed {
+    /// The page after `since`, of about `weight` bytes. Waits for a turn of `poller` first.
+    pub async fn changes(
+        &self,
+        poller: &Identity,
+        since: &str,
+        weight: usize,
+    ) -> Result<Page, Status> {
+        let since: Since = parse::field("since", since)?;
+        drop(self.scheduler.take(QuotaKey::of(poller)).await);
+        let lineage = self.replica.consensus.view().lineage();
+        match since {
+            Since::Known(token) if token.lineage == lineage => {
+                self.replica
+                    .wait_for_revision("since", token.revision)
+                    .await?;
+                match self.recent_changes(token.revision, weight)? {
+                    Some(page) => Ok(page),
+                    None => self.list_in_force(None, weight).await,
+                }
+            }
+            Since::Within(began, place) if began.lineage == lineage => {
+                self.replica
+                    .wait_for_revision("since", began.revision)
+                    .await?;
+                self.list_in_force(Some((began, place)), weight).await
+            }
+            _ => self.list_in_force(None, weight).await,
+        }
+    }
+
+    /// The changes after a revision; `None` when some of them are no longer kept.
+    fn recent_changes(&self, since: Revision, weight: usize) -> Result<Option<Page>, Status> {
+        let through = || {
+            // Read before the changes: all up to this revision are in `recent` by then.
+            let through = self.replica.consensus.view().revision();
+            (through, self.recent.after(since, through, weight))
+        };
+        let ((through, found), current) = self.replica.read(through)?;
+        let Some(found) = found else {
+            return Ok(None);
+        };
+        let last = found.last().map(|(revision, _)| *revision);
+        let more = match last {
+            Some(last) => self.has_more(last, through),
+            None => false,
+        };
+        // Never before what the poller already has, nor after what this page contains.
+        let reached = match last {
+            Some(last) if more => last,
+            _ => through.max(since),
+        };
+        Ok(Some(Page {
+            resync: false,
+            changes: (found.iter())
+                .flat_map(|(_, changes)| changes.iter().cloned())
+                .collect(),
+            next: self.replica.token_for(reached),
+            more,
+            revision: reached,
+            age_ms: u64::try_from(current.age.as_millis()).unwrap_or(u64::MAX),
+        }))
+    }
+
+    /// Whether changes after `last` are kept, or were kept and have been dropped.
+    fn has_more(&self, last: Revision, through: Revision) -> bool {
+        let found = self.recent.after(last, through, 1);
+        found.is_none_or(|found| !found.is_empty())
+    }
+
+    /// A page of everything in force: the first, or the one after a place.
+    async fn list_in_force(
+        &self,
+        within: Option<(ConsistencyToken, ViewPlace)>,
+        weight: usize,
+    ) -> Result<Page, Status> {
+        let read = || {
+            // Read before the state, which is then at least as recent.
+            let began = self.replica.consensus.view().consistency_token();
+            let place = within.as_ref().map(|(_, place)| place);
+            let part = (self.replica.consensus).read_state(|state| Part::of(state, place, weight));
+            (began, part)
+        };
+        let ((now, part), current) = self.replica.read(read)?;
+        // Readers see the state of this page from here on, so the changes that end the listing
+        // include everything up to it.
+        self.replica.catch_up_to(part.revision).await?;
+        let resync = within.is_none();
+        let began = within.map_or(now, |(began, _)| began);
+        let is_complete = resync && part.place.is_none();
+        let next = match part.place {
+            Some(place) => Since::Within(began, place).to_string(),
+            None => began.to_string(),
+        };
+        Ok(Page {
+            resync,
+            changes: part.changes,
+            next,
+            more: !is_complete,
+            revision: began.revision,
+            age_ms: u64::try_from(current.age.as_millis()).unwrap_or(u64::MAX),
+        })
+    }
+}
+
+/// A consistency token, alone or with a place after it: `~i<number>`, `~w<subject in hex>` or
+/// `~t<token id>`. It needs no escapes in a URL.
+impl fmt::Display for Since {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Beginning => Ok(()),
+            Self::Known(token) => token.fmt(f),
+            Self::Within(token, ViewPlace::Issuer(number)) => write!(f, "{token}~i{number}"),
+            Self::Within(token, ViewPlace::Watermark(subject)) => {
+                write!(f, "{token}~w{}", hex::encode(subject.to_string()))
+            }
+            Self::Within(token, ViewPlace::Token(id)) => write!(f, "{token}~t{id}"),
+        }
+    }
+}
+
+impl FromStr for Since {
+    type Err = InvalidSince;
+
+    fn from_str(text: &str) -> Result<Self, InvalidSince> {
+        if text.is_empty() {
+            return Ok(Self::Beginning);
+        }
+        let token = |text: &str| text.parse::<ConsistencyToken>().map_err(|_| InvalidSince);
+        let Some((began, place)) = text.split_once('~') else {
+            return token(text).map(Self::Known);
+        };
+        Ok(Self::Within(
+            token(began)?,
+            parse_place(place).ok_or(InvalidSince)?,
+        ))
+    }
+}
+
+fn parse_place(text: &str) -> Option<ViewPlace> {
+    let (kind, key) = text.split_at_checked(1)?;
+    match kind {
+        "i" => key.parse().ok().map(IssuerNumber).map(ViewPlace::Issuer),
+        "w" => {
+            let text = String::from_utf8(hex::decode(key).ok()?).ok()?;
+            text.parse().ok().map(ViewPlace::Watermark)
+        }
+        "t" => key.parse().ok().map(ViewPlace::Token),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chancery_credential::{Lineage, Subject, TokenId};
+
+    const TOKEN: ConsistencyToken = ConsistencyToken {
+        lineage: Lineage {
+            generation: 1,
+            random: 7,
+        },
+        revision: Revision(42),
+    };
+
+    #[test]
+    fn a_place_is_read_as_it_is_written_and_fits_a_url() {
+        let agent = "spiffe://example.org/team/a".parse().unwrap();
+        let id = TokenId::new(IssuerNumber(3), [0xff; 12]);
+        for since in [
+            Since::Beginning,
+            Since::Known(TOKEN),
+            Since::Within(TOKEN, ViewPlace::Issuer(IssuerNumber(9))),
+            Since::Within(TOKEN, ViewPlace::Watermark(Subject::Agent(agent))),
+            Since::Within(TOKEN, ViewPlace::Watermark(Subject::Everything)),
+            Since::Within(TOKEN, ViewPlace::Token(id)),
+        ] {
+            let text = since.to_string();
+            let unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+            assert!(text.bytes().all(unreserved), "RFC 3986, 2.3: {text}");
+            assert_eq!(text.parse(), Ok(since), "{text}");
+        }
+    }
+
+    #[test]
+    fn anything_else_is_no_valid_since() {
+        for place in ["~", "~i", "~ix", "~wzz", "~w00", "~t", "~x1", "~i1~i2"] {
+            let text = format!("{TOKEN}{place}");
+            assert_eq!(text.parse::<Since>(), Err(InvalidSince), "{text}");
+        }
+        for text in ["x", "~i1", "%20"] {
+            assert_eq!(text.parse::<Since>(), Err(InvalidSince), "{text}");
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! The latest changes of the view, kept for watchers that come back and services that poll, so that
+//! neither has to be sent everything in force again.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use chancery_authority::{Event, State};
+use chancery_consensus::Consumer;
+use chancery_credential::{Revision, Subject};
+use chancery_revocation::Change;
+use parking_lot::RwLock;
+
+/// The most changes that are kept.
+const MAX_CHANGES: usize = 64 * 1024;
+/// The most bytes that they take: ids of agents can be long.
+const MAX_BYTES: usize = 16 * 1024 * 1024;
+
+/// The changes of the last revisions. Consensus adds them before it publishes their revision, so a
+/// reader of a revision finds every change up to it here.
+pub struct Recent {
+    ring: RwLock<Ring>,
+    max_changes: usize,
+    max_bytes: usize,
+}
+
+#[derive(Default)]
+struct Ring {
+    /// Nothing after this revision is missing.
+    since: Revision,
+    /// Nothing was revoked after this revision.
+    revoked_at: Revision,
+    steps: VecDeque<RevisionChanges>,
+    changes: usize,
+    weight: usize,
+}
+
+struct RevisionChanges {
+    revision: Revision,
+    changes: Arc<[Change]>,
+    weight: usize,
+}
+
+/// The changes of one revision, shared by all that send them.
+pub(crate) type ChangedAt = (Revision, Arc<[Change]>);
+
+impl Default for Recent {
+    fn default() -> Self {
+        Self::with_limits(MAX_CHANGES, MAX_BYTES)
+    }
+}
+
+impl Recent {
+    /// With bounds of its own.
+    pub(crate) fn with_limits(max_changes: usize, max_bytes: usize) -> Self {
+        Self {
+            ring: RwLock::default(),
+            max_changes,
+            max_bytes,
+        }
+    }
+
+    /// The last revision at which something was revoked, or may have been.
+    pub fn revoked_at(&self) -> Revision {
+        self.ring.read().revoked_at
+    }
+
+    /// About how many bytes the changes take.
+    pub fn weight(&self) -> usize {
+        self.ring.read().weight
+    }
+
+    /// The changes after `since` up to `through`, of about `weight` bytes; at least one revision if
+    /// there is any. `None` when some of them are no longer kept.
+    pub fn after(
+        &self,
+        since: Revision,
+        through: Revision,
+        weight: usize,
+    ) -> Option<Vec<ChangedAt>> {
+        let ring = self.ring.read();
+        if since < ring.since {
+            return None;
+        }
+        let first = ring.steps.partition_point(|step| step.revision <= since);
+        let steps = ring.steps.range(first..);
+        let steps = steps.take_while(|step| step.revision <= through);
+        let mut taken = 0;
+        let mut found = Vec::new();
+        for step in steps {
+            if taken >= weight {
+                break;
+            }
+            taken = taken.saturating_add(step.weight);
+            found.push((step.revision, step.changes.clone()));
+        }
+        Some(found)
+    }
+}
+
+impl Consumer for Recent {
+    fn publish(&self, _: &State, revision: Revision, events: &[Event]) {
+        let changes: Arc<[Change]> = events
+            .iter()
+            .filter_map(|event| match event {
+                Event::View(change) => Some(change.clone()),
+                _ => None,
+            })
+            .collect();
+        if events.contains(&Event::TimeWentBack) {
+            // A follower that was sent the former time has to begin again.
+            *self.ring.write() = Ring::beginning_at(revision);
+            return;
+        }
+        if changes.is_empty() {
+            return;
+        }
+        let mut ring = self.ring.write();
+        if changes.iter().any(revokes) {
+            ring.revoked_at = revision;
+        }
+        let weight = changes.iter().map(weight_of).sum();
+        ring.push(RevisionChanges {
+            revision,
+            changes,
+            weight,
+        });
+        while ring.changes > self.max_changes || ring.weight > self.max_bytes {
+            ring.pop();
+        }
+    }
+
+    fn replace(&self, state: &State) {
+        *self.ring.write() = Ring::beginning_at(state.revision());
+    }
+}
+
+const fn revokes(change: &Change) -> bool {
+    matches!(
+        change,
+        Change::Watermark { .. } | Change::TokenRevoked(_) | Change::IssuerRevoked(_)
+    )
+}
+
+impl Ring {
+    fn beginning_at(revision: Revision) -> Self {
+        Self {
+            since: revision,
+            revoked_at: revision,
+            ..Self::default()
+        }
+    }
+
+    fn push(&mut self, step: RevisionChanges) {
+        self.changes += step.changes.len();
+        self.weight += step.weight;
+        self.steps.push_back(step);
+    }
+
+    fn pop(&mut self) {
+        if let Some(step) = self.steps.pop_front() {
+            self.since = step.revision;
+            self.changes -= step.changes.len();
+            self.weight -= step.weight;
+        }
+    }
+}
+
+/// About how many bytes a change takes, here and on the wire.
+pub(crate) fn weight_of(change: &Change) -> usize {
+    const BASE: usize = 80;
+    let name = match change {
+        Change::Watermark { subject, .. } => match subject {
+            Subject::Agent(id) => id.as_str().len(),
+            Subject::Owner(name) => name.as_str().len(),
+            Subject::GrantSet(name) => name.as_str().len(),
+            Subject::Everything => 0,
+        },
+        _ => 0,
+    };
+    BASE + name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ALL: usize = usize::MAX;
+
+    fn changed(recent: &Recent, revision: u64, changes: u64) {
+        let events: Vec<_> = (0..changes)
+            .map(|number| Event::View(Change::Time(revision * 100 + number)))
+            .chain([Event::SettingsChanged])
+            .collect();
+        recent.publish(&State::default(), Revision(revision), &events);
+    }
+
+    /// The revisions that are found, and how many changes in all.
+    fn found(
+        recent: &Recent,
+        since: u64,
+        through: u64,
+        weight: usize,
+    ) -> Option<(Vec<u64>, usize)> {
+        let found = recent.after(Revision(since), Revision(through), weight)?;
+        let changes = found.iter().map(|(_, changes)| changes.len()).sum();
+        Some((found.iter().map(|(at, _)| at.0).collect(), changes))
+    }
+
+    #[test]
+    fn what_changed_is_found_between_two_revisions() {
+        let recent = Recent::default();
+        for (revision, changes) in [(3, 1), (5, 2), (6, 0), (9, 1)] {
+            changed(&recent, revision, changes);
+        }
+        assert_eq!(found(&recent, 0, 9, ALL), Some((vec![3, 5, 9], 4)));
+        assert_eq!(found(&recent, 3, 9, ALL), Some((vec![5, 9], 3)));
+        assert_eq!(found(&recent, 4, 8, ALL), Some((vec![5], 2)));
+        assert_eq!(found(&recent, 9, 20, ALL), Some((vec![], 0)));
+        // One part at a time, and never an empty one.
+        assert_eq!(found(&recent, 0, 9, 1), Some((vec![3], 1)));
+        assert_eq!(found(&recent, 3, 9, 1), Some((vec![5], 2)));
+    }
+
+    #[test]
+    fn the_oldest_are_dropped_first_and_are_then_reported_as_missing() {
+        let recent = Recent::with_limits(4, ALL);
+        for revision in 1..=4 {
+            changed(&recent, revision, 1);
+        }
+        assert_eq!(found(&recent, 0, 4, ALL), Some((vec![1, 2, 3, 4], 4)));
+        changed(&recent, 7, 2);
+        assert_eq!(found(&recent, 1, 7, ALL), None);
+        assert_eq!(found(&recent, 2, 7, ALL), Some((vec![3, 4, 7], 4)));
+        changed(&recent, 8, 9);
+        assert_eq!(found(&recent, 7, 8, ALL), None, "too much at once");
+        assert_eq!(found(&recent, 8, 8, ALL), Some((vec![], 0)));
+    }
+
+    #[test]
+    fn large_changes_are_dropped_sooner() {
+        let recent = Recent::with_limits(ALL, 1000);
+        let id = format!("spiffe://example.org/{}", "a".repeat(600));
+        for revision in 1..=2 {
+            let watermark = Change::Watermark {
+                subject: Subject::Agent(id.parse().unwrap()),
+                revision: Revision(revision),
+            };
+            let events = [Event::View(watermark)];
+            recent.publish(&State::default(), Revision(revision), &events);
+        }
+        assert_eq!(found(&recent, 0, 2, ALL), None);
+        assert_eq!(found(&recent, 1, 2, ALL), Some((vec![2], 1)));
+    }
+
+    #[test]
+    fn the_last_revocation_is_known_however_much_has_changed_since() {
+        let recent = Recent::with_limits(1, ALL);
+        let token = chancery_credential::TokenId::from_bytes([1; 16]);
+        let revoked = [Event::View(Change::TokenRevoked(token))];
+        recent.publish(&State::default(), Revision(3), &revoked);
+        for revision in 4..9 {
+            changed(&recent, revision, 2);
+        }
+        assert_eq!(recent.revoked_at(), Revision(3));
+        // What was revoked before is not known any more.
+        recent.publish(&State::default(), Revision(9), &[Event::TimeWentBack]);
+        assert_eq!(recent.revoked_at(), Revision(9));
+    }
+
+    #[test]
+    fn another_state_begins_anew() {
+        let recent = Recent::default();
+        changed(&recent, 3, 1);
+        let mut state = State::default();
+        state.advance(Revision(50));
+        recent.replace(&state);
+        assert_eq!(found(&recent, 3, 50, ALL), None);
+        assert_eq!(found(&recent, 50, 50, ALL), Some((vec![], 0)));
+    }
+}

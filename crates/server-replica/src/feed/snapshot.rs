@@ -1,0 +1,46 @@
+//! Everything in force, read part by part.
+
+use chancery_authority::{State, ViewPlace};
+use chancery_credential::Revision;
+use chancery_revocation::Change;
+
+use crate::feed::recent::weight_of;
+
+/// A part of what is in force.
+#[derive(Debug)]
+pub(super) struct Part {
+    pub changes: Vec<Change>,
+    /// The place after which the next part begins; `None` after the last part.
+    pub place: Option<ViewPlace>,
+    /// The revision of the state that the part was read from, which can be ahead of what readers
+    /// see.
+    pub revision: Revision,
+}
+
+impl Part {
+    /// The part after a place, or the first one, of about `weight` bytes. No entry is applied while
+    /// it is read.
+    pub(super) fn of(state: &State, after: Option<&ViewPlace>, weight: usize) -> Self {
+        let revision = state.revision();
+        let mut taken = 0;
+        let mut changes = Vec::new();
+        let mut last = None;
+        for (place, change) in state.view_after(after) {
+            if taken >= weight {
+                return Self {
+                    changes,
+                    place: last,
+                    revision,
+                };
+            }
+            taken = taken.saturating_add(weight_of(&change));
+            changes.push(change);
+            last = Some(place);
+        }
+        Self {
+            changes,
+            place: None,
+            revision,
+        }
+    }
+}

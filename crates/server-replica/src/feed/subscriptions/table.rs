@@ -1,0 +1,148 @@
+//! The list of verifiers: until when each can serve by an answer of this node, and what it has
+//! applied. Pure: the time is an argument.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use chancery_credential::Revision;
+use chancery_revocation::BootTime;
+use chancery_server_listener::caller::QuotaKey;
+use thiserror::Error;
+
+/// The id of a row. It is never used again for another row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RowId(u64);
+
+/// No further verifier can be answered. None that is in the list is dropped for it, since changes
+/// would then be reported as enforced in verifiers that may not have them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum Full {
+    #[error("{0} verifiers can still serve by answers of this node, which is its limit")]
+    Node(usize),
+    #[error(
+        "{0} verifiers with the keys of this caller can still serve by answers of this node, which \
+         is its limit for one principal"
+    )]
+    Principal(usize),
+}
+
+/// One verifier.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub holder: QuotaKey,
+    /// The verifier has applied everything up to here.
+    pub revision: Revision,
+    /// From this time on, the verifier serves by no answer of this node.
+    pub until: BootTime,
+}
+
+/// The rows, also ordered by what they have applied and by when they expire.
+pub(super) struct VerifierList {
+    rows: BTreeMap<RowId, Entry>,
+    revisions: BTreeSet<(Revision, RowId)>,
+    ends: BTreeSet<(BootTime, RowId)>,
+    holders: HashMap<QuotaKey, usize>,
+    next: u64,
+    max_rows: usize,
+    max_per_principal: usize,
+}
+
+impl VerifierList {
+    pub(super) fn with_limits(max_rows: usize, max_per_principal: usize) -> Self {
+        Self {
+            rows: BTreeMap::new(),
+            revisions: BTreeSet::new(),
+            ends: BTreeSet::new(),
+            holders: HashMap::new(),
+            next: 0,
+            max_rows,
+            max_per_principal,
+        }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Whether nothing at all is left in it.
+    #[cfg(test)]
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+            && self.revisions.is_empty()
+            && self.ends.is_empty()
+            && self.holders.is_empty()
+    }
+
+    /// The lowest revision of the verifiers that can serve after `now`; `None` without any.
+    pub(super) fn least(&mut self, now: BootTime) -> Option<Revision> {
+        self.drop_expired(now);
+        self.revisions.first().map(|(revision, _)| *revision)
+    }
+
+    /// Records what a verifier has applied, which never goes back.
+    pub(super) fn set_applied(&mut self, id: RowId, revision: Revision) {
+        if let Some(row) = self.rows.get_mut(&id)
+            && revision > row.revision
+        {
+            self.revisions.remove(&(row.revision, id));
+            self.revisions.insert((revision, id));
+            row.revision = revision;
+        }
+    }
+
+    /// Keeps a row at least as long as the entry says, or makes a new one if it has expired or
+    /// never existed.
+    pub(super) fn insert_or_extend(
+        &mut self,
+        id: Option<RowId>,
+        entry: Entry,
+        now: BootTime,
+    ) -> Result<RowId, Full> {
+        self.drop_expired(now);
+        if let Some(id) = id
+            && let Some(row) = self.rows.get_mut(&id)
+        {
+            // An earlier answer stays valid, even if the max age (V) was lowered since.
+            if entry.until > row.until {
+                self.ends.remove(&(row.until, id));
+                self.ends.insert((entry.until, id));
+                row.until = entry.until;
+            }
+            self.set_applied(id, entry.revision);
+            return Ok(id);
+        }
+        self.insert(entry)
+    }
+
+    fn insert(&mut self, entry: Entry) -> Result<RowId, Full> {
+        if self.rows.len() >= self.max_rows {
+            return Err(Full::Node(self.max_rows));
+        }
+        let of_principal = self.holders.get(&entry.holder).copied().unwrap_or(0);
+        if of_principal >= self.max_per_principal {
+            return Err(Full::Principal(self.max_per_principal));
+        }
+        let id = RowId(self.next);
+        self.next += 1;
+        self.holders.insert(entry.holder.clone(), of_principal + 1);
+        self.revisions.insert((entry.revision, id));
+        self.ends.insert((entry.until, id));
+        self.rows.insert(id, entry);
+        Ok(id)
+    }
+
+    fn drop_expired(&mut self, now: BootTime) {
+        while let Some((until, id)) = self.ends.first().copied()
+            && until <= now
+        {
+            self.ends.remove(&(until, id));
+            let Some(row) = self.rows.remove(&id) else {
+                continue;
+            };
+            self.revisions.remove(&(row.revision, id));
+            match self.holders.get_mut(&row.holder) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => drop(self.holders.remove(&row.holder)),
+            }
+        }
+    }
+}

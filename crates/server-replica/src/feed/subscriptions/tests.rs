@@ -1,0 +1,184 @@
+//! Verifiers that come, report what they have applied, and go.
+
+use std::sync::Arc;
+
+use chancery_credential::{Lineage, TrustDomain};
+use chancery_revocation::Change;
+use chancery_server_listener::caller::Identity;
+
+use super::*;
+
+/// The start of the process.
+const BEGAN: u64 = 1_000;
+/// `V_max·κ` of the default settings: 5 s · 110/90, rounded up.
+const HORIZON: u64 = 6_112;
+
+fn ms(milliseconds: u64) -> BootTime {
+    BootTime(milliseconds * 1_000_000)
+}
+
+/// A time at which the process is old enough to know all verifiers.
+fn later(milliseconds: u64) -> BootTime {
+    ms(BEGAN + HORIZON + milliseconds)
+}
+
+fn shop(number: u32) -> QuotaKey {
+    QuotaKey::of(&Identity::Service {
+        name: format!("shop-{number}").parse().unwrap(),
+    })
+}
+
+struct Node {
+    view: Arc<View>,
+    subscriptions: Subscriptions,
+}
+
+impl Node {
+    fn new() -> Self {
+        let lineage = Lineage {
+            generation: 1,
+            random: 7,
+        };
+        let node = Self {
+            view: Arc::new(View::new(lineage)),
+            subscriptions: Subscriptions::default(),
+        };
+        node.subscriptions.serve(node.view.clone(), ms(BEGAN));
+        node
+    }
+
+    /// With the default settings, at revision 100.
+    fn settled() -> Self {
+        let node = Self::new();
+        node.subscriptions.use_settings(&settings());
+        node.publish(100);
+        node
+    }
+
+    fn publish(&self, revision: u64) {
+        let change = [Change::Floor(Revision(1))];
+        self.view.publish_changes(Revision(revision), &change);
+        self.view.publish_revision(Revision(revision));
+    }
+
+    fn known(&self, now: BootTime) -> Option<u64> {
+        self.subscriptions.known(now).map(|revision| revision.0)
+    }
+
+    fn answer(&self, row: Option<RowId>, revision: u64, until: BootTime, now: BootTime) -> RowId {
+        let revision = Revision(revision);
+        self.subscriptions
+            .begin_answer(row, &shop(0), revision, until, now)
+            .unwrap()
+    }
+}
+
+fn settings() -> Settings {
+    let domain: TrustDomain = "example.org".parse().unwrap();
+    Settings::new(domain, "https://chancery.example.org")
+}
+
+#[test]
+fn a_young_process_does_not_know_the_verifiers_of_the_one_before() {
+    let node = Node::new();
+    node.publish(100);
+    assert_eq!(node.known(later(0)), None, "the settings are not known");
+    node.subscriptions.use_settings(&settings());
+    assert_eq!(node.known(ms(BEGAN + HORIZON - 1)), None);
+    assert_eq!(node.known(ms(BEGAN + HORIZON)), Some(100));
+
+    // A verifier may still use a longer max age (V) that was in force before.
+    let mut lowered = settings();
+    lowered.former.v_max_ms = 2 * lowered.v_max_ms;
+    node.subscriptions.use_settings(&lowered);
+    assert_eq!(node.known(later(0)), None);
+    assert_eq!(node.known(later(HORIZON)), Some(100));
+}
+
+#[test]
+fn before_it_serves_a_node_knows_nothing() {
+    let subscriptions = Subscriptions::default();
+    subscriptions.use_settings(&settings());
+    assert_eq!(subscriptions.known(later(0)), None);
+}
+
+#[test]
+fn the_verifier_that_has_applied_least_decides() {
+    let node = Node::settled();
+    assert_eq!(node.known(later(0)), Some(100), "there are no verifiers");
+    let first = node.answer(None, 90, later(6_000), later(0));
+    let second = node.answer(None, 95, later(6_000), later(0));
+    assert_ne!(first, second);
+    assert_eq!(node.known(later(0)), Some(90));
+    let changes = node.subscriptions.changes();
+    node.publish(101);
+    node.subscriptions
+        .set_applied(first, Revision(101), later(10));
+    assert_eq!(node.known(later(10)), Some(95));
+    assert!(changes.has_changed().unwrap(), "waiting tasks are woken");
+    node.subscriptions
+        .set_applied(second, Revision(101), later(20));
+    assert_eq!(node.known(later(20)), Some(101));
+    // What a verifier has applied never goes back.
+    node.subscriptions
+        .set_applied(second, Revision(3), later(20));
+    assert_eq!(node.known(later(20)), Some(101));
+}
+
+#[test]
+fn a_verifier_that_is_ahead_of_its_node_does_not_count_for_later_ones() {
+    let node = Node::settled();
+    node.answer(None, 140, later(6_000), later(0));
+    assert_eq!(node.known(later(0)), Some(100));
+}
+
+#[test]
+fn a_row_is_there_until_its_last_answer_has_run_out() {
+    let node = Node::settled();
+    let row = node.answer(None, 90, later(1_000), later(0));
+    // The max age (V) was lowered since: the earlier answer still counts.
+    node.answer(Some(row), 90, later(500), later(10));
+    assert_eq!(node.known(later(999)), Some(90));
+    assert_eq!(node.known(later(1_000)), Some(100));
+    assert_eq!(node.subscriptions.count(later(1_000)), 0);
+    // It comes back on the same stream.
+    let again = node.answer(Some(row), 90, later(3_000), later(2_000));
+    assert_ne!(again, row);
+    node.answer(Some(again), 91, later(5_000), later(2_500));
+    assert_eq!(node.known(later(4_999)), Some(91));
+    assert_eq!(node.known(later(5_000)), Some(100));
+    // A row that has expired reports nothing any more.
+    node.subscriptions
+        .set_applied(again, Revision(95), later(5_000));
+    assert_eq!(node.known(later(5_000)), Some(100));
+}
+
+#[test]
+fn a_full_list_keeps_its_verifiers_and_refuses_new_ones() {
+    let mut list = VerifierList::with_limits(3, 2);
+    let entry = |holder: u32, until: u64| Entry {
+        holder: shop(holder),
+        revision: Revision(5),
+        until: ms(until),
+    };
+    let first = list.insert_or_extend(None, entry(0, 10), ms(0)).unwrap();
+    list.insert_or_extend(None, entry(0, 20), ms(0)).unwrap();
+    let more = list.insert_or_extend(None, entry(0, 20), ms(0));
+    assert_eq!(more, Err(Full::Principal(2)));
+    list.insert_or_extend(None, entry(1, 20), ms(0)).unwrap();
+    assert_eq!(
+        list.insert_or_extend(None, entry(2, 20), ms(0)),
+        Err(Full::Node(3))
+    );
+    // Verifiers that are in the list are answered, and there is room when one has expired.
+    assert_eq!(
+        list.insert_or_extend(Some(first), entry(0, 15), ms(0)),
+        Ok(first)
+    );
+    assert!(list.insert_or_extend(None, entry(2, 20), ms(14)).is_err());
+    assert!(list.insert_or_extend(None, entry(2, 30), ms(15)).is_ok());
+    assert_eq!(list.count(), 3);
+    assert_eq!(list.least(ms(29)), Some(Revision(5)));
+    assert_eq!(list.least(ms(30)), None);
+    assert!(list.is_empty(), "nothing is left of expired rows");
+}

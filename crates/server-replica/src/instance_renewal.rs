@@ -1,0 +1,58 @@
+//! Puts off the ends of the instances that call this node. An instance does nothing for it but go
+//! on calling, and one that is gone ends by itself.
+
+use std::time::Duration;
+
+use chancery_authority::{Actor, Command, Evidence, MAX_RENEWED_AT_ONCE};
+use chancery_consensus::{Consensus, Proposal};
+use chancery_credential::InstanceNumber;
+use tracing::warn;
+
+/// How often the instances are looked through: more than once in an eighth of the shortest life
+/// (37.5 s), after which one that called is due.
+const LOOK_EVERY: Duration = Duration::from_secs(15);
+const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
+
+/// Renews instances until the node stops.
+pub async fn run(consensus: Consensus) {
+    let mut interval = tokio::time::interval(LOOK_EVERY);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        let log_ms = consensus.read_state(chancery_authority::State::log_time_ms);
+        let due = consensus
+            .directory()
+            .heard_instances(|instance| instance.is_renewal_due(log_ms));
+        for part in due.chunks(MAX_RENEWED_AT_ONCE) {
+            renew(&consensus, part).await;
+        }
+    }
+}
+
+/// An instance that is not renewed now is when it calls again.
+async fn renew(consensus: &Consensus, instances: &[InstanceNumber]) {
+    let Ok(request) = consensus.new_request() else {
+        return;
+    };
+    let proposal = Proposal {
+        command: Command::RenewInstances(instances.to_vec()),
+        actor: Actor::Node(consensus.node()),
+        evidence: Evidence::Nothing,
+        authorised_at: consensus.view().revision(),
+        reason: "they called".to_owned(),
+        request,
+        retried: false,
+        awaited: false,
+    };
+    let why = match consensus.propose(proposal, PROPOSAL_WAIT).await {
+        Ok(outcome) => match outcome.verdict {
+            Ok(_) => return,
+            Err(rejection) => rejection.to_string(),
+        },
+        Err(error) => error.to_string(),
+    };
+    warn!(
+        instances = instances.len(),
+        why, "instances were not renewed; they are when they call again"
+    );
+}

@@ -1,0 +1,39 @@
+//! Look-ups in the node's state that many services share.
+
+use chancery_authority::{AgentEntry, Principal};
+use chancery_credential::SpiffeId;
+use chancery_machine::SystemClock;
+use chancery_revocation::Clock;
+use chancery_server_listener::caller::Caller;
+
+use crate::Replica;
+
+impl Replica {
+    /// Seconds since the Unix epoch, no earlier than log time.
+    pub fn now_s(&self) -> u64 {
+        SystemClock.now().wall.max(self.consensus.view().time())
+    }
+
+    /// The agent that a caller's key belongs to now.
+    pub fn agent_of(&self, caller: &Caller) -> Option<AgentEntry> {
+        match self.consensus.directory().principal(caller.evidence.key()?) {
+            Some(Principal::Agent(agent)) => Some(agent),
+            _ => None,
+        }
+    }
+
+    /// Whether an agent may be called `name`: its id, or the path of that in this trust domain, since
+    /// `Authorization: Basic` cannot carry the colons of an id.
+    pub fn is_agent_named(&self, agent: &SpiffeId, name: &str) -> bool {
+        agent.as_str() == name || self.agent_named(name).as_ref() == Some(agent)
+    }
+
+    /// The agent with this path in the cluster's trust domain, registered or not.
+    pub fn agent_named(&self, path: &str) -> Option<SpiffeId> {
+        let settings = self.consensus.directory().settings()?;
+        let path = path.trim_start_matches('/');
+        format!("spiffe://{}/{path}", settings.trust_domain)
+            .parse()
+            .ok()
+    }
+}

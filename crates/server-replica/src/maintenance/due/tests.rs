@@ -1,0 +1,308 @@
+use chancery_authority::SettingsChange;
+
+use super::*;
+use crate::{
+    maintenance::seen::expiry,
+    test_support::{NOW_MS, StateFixture},
+};
+
+/// A time on this process's own clock.
+fn at(seconds: u64) -> BootTime {
+    BootTime(seconds * 1_000_000_000)
+}
+
+fn spans(fixture: &StateFixture) -> (Duration, Duration) {
+    let settings = fixture.state.settings().unwrap();
+    (
+        Duration::from_millis(settings.followed_ms()),
+        Duration::from_millis(settings.issuer_expiry_ms()),
+    )
+}
+
+/// What is due, log time being that of the wall clock.
+fn due_at(fixture: &StateFixture, times: &StepTimes, now: BootTime) -> Vec<Command> {
+    due(&fixture.state, times, NOW_MS, now)
+}
+
+#[test]
+fn log_time_that_is_a_second_old_is_moved_on() {
+    let fixture = StateFixture::bootstrapped();
+    let times = StepTimes::default();
+    assert_eq!(due(&fixture.state, &times, NOW_MS + 999, at(0)), []);
+    let late = due(&fixture.state, &times, NOW_MS + 1_000, at(0));
+    assert_eq!(late, [Command::Tick]);
+}
+
+#[test]
+fn an_epoch_that_has_run_its_time_is_followed_by_the_next() {
+    let fixture = StateFixture::bootstrapped();
+    let mut times = StepTimes::default();
+    times.catch_up(&fixture.state, at(7));
+    let length_s = fixture.state.settings().unwrap().epoch_s;
+    let (end, end_ms) = (at(7 + length_s), NOW_MS + length_s * 1_000);
+    let opens = |wall_ms, now| {
+        let commands = due(&fixture.state, &times, wall_ms, now);
+        commands.contains(&Command::OpenEpoch { emergency: false })
+    };
+    assert!(
+        !opens(end_ms, BootTime(end.0 - 1)),
+        "by its own clock not yet"
+    );
+    assert!(
+        !opens(end_ms - 1, end),
+        "by log time not yet: it would be refused"
+    );
+    assert!(opens(end_ms, end));
+}
+
+#[test]
+fn an_epoch_that_an_operator_opened_runs_its_whole_time() {
+    let mut fixture = StateFixture::bootstrapped();
+    let mut times = StepTimes::default();
+    times.catch_up(&fixture.state, at(0));
+    let length_s = fixture.state.settings().unwrap().epoch_s;
+    let opened = fixture.order(Command::OpenEpoch { emergency: true });
+    times.record_events(&opened, at(length_s - 1));
+    let wall_ms = NOW_MS + 10 * length_s * 1_000;
+    let opens = |now| {
+        due(&fixture.state, &times, wall_ms, now).contains(&Command::OpenEpoch { emergency: false })
+    };
+    assert!(!opens(at(length_s)));
+    assert!(opens(at(2 * length_s - 1)));
+}
+
+/// Else the leader would send the command and be refused four times a second.
+#[test]
+fn no_epoch_is_opened_while_there_are_as_many_as_there_may_be() {
+    let mut fixture = StateFixture::bootstrapped();
+    for _ in 1..chancery_authority::KEPT_EPOCHS {
+        fixture.open_issuer();
+        fixture.order(Command::OpenEpoch { emergency: true });
+    }
+    let mut times = StepTimes::default();
+    times.catch_up(&fixture.state, at(0));
+    let wall_ms = NOW_MS + 1_000_000_000;
+    let commands = due(&fixture.state, &times, wall_ms, at(1_000_000));
+    assert!(!commands.contains(&Command::OpenEpoch { emergency: false }));
+}
+
+#[test]
+fn a_registration_that_has_ended_is_dropped() {
+    let mut fixture = StateFixture::bootstrapped();
+    fixture.register("a", NOW_MS / 1_000 + 60);
+    let times = StepTimes::default();
+    assert!(!due_at(&fixture, &times, at(0)).contains(&Command::ExpireRegistrations));
+    fixture.pass_to(NOW_MS + 60_000);
+    assert!(due_at(&fixture, &times, at(0)).contains(&Command::ExpireRegistrations));
+    fixture.node(Command::ExpireRegistrations);
+    assert_eq!(fixture.state.agent_count(), 0);
+    assert!(!due_at(&fixture, &times, at(0)).contains(&Command::ExpireRegistrations));
+}
+
+#[test]
+fn a_watermark_goes_when_nothing_older_can_be_in_force() {
+    let mut fixture = StateFixture::bootstrapped();
+    let subject = fixture.register("a", 0);
+    let mut times = StepTimes::default();
+    let expiry = expiry(&fixture.state);
+    fixture.order(Command::RevokeTokens(subject.clone()));
+    let watermark = fixture.state.watermark(&subject).unwrap();
+    times.sample(&fixture.state, at(10));
+    let raises = |times: &StepTimes, now| {
+        let commands = due(&fixture.state, times, NOW_MS, now);
+        commands.contains(&Command::RaiseFloor(watermark))
+    };
+    let moment = at(10).plus(expiry);
+    assert!(
+        !raises(&times, BootTime(moment.0 - 1)),
+        "a token may be in force"
+    );
+    assert!(raises(&times, moment));
+    let mut came = StepTimes::default();
+    came.sample(&fixture.state, at(500));
+    assert!(!raises(&came, moment), "a new leader is later");
+
+    fixture.node(Command::RaiseFloor(watermark));
+    let after = due(&fixture.state, &times, NOW_MS, moment.plus(expiry));
+    let again = after
+        .iter()
+        .any(|command| matches!(command, Command::RaiseFloor(_)));
+    assert!(!again, "and a floor that lets nothing go is not raised");
+}
+
+/// Settings that are shortened do not shorten what was signed under the former.
+#[test]
+fn what_was_signed_under_longer_settings_is_waited_out() {
+    let mut fixture = StateFixture::bootstrapped();
+    let (issuer, _) = fixture.open_issuer();
+    let (_, long) = spans(&fixture);
+    fixture.order(Command::SetSettings(SettingsChange {
+        ttl_default_s: Some(60),
+        ttl_cap_s: Some(60),
+        ..SettingsChange::default()
+    }));
+    let (_, short) = spans(&fixture);
+    assert!(short < long);
+    let mut times = StepTimes::default();
+    let retired = fixture.node(Command::RetireIssuer(issuer));
+    times.record_events(&retired, at(10));
+    let expires = |now| due_at(&fixture, &times, now).contains(&Command::ExpireIssuer(issuer));
+    assert!(!expires(at(10).plus(short)));
+    assert!(expires(at(10).plus(long)));
+}
+
+/// They are what a later leader knows of the former settings.
+#[test]
+fn former_settings_are_forgotten_when_nobody_goes_by_them_any_more() {
+    let mut fixture = StateFixture::bootstrapped();
+    let mut times = StepTimes::default();
+    times.sample(&fixture.state, at(0));
+    let (follows, _) = spans(&fixture);
+    let shorter = |max_age| {
+        Command::SetSettings(SettingsChange {
+            jwks_max_age_s: Some(max_age),
+            ..SettingsChange::default()
+        })
+    };
+    fixture.order(shorter(30));
+    assert_eq!(spans(&fixture).0, follows, "a cache is as old as it was");
+    times.sample(&fixture.state, at(10));
+    fixture.order(shorter(20));
+    let since = fixture.state.revision();
+    times.sample(&fixture.state, at(15));
+    times.sample(&fixture.state, at(20));
+    let forgets = |times: &StepTimes, fixture: &StateFixture, now| {
+        due_at(fixture, times, now).contains(&Command::ForgetFormer(since))
+    };
+    let moment = at(15).plus(follows);
+    assert!(!forgets(&times, &fixture, BootTime(moment.0 - 1)));
+    assert!(forgets(&times, &fixture, moment), "since the last change");
+    let mut came = StepTimes::default();
+    came.sample(&fixture.state, at(50));
+    assert!(!forgets(&came, &fixture, moment), "a new leader is later");
+    assert!(forgets(&came, &fixture, at(50).plus(follows)));
+
+    fixture.node(Command::ForgetFormer(since));
+    assert!(spans(&fixture).0 < follows);
+    times.sample(&fixture.state, moment);
+    assert!(!forgets(&times, &fixture, moment.plus(follows)), "once");
+}
+
+/// A process that waits for a long lead may take longer than twice a shorter lead that was set
+/// later.
+#[test]
+fn the_lead_of_the_time_counts_when_an_epoch_is_superseded() {
+    let mut fixture = StateFixture::bootstrapped();
+    let mut times = StepTimes::default();
+    times.catch_up(&fixture.state, at(0));
+    let (old, _) = fixture.open_issuer();
+    let (follows, _) = spans(&fixture);
+    let opened = fixture.order(Command::OpenEpoch { emergency: false });
+    times.record_events(&opened, at(100));
+    fixture.open_issuer();
+    fixture.order(Command::SetSettings(SettingsChange {
+        jwks_max_age_s: Some(1),
+        ..SettingsChange::default()
+    }));
+    times.sample(&fixture.state, at(100));
+    let retires = |now| due_at(&fixture, &times, now).contains(&Command::RetireIssuer(old));
+    let moment = at(100).plus(follows);
+    assert!(!retires(BootTime(moment.0 - 1)));
+    assert!(retires(moment));
+}
+
+/// However long it runs and however much changes.
+#[test]
+fn the_number_of_samples_is_bounded() {
+    let mut fixture = StateFixture::bootstrapped();
+    let subject = fixture.register("a", 0);
+    let mut times = StepTimes::default();
+    for second in 0..5_000 {
+        fixture.order(Command::RevokeTokens(subject.clone()));
+        times.sample(&fixture.state, at(second));
+    }
+    let expiry = expiry(&fixture.state);
+    let (oldest, newest) = (
+        times.view_before(expiry, at(5_000)),
+        fixture.state.view_revision(),
+    );
+    let late = newest.0 - oldest.unwrap().0;
+    let span = expiry.as_secs();
+    assert!(
+        (span..=span + span / 32).contains(&late),
+        "{late} of {span}"
+    );
+    assert!(times.sample_count() <= 66);
+}
+
+#[test]
+fn an_issuer_of_a_superseded_epoch_is_retired_once_its_process_must_have_followed() {
+    let mut fixture = StateFixture::bootstrapped();
+    let mut times = StepTimes::default();
+    times.catch_up(&fixture.state, at(0));
+    let (old, _) = fixture.open_issuer();
+    let (follows, _) = spans(&fixture);
+    let opened = fixture.order(Command::OpenEpoch { emergency: false });
+    times.record_events(&opened, at(100));
+    let (new, _) = fixture.open_issuer();
+    assert_ne!(old, new);
+
+    let moment = at(100).plus(follows);
+    let before = BootTime(moment.0 - 1);
+    assert_eq!(due_at(&fixture, &times, before), []);
+    let retire = [Command::RetireIssuer(old)];
+    assert_eq!(
+        due_at(&fixture, &times, moment),
+        retire,
+        "and not the newest"
+    );
+}
+
+#[test]
+fn a_closed_issuer_expires_when_nothing_that_it_signed_can_be_in_force() {
+    let mut fixture = StateFixture::bootstrapped();
+    let mut times = StepTimes::default();
+    let (retired, _) = fixture.open_issuer();
+    fixture.order(Command::OpenEpoch { emergency: false });
+    let (revoked, _) = fixture.open_issuer();
+    let (_, expiry) = spans(&fixture);
+    let first = fixture.node(Command::RetireIssuer(retired));
+    times.record_events(&first, at(10));
+    let second = fixture.order(Command::RevokeIssuer(revoked));
+    times.record_events(&second, at(20));
+
+    let moment = at(10).plus(expiry);
+    assert_eq!(due_at(&fixture, &times, BootTime(moment.0 - 1)), []);
+    assert_eq!(
+        due_at(&fixture, &times, moment),
+        [Command::ExpireIssuer(retired)]
+    );
+    let expired = fixture.node(Command::ExpireIssuer(retired));
+    times.record_events(&expired, moment);
+    assert_eq!(due_at(&fixture, &times, moment), [], "once");
+    assert_eq!(
+        due_at(&fixture, &times, at(20).plus(expiry)),
+        [Command::ExpireIssuer(revoked)]
+    );
+}
+
+/// A leader that did not see a step counts from when it read the state: later, never earlier.
+#[test]
+fn a_new_leader_is_later_and_never_earlier() {
+    let mut fixture = StateFixture::bootstrapped();
+    let (issuer, _) = fixture.open_issuer();
+    let (_, expiry) = spans(&fixture);
+    let mut there = StepTimes::default();
+    let retired = fixture.node(Command::RetireIssuer(issuer));
+    there.record_events(&retired, at(10));
+    let mut came = StepTimes::default();
+    came.catch_up(&fixture.state, at(50));
+
+    let moment = at(10).plus(expiry);
+    assert_eq!(due_at(&fixture, &there, moment).len(), 1);
+    assert_eq!(due_at(&fixture, &came, moment), []);
+    assert_eq!(due_at(&fixture, &came, at(50).plus(expiry)).len(), 1);
+    // The steps that the first one missed later do not begin its spans again.
+    there.catch_up(&fixture.state, at(60));
+    assert_eq!(due_at(&fixture, &there, moment).len(), 1);
+}

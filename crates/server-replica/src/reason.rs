@@ -1,0 +1,78 @@
+//! The reason that a command is recorded with.
+
+use chancery_authority::Command;
+use tonic::Status;
+
+use crate::parse;
+
+/// The longest reason in the record, bytes.
+const LONGEST: usize = 512;
+const CUT_HERE: char = '…';
+
+/// The reason as it is recorded, and whether it was cut. A command that stops, resumes or removes
+/// something is never refused for the length of its reason.
+///
+/// # Errors
+/// `INVALID_FIELD` when the reason of another command is too long.
+pub fn recorded(reason: String, command: &Command) -> Result<(String, bool), Status> {
+    if reason.len() <= LONGEST || takes_any_reason(command) {
+        return Ok(cut(reason));
+    }
+    let why = format!(
+        "it has {} bytes, and at most {LONGEST} are recorded: shorten it",
+        reason.len()
+    );
+    Err(parse::invalid("meta.reason", why))
+}
+
+/// The reason, shortened to what the record takes, and whether it was cut.
+pub fn cut(mut reason: String) -> (String, bool) {
+    if reason.len() <= LONGEST {
+        return (reason, false);
+    }
+    let room = LONGEST - CUT_HERE.len_utf8();
+    let end = (0..=room).rev().find(|at| reason.is_char_boundary(*at));
+    reason.truncate(end.unwrap_or(0));
+    reason.push(CUT_HERE);
+    (reason, true)
+}
+
+const fn takes_any_reason(command: &Command) -> bool {
+    command.is_stop()
+        || matches!(
+            command,
+            Command::Resume(_)
+                | Command::RemoveAgent(_)
+                | Command::RemoveGrantSet(_)
+                | Command::RemoveOperator(_)
+                | Command::RemoveService(_)
+                | Command::RetireNode(_)
+                | Command::RemoveNode { .. }
+        )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chancery_credential::Subject;
+
+    const STOP: Command = Command::Suspend(Subject::Everything);
+
+    #[test]
+    fn a_stop_is_recorded_with_the_beginning_of_a_long_reason() {
+        let umlauts = "ü".repeat(300);
+        let (reason, is_cut) = recorded(umlauts.clone(), &STOP).unwrap();
+        assert!(is_cut && reason.len() <= LONGEST && reason.len() > LONGEST - 4);
+        assert!(umlauts.starts_with(reason.trim_end_matches(CUT_HERE)));
+
+        let fits = "u".repeat(LONGEST);
+        assert_eq!(recorded(fits.clone(), &STOP).unwrap(), (fits, false));
+    }
+
+    #[test]
+    fn a_long_reason_of_another_command_is_refused() {
+        let rotate = Command::OpenEpoch { emergency: false };
+        let refused = recorded("ü".repeat(300), &rotate).unwrap_err();
+        assert!(refused.message().contains("600 bytes"), "{refused}");
+    }
+}

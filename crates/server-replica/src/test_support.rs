@@ -1,0 +1,230 @@
+//! The state of a cluster, for this crate's own tests and benchmarks: bootstrapped, with one
+//! node, one operator with every role, and whatever a test adds.
+
+#![allow(clippy::unwrap_used, clippy::panic)]
+
+use std::sync::Arc;
+
+use chancery_authority::{
+    Actor, AgentSpec, Answer, Bootstrap, Command, Directory, EnrolmentSpec, Event, Evidence, Meta,
+    NodeSpec, OpenIssuer, OperatorSpec, RequestId, Role, Roles, Settings, Stamp, Stamped, State,
+    open_issuer_message,
+};
+use chancery_credential::{
+    Grant, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, PeerSigningKey, Revision, SecretHash,
+    SigningKey, SpiffeId, Subject,
+};
+use chancery_revocation::{Change, View};
+
+const LINEAGE: Lineage = Lineage {
+    generation: 1,
+    random: 5,
+};
+/// The time of every command until [`StateFixture::pass_to`] moves it, milliseconds since the Unix
+/// epoch.
+pub const NOW_MS: u64 = 1_800_000_000_000;
+const HOUR_MS: u64 = 3_600_000;
+
+/// The replicated state, with the directory and the view that a node publishes of it.
+pub struct StateFixture {
+    pub state: State,
+    pub directory: Arc<Directory>,
+    pub view: Arc<View>,
+    peer: PeerSigningKey,
+    requests: u64,
+    /// Milliseconds since the Unix epoch.
+    now_ms: u64,
+}
+
+impl StateFixture {
+    pub fn bootstrapped() -> Self {
+        let peer = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let mut fixture = Self {
+            state: State::default(),
+            directory: Arc::new(Directory::new()),
+            view: Arc::new(View::new(LINEAGE)),
+            peer: PeerSigningKey::from_pkcs8_der(&peer.serialize_der()).unwrap(),
+            requests: 0,
+            now_ms: NOW_MS,
+        };
+        let bootstrap = Bootstrap {
+            lineage: LINEAGE,
+            settings: Settings::new("example.org".parse().unwrap(), "https://chancery.example"),
+            node: NodeSpec {
+                name: "node-1".into(),
+                api_address: "node-1:7411".into(),
+                peer_address: "node-1:7412".into(),
+                peer_key: fixture.peer.public().clone(),
+                check_only: false,
+            },
+            operators: vec![OperatorSpec {
+                name: "root".parse().unwrap(),
+                roles: Roles::of(&Role::ALL),
+                keys: vec![key("root")],
+                expires_at: 0,
+                owners: Vec::new(),
+            }],
+        };
+        fixture.apply(Actor::Bootstrap, None, Command::Bootstrap(bootstrap));
+        let (name, description) = ("payments".parse().unwrap(), String::new());
+        fixture.order(Command::AddOwner { name, description });
+        fixture
+    }
+
+    /// Applies a command of the operator. Returns its events; the last one is its answer.
+    pub fn order(&mut self, command: Command) -> Vec<Event> {
+        let root = Actor::Operator("root".parse().unwrap());
+        self.apply(root, Some(key("root")), command)
+    }
+
+    /// Applies a command of the node.
+    pub fn node(&mut self, command: Command) -> Vec<Event> {
+        self.apply(Actor::Node(NodeNumber(1)), None, command)
+    }
+
+    fn apply(&mut self, actor: Actor, key: Option<KeyThumbprint>, command: Command) -> Vec<Event> {
+        self.apply_by(actor, key.into(), command)
+    }
+
+    /// Enrols an instance of an agent, with a key that is made from its name.
+    pub fn enrol(&mut self, agent: &SpiffeId, name: &str) {
+        let secret = SecretHash::of_secret(name);
+        self.order(Command::AddEnrolment(EnrolmentSpec {
+            secret,
+            agent: agent.clone(),
+            valid_ms: HOUR_MS,
+            lifetime_ms: 24 * HOUR_MS,
+        }));
+        let command = Command::Enrol {
+            key: key(name),
+            description: name.into(),
+        };
+        let actor = Actor::Agent(agent.clone());
+        self.apply_by(actor, Evidence::EnrolmentSecret(secret), command);
+    }
+
+    fn apply_by(&mut self, actor: Actor, evidence: Evidence, command: Command) -> Vec<Event> {
+        self.requests += 1;
+        let mut random = [0; 16];
+        random[..8].copy_from_slice(&self.requests.to_be_bytes());
+        let revision = Revision(self.state.revision().0 + 1);
+        let stamped = Stamped {
+            command,
+            meta: Meta {
+                actor,
+                evidence,
+                via: NodeNumber(1),
+                authorised_at: self.state.revision(),
+                reason: "a story".to_owned(),
+                request: RequestId {
+                    time_ms: self.now_ms,
+                    random,
+                },
+                digest: [0; 32],
+            },
+            stamp: Stamp {
+                time_ms: self.now_ms,
+                calendar_ms: None,
+                entropy: [7; 32],
+            },
+        };
+        let events = self.state.apply(revision, &stamped).unwrap();
+        let changes: Vec<Change> = events
+            .iter()
+            .filter_map(|event| match event {
+                Event::View(change) => Some(change.clone()),
+                _ => None,
+            })
+            .collect();
+        self.view
+            .publish_entries([(revision, changes.as_slice())], revision, || {
+                self.directory.publish(&self.state, &events);
+            });
+        events
+    }
+
+    /// Moves the time to `now_ms`, and applies a tick.
+    pub fn pass_to(&mut self, now_ms: u64) -> Vec<Event> {
+        self.now_ms = now_ms;
+        self.node(Command::Tick)
+    }
+
+    /// The numbers of the issuers that have not expired.
+    pub fn issuers(&self) -> Vec<IssuerNumber> {
+        let issuers = self.state.issuers();
+        issuers.map(|issuer| issuer.number).collect()
+    }
+
+    /// Registers an agent that expires at `expires_at`, seconds since the Unix epoch; 0: never.
+    pub fn register(&mut self, name: &str, expires_at: u64) -> Subject {
+        let spec = AgentSpec {
+            expires_at,
+            ..agent(name, Vec::new())
+        };
+        let subject = Subject::Agent(spec.id.clone());
+        self.order(Command::RegisterAgent(spec));
+        subject
+    }
+
+    /// Opens an issuer of process 1 in the newest epoch. Returns its number and its key.
+    pub fn open_issuer(&mut self) -> (IssuerNumber, SigningKey) {
+        let (opened, _) = self.open_issuer_telling();
+        opened
+    }
+
+    /// As [`open_issuer`](Self::open_issuer), and returns the events of the command too.
+    pub(crate) fn open_issuer_telling(&mut self) -> ((IssuerNumber, SigningKey), Vec<Event>) {
+        self.requests += 1;
+        let seed = [u8::try_from(self.requests).unwrap(); 32];
+        let signing = SigningKey::from_seed(&seed);
+        let (node, process, keys) = (NodeNumber(1), 1, vec![signing.public()]);
+        let epoch = self.state.epoch().unwrap().number;
+        let former = self.state.node(node).unwrap().newest_issuer;
+        let mut request = OpenIssuer {
+            node,
+            epoch,
+            process,
+            former,
+            keys,
+            peer_signature: Vec::new(),
+            key_signatures: Vec::new(),
+            p256: None,
+            lasting: false,
+        };
+        let message = open_issuer_message(LINEAGE, &request);
+        request.peer_signature = self.peer.sign(&message);
+        request.key_signatures = vec![signing.sign(&message).to_vec()];
+        let events = self.node(Command::OpenIssuer(request));
+        match events.last() {
+            Some(Event::Answer {
+                answer: Answer::Issuer(number),
+                ..
+            }) => ((*number, signing), events),
+            other => panic!("no issuer: {other:?}"),
+        }
+    }
+}
+
+/// The thumbprint of a key that is made from a name.
+pub fn key(name: &str) -> KeyThumbprint {
+    KeyThumbprint::of_spki(name.as_bytes())
+}
+
+/// An agent of the owner `payments`, with a key that is made from its name.
+pub fn agent(name: &str, grants: Vec<Grant>) -> AgentSpec {
+    let id = format!("spiffe://example.org/{name}").parse().unwrap();
+    let mut spec = AgentSpec::new(id, "payments".parse().unwrap(), key(name));
+    spec.terms_mut().grants = grants.into();
+    spec
+}
+
+/// A grant of scopes for an audience, for at most `max_ttl_seconds`.
+pub fn grant(audience: &str, scopes: &[&str], max_ttl_seconds: u32, bearer: bool) -> Grant {
+    Grant {
+        audience: audience.parse().unwrap(),
+        scopes: scopes.iter().map(|scope| scope.parse().unwrap()).collect(),
+        max_ttl_seconds,
+        bearer,
+        limited: None,
+    }
+}

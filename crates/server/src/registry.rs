@@ -1,0 +1,174 @@
+//! The caller layer's registry: the directory of principals, as this node has
+//! applied it.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use chancery_authority::{Actor, Command, Evidence, InstanceRecord, Principal};
+use chancery_consensus::{Consensus, Missed, Proposal, Step};
+use chancery_credential::{CertificateStatement, KeyThumbprint, Revision};
+use chancery_machine::SystemClock;
+use chancery_revocation::{Limits, Verdict, judge_certificate};
+use chancery_server_activity::AgentsActivity;
+use chancery_server_listener::caller::{
+    Callers, Identity, Registration, Registry, copied_key_reason,
+};
+use futures::future::BoxFuture;
+use tracing::warn;
+
+/// How long an unknown caller waits for this node to prove that it has caught up: several
+/// ticks.
+const PROOF_WAIT: Duration = Duration::from_millis(1500);
+/// How long a command may take that nobody waits for.
+const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
+
+/// Looks callers up in the published directory.
+pub(crate) struct Principals(pub(crate) Consensus, pub(crate) Arc<AgentsActivity>);
+
+impl Registry for Principals {
+    fn look_up(&self, evidence: &Evidence) -> Option<Registration> {
+        let directory = self.0.directory();
+        let principal = directory.principal(evidence.key()?)?;
+        let expires_at = match principal.expires_at() {
+            0 => None,
+            seconds => Some(seconds),
+        };
+        // At time 0, so that the expiry is not checked here but by the layer, which knows the
+        // time.
+        let barred = directory.check_standing(&principal, 0).err();
+        let exclusive = match &principal {
+            Principal::Agent(agent) => (agent.instance.as_ref())
+                .and_then(|instance| instance.record.run.as_ref()?.exclusive),
+            _ => None,
+        };
+        let identity = match principal {
+            Principal::Agent(agent) => Identity::Agent {
+                id: agent.id.clone(),
+                instance: agent.instance.as_ref().map(|it| it.record.number),
+            },
+            Principal::Operator(record) => Identity::Operator {
+                name: record.name.clone(),
+                roles: record.roles,
+            },
+            Principal::Service(record) => Identity::Service {
+                name: record.name.clone(),
+            },
+        };
+        Some(Registration {
+            identity,
+            barred,
+            expires_at,
+            exclusive,
+        })
+    }
+
+    fn report_copy(&self, evidence: &Evidence, address: IpAddr) {
+        let Some(Principal::Agent(agent)) =
+            (evidence.key()).and_then(|key| self.0.directory().principal(key))
+        else {
+            return;
+        };
+        let Some(instance) = agent.instance.as_ref().map(|it| it.record.clone()) else {
+            return;
+        };
+        tokio::spawn(suspend_copied(self.0.clone(), instance, *evidence, address));
+    }
+
+    fn report_unknown(&self, key: KeyThumbprint, address: IpAddr) {
+        self.1.note_unknown(key, address);
+    }
+
+    fn judge_certificate(
+        &self,
+        certificate: &CertificateStatement,
+        certified: &KeyThumbprint,
+    ) -> Verdict<()> {
+        let limits = self.0.directory().settings().map(|settings| Limits {
+            leeway: settings.leeway_s,
+            ttl_cap: u64::MAX,
+        });
+        let Some(limits) = limits else {
+            return Verdict::Stale;
+        };
+        let view = self.0.view();
+        judge_certificate(certificate, certified, None, limits, view, &SystemClock)
+    }
+
+    fn standing_generation(&self) -> u64 {
+        self.0.directory().standing_generation()
+    }
+
+    fn revision(&self) -> Revision {
+        self.0.view().revision()
+    }
+
+    fn is_fresh(&self) -> bool {
+        self.0.view().begin().finish(&SystemClock).is_ok()
+    }
+
+    fn catch_up(&self) -> BoxFuture<'_, bool> {
+        let proof = self.0.next_proof(PROOF_WAIT);
+        Box::pin(async { proof.await.is_ok() })
+    }
+}
+
+/// Suspends an instance whose key somebody else has. Its program said that nobody else may use the key, so
+/// this is a run that does not follow the last one.
+async fn suspend_copied(
+    consensus: Consensus,
+    instance: Arc<InstanceRecord>,
+    evidence: Evidence,
+    from: IpAddr,
+) {
+    let (Ok(request), Some(run)) = (consensus.new_request(), &instance.run) else {
+        return;
+    };
+    let reason = copied_key_reason(run.from, from);
+    let proposal = Proposal {
+        command: Command::BeginRun {
+            instance: instance.number,
+            former: 0,
+            number: run.number.wrapping_add(1).max(1),
+            from,
+            exclusive: None,
+        },
+        actor: Actor::Agent(instance.agent.clone()),
+        evidence,
+        authorised_at: consensus.view().revision(),
+        reason: format!("suspended, because {reason}"),
+        request,
+        retried: false,
+        awaited: false,
+    };
+    let number = instance.number;
+    let outcome = consensus.propose(proposal, PROPOSAL_WAIT).await;
+    let failure = match outcome {
+        Ok(outcome) => outcome.verdict.err().map(|rejection| rejection.to_string()),
+        Err(error) => Some(error.to_string()),
+    };
+    match failure {
+        None => {
+            warn!(agent = %instance.agent, instance = %number, reason, "an instance is suspended")
+        }
+        // The next call reports it again.
+        Some(error) => {
+            warn!(agent = %instance.agent, instance = %number, reason, error, "an instance is not suspended");
+        }
+    }
+}
+
+/// Makes open streams check their authorization again whenever a principal has lost its own,
+/// until the node stops.
+pub(crate) async fn revalidate_streams(consensus: Consensus, callers: Callers) {
+    let mut events = consensus.events();
+    loop {
+        match events.next().await {
+            Err(Missed::Closed) => return,
+            Ok(Step::Applied { events, .. }) => {
+                if events.contains(&chancery_authority::Event::StandingLost) {
+                    callers.standing_changed();
+                }
+            }
+            Ok(Step::Replaced { .. }) | Err(Missed::Lagged(_)) => callers.standing_changed(),
+        }
+    }
+}
