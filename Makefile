@@ -210,19 +210,20 @@ console: binary install-console ## The console's pages in Chromium; PICTURES=doc
 	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" tests/rust.sh extended console:: --workspace
 
 loom: ## The order of publication, under every interleaving
-	@CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/loom" RUSTFLAGS="--cfg loom" \
-		cargo test -p chancery-revocation --test revocation publication_loom
+	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/crates/revocation/tests/loom-rustc.sh" \
+		cargo test -p chancery-revocation -p chancery-features --test revocation publication_loom
 
-# A build of its own, without RocksDB and with deliberate mistakes: docs/simulation.md.
-SIMULATION := CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/simulation" RUSTFLAGS="--cfg simulation --cfg tokio_unstable"
-SIMULATOR := "$$CARGO_TARGET_DIR/simulation/simulation/chancery-simulation"
+# The simulator is built from a copy of the sources that has deliberate mistakes: docs/simulation.md.
+BUILD_SIMULATOR := tests/mutation/source.sh copy "$(TARGET)/simulation-source" && \
+	CARGO_TARGET_DIR="$(TARGET)" RUSTC_WRAPPER="$(CURDIR)/tests/simulation/rustc.sh" \
+	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tests/simulation/rustc.sh" \
+	cargo build --manifest-path "$(TARGET)/simulation-source/Cargo.toml" -p chancery-simulation
+SIMULATOR := "$(TARGET)/simulation/chancery-simulation"
 SEED ?= 1
 HOURS ?= 1
 
 simulation: setup
-	@tests/mutation/source.sh copy "$$CARGO_TARGET_DIR/simulation/source"
-	@$(SIMULATION) cargo build --quiet --profile simulation -p chancery-simulation \
-		--manifest-path "$$CARGO_TARGET_DIR/simulation/source/Cargo.toml"
+	@$(BUILD_SIMULATOR) --quiet --profile simulation
 
 sim: simulation ## Replay one simulated cluster: SEED=…, ARGS="--trace --mutation …"
 	@$(SIMULATOR) run --seed $(SEED) $(ARGS)
@@ -233,9 +234,13 @@ sim-soak: simulation ## Simulate clusters under faults on all cores: HOURS=…
 sim-hunt: simulation ## Let simulated clusters make each known mistake until it is noticed: ARGS=names
 	@$(SIMULATOR) hunt $(ARGS)
 
-sim-smoke: simulation
-	@$(SIMULATOR) same --seconds 6 1 2 3
-	@$(SIMULATOR) soak --seeds 8 --seconds 15 --hours 0.01
+# Not optimized, and with the third-party crates that the tests have compiled.
+build-sim-smoke: setup
+	@$(BUILD_SIMULATOR) -p chancery-features --bin chancery-simulation --config tests/simulation/smoke.toml
+
+sim-smoke: build-sim-smoke
+	@"$(TARGET)/debug/chancery-simulation" same --seconds 6 1 2 3
+	@"$(TARGET)/debug/chancery-simulation" soak --seeds 8 --seconds 15 --hours 0.1
 
 check-format:
 	@cargo fmt --all --check
