@@ -1,5 +1,5 @@
-//! The state of a cluster, for this crate's own tests and benchmarks: bootstrapped, with one
-//! node, one operator with every role, and whatever a test adds.
+//! A cluster state for tests and benchmarks: bootstrapped, with one node, one operator with every
+//! role, and whatever a test adds.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 

@@ -1,12 +1,11 @@
 //! The minting of tokens from this node's own state: without a consensus round, a forwarded
 //! request or a database.
 //!
-//! - [`authorize`]: decides what a request may have. Pure.
+//! - [`authorize()`]: decides what a request may have. Pure.
 //! - [`Minter`]: the order in which a mint reads the node's state, the signature, and the
 //!   record.
 //! - [`Delegator`]: for whom a token is minted when another one is exchanged.
-//! - [`SingleUse`]: the tokens that count once.
-//! - [`FairScheduler`]: the order in which waiting principals are served.
+//! - [`SingleUse`]: single-use tokens.
 
 mod authorize;
 mod certify;
