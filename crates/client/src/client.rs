@@ -167,7 +167,8 @@ impl Client {
         MintStream::open(&self.endpoints, self.retry, self.trace.clone()).await
     }
 
-    /// Any call of the public API, with failover and retries:
+    /// Any call of the public API through a generated gRPC client, with failover and retries. Prefer
+    /// the typed calls, such as [`Self::status`], unless you need to set headers or limits:
     ///
     /// ```no_run
     /// # use chancery_client::{Client, Error, Idempotence, v1};

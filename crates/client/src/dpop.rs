@@ -6,10 +6,9 @@ use std::{fmt, sync::Arc};
 use chancery_credential::{KeyBytes, KeyId, P256SigningKey};
 use chancery_files::PrivateKey;
 use chancery_revocation::{BootTime, Clock};
-use chancery_wire::v1::{self, token_service_client::TokenServiceClient};
+use chancery_wire::v1;
 
 use crate::{
-    call::Idempotence,
     client::{Client, Minted},
     clock::SystemClock,
     error::Error,
@@ -138,12 +137,7 @@ impl Client {
         let nonce = match known {
             Some(nonce) => nonce,
             None => {
-                let answer: v1::NonceResponse = self
-                    .call(Idempotence::Repeatable, |attempt| async move {
-                        let mut service = TokenServiceClient::new(attempt);
-                        service.nonce(v1::NonceRequest {}).await
-                    })
-                    .await?;
+                let answer = self.dpop_nonce(v1::NonceRequest {}).await?;
                 let lasts = std::time::Duration::from_secs(answer.expires_in.into());
                 *self.endpoints().nonce.lock() = Some(ClusterNonce {
                     nonce: answer.clone(),

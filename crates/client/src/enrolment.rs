@@ -211,16 +211,8 @@ impl Client {
     /// # Errors
     /// As [`Self::call`].
     pub async fn end_instance(&self, number: u64, reason: &str) -> Result<(), Error> {
-        let request = v1::EndInstanceRequest {
-            meta: meta(reason)?,
-            number,
-        };
-        let _: v1::EndInstanceResponse = self
-            .call(Idempotence::Repeatable, |attempt| {
-                let request = request.clone();
-                async move { InstanceServiceClient::new(attempt).end(request).await }
-            })
-            .await?;
+        let request = v1::EndInstanceRequest { meta: None, number };
+        self.remove_instance(request).reason(reason).await?;
         Ok(())
     }
 }

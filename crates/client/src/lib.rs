@@ -16,8 +16,10 @@
 //!    └ Verifier: a view that follows the cluster ─► Protect: a layer around a service
 //! ```
 //!
-//! - [`Client`]: mints tokens and makes every call of the public API. A suspension or revocation
-//!   can be sent until it is answered ([`Client::call_until_answered`]).
+//! - [`Client`]: mints tokens and makes every call of the public API.
+//! - [`Command`], [`Call`]: typed administration calls, such as [`Client::register`],
+//!   [`Client::suspend`] and [`Client::list_agents`]. A suspension or revocation can be sent until
+//!   it is answered ([`Command::until_answered`]).
 //! - [`TokenSource`]: keeps a valid token ready and renews it in time. After a revocation that met
 //!   many agents, it spreads their new mints over time.
 //! - [`MintStream`]: many mints over one stream, sent and received by the caller.
@@ -33,6 +35,7 @@
 
 #![forbid(unsafe_code)]
 
+mod admin;
 mod attempt;
 mod call;
 mod certificate;
@@ -74,6 +77,7 @@ mod trace;
 mod until_answered;
 mod verifier;
 
+pub use admin::{Call, Command};
 pub use attempt::Attempt;
 pub use call::Idempotence;
 pub use certificate::CertifiedKey;

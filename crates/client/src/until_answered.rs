@@ -35,40 +35,49 @@ impl Client {
         &self,
         idempotence: Idempotence,
         attempt: F,
-        mut waits: impl FnMut(&Error) -> ControlFlow<()>,
+        waits: impl FnMut(&Error) -> ControlFlow<()>,
     ) -> Result<T, Error>
     where
         F: Fn(Attempt) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        let round = self.with_short_deadline();
-        let mut idempotence = idempotence;
-        loop {
-            let error = match round.call(idempotence, &attempt).await {
-                Ok(answer) => return Ok(answer),
-                Err(error) => error,
-            };
-            let Some(pause) = pause_after(&error) else {
-                return Err(error);
-            };
-            if matches!(error, Error::Unknown { .. }) {
-                idempotence = Idempotence::Repeated;
-            }
-            if waits(&error).is_break() {
-                return Err(error);
-            }
-            let spread = pause / 2 * u32::from(jitter()) / 255;
-            tokio::time::sleep(pause + spread).await;
-        }
+        let client = self.with_short_deadline();
+        let round = |idempotence| client.call(idempotence, &attempt);
+        repeat(idempotence, round, waits).await
     }
 
     /// The same client, with a deadline that leaves time for one slow try or several quick ones.
-    fn with_short_deadline(&self) -> Self {
+    pub(crate) fn with_short_deadline(&self) -> Self {
         let retry = self.retry();
         self.with_retry(RetryPolicy {
             deadline: retry.deadline.min(retry.try_timeout + retry.pause_max),
             ..retry
         })
+    }
+}
+
+/// Repeats `round` until it is answered or finally refused, or until `waits` ends it.
+pub(crate) async fn repeat<T, Fut: Future<Output = Result<T, Error>>>(
+    mut idempotence: Idempotence,
+    round: impl Fn(Idempotence) -> Fut,
+    mut waits: impl FnMut(&Error) -> ControlFlow<()>,
+) -> Result<T, Error> {
+    loop {
+        let error = match round(idempotence).await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => error,
+        };
+        let Some(pause) = pause_after(&error) else {
+            return Err(error);
+        };
+        if matches!(error, Error::Unknown { .. }) {
+            idempotence = Idempotence::Repeated;
+        }
+        if waits(&error).is_break() {
+            return Err(error);
+        }
+        let spread = pause / 2 * u32::from(jitter()) / 255;
+        tokio::time::sleep(pause + spread).await;
     }
 }
 

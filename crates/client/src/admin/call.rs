@@ -1,0 +1,102 @@
+//! A typed call that is ready to be sent.
+
+use std::{fmt, ops::ControlFlow};
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use prost::{DecodeError, bytes::Bytes};
+
+use super::unary;
+use crate::{call::Idempotence, client::Client, error::Error};
+
+pub(super) type Decode<T> = fn(Bytes) -> Result<T, DecodeError>;
+
+/// An idempotent call with the response `T`. Await it to send it, with the failover, retries and
+/// errors of [`Client::call`].
+///
+/// ```no_run
+/// # use chancery_client::{Client, Error, v1};
+/// # async fn f(client: &Client) -> Result<(), Error> {
+/// let page = client.list_agents(v1::ListRequest::default()).await?;
+/// # Ok(()) }
+/// ```
+///
+/// A [`Command`](crate::Command) converts into a `Call`, which fixes its request id.
+#[must_use = "a call is not sent until it is awaited"]
+pub struct Call<T> {
+    client: Client,
+    path: &'static str,
+    /// The error is that of a command for which no request id could be drawn.
+    request: Result<Bytes, Error>,
+    decode: Decode<T>,
+    idempotence: Idempotence,
+}
+
+impl<T: Default + Send> Call<T> {
+    pub(super) fn new(
+        client: Client,
+        path: &'static str,
+        request: Result<Vec<u8>, Error>,
+        decode: Decode<T>,
+    ) -> Self {
+        Self {
+            client,
+            path,
+            request: request.map(Bytes::from),
+            decode,
+            idempotence: Idempotence::Repeatable,
+        }
+    }
+
+    /// The client that sends the call.
+    #[must_use]
+    pub const fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Overrides the default, [`Idempotence::Repeatable`].
+    pub fn idempotence(mut self, idempotence: Idempotence) -> Self {
+        self.idempotence = idempotence;
+        self
+    }
+
+    /// Sends the call without a deadline. `waits` is called every few seconds with the reason why
+    /// there is no answer yet, and can end the call.
+    ///
+    /// # Errors
+    /// As [`Client::call_until_answered`].
+    pub async fn until_answered(
+        self,
+        waits: impl FnMut(&Error) -> ControlFlow<()>,
+    ) -> Result<T, Error> {
+        let client = self.client.with_short_deadline();
+        let round = |idempotence| self.send(&client, idempotence);
+        crate::until_answered::repeat(self.idempotence, round, waits).await
+    }
+
+    async fn send(&self, client: &Client, idempotence: Idempotence) -> Result<T, Error> {
+        let request = self.request.as_ref().map_err(Error::clone)?;
+        let response = Mutex::new(T::default());
+        let accept = |bytes| (self.decode)(bytes).map(|decoded| *response.lock() = decoded);
+        unary::send(client, idempotence, self.path, request, &accept).await?;
+        Ok(response.into_inner())
+    }
+}
+
+impl<T: Default + Send + 'static> IntoFuture for Call<T> {
+    type Output = Result<T, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { self.send(&self.client, self.idempotence).await })
+    }
+}
+
+/// Omits the request, which may contain a token.
+impl<T> fmt::Debug for Call<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Call")
+            .field("path", &self.path)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,138 @@
+//! A typed command that is ready to be sent.
+
+use std::{fmt, ops::ControlFlow, time::Duration};
+
+use chancery_wire::v1::{CommandMeta, RequestId, Wait};
+use futures::future::BoxFuture;
+
+use super::call::{Call, Decode};
+use crate::{call::Idempotence, client::Client, command::draw_request_id, error::Error};
+
+type Encode = Box<dyn FnOnce(CommandMeta) -> Vec<u8> + Send + Sync>;
+
+/// A call that changes the cluster, with the response `T`. Await it to send it, with the failover,
+/// retries and errors of [`Client::call`].
+///
+/// Every retry carries the same request id, so the command is carried out at most once. The SDK
+/// draws the id unless the request's `meta` or [`Self::request_id`] gives one. The other methods
+/// also override single fields of `meta`.
+///
+/// ```no_run
+/// # use chancery_client::{Client, Error, v1};
+/// # async fn f(client: &Client) -> Result<(), Error> {
+/// let agent = v1::subject::Subject::Agent("spiffe://example.org/billing".to_owned());
+/// let request = v1::SuspendRequest {
+///     subject: Some(v1::Subject { subject: Some(agent) }),
+///     ..Default::default()
+/// };
+/// client.suspend(request).reason("leaked key").wait(v1::Wait::Verifiers).await?;
+/// # Ok(()) }
+/// ```
+#[must_use = "a command is not sent until it is awaited"]
+pub struct Command<T> {
+    client: Client,
+    path: &'static str,
+    meta: CommandMeta,
+    encode: Encode,
+    decode: Decode<T>,
+    idempotence: Idempotence,
+}
+
+impl<T: Default + Send> Command<T> {
+    pub(super) fn new(
+        client: Client,
+        path: &'static str,
+        meta: CommandMeta,
+        encode: Encode,
+        decode: Decode<T>,
+    ) -> Self {
+        Self {
+            client,
+            path,
+            meta,
+            encode,
+            decode,
+            idempotence: Idempotence::Repeatable,
+        }
+    }
+
+    /// Sets the reason that the audit log records, at most 512 bytes.
+    pub fn reason(mut self, reason: &str) -> Self {
+        reason.clone_into(&mut self.meta.reason);
+        self
+    }
+
+    /// Sets how far the change has to be enforced before the cluster answers.
+    pub fn wait(mut self, wait: Wait) -> Self {
+        self.meta.set_wait(wait);
+        self
+    }
+
+    /// Limits the wait for enforcement. The response says how far it has come, and
+    /// [`Client::await_enforced`] waits longer.
+    pub fn wait_at_most(mut self, limit: Duration) -> Self {
+        self.meta.wait_at_most = limit.try_into().ok();
+        self
+    }
+
+    /// Sends the command under a new id from [`draw_request_id`]. Keep the id to
+    /// [repeat](Self::repeat) the command after [`Error::Unknown`].
+    pub fn request_id(mut self, id: RequestId) -> Self {
+        self.meta.request_id = Some(id);
+        self
+    }
+
+    /// Sends the command under the id of an earlier call whose outcome is unknown
+    /// ([`Idempotence::Repeated`]).
+    pub fn repeat(mut self, id: RequestId) -> Self {
+        self.idempotence = Idempotence::Repeated;
+        self.request_id(id)
+    }
+
+    /// Sends the command without a deadline: for suspensions and revocations, which have to be
+    /// carried out however long the cluster is unavailable. `waits` is called every few seconds
+    /// with the reason why there is no answer yet, and can end the call.
+    ///
+    /// # Errors
+    /// As [`Client::call_until_answered`].
+    pub async fn until_answered(
+        self,
+        waits: impl FnMut(&Error) -> ControlFlow<()>,
+    ) -> Result<T, Error> {
+        Call::from(self).until_answered(waits).await
+    }
+}
+
+impl<T: Default + Send> From<Command<T>> for Call<T> {
+    fn from(command: Command<T>) -> Self {
+        let request = with_request_id(command.meta).map(command.encode);
+        Self::new(command.client, command.path, request, command.decode)
+            .idempotence(command.idempotence)
+    }
+}
+
+fn with_request_id(mut meta: CommandMeta) -> Result<CommandMeta, Error> {
+    if meta.request_id.is_none() {
+        meta.request_id = Some(draw_request_id()?);
+    }
+    Ok(meta)
+}
+
+impl<T: Default + Send + 'static> IntoFuture for Command<T> {
+    type Output = Result<T, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Call::from(self).into_future()
+    }
+}
+
+/// Omits the request, which may contain a token.
+impl<T> fmt::Debug for Command<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Command")
+            .field("path", &self.path)
+            .field("meta", &self.meta)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,50 @@
+//! Typed calls for administrators and readers: one method of [`Client`](crate::Client) for each RPC.
+
+/// Declares a method of `Client` for each line: `Call` for what is idempotent by itself, `Command`
+/// for a request with `meta`. The tests check every line against the protobuf descriptors.
+macro_rules! methods {
+    ($(
+        $(#[$doc:meta])+
+        fn $name:ident($request:ident) -> $kind:ident<$response:ident> = $rpc:literal;
+    )+) => {
+        impl crate::Client {$(
+            $(#[$doc])+
+            #[doc = concat!("\nRPC: `", $rpc, "`.")]
+            pub fn $name(&self, request: crate::v1::$request) -> crate::$kind<crate::v1::$response> {
+                methods!(@$kind self, concat!("/chancery.v1.", $rpc), request)
+            }
+        )+}
+
+        #[cfg(test)]
+        pub(super) const METHODS: &[[&str; 4]] = &[$(
+            [$rpc, stringify!($request), stringify!($kind), stringify!($response)],
+        )+];
+    };
+    (@Call $client:ident, $path:expr, $request:ident) => {
+        crate::Call::new($client.clone(), $path, Ok(prost::Message::encode_to_vec(&$request)), prost::Message::decode)
+    };
+    (@Command $client:ident, $path:expr, $request:ident) => {{
+        let mut request = $request;
+        let meta = request.meta.take().unwrap_or_default();
+        let encode = Box::new(move |meta| {
+            request.meta = Some(meta);
+            prost::Message::encode_to_vec(&request)
+        });
+        crate::Command::new($client.clone(), $path, meta, encode, prost::Message::decode)
+    }};
+}
+
+mod agents;
+mod audit;
+mod call;
+mod cluster;
+mod command;
+mod principals;
+mod streams;
+#[cfg(test)]
+mod tests;
+mod tokens;
+mod unary;
+
+pub use call::Call;
+pub use command::Command;

@@ -1,0 +1,51 @@
+//! RPCs whose response is a stream. Only opening the stream is retried.
+
+use chancery_wire::v1::{
+    self, backup_service_client::BackupServiceClient,
+    revocation_service_client::RevocationServiceClient,
+};
+use tonic::Streaming;
+
+use crate::{call::Idempotence, client::Client, error::Error};
+
+/// The largest part of a backup that a node sends.
+const BACKUP_PART_BYTES: usize = 32 << 20;
+
+impl Client {
+    /// Streams a backup of one revision, which has every change that was acknowledged before.
+    ///
+    /// RPC: `BackupService/Create`.
+    ///
+    /// # Errors
+    /// As [`Self::call`]. If the stream breaks off, start a new backup.
+    pub async fn create_backup(
+        &self,
+        request: v1::CreateBackupRequest,
+    ) -> Result<Streaming<v1::BackupPart>, Error> {
+        self.call(Idempotence::Repeatable, |attempt| async move {
+            BackupServiceClient::new(attempt)
+                .max_decoding_message_size(BACKUP_PART_BYTES)
+                .create(request)
+                .await
+        })
+        .await
+    }
+
+    /// Streams a snapshot of the revocations, then every change in order. It sends no pings, so it
+    /// cannot tell how stale the stream is: verify tokens with a [`Verifier`](crate::Verifier).
+    ///
+    /// RPC: `RevocationService/Watch`.
+    ///
+    /// # Errors
+    /// As [`Self::call`]. If the stream breaks off, resume it with `since`.
+    pub async fn watch_revocations(
+        &self,
+        request: v1::WatchRequest,
+    ) -> Result<Streaming<v1::WatchResponse>, Error> {
+        self.call(Idempotence::Repeatable, |attempt| {
+            let requests = futures::stream::iter([request.clone()]);
+            async move { RevocationServiceClient::new(attempt).watch(requests).await }
+        })
+        .await
+    }
+}

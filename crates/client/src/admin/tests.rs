@@ -1,0 +1,239 @@
+use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Duration};
+
+use chancery_wire::{
+    FILE_DESCRIPTOR_SET, headers,
+    v1::{
+        self,
+        audience_service_server::{AudienceService, AudienceServiceServer},
+    },
+};
+use parking_lot::Mutex;
+use prost::Message;
+use prost_types::FileDescriptorSet;
+use tonic::{
+    Request, Response, Status,
+    transport::{Endpoint, Server, server::TcpIncoming},
+};
+
+use super::{agents, audit, cluster, principals, tokens};
+use crate::{Client, Error, Idempotence, RetryPolicy, draw_request_id, endpoints::Endpoints};
+
+/// The RPCs that `methods!` does not declare, and the part of the SDK that calls each.
+const CALLED_ELSEWHERE: [(&str, &str); 12] = [
+    ("BackupService/Create", "Client::create_backup"),
+    ("CertificateService/Issue", "Client::certify"),
+    ("InstanceService/BeginRun", "Client::begin_run"),
+    ("InstanceService/Enrol", "Client::enrol"),
+    (
+        "InstanceService/EnrolByPlatform",
+        "Client::enrol_by_platform",
+    ),
+    ("RevocationService/AwaitEnforced", "Client::await_enforced"),
+    (
+        "RevocationService/CheckStream",
+        "none: Verifier checks in bulk without calls",
+    ),
+    ("RevocationService/Watch", "Client::watch_revocations"),
+    ("TokenService/Exchange", "Client::exchange"),
+    ("TokenService/Mint", "Client::mint"),
+    ("TokenService/MintStream", "Client::mint_stream"),
+    ("TokenService/Redeem", "Client::redeem"),
+];
+
+#[test]
+fn every_public_rpc_has_a_typed_call_of_its_messages() {
+    let files = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).unwrap().file;
+    let short = |name: &str| name.rsplit('.').next().unwrap().to_owned();
+    let commands: BTreeSet<_> = (files.iter().flat_map(|file| &file.message_type))
+        .filter(|message| (message.field.iter()).any(|it| short(it.type_name()) == "CommandMeta"))
+        .map(|message| message.name())
+        .collect();
+    let mut elsewhere = BTreeSet::from(CALLED_ELSEWHERE.map(|(rpc, _)| rpc));
+    let mut expected = BTreeSet::new();
+    for service in files.iter().flat_map(|file| &file.service) {
+        for method in &service.method {
+            let rpc = format!("{}/{}", service.name(), method.name());
+            if elsewhere.remove(rpc.as_str()) {
+                continue;
+            }
+            assert!(
+                !method.client_streaming() && !method.server_streaming(),
+                "{rpc} is a stream"
+            );
+            let request = short(method.input_type());
+            let kind = if commands.contains(request.as_str()) {
+                "Command"
+            } else {
+                "Call"
+            };
+            expected.insert([rpc, request, kind.to_owned(), short(method.output_type())]);
+        }
+    }
+    assert!(elsewhere.is_empty(), "no such RPCs: {elsewhere:?}");
+
+    let groups = [
+        agents::METHODS,
+        audit::METHODS,
+        cluster::METHODS,
+        principals::METHODS,
+        tokens::METHODS,
+    ];
+    let declared = groups.into_iter().flatten();
+    let declared: BTreeSet<_> = declared.map(|line| line.map(str::to_owned)).collect();
+    let differing: Vec<_> = expected.symmetric_difference(&declared).collect();
+    assert!(differing.is_empty(), "missing or wrong: {differing:?}");
+}
+
+/// A node that loses its first answers.
+#[derive(Clone)]
+struct FakeNode {
+    lost: usize,
+    /// The metadata of each request, and whether it said that it was sent before.
+    received: Arc<Mutex<Vec<(v1::CommandMeta, bool)>>>,
+}
+
+impl FakeNode {
+    fn losing(lost: usize) -> (Self, Client) {
+        let received = Arc::default();
+        let node = Self { lost, received };
+        let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = format!("http://{}", incoming.local_addr().unwrap());
+        let server = Server::builder().add_service(AudienceServiceServer::new(node.clone()));
+        tokio::spawn(server.serve_with_incoming(incoming));
+        let channel = Endpoint::from_shared(address).unwrap().connect_lazy();
+        let client = Client::over(Endpoints::over(vec![channel]), RetryPolicy::default());
+        (node, client)
+    }
+
+    fn receive<T>(
+        &self,
+        request: &Request<T>,
+        meta: Option<v1::CommandMeta>,
+    ) -> Result<(), Status> {
+        let is_repeated = request.metadata().contains_key(headers::PREVIOUS_ATTEMPTS);
+        let mut received = self.received.lock();
+        received.push((meta.unwrap_or_default(), is_repeated));
+        if received.len() <= self.lost {
+            return Err(Status::unavailable("connection reset"));
+        }
+        Ok(())
+    }
+
+    fn received(&self) -> Vec<(v1::CommandMeta, bool)> {
+        self.received.lock().clone()
+    }
+}
+
+#[tonic::async_trait]
+impl AudienceService for FakeNode {
+    async fn put(
+        &self,
+        request: Request<v1::PutAudienceRequest>,
+    ) -> Result<Response<v1::PutAudienceResponse>, Status> {
+        self.receive(&request, request.get_ref().meta.clone())?;
+        Ok(Response::new(v1::PutAudienceResponse::default()))
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListAudiencesRequest>,
+    ) -> Result<Response<v1::ListAudiencesResponse>, Status> {
+        self.receive(&request, None)?;
+        let mut response = v1::ListAudiencesResponse::default();
+        response.audiences.push(v1::AudienceSettings {
+            audience: request.into_inner().min_revision,
+            ..v1::AudienceSettings::default()
+        });
+        Ok(Response::new(response))
+    }
+
+    async fn remove(
+        &self,
+        _: Request<v1::RemoveAudienceRequest>,
+    ) -> Result<Response<v1::RemoveAudienceResponse>, Status> {
+        Err(Status::unimplemented("not needed"))
+    }
+}
+
+#[tokio::test]
+async fn a_read_is_retried_and_returns_the_response() {
+    let (_, client) = FakeNode::losing(1);
+    let min_revision = "echo".to_owned();
+    let listed = client.list_audiences(v1::ListAudiencesRequest { min_revision });
+    assert_eq!(listed.await.unwrap().audiences[0].audience, "echo");
+}
+
+#[tokio::test]
+async fn each_command_draws_one_request_id_for_all_its_retries() {
+    let (node, client) = FakeNode::losing(1);
+    for _ in 0..2 {
+        client.put_audience(Default::default()).await.unwrap();
+    }
+    let [(first, false), (retry, true), (next, false)] = &node.received()[..] else {
+        panic!("{:?}", node.received());
+    };
+    assert!(first.request_id.is_some());
+    assert_eq!(first, retry);
+    assert_ne!(first.request_id, next.request_id);
+}
+
+#[tokio::test]
+async fn the_metadata_of_the_caller_is_kept_and_options_override_it() {
+    let (node, client) = FakeNode::losing(0);
+    let meta = crate::meta("in the request").unwrap();
+    let request = v1::PutAudienceRequest {
+        meta: meta.clone(),
+        ..Default::default()
+    };
+    client.put_audience(request.clone()).await.unwrap();
+    let (id, limit) = (draw_request_id().unwrap(), Duration::from_secs(3));
+    let command = client
+        .put_audience(request)
+        .request_id(id.clone())
+        .reason("option");
+    command
+        .wait(v1::Wait::Verifiers)
+        .wait_at_most(limit)
+        .await
+        .unwrap();
+    let overridden = v1::CommandMeta {
+        request_id: Some(id),
+        reason: "option".to_owned(),
+        wait: v1::Wait::Verifiers.into(),
+        wait_at_most: limit.try_into().ok(),
+    };
+    assert_eq!(
+        node.received(),
+        [(meta.unwrap(), false), (overridden, false)]
+    );
+}
+
+#[tokio::test]
+async fn a_repeated_command_says_so_in_its_first_try() {
+    let (node, client) = FakeNode::losing(0);
+    let id = draw_request_id().unwrap();
+    let command = client.put_audience(Default::default());
+    command.repeat(id.clone()).await.unwrap();
+    let (meta, is_repeated) = node.received().remove(0);
+    assert_eq!((meta.request_id, is_repeated), (Some(id), true));
+}
+
+#[tokio::test]
+async fn a_command_keeps_its_request_id_until_it_is_answered() {
+    let (node, client) = FakeNode::losing(1);
+    let call = crate::Call::from(client.put_audience(Default::default()));
+    let mut failed_rounds = 0;
+    let waits = |error: &Error| {
+        assert!(matches!(error, Error::Unknown { .. }), "{error}");
+        failed_rounds += 1;
+        ControlFlow::Continue(())
+    };
+    // `Once` ends the first round at the lost answer, without waiting for a deadline.
+    let call = call.idempotence(Idempotence::Once);
+    call.until_answered(waits).await.unwrap();
+    assert_eq!(failed_rounds, 1);
+    let [(first, false), (second, true)] = &node.received()[..] else {
+        panic!("{:?}", node.received());
+    };
+    assert_eq!(first, second);
+}
