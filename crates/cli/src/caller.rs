@@ -1,18 +1,12 @@
 //! The principal that this process calls as, and the short names of agents in its cluster.
 
-use chancery_client::{Client, Error, Idempotence, v1};
+use chancery_client::{Client, Error, v1};
 
 use crate::{failure::Failure, stop::Stop};
 
 /// Asks the cluster which principal it identifies the caller as.
 pub async fn who_am_i(client: &Client) -> Result<v1::WhoAmIResponse, Error> {
-    client
-        .call(Idempotence::Repeatable, |channel| async move {
-            v1::principal_service_client::PrincipalServiceClient::new(channel)
-                .who_am_i(v1::WhoAmIRequest {})
-                .await
-        })
-        .await
+    client.who_am_i(v1::WhoAmIRequest {}).await
 }
 
 /// The SPIFFE ID of an agent. `billing` is the agent of that name in the cluster's trust domain.
@@ -33,13 +27,7 @@ pub async fn agent_id_to_stop(
     if name.starts_with("spiffe://") {
         return Ok(name.to_owned());
     }
-    let who: v1::WhoAmIResponse = order
-        .send(client, |channel| async move {
-            v1::principal_service_client::PrincipalServiceClient::new(channel)
-                .who_am_i(v1::WhoAmIRequest {})
-                .await
-        })
-        .await?;
+    let who = order.send(client.who_am_i(v1::WhoAmIRequest {})).await?;
     in_domain(&who.trust_domain, name)
 }
 

@@ -6,10 +6,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::{
-    Client, Idempotence,
-    v1::{self, trust_domain_service_client::TrustDomainServiceClient},
-};
+use chancery_client::{Client, v1};
 use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -112,12 +109,11 @@ async fn places(clients: &[(String, Client)], agent: &str) -> BTreeMap<String, P
 /// What each node has heard from other clusters: their trust domains, how long ago, and about whom.
 async fn heard(clients: &[(String, Client)]) -> Vec<(String, Duration, Vec<v1::AgentElsewhere>)> {
     let listing = clients.iter().map(|(_, client)| {
-        client.call(Idempotence::Repeatable, |channel| async move {
-            let request = v1::ListTrustDomainsRequest::default();
-            TrustDomainServiceClient::new(channel).list(request).await
-        })
+        client
+            .list_trust_domains(v1::ListTrustDomainsRequest::default())
+            .into_future()
     });
-    let answers: Vec<Result<v1::ListTrustDomainsResponse, _>> = join_all(listing).await;
+    let answers = join_all(listing).await;
     let listed = answers
         .into_iter()
         .flatten()

@@ -7,10 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Attempt, Client, Error, Idempotence, draw_request_id, v1};
+use chancery_client::{Call, Client, Error, Idempotence, draw_request_id, v1};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
-use tonic::{Response, Status};
 
 use crate::{
     failure::{Failure, Kind},
@@ -201,13 +200,10 @@ impl Order {
         reason.truncate(end.unwrap_or(0));
     }
 
-    pub const fn idempotence(&self) -> Idempotence {
-        self.idempotence
-    }
-
-    /// The client that sends the command. [`Self::committed`] calls the same one.
-    pub fn sent_to(&self, client: &Client) -> &Client {
-        self.client.get_or_init(|| client.clone())
+    /// The call with the idempotence of this command. [`Self::committed`] uses the same client.
+    pub fn prepare<T: Default + Send>(&self, call: Call<T>) -> Call<T> {
+        self.client.get_or_init(|| call.client().clone());
+        call.idempotence(self.idempotence)
     }
 
     /// The metadata for the request message.
@@ -216,15 +212,12 @@ impl Order {
     }
 
     /// Sends the command, to any node, until it is answered or the timeout is over.
-    pub async fn send<T, F, Fut>(&self, client: &Client, attempt: F) -> Result<T, Failure>
-    where
-        F: Fn(Attempt) -> Fut,
-        Fut: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.sent_to(client)
-            .call(self.idempotence, attempt)
-            .await
-            .map_err(|error| self.failure(error))
+    pub async fn send<T: Default + Send + 'static>(
+        &self,
+        call: impl Into<Call<T>>,
+    ) -> Result<T, Failure> {
+        let answer = self.prepare(call.into()).await;
+        answer.map_err(|error| self.failure(error))
     }
 
     /// Waits further when an answer came before the requested stage was reached, until it is

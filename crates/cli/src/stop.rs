@@ -4,12 +4,8 @@
 
 use std::{cell::RefCell, future::pending, ops::ControlFlow};
 
-use chancery_client::{
-    Attempt, Client, Error, Idempotence, reasons,
-    v1::{self, cluster_service_client::ClusterServiceClient},
-};
+use chancery_client::{Call, Client, Error, reasons, v1};
 use tokio::signal::unix::{SignalKind, signal};
-use tonic::{Response, Status};
 
 use crate::{
     cluster::ClusterArgs,
@@ -71,17 +67,15 @@ impl Stop {
     }
 
     /// Sends the command until it is answered, always under the same request id.
-    pub async fn send<T, F, Fut>(&self, client: &Client, attempt: F) -> Result<T, Failure>
-    where
-        F: Fn(Attempt) -> Fut,
-        Fut: Future<Output = Result<Response<T>, Status>>,
-    {
+    pub async fn send<T: Default + Send + 'static>(
+        &self,
+        call: impl Into<Call<T>>,
+    ) -> Result<T, Failure> {
         if !self.until_done {
-            return self.order.send(client, attempt).await;
+            return self.order.send(call).await;
         }
-        let client = self.order.sent_to(client);
         let on_error = |error: &Error| self.report_retry(error);
-        let answered = client.call_until_answered(self.order.idempotence(), attempt, on_error);
+        let answered = self.order.prepare(call.into()).until_answered(on_error);
         tokio::select! {
             answer = answered => answer.map_err(|error| self.order.failure(error)),
             () = interrupted() => Err(self.cancelled()),
@@ -184,8 +178,7 @@ impl Stop {
 
     /// Whether no attempt can have been carried out.
     fn is_certainly_undone(&self) -> bool {
-        let is_repeated = self.order.idempotence() == Idempotence::Repeated;
-        !is_repeated && !self.attempts.borrow().may_be_done
+        !self.order.is_repeated() && !self.attempts.borrow().may_be_done
     }
 }
 
@@ -225,12 +218,7 @@ pub async fn remove<T>(
 
 /// The present state of a node, as the answer of a command whose own answer was lost.
 async fn present_state(client: &Client) -> Result<v1::Committed, Failure> {
-    let status: v1::StatusResponse = client
-        .call(Idempotence::Repeatable, |channel| async move {
-            let request = v1::StatusRequest::default();
-            ClusterServiceClient::new(channel).status(request).await
-        })
-        .await?;
+    let status = client.status(v1::StatusRequest::default()).await?;
     Ok(v1::Committed {
         consistency_token: status.consistency_token,
         enforcement: Some(v1::Enforcement {

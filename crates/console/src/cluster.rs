@@ -2,17 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_client::{
-    Attempt, Client, Idempotence, RetryPolicy,
-    v1::{
-        self, activity_service_client::ActivityServiceClient,
-        agent_service_client::AgentServiceClient, finding_service_client::FindingServiceClient,
-        history_service_client::HistoryServiceClient,
-        instance_service_client::InstanceServiceClient,
-        principal_service_client::PrincipalServiceClient,
-    },
-};
-use tonic::{Response, Status};
+use chancery_client::{Client, RetryPolicy, v1};
 
 use crate::problem::Problem;
 
@@ -38,20 +28,8 @@ impl Cluster {
         }
     }
 
-    async fn read<Q, A, F, Fut>(&self, request: Q, method: F) -> Result<A, Problem>
-    where
-        Q: Clone,
-        F: Fn(Attempt, Q) -> Fut,
-        Fut: Future<Output = Result<Response<A>, Status>>,
-    {
-        let asked = |attempt| method(attempt, request.clone());
-        Ok(self.reads.call(Idempotence::Repeatable, asked).await?)
-    }
-
     pub(crate) async fn who_am_i(&self) -> Result<v1::WhoAmIResponse, Problem> {
-        let ask =
-            |at, request| async move { PrincipalServiceClient::new(at).who_am_i(request).await };
-        self.read(v1::WhoAmIRequest {}, ask).await
+        Ok(self.reads.who_am_i(v1::WhoAmIRequest {}).await?)
     }
 
     pub(crate) async fn findings(&self, closed: bool) -> Result<Vec<v1::Finding>, Problem> {
@@ -59,16 +37,14 @@ impl Cluster {
             closed,
             ..v1::ListFindingsRequest::default()
         };
-        let ask = |at, request| async move { FindingServiceClient::new(at).list(request).await };
-        Ok(self.read(request, ask).await?.findings)
+        Ok(self.reads.list_findings(request).await?.findings)
     }
 
     pub(crate) async fn activity(
         &self,
         request: v1::ListActivityRequest,
     ) -> Result<v1::ListActivityResponse, Problem> {
-        let ask = |at, request| async move { ActivityServiceClient::new(at).list(request).await };
-        self.read(request, ask).await
+        Ok(self.reads.list_activity(request).await?)
     }
 
     /// What one agent did, with all that it used.
@@ -85,8 +61,7 @@ impl Cluster {
         &self,
         request: v1::ListRequest,
     ) -> Result<v1::ListResponse, Problem> {
-        let ask = |at, request| async move { AgentServiceClient::new(at).list(request).await };
-        self.read(request, ask).await
+        Ok(self.reads.list_agents(request).await?)
     }
 
     pub(crate) async fn agent(&self, id: &str) -> Result<v1::Agent, Problem> {
@@ -94,8 +69,8 @@ impl Cluster {
             id: id.to_owned(),
             ..v1::GetRequest::default()
         };
-        let ask = |at, request| async move { AgentServiceClient::new(at).get(request).await };
-        Ok(self.read(request, ask).await?.agent.unwrap_or_default())
+        let found = self.reads.get_agent(request).await?;
+        Ok(found.agent.unwrap_or_default())
     }
 
     pub(crate) async fn instances(
@@ -107,8 +82,7 @@ impl Cluster {
             page_size: 20,
             ..v1::ListInstancesRequest::default()
         };
-        let ask = |at, request| async move { InstanceServiceClient::new(at).list(request).await };
-        self.read(request, ask).await
+        Ok(self.reads.list_instances(request).await?)
     }
 
     pub(crate) async fn owners(&self, after: &str) -> Result<v1::ListOwnersResponse, Problem> {
@@ -116,16 +90,13 @@ impl Cluster {
             page_token: after.to_owned(),
             ..v1::ListOwnersRequest::default()
         };
-        let ask =
-            |at, request| async move { PrincipalServiceClient::new(at).list_owners(request).await };
-        self.read(request, ask).await
+        Ok(self.reads.list_owners(request).await?)
     }
 
     pub(crate) async fn history(
         &self,
         request: v1::ListHistoryRequest,
     ) -> Result<Vec<v1::HistoryEntry>, Problem> {
-        let ask = |at, request| async move { HistoryServiceClient::new(at).list(request).await };
-        Ok(self.read(request, ask).await?.entries)
+        Ok(self.reads.list_history(request).await?.entries)
     }
 }

@@ -3,11 +3,10 @@
 
 use std::error::Error;
 
-use chancery_client::{Client, Idempotence, v1};
+use chancery_client::{Client, v1};
 use chancery_workload::{Access, Identities, serve};
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
-use v1::principal_service_client::PrincipalServiceClient;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -37,9 +36,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 async fn is_agent(client: &Client) -> Result<bool, chancery_client::Error> {
-    let who = client.call(Idempotence::Repeatable, |attempt| async move {
-        let mut principals = PrincipalServiceClient::new(attempt);
-        principals.who_am_i(v1::WhoAmIRequest::default()).await
-    });
-    Ok(who.await?.principal.starts_with("agent:"))
+    Ok(client
+        .who_am_i(v1::WhoAmIRequest::default())
+        .await?
+        .principal
+        .starts_with("agent:"))
 }

@@ -8,10 +8,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::{
-    Client, Error, Idempotence, Verifier, VerifierConfig,
-    v1::{self, principal_service_client::PrincipalServiceClient},
-};
+use chancery_client::{Client, Error, Verifier, VerifierConfig, v1};
 use tokio::sync::watch;
 
 /// How often the cluster is asked what the agent may do. That also keeps an instance from ending.
@@ -139,10 +136,5 @@ async fn keep_asking(client: Client, sender: watch::Sender<Option<Arc<Agent>>>) 
 
 /// Who the caller is to the cluster, and what it may mint.
 pub(crate) async fn who_am_i(client: &Client) -> Result<v1::WhoAmIResponse, Error> {
-    client
-        .call(Idempotence::Repeatable, |attempt| async move {
-            let mut principals = PrincipalServiceClient::new(attempt);
-            principals.who_am_i(v1::WhoAmIRequest::default()).await
-        })
-        .await
+    client.who_am_i(v1::WhoAmIRequest::default()).await
 }

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Client, Config, Idempotence, Identity, RetryPolicy, v1};
+use chancery_client::{Client, Config, Identity, RetryPolicy, v1};
 
 use crate::{
     Outcome,
@@ -280,13 +280,7 @@ async fn promote(chancery: &Chancery, node: &Node) -> Outcome<()> {
 }
 
 async fn status(operator: &Client) -> Result<v1::StatusResponse, chancery_client::Error> {
-    operator
-        .call(Idempotence::Repeatable, |channel| async move {
-            v1::cluster_service_client::ClusterServiceClient::new(channel)
-                .status(v1::StatusRequest::default())
-                .await
-        })
-        .await
+    operator.status(v1::StatusRequest::default()).await
 }
 
 /// A client with the identity of a profile and its own connections. It prefers the first endpoint.

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Client, Idempotence, meta, v1};
+use chancery_client::{Client, meta, v1};
 use serde_json::Value;
 
 use crate::{
@@ -76,16 +76,7 @@ async fn write(operator: &Client) -> Outcome<()> {
         name: "after-the-kill".to_owned(),
         description: String::new(),
     };
-    operator
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move {
-                v1::principal_service_client::PrincipalServiceClient::new(channel)
-                    .add_owner(request)
-                    .await
-            }
-        })
-        .await?;
+    operator.add_owner(request).await?;
     Ok(())
 }
 

@@ -2,10 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use chancery_client::{
-    Idempotence,
-    v1::{self, activity_service_client::ActivityServiceClient},
-};
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -108,12 +105,7 @@ pub async fn run(args: &ActivityArgs, output: Output) -> Result<(), Failure> {
     };
     let mut agents: Vec<AgentView> = Vec::new();
     let (nodes, known_since) = loop {
-        let page: v1::ListActivityResponse = client
-            .call(Idempotence::Repeatable, |channel| {
-                let request = request.clone();
-                async move { ActivityServiceClient::new(channel).list(request).await }
-            })
-            .await?;
+        let page = client.list_activity(request.clone()).await?;
         agents.extend(page.agents.into_iter().map(AgentView::of));
         if page.next_page_token.is_empty() {
             break (page.nodes, page.known_since);

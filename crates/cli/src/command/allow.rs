@@ -1,12 +1,6 @@
 //! `chancery allow`: lets an agent mint tokens, and registers it if it is new.
 
-use chancery_client::{
-    Client, reasons,
-    v1::{
-        self, agent_service_client::AgentServiceClient,
-        principal_service_client::PrincipalServiceClient,
-    },
-};
+use chancery_client::{Client, reasons, v1};
 use clap::Args;
 use serde::Serialize;
 
@@ -126,12 +120,7 @@ async fn register(
             ..v1::AgentSpec::default()
         }),
     };
-    let registered: v1::RegisterResponse = order
-        .send(client, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).register(request).await }
-        })
-        .await?;
+    let registered = order.send(client.register(request)).await?;
     registered.agent.ok_or_else(|| Failure::unexpected("agent"))
 }
 
@@ -162,12 +151,7 @@ async fn extend(
         keep_held: false,
         changed_at: former.changed_at,
     };
-    let updated: v1::UpdateResponse = order
-        .send(client, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).update(request).await }
-        })
-        .await?;
+    let updated = order.send(client.update_agent(request)).await?;
     updated.agent.ok_or_else(|| Failure::unexpected("agent"))
 }
 
@@ -252,16 +236,7 @@ async fn add_owner(args: &AllowArgs, client: &Client, name: &str) -> Result<bool
         name: name.to_owned(),
         description: String::new(),
     };
-    let added: Result<v1::AddOwnerResponse, Failure> = order
-        .send(client, |channel| {
-            let request = request.clone();
-            async move {
-                PrincipalServiceClient::new(channel)
-                    .add_owner(request)
-                    .await
-            }
-        })
-        .await;
+    let added = order.send(client.add_owner(request)).await;
     match added {
         Err(failure) if failure.reason != OWNER_EXISTS => Err(failure),
         added => Ok(added.is_ok()),

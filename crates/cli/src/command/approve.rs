@@ -1,9 +1,6 @@
 //! `chancery approve`: commands that wait for a second operator.
 
-use chancery_client::{
-    Idempotence,
-    v1::{self, approval_service_client::ApprovalServiceClient},
-};
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -68,19 +65,11 @@ pub async fn run(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let (committed, done) = if args.decline {
         let request = v1::DeclineRequest { meta, number };
-        let decline = |channel| {
-            let request = request.clone();
-            async move { ApprovalServiceClient::new(channel).decline(request).await }
-        };
-        let declined: v1::DeclineResponse = order.send(&client, decline).await?;
+        let declined = order.send(client.decline(request)).await?;
         (declined.committed, "declined")
     } else {
         let request = v1::ApproveRequest { meta, number };
-        let approve = |channel| {
-            let request = request.clone();
-            async move { ApprovalServiceClient::new(channel).approve(request).await }
-        };
-        let approved: v1::ApproveResponse = order.send(&client, approve).await?;
+        let approved = order.send(client.approve(request)).await?;
         (approved.committed, "approved")
     };
     let committed = order.committed(committed).await?;
@@ -89,11 +78,8 @@ pub async fn run(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
 
 async fn list(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let listed: v1::ListPendingResponse = client
-        .call(Idempotence::Repeatable, |channel| async move {
-            let request = v1::ListPendingRequest::default();
-            ApprovalServiceClient::new(channel).list(request).await
-        })
+    let listed = client
+        .list_pending(v1::ListPendingRequest::default())
         .await?;
     let views: Vec<_> = listed.commands.into_iter().map(PendingView::of).collect();
     output.list(&views, &COLUMNS)?;

@@ -1,9 +1,6 @@
 //! `chancery audience`: how tokens for an audience are made.
 
-use chancery_client::{
-    Idempotence,
-    v1::{self, audience_service_client::AudienceServiceClient},
-};
+use chancery_client::v1;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
@@ -133,11 +130,8 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
             ..v1::AudienceSettings::default()
         });
     }
-    let put: v1::PutAudienceResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { AudienceServiceClient::new(channel).put(request).await }
-        })
+    let put = order
+        .send(args.cluster.client()?.put_audience(request))
         .await?;
     let committed = order.committed(put.committed).await?;
     committed.print(&args.audience, output)
@@ -147,14 +141,7 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let request = v1::ListAudiencesRequest {
         min_revision: args.read.min_revision(),
     };
-    let listed: v1::ListAudiencesResponse = args
-        .cluster
-        .client()?
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { AudienceServiceClient::new(channel).list(request).await }
-        })
-        .await?;
+    let listed = args.cluster.client()?.list_audiences(request).await?;
     let view = |settings: v1::AudienceSettings| AudienceView {
         audience: settings.audience,
         algorithm: settings.algorithm,
@@ -170,11 +157,8 @@ async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         audience: args.audience.clone(),
     };
-    let removed: v1::RemoveAudienceResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { AudienceServiceClient::new(channel).remove(request).await }
-        })
+    let removed = order
+        .send(args.cluster.client()?.remove_audience(request))
         .await?;
     let committed = order.committed(removed.committed).await?;
     committed.print(&args.audience, output)

@@ -1,9 +1,6 @@
 //! `chancery epoch`: signing keys and their epochs.
 
-use chancery_client::{
-    Idempotence,
-    v1::{self, issuer::State, key_service_client::KeyServiceClient, revoke_key_request::Keys},
-};
+use chancery_client::v1::{self, issuer::State, revoke_key_request::Keys};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -153,14 +150,7 @@ async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
     let request = v1::ListKeysRequest {
         min_revision: args.read.min_revision(),
     };
-    let keys: v1::ListKeysResponse = args
-        .cluster
-        .client()?
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { KeyServiceClient::new(channel).list(request).await }
-        })
-        .await?;
+    let keys = args.cluster.client()?.list_keys(request).await?;
     let newest = keys.epoch;
     let view = |issuer: v1::Issuer| IssuerView {
         newest_epoch: issuer.epoch == newest,
@@ -193,11 +183,8 @@ async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         emergency: args.emergency,
     };
-    let rotated: v1::RotateResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { KeyServiceClient::new(channel).rotate(request).await }
-        })
+    let rotated = order
+        .send(args.cluster.client()?.rotate_keys(request))
         .await?;
     let view = RotateView {
         epoch: rotated.epoch,
@@ -223,11 +210,8 @@ async fn revoke(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         keys: args.keys.keys(),
     };
-    let revoked: v1::RevokeKeyResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { KeyServiceClient::new(channel).revoke(request).await }
-        })
+    let revoked = order
+        .send(args.cluster.client()?.revoke_keys(request.clone()))
         .await?;
     let view = RevokeView {
         issuers: revoked.issuers,

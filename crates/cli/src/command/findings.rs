@@ -5,10 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use chancery_client::{
-    Client, Idempotence,
-    v1::{self, finding_service_client::FindingServiceClient},
-};
+use chancery_client::{Client, v1};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -168,12 +165,7 @@ async fn list(args: &FindingsArgs, client: &Client) -> Result<Vec<v1::Finding>, 
         min_revision: args.read.min_revision(),
         closed: args.all,
     };
-    let listed: v1::ListFindingsResponse = client
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { FindingServiceClient::new(channel).list(request).await }
-        })
-        .await?;
+    let listed = client.list_findings(request).await?;
     Ok(listed.findings)
 }
 
@@ -225,11 +217,8 @@ async fn close_finding(args: &CloseArgs, output: Output) -> Result<(), Failure> 
         number: args.number,
         safe: args.safe,
     };
-    let closed: v1::CloseFindingResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { FindingServiceClient::new(channel).close(request).await }
-        })
+    let closed = order
+        .send(args.cluster.client()?.close_finding(request))
         .await?;
     let committed = order.committed(closed.committed).await?;
     committed.print(&format!("finding {}", args.number), output)
@@ -244,12 +233,7 @@ pub async fn slow(args: &SlowArgs, output: Output) -> Result<(), Failure> {
         tokens: args.to.unwrap_or(0),
         lasts: args.lasts.0.try_into().ok(),
     };
-    let slowed: v1::SlowAgentResponse = order
-        .send(&client, |channel| {
-            let request = request.clone();
-            async move { FindingServiceClient::new(channel).slow(request).await }
-        })
-        .await?;
+    let slowed = order.send(client.slow_agent(request.clone())).await?;
     let view = SlowView {
         agent: request.agent,
         tokens: slowed.tokens,

@@ -1,9 +1,6 @@
 //! `chancery grant-set`: grants that many agents share.
 
-use chancery_client::{
-    Client, Idempotence, reasons,
-    v1::{self, grant_set_service_client::GrantSetServiceClient},
-};
+use chancery_client::{Client, reasons, v1};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -171,11 +168,8 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         grants: args.grants.iter().map(|grant| grant.0.clone()).collect(),
         keep_held: args.keep_tokens,
     };
-    let put: v1::PutGrantSetResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { GrantSetServiceClient::new(channel).put(request).await }
-        })
+    let put = order
+        .send(args.cluster.client()?.put_grant_set(request))
         .await?;
     let view = PutView {
         grant_set: put.grant_set.map(GrantSetView::from),
@@ -192,11 +186,8 @@ async fn share(args: &ShareArgs, output: Output) -> Result<(), Failure> {
         name: args.name.clone(),
         owners: args.owners.clone(),
     };
-    let shared: v1::ShareGrantSetResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { GrantSetServiceClient::new(channel).share(request).await }
-        })
+    let shared = order
+        .send(args.cluster.client()?.share_grant_set(request))
         .await?;
     let committed = order.committed(shared.committed).await?;
     committed.print(&format!("grant set {}", args.name), output)
@@ -217,12 +208,7 @@ async fn grant_set(
         name: name.to_owned(),
         min_revision,
     };
-    let answer: v1::GetGrantSetResponse = client
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { GrantSetServiceClient::new(channel).get(request).await }
-        })
-        .await?;
+    let answer = client.get_grant_set(request).await?;
     answer
         .grant_set
         .ok_or_else(|| Failure::unexpected("grant set"))
@@ -249,13 +235,7 @@ async fn page(
     client: &Client,
     request: &v1::ListGrantSetsRequest,
 ) -> Result<v1::ListGrantSetsResponse, Failure> {
-    let page = client
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { GrantSetServiceClient::new(channel).list(request).await }
-        })
-        .await?;
-    Ok(page)
+    Ok(client.list_grant_sets(request.clone()).await?)
 }
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
@@ -266,12 +246,7 @@ async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
             meta: order.meta(),
             name: args.name.clone(),
         };
-        let removed: v1::RemoveGrantSetResponse = order
-            .send(&client, |channel| {
-                let request = request.clone();
-                async move { GrantSetServiceClient::new(channel).remove(request).await }
-            })
-            .await?;
+        let removed = order.send(client.remove_grant_set(request)).await?;
         Ok::<_, Failure>((removed.committed, ()))
     };
     let is_gone = async || match grant_set(&client, &args.name, String::new()).await {

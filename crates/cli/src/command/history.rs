@@ -2,10 +2,7 @@
 
 use std::time::SystemTime;
 
-use chancery_client::{
-    Idempotence,
-    v1::{self, history_service_client::HistoryServiceClient},
-};
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -139,12 +136,7 @@ pub async fn run(args: &HistoryArgs, output: Output) -> Result<(), Failure> {
     let mut views: Vec<EntryView> = Vec::new();
     let mut cut = false;
     loop {
-        let page: v1::ListHistoryResponse = client
-            .call(Idempotence::Repeatable, |channel| {
-                let request = request.clone();
-                async move { HistoryServiceClient::new(channel).list(request).await }
-            })
-            .await?;
+        let page = client.list_history(request.clone()).await?;
         views.extend(page.entries.into_iter().map(EntryView::of));
         let enough = args.limit != 0 && views.len() >= args.limit;
         if page.next_page_token.is_empty() || enough {

@@ -2,10 +2,7 @@
 
 use std::time::SystemTime;
 
-use chancery_client::v1::{
-    self, principal::Kind, principal_service_client::PrincipalServiceClient,
-    remove_principal_request::Principal as Removed,
-};
+use chancery_client::v1::{self, principal::Kind, remove_principal_request::Principal as Removed};
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
@@ -194,15 +191,8 @@ async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
             .map_or(0, |expires| expires.seconds(SystemTime::now())),
         owners: args.owners.clone(),
     };
-    let added: v1::AddOperatorResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move {
-                PrincipalServiceClient::new(channel)
-                    .add_operator(request)
-                    .await
-            }
-        })
+    let added = order
+        .send(args.cluster.client()?.add_operator(request))
         .await?;
     order
         .committed(added.committed)
@@ -231,15 +221,8 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         leave_no_responder: args.leave_no_responder,
         owners: limit,
     };
-    let updated: v1::UpdateOperatorResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move {
-                PrincipalServiceClient::new(channel)
-                    .update_operator(request)
-                    .await
-            }
-        })
+    let updated = order
+        .send(args.cluster.client()?.update_operator(request))
         .await?;
     order
         .committed(updated.committed)

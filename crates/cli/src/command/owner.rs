@@ -1,11 +1,8 @@
 //! `chancery owner`: the owners, who are accountable for agents.
 
 use chancery_client::{
-    Client, Idempotence,
-    v1::{
-        self, agent_service_client::AgentServiceClient,
-        principal_service_client::PrincipalServiceClient, subject::Subject,
-    },
+    Client,
+    v1::{self, subject::Subject},
 };
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -114,15 +111,8 @@ async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
         name: args.name.clone(),
         description: args.description.clone(),
     };
-    let added: v1::AddOwnerResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move {
-                PrincipalServiceClient::new(channel)
-                    .add_owner(request)
-                    .await
-            }
-        })
+    let added = order
+        .send(args.cluster.client()?.add_owner(request))
         .await?;
     order
         .committed(added.committed)
@@ -151,16 +141,7 @@ async fn owners(client: &Client, min_revision: String) -> Result<Vec<v1::Owner>,
         ..Default::default()
     };
     loop {
-        let page: v1::ListOwnersResponse = client
-            .call(Idempotence::Repeatable, |channel| {
-                let request = request.clone();
-                async move {
-                    PrincipalServiceClient::new(channel)
-                        .list_owners(request)
-                        .await
-                }
-            })
-            .await?;
+        let page = client.list_owners(request.clone()).await?;
         owners.extend(page.owners);
         if page.next_page_token.is_empty() {
             return Ok(owners);
@@ -219,12 +200,7 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
             keep_held: true,
             changed_at: agent.changed_at,
         };
-        let _: v1::UpdateResponse = order
-            .send(&client, |channel| {
-                let request = request.clone();
-                async move { AgentServiceClient::new(channel).update(request).await }
-            })
-            .await?;
+        order.send(client.update_agent(request)).await?;
     }
     output.list(&passed, &PASSED_COLUMNS)?;
     output.note(&format!(

@@ -1,11 +1,8 @@
 //! The parts that `chancery operator` and `chancery service` have in common.
 
 use chancery_client::{
-    Client, Idempotence,
-    v1::{
-        self, principal::Kind, principal_service_client::PrincipalServiceClient,
-        remove_principal_request::Principal as Removed,
-    },
+    Client,
+    v1::{self, principal::Kind, remove_principal_request::Principal as Removed},
 };
 use clap::Args;
 
@@ -50,12 +47,7 @@ async fn all(client: &Client, min_revision: String) -> Result<Vec<v1::Principal>
         ..Default::default()
     };
     loop {
-        let page: v1::ListPrincipalsResponse = client
-            .call(Idempotence::Repeatable, |channel| {
-                let request = request.clone();
-                async move { PrincipalServiceClient::new(channel).list(request).await }
-            })
-            .await?;
+        let page = client.list_principals(request.clone()).await?;
         all.extend(page.principals);
         if page.next_page_token.is_empty() {
             return Ok(all);
@@ -79,12 +71,7 @@ pub async fn remove(
             principal: Some(removed.clone()),
             leave_no_responder,
         };
-        let answer: v1::RemovePrincipalResponse = order
-            .send(&client, |channel| {
-                let request = request.clone();
-                async move { PrincipalServiceClient::new(channel).remove(request).await }
-            })
-            .await?;
+        let answer = order.send(client.remove_principal(request)).await?;
         Ok::<_, Failure>((answer.committed, ()))
     };
     let is_removed = |principal: &v1::Principal| match (&principal.kind, &removed) {

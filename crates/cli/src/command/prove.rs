@@ -3,10 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use chancery_admission::write_new_public;
-use chancery_client::{
-    Client, Idempotence,
-    v1::{self, proof_service_client::ProofServiceClient},
-};
+use chancery_client::{Client, v1};
 use chancery_credential::TokenId;
 use chancery_transparency::{Head, Mint, MintProof, TlogProof};
 use clap::{Args, Subcommand};
@@ -171,14 +168,12 @@ async fn find(
             failed = Some(Failure { message, ..away });
             continue;
         }
-        let answer = client.call(Idempotence::Repeatable, |channel| {
-            let token_id = token.to_string();
-            async move {
-                let request = v1::ProveMintRequest { token_id };
-                ProofServiceClient::new(channel).prove_mint(request).await
-            }
-        });
-        match answer.await.map_err(Failure::from) {
+        let token_id = token.to_string();
+        match client
+            .prove_mint(v1::ProveMintRequest { token_id })
+            .await
+            .map_err(Failure::from)
+        {
             Ok(found) => return Ok(found),
             Err(failure) if failure.reason == UNKNOWN => {
                 unknown = Some(Failure {

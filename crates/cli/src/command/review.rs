@@ -2,13 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use chancery_client::{
-    Client, Idempotence,
-    v1::{
-        self, activity_service_client::ActivityServiceClient,
-        agent_service_client::AgentServiceClient,
-    },
-};
+use chancery_client::{Client, v1};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
@@ -126,12 +120,7 @@ pub async fn of_owner(client: &Client, owner: &str) -> Result<Vec<v1::Agent>, Fa
         ..v1::ListRequest::default()
     };
     loop {
-        let page: v1::ListResponse = client
-            .call(Idempotence::Repeatable, |channel| {
-                let request = request.clone();
-                async move { AgentServiceClient::new(channel).list(request).await }
-            })
-            .await?;
+        let page = client.list_agents(request.clone()).await?;
         agents.extend(page.agents);
         if page.next_page_token.is_empty() {
             return Ok(agents);
@@ -151,12 +140,7 @@ async fn review(
         agent: spec.id.clone(),
         ..v1::ListActivityRequest::default()
     };
-    let answer: v1::ListActivityResponse = client
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { ActivityServiceClient::new(channel).list(request).await }
-        })
-        .await?;
+    let answer = client.list_activity(request).await?;
     let known_since = answer.known_since;
     let Some(activity) = answer.agents.into_iter().next() else {
         return Ok((None, known_since));
@@ -218,12 +202,7 @@ async fn narrow(
         keep_held: true,
         changed_at: view.registered.changed_at,
     };
-    let _: v1::UpdateResponse = order
-        .send(client, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).update(request).await }
-        })
-        .await?;
+    order.send(client.update_agent(request)).await?;
     view.narrowed = true;
     Ok(())
 }

@@ -6,10 +6,7 @@ use std::{
 };
 
 use chancery_admission::{FORMER_FILE, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, replace_public};
-use chancery_client::{
-    Error, Idempotence,
-    v1::{self, cluster_service_client::ClusterServiceClient},
-};
+use chancery_client::{Error, v1};
 use chancery_keystore::Keeping;
 use clap::{Args, Subcommand};
 
@@ -92,12 +89,7 @@ fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
 async fn check_nodes(args: &RetireArgs) -> Result<(), Failure> {
     let present = args.ca.join(ROOT_CERTIFICATE_FILE);
     for (node, client) in args.cluster.trusting(present).client_per_node(TIMEOUT)? {
-        let answer: Result<v1::StatusResponse, _> = client
-            .call(Idempotence::Repeatable, |channel| async move {
-                let request = v1::StatusRequest::default();
-                ClusterServiceClient::new(channel).status(request).await
-            })
-            .await;
+        let answer = client.status(v1::StatusRequest::default()).await;
         if let Err(error @ (Error::Unavailable { .. } | Error::Unknown { .. })) = answer {
             return Err(Failure::refused(format_args!(
                 "`{node}` shows no certificate of the present root, so the former one is still needed \

@@ -1,9 +1,6 @@
 //! `chancery service`: the services that verify tokens, and their audiences.
 
-use chancery_client::v1::{
-    self, principal::Kind, principal_service_client::PrincipalServiceClient,
-    remove_principal_request::Principal as Removed,
-};
+use chancery_client::v1::{self, principal::Kind, remove_principal_request::Principal as Removed};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -106,15 +103,8 @@ async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
         audiences: args.audiences.clone(),
         public_keys: args.keys.read()?,
     };
-    let added: v1::AddServiceResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move {
-                PrincipalServiceClient::new(channel)
-                    .add_service(request)
-                    .await
-            }
-        })
+    let added = order
+        .send(args.cluster.client()?.add_service(request))
         .await?;
     order
         .committed(added.committed)
@@ -142,15 +132,8 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         added_public_keys: args.keys.added()?,
         removed_key_thumbprints: args.keys.removed(),
     };
-    let updated: v1::UpdateServiceResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move {
-                PrincipalServiceClient::new(channel)
-                    .update_service(request)
-                    .await
-            }
-        })
+    let updated = order
+        .send(args.cluster.client()?.update_service(request))
         .await?;
     order
         .committed(updated.committed)

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_client::{
-    Client, Idempotence, reasons,
-    v1::{self, settings_service_client::SettingsServiceClient},
-};
+use chancery_client::{Client, reasons, v1};
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 use serde_json::Value;
@@ -344,12 +341,7 @@ async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
 
 async fn current(client: &Client, min_revision: String) -> Result<SettingsView, Failure> {
     let request = v1::GetSettingsRequest { min_revision };
-    let found: v1::GetSettingsResponse = client
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { SettingsServiceClient::new(channel).get(request).await }
-        })
-        .await?;
+    let found = client.get_settings(request).await?;
     SettingsView::of(found.settings, found.spans, None)
 }
 
@@ -359,14 +351,7 @@ async fn explain(args: &ExplainArgs, output: Output) -> Result<(), Failure> {
         change: Some(args.change.change()?),
     };
     let changes = request.change != Some(v1::SettingsChange::default());
-    let explained: v1::ExplainSettingsResponse = args
-        .cluster
-        .client()?
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { SettingsServiceClient::new(channel).explain(request).await }
-        })
-        .await?;
+    let explained = args.cluster.client()?.explain_settings(request).await?;
     let rules: Vec<_> = explained.rules.into_iter().map(RuleView::from).collect();
     output.list(&rules, &RULE_COLUMNS)?;
     let broken: Vec<_> = rules
@@ -457,11 +442,8 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         change: Some(change),
     };
-    let changed: v1::SetSettingsResponse = order
-        .send(&client, |channel| {
-            let request = request.clone();
-            async move { SettingsServiceClient::new(channel).set(request).await }
-        })
+    let changed = order
+        .send(client.set_settings(request))
         .await
         .map_err(with_options)?;
     let committed = order.committed(changed.committed).await?;

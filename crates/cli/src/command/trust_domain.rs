@@ -2,10 +2,7 @@
 
 use std::path::PathBuf;
 
-use chancery_client::{
-    Idempotence,
-    v1::{self, trust_domain_service_client::TrustDomainServiceClient},
-};
+use chancery_client::v1;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -161,11 +158,8 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         }),
         bundle: read(&args.bundle)?.unwrap_or_default(),
     };
-    let put: v1::PutTrustDomainResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { TrustDomainServiceClient::new(channel).put(request).await }
-        })
+    let put = order
+        .send(args.cluster.client()?.put_trust_domain(request))
         .await?;
     let committed = order.committed(put.committed).await?;
     committed.print(&format!("trust domain {}", args.name), output)?;
@@ -180,13 +174,7 @@ async fn views(read: &ReadArgs, cluster: &ClusterArgs) -> Result<Vec<TrustDomain
     let request = v1::ListTrustDomainsRequest {
         min_revision: read.min_revision(),
     };
-    let listed: v1::ListTrustDomainsResponse = cluster
-        .client()?
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { TrustDomainServiceClient::new(channel).list(request).await }
-        })
-        .await?;
+    let listed = cluster.client()?.list_trust_domains(request).await?;
     let asking = asking(&cluster.client_per_node(TIMEOUT)?).await;
     let mut views: Vec<_> = listed.trust_domains.into_iter().map(view).collect();
     for view in &mut views {
@@ -230,11 +218,8 @@ async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         name: args.name.clone(),
     };
-    let removed: v1::RemoveTrustDomainResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { TrustDomainServiceClient::new(channel).remove(request).await }
-        })
+    let removed = order
+        .send(args.cluster.client()?.remove_trust_domain(request))
         .await?;
     let committed = order.committed(removed.committed).await?;
     committed.print(&format!("trust domain {}", args.name), output)

@@ -1,6 +1,6 @@
 //! `chancery cluster upgrade`.
 
-use chancery_client::v1::{self, cluster_service_client::ClusterServiceClient};
+use chancery_client::v1;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -60,11 +60,8 @@ async fn upgrade(args: &UpgradeArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         version: args.version.unwrap_or(0),
     };
-    let upgraded: v1::UpgradeResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { ClusterServiceClient::new(channel).upgrade(request).await }
-        })
+    let upgraded = order
+        .send(args.cluster.client()?.upgrade_cluster(request))
         .await?;
     output.record(
         &UpgradeView {

@@ -3,13 +3,8 @@
 use std::collections::BTreeSet;
 
 use chancery_client::{
-    Client, Idempotence, reasons,
-    v1::{
-        self, agent_service_client::AgentServiceClient,
-        instance_service_client::InstanceServiceClient,
-        platform_service_client::PlatformServiceClient,
-        revocation_service_client::RevocationServiceClient, subject::Subject,
-    },
+    Client, reasons,
+    v1::{self, subject::Subject},
 };
 use chancery_credential::SpiffeId;
 use clap::Args;
@@ -97,11 +92,8 @@ async fn subject_to_stop(
     let mut subject = args.subject.subject()?;
     if let Some(Subject::Agent(name)) = &mut subject.subject {
         *name = if args.subject.is_person() {
-            let platforms: v1::ListPlatformsResponse = order
-                .send(client, |channel| async move {
-                    let request = v1::ListPlatformsRequest::default();
-                    PlatformServiceClient::new(channel).list(request).await
-                })
+            let platforms = order
+                .send(client.list_platforms(v1::ListPlatformsRequest::default()))
                 .await?;
             person_id(&platforms, name)?
         } else {
@@ -162,12 +154,7 @@ pub async fn suspend_subject(
         meta: order.meta(),
         subject: Some(subject),
     };
-    let answer: v1::SuspendResponse = order
-        .send(client, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).suspend(request).await }
-        })
-        .await?;
+    let answer = order.send(client.suspend(request)).await?;
     let committed = order.committed(answer.committed).await?;
     let is_person = name.starts_with("person ");
     let is_instance = name.starts_with("instance ");
@@ -210,11 +197,8 @@ pub async fn resume(args: &VerbArgs, output: Output) -> Result<(), Failure> {
     let mut subject = args.subject.subject()?;
     if let Some(Subject::Agent(name)) = &mut subject.subject {
         *name = if args.subject.is_person() {
-            let platforms: v1::ListPlatformsResponse = client
-                .call(Idempotence::Repeatable, |channel| async move {
-                    let request = v1::ListPlatformsRequest::default();
-                    PlatformServiceClient::new(channel).list(request).await
-                })
+            let platforms = client
+                .list_platforms(v1::ListPlatformsRequest::default())
                 .await?;
             person_id(&platforms, name)?
         } else {
@@ -229,12 +213,7 @@ pub async fn resume(args: &VerbArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         subject: Some(subject),
     };
-    let answer: v1::ResumeResponse = order
-        .send(&client, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).resume(request).await }
-        })
-        .await?;
+    let answer = order.send(client.resume(request)).await?;
     let committed = order.committed(answer.committed).await?;
     let elsewhere = match &agent {
         Some(agent) => Elsewhere::now(&args.cluster, agent).await,
@@ -274,15 +253,8 @@ pub async fn revoke_tokens(args: &VerbArgs, output: Output) -> Result<(), Failur
         meta: order.meta(),
         subject: Some(subject_to_stop(args, &client, &order).await?),
     };
-    let answer: v1::RevokeHeldResponse = order
-        .send(&client, |channel| {
-            let request = request.clone();
-            async move {
-                RevocationServiceClient::new(channel)
-                    .revoke_held(request)
-                    .await
-            }
-        })
+    let answer = order
+        .send(client.revoke_held(request))
         .await
         .map_err(or_suspend)?;
     let committed = order.committed(answer.committed).await?;
@@ -316,13 +288,8 @@ async fn note_instances(client: &Client, agent: &str, output: Output) {
         page_size: 1,
         ..v1::ListInstancesRequest::default()
     };
-    let listed = client
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { InstanceServiceClient::new(channel).list(request).await }
-        })
-        .await;
-    if listed.is_ok_and(|listed: v1::ListInstancesResponse| !listed.instances.is_empty()) {
+    let listed = client.list_instances(request).await;
+    if listed.is_ok_and(|listed| !listed.instances.is_empty()) {
         output.note(
             "\nits instances can mint again, too: `chancery agent instances` shows them. If the key of \
              one was copied, `chancery suspend instance NUMBER`.",

@@ -2,13 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_client::{
-    Idempotence,
-    v1::{
-        self, revocation_service_client::RevocationServiceClient, view_change::Change,
-        watch_response::Event,
-    },
-};
+use chancery_client::v1::{self, view_change::Change, watch_response::Event};
 use chancery_credential::{ConsistencyToken, TokenId};
 use clap::Args;
 use serde::Serialize;
@@ -73,13 +67,7 @@ pub async fn run(args: &WatchArgs, output: Output) -> Result<(), Failure> {
             since: state.since.clone(),
             ping: None,
         };
-        let mut feed: Streaming<v1::WatchResponse> = client
-            .call(Idempotence::Repeatable, |channel| {
-                // This command verifies no tokens, so it needs no pings to prove freshness.
-                let begin = futures::stream::iter([request.clone()]);
-                async move { RevocationServiceClient::new(channel).watch(begin).await }
-            })
-            .await?;
+        let mut feed = client.watch_revocations(request).await?;
         let why = state.follow(&mut feed).await?;
         output.note(&format!("(the feed ended: {why}; it is opened again)"));
         tokio::time::sleep(PAUSE).await;

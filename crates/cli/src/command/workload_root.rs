@@ -9,10 +9,7 @@ use chancery_admission::{
     ISSUING_CA_DAYS, IssuingCa, WORKLOAD_ROOT_CERTIFICATE_FILE, WORKLOAD_ROOT_KEY_FILE,
     WorkloadRoot,
 };
-use chancery_client::{
-    Client, Idempotence, SystemClock,
-    v1::{self, certificate_service_client::CertificateServiceClient},
-};
+use chancery_client::{Client, SystemClock, v1};
 use chancery_credential::{NodeNumber, PeerPublicKey, TrustDomain};
 use clap::{Args, Subcommand};
 
@@ -147,16 +144,7 @@ pub async fn certify_nodes(
             })
             .collect(),
     };
-    let done: v1::CertifyResponse = order
-        .send(client, |channel| {
-            let request = request.clone();
-            async move {
-                CertificateServiceClient::new(channel)
-                    .certify(request)
-                    .await
-            }
-        })
-        .await?;
+    let done = order.send(client.publish_authorities(request)).await?;
     Ok((certification.certificates.len(), done.committed))
 }
 
@@ -178,17 +166,7 @@ async fn offered(client: &Client) -> Result<v1::AuthoritiesResponse, Failure> {
 
 async fn authorities(client: &Client) -> Result<v1::AuthoritiesResponse, Failure> {
     let request = v1::AuthoritiesRequest::default();
-    let authorities = client
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move {
-                CertificateServiceClient::new(channel)
-                    .authorities(request)
-                    .await
-            }
-        })
-        .await?;
-    Ok(authorities)
+    Ok(client.authorities(request).await?)
 }
 
 fn issuing_ca(authority: v1::IssuingAuthority) -> Result<IssuingCa, Failure> {

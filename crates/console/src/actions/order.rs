@@ -3,11 +3,8 @@
 use std::{ops::ControlFlow, time::Duration};
 
 use chancery_client::{
-    Client, Error, Idempotence, meta,
-    v1::{
-        self, agent_service_client::AgentServiceClient,
-        finding_service_client::FindingServiceClient, subject::Subject,
-    },
+    Client, Error, meta,
+    v1::{self, subject::Subject},
 };
 
 use crate::{
@@ -141,11 +138,7 @@ impl Order {
                     tokens: 0,
                     lasts: Duration::from_secs(*seconds).try_into().ok(),
                 };
-                let slow = |at| {
-                    let request = request.clone();
-                    async { FindingServiceClient::new(at).slow(request).await }
-                };
-                let slowed = client.call_until_answered(Idempotence::Repeatable, slow, waits);
+                let slowed = client.slow_agent(request).until_answered(waits);
                 Ok(format!(
                     "{} gets at most {} tokens within five minutes, at each node, for {}.",
                     short(agent),
@@ -158,11 +151,7 @@ impl Order {
                     meta,
                     subject: subject(agent),
                 };
-                let suspend = |at| {
-                    let request = request.clone();
-                    async { AgentServiceClient::new(at).suspend(request).await }
-                };
-                let suspended = client.call_until_answered(Idempotence::Repeatable, suspend, waits);
+                let suspended = client.suspend(request).until_answered(waits);
                 let is_enforced = is_enforced(client, suspended.await?.committed).await;
                 Ok(format!(
                     "{} is suspended. {}",
@@ -178,11 +167,7 @@ impl Order {
                     meta,
                     subject: subject(agent),
                 };
-                let resume = |at| {
-                    let request = request.clone();
-                    async { AgentServiceClient::new(at).resume(request).await }
-                };
-                let resumed = client.call_until_answered(Idempotence::Repeatable, resume, waits);
+                let resumed = client.resume(request).until_answered(waits);
                 Ok(match resumed.await?.may_mint_anew {
                     true => format!("{} can get tokens again.", short(agent)),
                     false => format!(
@@ -198,11 +183,7 @@ impl Order {
                     number: *finding,
                     safe: true,
                 };
-                let close = |at| {
-                    let request = request.clone();
-                    async { FindingServiceClient::new(at).close(request).await }
-                };
-                let closed = client.call_until_answered(Idempotence::Repeatable, close, waits);
+                let closed = client.close_finding(request).until_answered(waits);
                 closed.await?;
                 Ok(format!("Finding {finding} is closed as safe."))
             }

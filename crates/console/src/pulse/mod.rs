@@ -9,11 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Client, Idempotence, Metrics, RetryPolicy, v1};
+use chancery_client::{Client, Metrics, RetryPolicy, v1};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use v1::cluster_service_client::ClusterServiceClient;
 
 pub(crate) use self::state::{Level, Nodes};
 use crate::{cluster::Cluster, problem::Problem, text::now};
@@ -166,10 +165,7 @@ impl Pulse {
 }
 
 async fn ask(endpoint: &str, node: &Client) -> (Asked, Option<Counts>) {
-    let status = node.call(Idempotence::Repeatable, |attempt| async {
-        let request = v1::StatusRequest::default();
-        ClusterServiceClient::new(attempt).status(request).await
-    });
+    let status = node.status(v1::StatusRequest::default());
     let (status, metrics) = tokio::join!(status, node.metrics());
     let counts = metrics.ok().map(|text| {
         let metrics = Metrics::parse(&text);

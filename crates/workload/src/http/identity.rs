@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use axum::{extract::State, response::Response};
-use chancery_client::{
-    Client, Idempotence,
-    v1::{self, token_service_client::TokenServiceClient},
-};
+use chancery_client::{Client, v1};
 use http::StatusCode;
 use serde::Serialize;
 
@@ -44,11 +41,7 @@ pub(super) async fn identity(State(identities): State<Identities>) -> Response {
 
 /// A node names it to those who make proofs for it.
 async fn issuer_by(client: &Client) -> Option<String> {
-    let asked = client.call(Idempotence::Repeatable, |attempt| async move {
-        TokenServiceClient::new(attempt)
-            .nonce(v1::NonceRequest {})
-            .await
-    });
+    let asked = client.dpop_nonce(v1::NonceRequest {});
     let answer: v1::NonceResponse = tokio::time::timeout(WITHIN, asked).await.ok()?.ok()?;
     Some(answer.url)
 }

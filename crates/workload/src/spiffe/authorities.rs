@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use chancery_client::{Error, Idempotence, v1};
+use chancery_client::{Error, v1};
 use tonic::Status;
-use v1::certificate_service_client::CertificateServiceClient;
 use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
 use super::kept::Source;
@@ -64,11 +63,7 @@ impl Authorities {
 
 impl Source for Authorities {
     async fn fetch(agent: &Agent, _: Option<&Self>) -> Result<(Self, Duration), Error> {
-        let answer = agent.client.call(Idempotence::Repeatable, |attempt| async {
-            let request = v1::AuthoritiesRequest::default();
-            let mut certificates = CertificateServiceClient::new(attempt);
-            certificates.authorities(request).await
-        });
+        let answer = agent.client.authorities(v1::AuthoritiesRequest::default());
         let value = Self::of(trust_domain_id(&agent.who), answer.await?);
         Ok((value, AGAIN_AFTER))
     }

@@ -6,8 +6,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::{Error, Idempotence, v1};
-use v1::trust_domain_service_client::TrustDomainServiceClient;
+use chancery_client::{Error, v1};
 
 use super::kept::Source;
 use crate::identities::Agent;
@@ -84,12 +83,7 @@ impl Source for Federated {
         let request = v1::BundlesRequest {
             version: former.map_or(0, |former| former.version),
         };
-        let answer = agent.client.call(Idempotence::Repeatable, |attempt| async {
-            TrustDomainServiceClient::new(attempt)
-                .bundles(request)
-                .await
-        });
-        let answer: v1::BundlesResponse = match answer.await {
+        let answer = match agent.client.trust_bundles(request).await {
             Err(Error::Refused(refusal)) if refusal.reason == "METHOD_NOT_IN_TABLE" => {
                 return Ok((Self::default(), UNKNOWN_FOR));
             }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use chancery_client::{Error, Idempotence, v1};
+use chancery_client::{Error, v1};
 use chancery_credential::{Jwks, P256PublicKey, TokenKey};
-use v1::{issuer::State, key_service_client::KeyServiceClient};
+use v1::issuer::State;
 
 use super::{authorities::trust_domain_id, kept::Source};
 use crate::identities::Agent;
@@ -23,11 +23,10 @@ pub(crate) struct Keys {
 
 impl Source for Keys {
     async fn fetch(agent: &Agent, _: Option<&Self>) -> Result<(Self, Duration), Error> {
-        let answer = agent.client.call(Idempotence::Repeatable, |attempt| async {
-            let request = v1::ListKeysRequest::default();
-            KeyServiceClient::new(attempt).list(request).await
-        });
-        let keys: v1::ListKeysResponse = answer.await?;
+        let keys = agent
+            .client
+            .list_keys(v1::ListKeysRequest::default())
+            .await?;
         let value = Self {
             trust_domain: trust_domain_id(&agent.who),
             jwks: Jwks::of(keys.issuers.iter().filter_map(p256)).to_json(),

@@ -1,9 +1,6 @@
 //! `agent can`: whether a node would mint a token.
 
-use chancery_client::{
-    Idempotence,
-    v1::{self, agent_service_client::AgentServiceClient},
-};
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -63,12 +60,7 @@ pub async fn run(args: &CanArgs, output: Output) -> Result<(), Failure> {
         agent,
         request: Some(wanted),
     };
-    let answer: v1::CanResponse = client
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).can(request).await }
-        })
-        .await?;
+    let answer = client.can_mint(request).await?;
     let refusal = answer.refusal.filter(|_| !answer.allowed);
     let text = |text: String| Some(text).filter(|text| !text.is_empty());
     let view = CanView {

@@ -2,10 +2,7 @@
 
 use std::time::SystemTime;
 
-use chancery_client::{
-    reasons,
-    v1::{self, agent_service_client::AgentServiceClient},
-};
+use chancery_client::{reasons, v1};
 use clap::Args;
 use serde::Serialize;
 
@@ -104,12 +101,7 @@ pub async fn register(args: &RegisterArgs, output: Output) -> Result<(), Failure
         meta: order.meta(),
         agent: Some(args.registration.spec(&id, keys, SystemTime::now())?),
     };
-    let registered: v1::RegisterResponse = order
-        .send(&client, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).register(request).await }
-        })
-        .await?;
+    let registered = order.send(client.register(request)).await?;
     let view = ChangeView {
         agent: registered.agent.map(AgentView::from),
         held_killed: None,
@@ -144,12 +136,7 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         keep_held: args.keep_tokens,
         changed_at: former.changed_at,
     };
-    let updated: v1::UpdateResponse = order
-        .send(&client, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).update(request).await }
-        })
-        .await?;
+    let updated = order.send(client.update_agent(request)).await?;
     let view = ChangeView {
         agent: updated.agent.map(AgentView::from),
         held_killed: Some(updated.held_killed),
@@ -168,12 +155,7 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
             meta: order.meta(),
             id: id.clone(),
         };
-        let removed: v1::RemoveResponse = order
-            .send(&client, |channel| {
-                let request = request.clone();
-                async move { AgentServiceClient::new(channel).remove(request).await }
-            })
-            .await?;
+        let removed = order.send(client.remove_agent(request)).await?;
         Ok::<_, Failure>((removed.committed, removed.suspensions))
     };
     let is_gone = async || match read::agent(&client, &id, String::new()).await {

@@ -5,10 +5,7 @@ use std::{
     time::SystemTime,
 };
 
-use chancery_client::{
-    Client, reasons,
-    v1::{self, agent_service_client::AgentServiceClient},
-};
+use chancery_client::{Client, reasons, v1};
 use chancery_credential::KeyThumbprint;
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -219,15 +216,8 @@ impl FleetArgs {
     async fn send(&self, client: &Client, part: &[ListedAgent]) -> Result<CommittedView, Failure> {
         let order = self.order.order()?;
         let request = request(order.meta(), part);
-        let registered: v1::BatchRegisterResponse = order
-            .send(client, |channel| {
-                let request = request.clone();
-                async move {
-                    AgentServiceClient::new(channel)
-                        .batch_register(request)
-                        .await
-                }
-            })
+        let registered = order
+            .send(client.batch_register(request))
             .await
             .map_err(|failure| match line_of(&failure.message, part) {
                 Some(line) => self.at(line, failure),

@@ -7,11 +7,7 @@ use std::{
 
 use chancery_admission::{write_new_private, write_new_public};
 use chancery_client::{
-    CLIENT_FILE, Client, Config, Enrolment, Error, Idempotence, Identity, Instance, RetryPolicy,
-    v1::{
-        self, agent_service_client::AgentServiceClient,
-        instance_service_client::InstanceServiceClient,
-    },
+    CLIENT_FILE, Client, Config, Enrolment, Error, Identity, Instance, RetryPolicy, v1,
 };
 use chancery_files::read_secret;
 use clap::Args;
@@ -178,16 +174,7 @@ pub async fn add(
         valid_for: span(valid),
         instance_lasts: span(lasts),
     };
-    let added: Result<v1::AddEnrolmentResponse, Failure> = order
-        .send(client, |channel| {
-            let request = request.clone();
-            async move {
-                InstanceServiceClient::new(channel)
-                    .add_enrolment(request)
-                    .await
-            }
-        })
-        .await;
+    let added = order.send(client.add_enrolment(request)).await;
     match added {
         Err(waits) if waits.reason == SECOND_PERSON_NEEDED => Ok((enrolment, Some(waits))),
         added => added.map(|_| (enrolment, None)),
@@ -282,11 +269,8 @@ pub async fn end(args: &EndArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         number: args.number,
     };
-    let ended: v1::EndInstanceResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { InstanceServiceClient::new(channel).end(request).await }
-        })
+    let ended = order
+        .send(args.cluster.client()?.remove_instance(request))
         .await?;
     let committed = order.committed(ended.committed).await?;
     committed.print(&format!("instance {}", args.number), output)
@@ -308,12 +292,7 @@ pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
         ..v1::ListInstancesRequest::default()
     };
     loop {
-        let page: v1::ListInstancesResponse = client
-            .call(Idempotence::Repeatable, |channel| {
-                let request = request.clone();
-                async move { InstanceServiceClient::new(channel).list(request).await }
-            })
-            .await?;
+        let page = client.list_instances(request.clone()).await?;
         views.extend(page.instances.into_iter().map(|instance| {
             InstanceView {
                 number: instance.number,
@@ -343,13 +322,10 @@ pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
 
 /// Whether there is such an agent; also if no answer comes.
 async fn is_registered(client: &Client, agent: &str) -> bool {
-    let answer: Result<v1::GetResponse, _> = client
-        .call(Idempotence::Repeatable, |channel| async move {
-            let request = v1::GetRequest {
-                id: agent.to_owned(),
-                ..v1::GetRequest::default()
-            };
-            AgentServiceClient::new(channel).get(request).await
+    let answer = client
+        .get_agent(v1::GetRequest {
+            id: agent.to_owned(),
+            ..v1::GetRequest::default()
         })
         .await;
     !matches!(answer, Err(Error::Refused(refusal)) if refusal.code == Code::NotFound)

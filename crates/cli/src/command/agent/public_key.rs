@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use chancery_client::v1::{self, agent_service_client::AgentServiceClient};
+use chancery_client::v1;
 use clap::Args;
 
 use crate::{
@@ -36,15 +36,6 @@ pub async fn keep(args: &PublicKeyArgs, output: Output) -> Result<(), Failure> {
         public_key: public_key(&args.file)?,
     };
     let client = args.cluster.client()?;
-    let kept: v1::KeepPublicKeyResponse = order
-        .send(&client, |channel| {
-            let request = request.clone();
-            async move {
-                AgentServiceClient::new(channel)
-                    .keep_public_key(request)
-                    .await
-            }
-        })
-        .await?;
+    let kept = order.send(client.keep_public_key(request)).await?;
     output.record(&order.committed(kept.committed).await?, &KEPT)
 }

@@ -1,9 +1,6 @@
 //! `agent get` and `agent list`.
 
-use chancery_client::{
-    Client, Idempotence,
-    v1::{self, agent_service_client::AgentServiceClient},
-};
+use chancery_client::{Client, v1};
 use clap::Args;
 
 use super::registration::{AgentView, COLUMNS, LIST_COLUMNS};
@@ -61,12 +58,7 @@ pub async fn agent(client: &Client, id: &str, min_revision: String) -> Result<v1
         id: agent_id(client, id).await?,
         min_revision,
     };
-    let answer: v1::GetResponse = client
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).get(request).await }
-        })
-        .await?;
+    let answer = client.get_agent(request).await?;
     answer.agent.ok_or_else(|| Failure::unexpected("agent"))
 }
 
@@ -81,12 +73,7 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
         ..v1::ListRequest::default()
     };
     let more = loop {
-        let page: v1::ListResponse = client
-            .call(Idempotence::Repeatable, |channel| {
-                let request = request.clone();
-                async move { AgentServiceClient::new(channel).list(request).await }
-            })
-            .await?;
+        let page = client.list_agents(request.clone()).await?;
         views.extend(page.agents.into_iter().map(AgentView::from));
         let more = !page.next_page_token.is_empty() || views.len() > args.limit;
         if page.next_page_token.is_empty() || views.len() >= args.limit {

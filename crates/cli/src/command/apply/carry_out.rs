@@ -3,12 +3,7 @@
 
 use chancery_client::{
     Client,
-    v1::{
-        self, agent_service_client::AgentServiceClient,
-        grant_set_service_client::GrantSetServiceClient,
-        principal_service_client::PrincipalServiceClient, remove_principal_request::Principal,
-        subject::Subject,
-    },
+    v1::{self, remove_principal_request::Principal, subject::Subject},
 };
 
 use super::{
@@ -23,17 +18,11 @@ const TELL_EVERY: usize = 1_000;
 
 /// Sends a request of one kind, with a request id of its own.
 macro_rules! send {
-    ($client:expr, $reason:expr, $service:ident :: $method:ident, $request:expr) => {{
+    ($client:expr, $reason:expr, $method:ident, $request:expr) => {{
         let order = $reason.order()?;
         let mut request = $request;
         request.meta = order.meta();
-        order
-            .send($client, |channel| {
-                let request = request.clone();
-                async move { $service::new(channel).$method(request).await }
-            })
-            .await
-            .map(drop)
+        order.send($client.$method(request)).await.map(drop)
     }};
 }
 
@@ -55,7 +44,7 @@ pub async fn all(
                 meta: None,
                 agents: new.clone(),
             };
-            send!(client, reason, AgentServiceClient::batch_register, request).map(|()| new.len())
+            send!(client, reason, batch_register, request).map(|()| new.len())
         };
         done += made.map_err(|failure| at(failure, &step(next, new.len()), done))?;
         if done - told >= TELL_EVERY {
@@ -128,12 +117,7 @@ async fn update(
         keep_held: false,
         changed_at,
     };
-    let updated: v1::UpdateResponse = order
-        .send(client, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).update(request).await }
-        })
-        .await?;
+    let updated = order.send(client.update_agent(request)).await?;
     let is_suspended = (updated.agent.iter().flat_map(|agent| &agent.suspensions))
         .any(|it| matches!(it.subject, Some(Subject::Agent(_))));
     if !updated.no_longer_suspended_by.is_empty() && !is_suspended {
@@ -158,7 +142,7 @@ async fn one(
                 name,
                 description,
             };
-            send!(client, reason, PrincipalServiceClient::add_owner, request)
+            send!(client, reason, add_owner, request)
         }
         Change::PutGrantSet { name, grants } => {
             let request = v1::PutGrantSetRequest {
@@ -167,36 +151,31 @@ async fn one(
                 grants,
                 keep_held: false,
             };
-            send!(client, reason, GrantSetServiceClient::put, request)
+            send!(client, reason, put_grant_set, request)
         }
         Change::AddService(request) => {
-            send!(client, reason, PrincipalServiceClient::add_service, request)
+            send!(client, reason, add_service, request)
         }
         Change::UpdateService(request) => {
-            send!(
-                client,
-                reason,
-                PrincipalServiceClient::update_service,
-                request
-            )
+            send!(client, reason, update_service, request)
         }
         Change::Register(agent) => {
             let request = v1::RegisterRequest {
                 meta: None,
                 agent: Some(agent),
             };
-            send!(client, reason, AgentServiceClient::register, request)
+            send!(client, reason, register, request)
         }
         Change::Update {
             spec, changed_at, ..
         } => update(client, reason, output, spec, changed_at).await,
         Change::RemoveAgent(id) => {
             let request = v1::RemoveRequest { meta: None, id };
-            send!(client, reason, AgentServiceClient::remove, request)
+            send!(client, reason, remove_agent, request)
         }
         Change::RemoveGrantSet(name) => {
             let request = v1::RemoveGrantSetRequest { meta: None, name };
-            send!(client, reason, GrantSetServiceClient::remove, request)
+            send!(client, reason, remove_grant_set, request)
         }
         Change::RemoveService(name) => {
             let request = v1::RemovePrincipalRequest {
@@ -204,7 +183,7 @@ async fn one(
                 principal: Some(Principal::Service(name)),
                 leave_no_responder: false,
             };
-            send!(client, reason, PrincipalServiceClient::remove, request)
+            send!(client, reason, remove_principal, request)
         }
     }
 }

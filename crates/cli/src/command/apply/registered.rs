@@ -3,12 +3,8 @@
 use std::collections::BTreeMap;
 
 use chancery_client::{
-    Client, Idempotence, reasons,
-    v1::{
-        self, agent_service_client::AgentServiceClient,
-        grant_set_service_client::GrantSetServiceClient, principal::Kind,
-        principal_service_client::PrincipalServiceClient,
-    },
+    Client, reasons,
+    v1::{self, principal::Kind},
 };
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -32,15 +28,10 @@ pub struct Registered {
 
 /// Reads every page of a list.
 macro_rules! pages {
-    ($client:expr, $service:ident :: $method:ident, $request:expr, $items:ident, $take:expr) => {{
+    ($client:expr, $method:ident, $request:expr, $items:ident, $take:expr) => {{
         let mut request = $request;
         loop {
-            let page = $client
-                .call(Idempotence::Repeatable, |channel| {
-                    let request = request.clone();
-                    async move { $service::new(channel).$method(request).await }
-                })
-                .await?;
+            let page = $client.$method(request.clone()).await?;
             page.$items.into_iter().for_each($take);
             if page.next_page_token.is_empty() {
                 break;
@@ -54,45 +45,27 @@ impl Registered {
     pub async fn read(client: &Client, wanted: &Wanted) -> Result<Self, Failure> {
         let mut found = Self::default();
         let request = v1::ListOwnersRequest::default();
-        pages!(
-            client,
-            PrincipalServiceClient::list_owners,
-            request,
-            owners,
-            |owner| {
-                found.owners.insert(owner.name, owner.description);
-            }
-        );
+        pages!(client, list_owners, request, owners, |owner| {
+            found.owners.insert(owner.name, owner.description);
+        });
         let request = v1::ListGrantSetsRequest::default();
-        pages!(
-            client,
-            GrantSetServiceClient::list,
-            request,
-            grant_sets,
-            |set| {
-                found.grant_sets.insert(set.name, set.grants);
-            }
-        );
+        pages!(client, list_grant_sets, request, grant_sets, |set| {
+            found.grant_sets.insert(set.name, set.grants);
+        });
         let request = v1::ListPrincipalsRequest::default();
-        pages!(
-            client,
-            PrincipalServiceClient::list,
-            request,
-            principals,
-            |principal| {
-                if let Some(Kind::Service(service)) = principal.kind {
-                    let known = (service.audiences, principal.key_thumbprints);
-                    found.services.insert(service.name, known);
-                }
+        pages!(client, list_principals, request, principals, |principal| {
+            if let Some(Kind::Service(service)) = principal.kind {
+                let known = (service.audiences, principal.key_thumbprints);
+                found.services.insert(service.name, known);
             }
-        );
+        });
         for owner in &wanted.complete.agents_of {
             let request = v1::ListRequest {
                 owner: owner.clone(),
                 page_size: PAGE,
                 ..v1::ListRequest::default()
             };
-            pages!(client, AgentServiceClient::list, request, agents, |agent| {
+            pages!(client, list_agents, request, agents, |agent| {
                 found.add(agent);
             });
         }

@@ -4,13 +4,13 @@ use std::{io::Write as _, path::PathBuf, time::Duration};
 
 use chancery_backup::{ArchiveWriter, BackupError, Place, Progress, Recipients};
 use chancery_client::{
-    Client, Idempotence,
-    v1::{self, backup_part::Part, backup_service_client::BackupServiceClient},
+    Client,
+    v1::{self, backup_part::Part},
 };
 use clap::Args;
 use serde::Serialize;
 use tokio::{runtime::Handle, sync::mpsc};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::progress::ProgressLine;
 use crate::{
@@ -20,8 +20,6 @@ use crate::{
     span::Moment,
 };
 
-/// The largest part that a node sends.
-const PART_BYTES: usize = 32 << 20;
 /// Parts between the network and the disk.
 const PARTS_AHEAD: usize = 4;
 /// How long a node may be silent.
@@ -98,14 +96,7 @@ pub async fn run(args: &CreateArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn attempt(args: &CreateArgs, client: &Client) -> Result<CreatedView, Failure> {
-    let mut parts: Streaming<v1::BackupPart> = client
-        .call(Idempotence::Repeatable, |channel| async move {
-            BackupServiceClient::new(channel)
-                .max_decoding_message_size(PART_BYTES)
-                .create(v1::CreateBackupRequest {})
-                .await
-        })
-        .await?;
+    let mut parts = client.create_backup(v1::CreateBackupRequest {}).await?;
     let (sender, receiver) = mpsc::channel(PARTS_AHEAD);
     let (place, recipients) = (args.place.clone(), Recipients::read(&args.recipients)?);
     let runtime = Handle::current();

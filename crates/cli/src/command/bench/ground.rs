@@ -2,14 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use chancery_client::{
-    Client, Error, Idempotence, Identity, meta,
-    v1::{
-        self, agent_service_client::AgentServiceClient,
-        cluster_service_client::ClusterServiceClient,
-        principal_service_client::PrincipalServiceClient,
-    },
-};
+use chancery_client::{Client, Error, Identity, meta, v1};
 use chancery_credential::CertificateThumbprint;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tonic::Code;
@@ -53,13 +46,7 @@ impl LoadSetup {
     /// registrar.
     pub(super) async fn prepare(cluster: &ClusterArgs, lasts: Duration) -> Result<Self, Failure> {
         let operator = cluster.client()?;
-        let status = operator
-            .call(Idempotence::Repeatable, |attempt| async move {
-                ClusterServiceClient::new(attempt)
-                    .status(v1::StatusRequest::default())
-                    .await
-            })
-            .await?;
+        let status = operator.status(v1::StatusRequest::default()).await?;
         add_owner(&operator).await?;
         let mut run = [0; 6];
         getrandom::fill(&mut run).map_err(Failure::local)?;
@@ -164,12 +151,7 @@ pub(super) async fn register(operator: &Client, agent: v1::AgentSpec) -> Result<
         meta: meta("chancery bench")?,
         agent: Some(agent),
     };
-    operator
-        .call(Idempotence::Repeatable, |attempt| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(attempt).register(request).await }
-        })
-        .await?;
+    operator.register(request).await?;
     Ok(())
 }
 
@@ -182,16 +164,7 @@ pub(super) async fn register_all(
         meta: meta("chancery bench")?,
         agents,
     };
-    operator
-        .call(Idempotence::Repeatable, |attempt| {
-            let request = request.clone();
-            async move {
-                AgentServiceClient::new(attempt)
-                    .batch_register(request)
-                    .await
-            }
-        })
-        .await?;
+    operator.batch_register(request).await?;
     Ok(())
 }
 
@@ -202,15 +175,7 @@ async fn add_owner(operator: &Client) -> Result<(), Failure> {
         name: OWNER.to_owned(),
         description: "agents of `chancery bench`".to_owned(),
     };
-    let added = operator.call(Idempotence::Repeatable, |attempt| {
-        let request = request.clone();
-        async move {
-            PrincipalServiceClient::new(attempt)
-                .add_owner(request)
-                .await
-        }
-    });
-    match added.await {
+    match operator.add_owner(request).await {
         Ok(_) => Ok(()),
         Err(Error::Refused(refusal)) if refusal.code == Code::AlreadyExists => Ok(()),
         Err(error) => Err(error.into()),

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_client::{
-    Client, Idempotence,
-    v1::{self, cluster_service_client::ClusterServiceClient},
-};
+use chancery_client::{Client, v1};
 use futures::future::join_all;
 use serde::Serialize;
 
@@ -44,12 +41,7 @@ impl Nodes {
 }
 
 async fn used(endpoint: &str, client: &Client) -> ResourceUse {
-    let status = client.call(Idempotence::Repeatable, |attempt| async move {
-        ClusterServiceClient::new(attempt)
-            .status(v1::StatusRequest::default())
-            .await
-    });
-    let status = status.await.ok();
+    let status = client.status(v1::StatusRequest::default()).await.ok();
     let cpu_time = status.as_ref().and_then(|status| status.cpu_time);
     let cpu_time = cpu_time.and_then(|time| Duration::try_from(time).ok());
     ResourceUse {

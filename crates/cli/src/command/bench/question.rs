@@ -3,12 +3,8 @@
 use std::collections::VecDeque;
 
 use chancery_client::{
-    Client, Error, Idempotence, meta,
-    v1::{
-        self, agent_service_client::AgentServiceClient,
-        revocation_service_client::RevocationServiceClient,
-        token_service_client::TokenServiceClient,
-    },
+    Client, Error, Idempotence,
+    v1::{self, token_service_client::TokenServiceClient},
 };
 use chancery_credential::UnverifiedToken;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -297,6 +293,7 @@ impl Sender {
         let client = &self.client;
         match &mut self.operation {
             Operation::Mint(request) => {
+                // Measures the unary RPC. `Client::mint` would share a stream.
                 let called = client.call(Idempotence::Repeatable, |attempt| {
                     let request = request.clone();
                     async move { TokenServiceClient::new(attempt).mint(request).await }
@@ -316,11 +313,7 @@ impl Sender {
             Operation::CheckBatch { stream, batch } => streamed::check(stream, batch).await,
             Operation::Echo { stream, batch } => streamed::echo(stream, batch).await,
             Operation::Verify(request) => {
-                let called = client.call(Idempotence::Repeatable, |attempt| {
-                    let request = request.clone();
-                    async move { TokenServiceClient::new(attempt).verify(request).await }
-                });
-                let answer = called.await.map_err(reason)?;
+                let answer = client.verify_token(request.clone()).await.map_err(reason)?;
                 match answer.verdict() {
                     v1::verify_response::Verdict::Valid => Ok(1),
                     _ => Err(answer.reason),
@@ -361,11 +354,7 @@ impl Sender {
 }
 
 async fn check(client: &Client, request: &v1::CheckRequest) -> Result<u64, String> {
-    let called = client.call(Idempotence::Repeatable, |attempt| {
-        let request = request.clone();
-        async move { RevocationServiceClient::new(attempt).check(request).await }
-    });
-    let answer = called.await.map_err(reason)?;
+    let answer = client.check_token(request.clone()).await.map_err(reason)?;
     if answer.in_force {
         Ok(1)
     } else {
@@ -376,32 +365,20 @@ async fn check(client: &Client, request: &v1::CheckRequest) -> Result<u64, Strin
 /// Suspends an agent, and waits until that is enforced on every node.
 async fn suspend(client: &Client, agent: &str) -> Result<(), Error> {
     let request = v1::SuspendRequest {
-        meta: meta("chancery bench")?.map(|meta| v1::CommandMeta {
-            wait: v1::Wait::Nodes.into(),
-            ..meta
-        }),
+        meta: None,
         subject: subject(agent),
     };
-    let suspended = client.call(Idempotence::Repeatable, |attempt| {
-        let request = request.clone();
-        async move { AgentServiceClient::new(attempt).suspend(request).await }
-    });
-    suspended.await.map(|_| ())
+    let suspend = client.suspend(request).reason("chancery bench");
+    suspend.wait(v1::Wait::Nodes).await.map(drop)
 }
 
 async fn resume(client: &Client, agent: &str) -> Result<(), Error> {
     let request = v1::ResumeRequest {
-        meta: meta("chancery bench")?.map(|meta| v1::CommandMeta {
-            wait: v1::Wait::Committed.into(),
-            ..meta
-        }),
+        meta: None,
         subject: subject(agent),
     };
-    let resumed = client.call(Idempotence::Repeatable, |attempt| {
-        let request = request.clone();
-        async move { AgentServiceClient::new(attempt).resume(request).await }
-    });
-    resumed.await.map(|_| ())
+    let resume = client.resume(request).reason("chancery bench");
+    resume.wait(v1::Wait::Committed).await.map(drop)
 }
 
 fn subject(agent: &str) -> Option<v1::Subject> {

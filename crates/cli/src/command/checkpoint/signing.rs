@@ -1,9 +1,6 @@
 //! A checkpoint with the signatures of all nodes. Each is asked itself, since none can speak for another.
 
-use chancery_client::{
-    Client, Idempotence,
-    v1::{self, proof_service_client::ProofServiceClient},
-};
+use chancery_client::{Client, v1};
 use chancery_transparency::{Checkpoint, Hash, LogKeys, Malformed, Note, TreeHead};
 
 use crate::failure::Failure;
@@ -99,15 +96,7 @@ pub async fn ask(
     client: &Client,
     request: &v1::GetCheckpointRequest,
 ) -> Result<v1::GetCheckpointResponse, Failure> {
-    let answer = client.call(Idempotence::Repeatable, |channel| {
-        let request = request.clone();
-        async move {
-            ProofServiceClient::new(channel)
-                .get_checkpoint(request)
-                .await
-        }
-    });
-    Ok(answer.await?)
+    Ok(client.get_checkpoint(request.clone()).await?)
 }
 
 /// Reads an answer, and verifies that it is signed by the key that it names.

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::{Client, Error, Idempotence, Metrics, v1};
+use chancery_client::{Client, Error, Metrics, v1};
 use chancery_credential::ConsistencyToken;
 use v1::node::Standing;
 
@@ -36,13 +36,7 @@ pub struct Examined {
 
 impl Examined {
     pub async fn ask(endpoint: &str, client: &Client) -> Self {
-        let asked: Result<v1::StatusResponse, _> = client
-            .call(Idempotence::Repeatable, |channel| async move {
-                v1::cluster_service_client::ClusterServiceClient::new(channel)
-                    .status(v1::StatusRequest::default())
-                    .await
-            })
-            .await;
+        let asked = client.status(v1::StatusRequest::default()).await;
         let metrics = match &asked {
             Ok(_) => client.metrics().await.unwrap_or_default(),
             Err(_) => String::new(),

@@ -4,10 +4,7 @@ mod provider;
 mod redirect;
 mod session;
 
-use chancery_client::{
-    Client, Idempotence, Identity,
-    v1::{self, principal_service_client::PrincipalServiceClient},
-};
+use chancery_client::{Client, Identity, v1};
 use clap::Args;
 use serde::Serialize;
 
@@ -109,12 +106,7 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
         token,
         lasts: lasts.transpose().map_err(Failure::usage)?,
     };
-    let signed_in: v1::SignInResponse = order
-        .send(&client, |channel| {
-            let request = request.clone();
-            async move { PrincipalServiceClient::new(channel).sign_in(request).await }
-        })
-        .await?;
+    let signed_in = order.send(client.sign_in(request)).await?;
     let operator = signed_in
         .operator
         .ok_or_else(|| Failure::unexpected("operator"))?;
@@ -133,14 +125,7 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
 
 /// Where to sign in.
 async fn place(client: &Client, named: Option<&str>) -> Result<v1::SignInPlace, Failure> {
-    let listed: v1::ListSignInsResponse = client
-        .call(Idempotence::Repeatable, |channel| async move {
-            let request = v1::ListSignInsRequest {};
-            PrincipalServiceClient::new(channel)
-                .list_sign_ins(request)
-                .await
-        })
-        .await?;
+    let listed = client.list_sign_ins(v1::ListSignInsRequest {}).await?;
     let names: Vec<_> = listed
         .places
         .iter()
@@ -167,12 +152,7 @@ pub async fn logout(args: &LogoutArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let order = Order::step("")?;
     let request = v1::SignOutRequest { meta: order.meta() };
-    let signed_out: Result<v1::SignOutResponse, Failure> = order
-        .send(&client, |channel| {
-            let request = request.clone();
-            async move { PrincipalServiceClient::new(channel).sign_out(request).await }
-        })
-        .await;
+    let signed_out = order.send(client.sign_out(request)).await;
     match signed_out {
         Ok(signed_out) => {
             // The key does not count any more, so there is nobody to ask how far that is enforced.

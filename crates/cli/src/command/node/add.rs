@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use chancery_admission::NodeRequest;
-use chancery_client::{Client, Idempotence, v1};
+use chancery_client::{Client, v1};
 use chancery_credential::{ConsistencyToken, Revision};
 use clap::Args;
 use serde::Serialize;
@@ -123,26 +123,11 @@ pub(super) async fn admit(
         peer_public_key: request.peer_key().spki().to_vec(),
         check_only,
     };
-    order
-        .send(client, |channel| {
-            let message = message.clone();
-            async move {
-                v1::cluster_service_client::ClusterServiceClient::new(channel)
-                    .add_node(message)
-                    .await
-            }
-        })
-        .await
+    order.send(client.add_node(message)).await
 }
 
 pub(super) async fn status(client: &Client) -> Result<v1::StatusResponse, chancery_client::Error> {
-    client
-        .call(Idempotence::Repeatable, |channel| async move {
-            v1::cluster_service_client::ClusterServiceClient::new(channel)
-                .status(v1::StatusRequest::default())
-                .await
-        })
-        .await
+    client.status(v1::StatusRequest::default()).await
 }
 
 /// Whether others talk to the node.

@@ -1,6 +1,6 @@
 //! `chancery node demote`: makes a voter a learner.
 
-use chancery_client::v1::{self, cluster_service_client::ClusterServiceClient};
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -34,11 +34,8 @@ pub async fn run(args: &DemoteArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         number: args.node,
     };
-    let demoted: v1::DemoteResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { ClusterServiceClient::new(channel).demote(request).await }
-        })
+    let demoted = order
+        .send(args.cluster.client()?.demote_node(request))
         .await?;
     let committed = CommittedView::of(demoted.committed)?;
     output.record(

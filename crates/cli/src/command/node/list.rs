@@ -1,6 +1,6 @@
 //! `chancery node list`.
 
-use chancery_client::{Idempotence, v1};
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -57,18 +57,7 @@ pub async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let request = v1::StatusRequest {
         min_revision: args.read.min_revision(),
     };
-    let status: v1::StatusResponse = args
-        .cluster
-        .client()?
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move {
-                v1::cluster_service_client::ClusterServiceClient::new(channel)
-                    .status(request)
-                    .await
-            }
-        })
-        .await?;
+    let status = args.cluster.client()?.status(request).await?;
     if status.membership_changing {
         output.note(
             "the voters are being changed: until the leader completes that, the old and the new \

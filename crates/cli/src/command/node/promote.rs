@@ -1,9 +1,6 @@
 //! `chancery node promote`: waits until the learner has caught up.
 
-use chancery_client::{
-    Client, reasons,
-    v1::{self, cluster_service_client::ClusterServiceClient},
-};
+use chancery_client::{Client, reasons, v1};
 use clap::Args;
 use serde::Serialize;
 
@@ -80,11 +77,6 @@ async fn once(client: &Client, order: &OrderArgs, number: u64) -> Result<Committ
         meta: order.meta(),
         number,
     };
-    let promoted: v1::PromoteResponse = order
-        .send(client, |channel| {
-            let request = request.clone();
-            async move { ClusterServiceClient::new(channel).promote(request).await }
-        })
-        .await?;
+    let promoted = order.send(client.promote_node(request)).await?;
     CommittedView::of(promoted.committed)
 }

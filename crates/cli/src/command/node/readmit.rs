@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use chancery_client::v1::{self, cluster_service_client::ClusterServiceClient};
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -63,16 +63,7 @@ pub async fn run(args: &ReadmitArgs, output: Output) -> Result<(), Failure> {
         number: args.node,
         peer_public_key: draft.request.peer_key().spki().to_vec(),
     };
-    let readmitted: v1::ReadmitNodeResponse = order
-        .send(&client, |channel| {
-            let request = request.clone();
-            async move {
-                ClusterServiceClient::new(channel)
-                    .readmit_node(request)
-                    .await
-            }
-        })
-        .await?;
+    let readmitted = order.send(client.readmit_node(request)).await?;
     let admitted = readmitted
         .admitted
         .ok_or_else(|| Failure::unexpected("admission"))?;

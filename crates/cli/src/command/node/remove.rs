@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chancery_client::{
     Client, reasons,
-    v1::{self, cluster_service_client::ClusterServiceClient, remove_node_request::Departure},
+    v1::{self, remove_node_request::Departure},
 };
 use clap::Args;
 use serde::Serialize;
@@ -165,14 +165,7 @@ async fn once(
         how: how.into(),
     };
     order
-        .send(client, |channel| {
-            let request = request.clone();
-            async move {
-                ClusterServiceClient::new(channel)
-                    .remove_node(request)
-                    .await
-            }
-        })
+        .send(client.remove_node(request.clone()))
         .await
         .map_err(|failure: Failure| match failure.kind {
             // The request id is not needed: steps are idempotent.

@@ -8,10 +8,7 @@ use std::{
 };
 
 use chancery_admission::{Admission, AdmittedPeer, Root, SubjectName};
-use chancery_client::{
-    Client, Idempotence,
-    v1::{self, cluster_service_client::ClusterServiceClient},
-};
+use chancery_client::{Client, v1};
 use chancery_credential::{NodeNumber, PeerPublicKey};
 use clap::Args;
 use serde::Serialize;
@@ -132,15 +129,9 @@ async fn renew(root: &Root, client: &Client) -> Result<(String, String), Failure
 }
 
 async fn send(client: &Client, chain: String) -> Result<v1::RenewCertificateResponse, Failure> {
-    let answer = client.call(Idempotence::Repeatable, |channel| {
-        let chain = chain.clone();
-        async move {
-            ClusterServiceClient::new(channel)
-                .renew_certificate(v1::RenewCertificateRequest { chain })
-                .await
-        }
-    });
-    Ok(answer.await?)
+    Ok(client
+        .renew_certificate(v1::RenewCertificateRequest { chain })
+        .await?)
 }
 
 async fn file(

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chancery_client::{Client, Error, Idempotence, v1};
+use chancery_client::{Client, Error, v1};
 use clap::Args;
 use futures::future::join_all;
 use serde::Serialize;
@@ -200,13 +200,7 @@ fn complete(answers: &mut [Answer]) {
 }
 
 async fn ask(endpoint: &str, client: &Client) -> Answer {
-    let answer = client
-        .call(Idempotence::Repeatable, |channel| async move {
-            v1::cluster_service_client::ClusterServiceClient::new(channel)
-                .status(v1::StatusRequest::default())
-                .await
-        })
-        .await;
+    let answer = client.status(v1::StatusRequest::default()).await;
     let endpoint = endpoint.to_owned();
     match answer {
         Ok(mut status) => Answer {

@@ -1,6 +1,6 @@
 //! `chancery node transfer`: makes another voter the leader.
 
-use chancery_client::v1::{self, cluster_service_client::ClusterServiceClient};
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -41,11 +41,8 @@ pub async fn run(args: &TransferArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         number: args.node.unwrap_or(0),
     };
-    let transferred: v1::TransferResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { ClusterServiceClient::new(channel).transfer(request).await }
-        })
+    let transferred = order
+        .send(args.cluster.client()?.transfer_leadership(request))
         .await?;
     let leader = (transferred.leader != 0).then_some(transferred.leader);
     output.record(

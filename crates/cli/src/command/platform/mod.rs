@@ -7,8 +7,8 @@ pub(crate) mod rule;
 use std::path::PathBuf;
 
 use chancery_client::{
-    Idempotence, PlatformAccess,
-    v1::{self, platform::Keys, platform_service_client::PlatformServiceClient},
+    PlatformAccess,
+    v1::{self, platform::Keys},
 };
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -310,12 +310,7 @@ async fn put(
             rules: rules.iter().map(|rule| message(rule, &domain)).collect(),
         }),
     };
-    let put: v1::PutPlatformResponse = order
-        .send(&client, |channel| {
-            let request = request.clone();
-            async move { PlatformServiceClient::new(channel).put(request).await }
-        })
-        .await?;
+    let put = order.send(client.put_platform(request)).await?;
     order
         .committed(put.committed)
         .await?
@@ -376,14 +371,7 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let request = v1::ListPlatformsRequest {
         min_revision: args.read.min_revision(),
     };
-    let listed: v1::ListPlatformsResponse = args
-        .cluster
-        .client()?
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { PlatformServiceClient::new(channel).list(request).await }
-        })
-        .await?;
+    let listed = args.cluster.client()?.list_platforms(request).await?;
     let view = |status: v1::PlatformStatus| {
         let platform = status.platform.unwrap_or_default();
         PlatformView {
@@ -405,11 +393,8 @@ async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         name: args.name.clone(),
     };
-    let removed: v1::RemovePlatformResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { PlatformServiceClient::new(channel).remove(request).await }
-        })
+    let removed = order
+        .send(args.cluster.client()?.remove_platform(request))
         .await?;
     let committed = order.committed(removed.committed).await?;
     committed.print(&format!("platform {}", args.name), output)

@@ -1,9 +1,6 @@
 //! What a node noted in the cluster's log about its records.
 
-use chancery_client::{
-    Idempotence,
-    v1::{self, history_service_client::HistoryServiceClient},
-};
+use chancery_client::v1;
 use chancery_credential::{Lineage, NodeNumber};
 use chancery_records::{NotedHead, RecordsHead, SumsHead};
 
@@ -27,12 +24,7 @@ pub async fn noted_heads(
     };
     let mut heads = Vec::new();
     loop {
-        let page: v1::ListHistoryResponse = client
-            .call(Idempotence::Repeatable, |channel| {
-                let request = request.clone();
-                async move { HistoryServiceClient::new(channel).list(request).await }
-            })
-            .await?;
+        let page = client.list_history(request.clone()).await?;
         let done = page.entries.iter().filter(|entry| entry.done);
         heads.extend(done.filter_map(noted));
         if page.next_page_token.is_empty() {

@@ -1,8 +1,6 @@
 //! `chancery token revoke`: revokes a token.
 
-use chancery_client::v1::{
-    self, revocation_service_client::RevocationServiceClient, revoke_request::Credential,
-};
+use chancery_client::v1::{self, revoke_request::Credential};
 use clap::Args;
 use serde::Serialize;
 
@@ -87,11 +85,8 @@ pub async fn run(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         credential: Some(credential),
     };
-    let revoked: v1::RevokeResponse = order
-        .send(&args.cluster.client()?, |channel| {
-            let request = request.clone();
-            async move { RevocationServiceClient::new(channel).revoke(request).await }
-        })
+    let revoked = order
+        .send(args.cluster.client()?.revoke_token(request))
         .await?;
     let committed = order.committed(revoked.committed).await?;
     let view = RevokeView {

@@ -3,10 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use chancery_admission::read;
-use chancery_client::{
-    Idempotence,
-    v1::{self, token_service_client::TokenServiceClient, verify_response::Verdict},
-};
+use chancery_client::v1::{self, verify_response::Verdict};
 use chancery_credential::CertificateThumbprint;
 use chancery_files::certificates;
 use clap::Args;
@@ -116,14 +113,7 @@ pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
             .unwrap_or_default(),
         min_revision: args.read.min_revision(),
     };
-    let answer: v1::VerifyResponse = args
-        .cluster
-        .client()?
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { TokenServiceClient::new(channel).verify(request).await }
-        })
-        .await?;
+    let answer = args.cluster.client()?.verify_token(request).await?;
     let next = next(&answer.reason, args);
     show(answer, next, output)
 }
