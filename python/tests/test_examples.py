@@ -1,4 +1,4 @@
-"""The examples, as they stand in examples/python, on another port. They need version 1 of the MCP SDK."""
+"""The examples in examples/python, on another port. They need version 1 of the MCP SDK."""
 
 from __future__ import annotations
 
