@@ -36,18 +36,19 @@ demo: build ## Three nodes: mint, kill the leader under load, mint on, revoke, s
 three-nodes: build ## Three nodes on loopback to try things with, until Ctrl-C
 	@deploy/three-nodes.sh "$$CARGO_TARGET_DIR/debug/chancery"
 
-# The steps of each run, in the notation of tests/steps.sh. Downloads overlap with compilation, and so do
-# tests that mostly wait on clocks. Suites that run side by side share no port and no directory.
+# The steps of each run, in the notation of tests/steps.sh. Compilation overlaps with downloads, and with
+# the suites that do not call Cargo, which locks the target directory. Suites that run side by side share
+# no port and no directory.
 QUICK_CHECKS := check-format check-scripts check-dependencies
 SLOW_CHECKS := check-clippy check-docs
 INSTALL := install-test-tools,install-packages
 INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console
 SCRIPTED := beside:handbook beside:typescript python
-BOTH_TIERS := build-tests released wait idle:loom,simulation test-rust test-extended test-docs \
+BOTH_TIERS := build-tests binary released wait test-rust test-extended test-docs idle:build-sim-smoke,loom \
 	oauth-clients examples conformance $(SCRIPTED) wait sim-smoke
 
 test: setup ## Rust tests, executed docs, and the Python and TypeScript packages
-	@tests/steps.sh beside:$(INSTALL) build-tests wait test-rust test-docs $(SCRIPTED)
+	@tests/steps.sh beside:$(INSTALL) build-tests binary wait test-rust test-docs $(SCRIPTED)
 
 test-all: setup ## The same, and upgrades, interop, conformance, the browser, loom and the simulator
 	@tests/steps.sh beside:$(INSTALL_ALL) $(BOTH_TIERS)

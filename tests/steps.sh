@@ -6,7 +6,8 @@
 #   idle:A,B      the same at the lowest priority, for work that has no deadlines
 #   wait          waits for the background; implied at the end
 #
-# No step starts after one has failed, unless make was given -k.
+# A step that has succeeded is not repeated as a prerequisite of a later one. No step starts after one has
+# failed, unless make was given -k.
 set -eu
 cd "$(dirname "$0")/.."
 work=$(mktemp -d)
@@ -23,8 +24,10 @@ step() (
     [ ! -e "$work/failed" ] || $keep_going || exit 0
     echo "==> $2"
     began=$(date +%s) result=ok
+    made=$(awk '$5 == "ok" { print "--old-file=" $1 }' "$work/times")
     # The shell starts background jobs with these signals ignored.
-    env --default-signal=INT,QUIT nice -n "$1" make --no-print-directory "$2" || result=FAILED
+    # shellcheck disable=SC2086
+    env --default-signal=INT,QUIT nice -n "$1" make --no-print-directory $made "$2" || result=FAILED
     [ $result = ok ] || : >"$work/failed"
     wall=$(($(date +%s) - began))
     times >"$work/cpu-$2"
