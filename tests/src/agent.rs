@@ -1,9 +1,6 @@
 //! An agent of a test: its key, its registration, its mints.
 
-use chancery_client::{Client, Error, Idempotence, Identity, Minted, meta, v1};
-use v1::{
-    agent_service_client::AgentServiceClient, principal_service_client::PrincipalServiceClient,
-};
+use chancery_client::{Client, Error, Identity, Minted, meta, v1};
 
 use crate::cluster::{Cluster, TRUST_DOMAIN, patient};
 
@@ -99,15 +96,10 @@ pub async fn mint(client: &Client) -> Result<Minted, Error> {
 /// Adds an owner, unless it exists already.
 pub async fn add_owner(operator: &Client, name: &str) {
     let added = operator
-        .call(Idempotence::Repeatable, |channel| async move {
-            let request = v1::AddOwnerRequest {
-                meta: meta("a test").map_err(|error| tonic::Status::internal(error.to_string()))?,
-                name: name.to_owned(),
-                description: String::new(),
-            };
-            PrincipalServiceClient::new(channel)
-                .add_owner(request)
-                .await
+        .add_owner(v1::AddOwnerRequest {
+            meta: meta("a test").unwrap(),
+            name: name.to_owned(),
+            description: String::new(),
         })
         .await;
     match added {
@@ -128,12 +120,7 @@ pub async fn register(
         meta: meta("a test")?,
         agent: Some(agent),
     };
-    operator
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).register(request).await }
-        })
-        .await
+    operator.register(request).await
 }
 
 /// Registers a fleet, with one request id for all attempts.
@@ -141,17 +128,10 @@ pub async fn register(
 /// # Errors
 /// Those of the SDK.
 pub async fn register_fleet(operator: &Client, agents: Vec<v1::AgentSpec>) -> Result<(), Error> {
-    let meta = meta("a fleet")?;
+    let request = v1::BatchRegisterRequest { meta: None, agents };
     operator
-        .call(Idempotence::Repeatable, |channel| {
-            let (agents, meta) = (agents.clone(), meta.clone());
-            async move {
-                let request = v1::BatchRegisterRequest { meta, agents };
-                AgentServiceClient::new(channel)
-                    .batch_register(request)
-                    .await
-            }
-        })
+        .batch_register(request)
+        .reason("a fleet")
         .await
-        .map(|_| ())
+        .map(drop)
 }

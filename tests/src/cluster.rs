@@ -2,12 +2,8 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use chancery_client::{Client, Config, Error, Idempotence, Identity, RetryPolicy, v1};
+use chancery_client::{Client, Config, Error, Identity, RetryPolicy, v1};
 use tempfile::TempDir;
-use v1::{
-    certificate_service_client::CertificateServiceClient,
-    cluster_service_client::ClusterServiceClient,
-};
 
 use crate::{
     chancery::Build,
@@ -216,11 +212,7 @@ impl Cluster {
         let client = self.operator();
         until("the learner had caught up", || async {
             client
-                .call(Idempotence::Repeatable, |channel| async move {
-                    ClusterServiceClient::new(channel)
-                        .promote(v1::PromoteRequest { meta: None, number })
-                        .await
-                })
+                .promote_node(v1::PromoteRequest { meta: None, number })
                 .await
                 .ok()
         })
@@ -244,12 +236,7 @@ impl Cluster {
     pub async fn settled(&self) {
         let operator = self.operator();
         until("the nodes had offered their CAs", || async {
-            let known = operator.call(Idempotence::Repeatable, |channel| async move {
-                let request = v1::AuthoritiesRequest::default();
-                CertificateServiceClient::new(channel)
-                    .authorities(request)
-                    .await
-            });
+            let known = operator.authorities(v1::AuthoritiesRequest::default());
             (known.await.ok()?.issuing.len() == self.nodes.len()).then_some(())
         })
         .await;
@@ -278,11 +265,7 @@ impl Cluster {
     /// When it does not answer.
     pub async fn status(&self, position: usize) -> Result<v1::StatusResponse, Error> {
         self.operator_at(position)
-            .call(Idempotence::Repeatable, |channel| async move {
-                ClusterServiceClient::new(channel)
-                    .status(v1::StatusRequest::default())
-                    .await
-            })
+            .status(v1::StatusRequest::default())
             .await
     }
 
@@ -292,11 +275,8 @@ impl Cluster {
     /// When a member does not know the next version.
     pub async fn raise_version(&self, position: usize) -> Result<u32, Error> {
         let client = self.client(&[position], Some(self.operator_identity()), patient());
-        let upgraded: v1::UpgradeResponse = client
-            .call(Idempotence::Repeatable, |channel| async move {
-                let request = v1::UpgradeRequest::default();
-                ClusterServiceClient::new(channel).upgrade(request).await
-            })
+        let upgraded = client
+            .upgrade_cluster(v1::UpgradeRequest::default())
             .await?;
         Ok(upgraded.version)
     }

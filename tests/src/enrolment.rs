@@ -1,7 +1,6 @@
 //! Agents without a key of their own, and the secrets by which processes become their instances.
 
-use chancery_client::{Client, Enrolment, Error, Idempotence, meta, v1};
-use v1::instance_service_client::InstanceServiceClient;
+use chancery_client::{Client, Enrolment, Error, meta, v1};
 
 use crate::{
     agent::{Agent, OWNER, add_owner, register},
@@ -41,15 +40,6 @@ pub async fn try_secret(
         secret_sha256: enrolment.secret_hash(),
         ..v1::AddEnrolmentRequest::default()
     };
-    let _: v1::AddEnrolmentResponse = caller
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move {
-                InstanceServiceClient::new(channel)
-                    .add_enrolment(request)
-                    .await
-            }
-        })
-        .await?;
+    caller.add_enrolment(request).await?;
     Ok(enrolment)
 }

@@ -8,7 +8,6 @@ pub mod agent;
 pub mod attacks;
 pub mod browser;
 pub mod bucket;
-pub mod call;
 pub mod chancery;
 pub mod cluster;
 pub mod collector;

@@ -10,10 +10,9 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::{Client, Error, Idempotence, Identity, Minted, v1};
+use chancery_client::{Client, Error, Identity, Minted, v1};
 use chancery_load::offer;
 use tokio::{sync::watch, task::JoinHandle};
-use v1::token_service_client::TokenServiceClient;
 
 use crate::{
     agent::{AUDIENCE, Agent, OWNER, register, wanted},
@@ -255,12 +254,7 @@ async fn verified(
         certificate_sha256: certificate.to_vec(),
         min_revision: minted.consistency_token.clone(),
     };
-    let response = verifier
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { TokenServiceClient::new(channel).verify(request).await }
-        })
-        .await?;
+    let response = verifier.verify_token(request).await?;
     Ok(match response.verdict() {
         v1::verify_response::Verdict::Valid => None,
         _ => Some(response.reason),

@@ -5,10 +5,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use chancery_client::{Client, Identity, v1};
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use serde_json::{Value, json};
-use v1::agent_service_client::AgentServiceClient;
 
 use crate::{
-    call,
     cluster::Cluster,
     https::{self, Answer},
 };
@@ -78,5 +76,5 @@ pub async fn keep_public_key(operator: &Client, identity: &Identity) {
         public_key: identity.public_key().to_vec(),
         ..v1::KeepPublicKeyRequest::default()
     };
-    call!(operator, AgentServiceClient::keep_public_key, request).unwrap();
+    operator.keep_public_key(request).await.unwrap();
 }

@@ -1,9 +1,8 @@
 //! A service of a test, which verifies the tokens of agents.
 
 use chancery_client::{Client, Identity, RetryPolicy, meta, v1};
-use v1::principal_service_client::PrincipalServiceClient;
 
-use crate::{agent::AUDIENCE, call, cluster::Cluster};
+use crate::{agent::AUDIENCE, cluster::Cluster};
 
 /// A registered service.
 pub struct Service {
@@ -25,7 +24,7 @@ impl Service {
             public_keys: vec![identity.public_key().to_vec()],
         };
         let operator = cluster.operator();
-        call!(operator, PrincipalServiceClient::add_service, request).unwrap();
+        operator.add_service(request).await.unwrap();
         Self {
             key: identity.private_key_pem().to_string(),
             certificate: identity.certificate_pem(),

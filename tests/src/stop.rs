@@ -5,22 +5,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Client, Error, Idempotence, meta, v1};
-use v1::{EnforcementState, Wait, agent_service_client::AgentServiceClient, subject::Subject};
+use chancery_client::{Client, Error, meta, v1};
+use v1::{EnforcementState, Wait, subject::Subject};
 
 /// Suspends `subject`, and retries for as long as the cluster is not available.
 ///
 /// # Panics
 /// When it is refused.
 pub async fn suspend_at_any_time(operator: &Client, subject: Subject) {
-    let request = request(subject);
-    let suspend = |channel| {
-        let request = request.clone();
-        async move { AgentServiceClient::new(channel).suspend(request).await }
-    };
     let retry_always = |_: &Error| ControlFlow::Continue(());
     operator
-        .call_until_answered(Idempotence::Repeatable, suspend, retry_always)
+        .suspend(request(subject))
+        .until_answered(retry_always)
         .await
         .unwrap();
 }
@@ -32,12 +28,7 @@ pub async fn suspend_at_any_time(operator: &Client, subject: Subject) {
 pub async fn suspend(operator: &Client, subject: Subject) -> Duration {
     let began = Instant::now();
     let request = request(subject);
-    let suspended = operator
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).suspend(request).await }
-        })
-        .await;
+    let suspended = operator.suspend(request).await;
     let committed = suspended.unwrap().committed.unwrap();
     let token = &committed.consistency_token;
     let enforcement = operator

@@ -1,8 +1,7 @@
 //! Verifies tokens, at the nodes and with nothing but the published keys.
 
-use chancery_client::{Idempotence, Identity, v1};
+use chancery_client::{Identity, v1};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, jwk::JwkSet};
-use v1::token_service_client::TokenServiceClient;
 
 use crate::{
     agent::{AUDIENCE, Agent},
@@ -38,10 +37,7 @@ pub async fn verdict_for(
     };
     let response = cluster
         .operator_at(position)
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { TokenServiceClient::new(channel).verify(request).await }
-        })
+        .verify_token(request)
         .await
         .unwrap();
     match response.verdict() {

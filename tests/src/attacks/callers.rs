@@ -1,17 +1,10 @@
 //! Callers who want more than they may.
 
 use chancery_client::{Client, meta, v1};
-use v1::{
-    agent_service_client::AgentServiceClient, audience_service_client::AudienceServiceClient,
-    platform_service_client::PlatformServiceClient,
-    principal_service_client::PrincipalServiceClient,
-    settings_service_client::SettingsServiceClient,
-};
 
 use super::{Report, Scene};
 use crate::{
     agent::{Agent, OWNER, mint, wanted},
-    call,
     cluster::impatient,
 };
 
@@ -71,25 +64,25 @@ async fn as_agent(scene: &Scene, report: &mut Report, alice: &Client) {
         meta: meta(),
         subject: Some(mallory.clone()),
     };
-    let answer = call!(alice, AgentServiceClient::suspend, request);
+    let answer = alice.suspend(request).await;
     report.refused("an agent suspends another", NOT_PERMITTED, &answer);
     let request = v1::ResumeRequest {
         meta: meta(),
         subject: Some(mallory),
     };
-    let answer = call!(alice, AgentServiceClient::resume, request);
+    let answer = alice.resume(request).await;
     report.refused("an agent resumes another", NOT_PERMITTED, &answer);
     let request = v1::RegisterRequest {
         meta: meta(),
         agent: Some(Agent::unregistered("new", OWNER).spec()),
     };
-    let answer = call!(alice, AgentServiceClient::register, request);
+    let answer = alice.register(request).await;
     report.refused("an agent registers another", NOT_PERMITTED, &answer);
     let request = v1::PutPlatformRequest {
         meta: meta(),
         platform: Some(v1::Platform::default()),
     };
-    let answer = call!(alice, PlatformServiceClient::put, request);
+    let answer = alice.put_platform(request).await;
     report.refused(
         "an agent says which platforms are trusted",
         NOT_PERMITTED,
@@ -100,22 +93,16 @@ async fn as_agent(scene: &Scene, report: &mut Report, alice: &Client) {
         settings: Some(v1::AudienceSettings::default()),
         change: None,
     };
-    let answer = call!(alice, AudienceServiceClient::put, request);
+    let answer = alice.put_audience(request).await;
     report.refused(
         "an agent chooses how tokens are signed",
         NOT_PERMITTED,
         &answer,
     );
-    let answer = call!(
-        alice,
-        PrincipalServiceClient::list,
-        v1::ListPrincipalsRequest::default()
-    );
+    let answer = alice
+        .list_principals(v1::ListPrincipalsRequest::default())
+        .await;
     report.refused("an agent lists the operators", NOT_PERMITTED, &answer);
-    let answer = call!(
-        alice,
-        SettingsServiceClient::get,
-        v1::GetSettingsRequest::default()
-    );
+    let answer = alice.get_settings(v1::GetSettingsRequest::default()).await;
     report.refused("an agent reads the settings", NOT_PERMITTED, &answer);
 }

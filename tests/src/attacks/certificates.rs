@@ -4,8 +4,8 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use chancery_client::{
-    CertifiedKey, Client, Error, Identity, Rejected, Verifier, VerifierConfig, WorkloadRoots, meta,
-    v1,
+    CertifiedKey, Client, Error, Idempotence, Identity, Rejected, Verifier, VerifierConfig,
+    WorkloadRoots, meta, v1,
 };
 use chancery_credential::{
     CERTIFICATE_STATEMENT, CertificateStatement, Claims, KeyThumbprint, SigningKey,
@@ -17,7 +17,7 @@ use rustls::pki_types::{CertificateDer, pem::PemObject};
 use v1::{certificate_service_client::CertificateServiceClient, subject::Subject};
 
 use super::{Report, Scene};
-use crate::{agent::mint, call, enrolment::try_secret, stop::suspend};
+use crate::{agent::mint, enrolment::try_secret, stop::suspend};
 
 pub(super) async fn run(scene: &Scene, report: &mut Report) {
     let mallory = scene.patient(&scene.mallory);
@@ -37,7 +37,12 @@ async fn issue(
         signing_request,
         dns_names: names.iter().map(ToString::to_string).collect(),
     };
-    call!(client, CertificateServiceClient::issue, request)
+    client
+        .call(Idempotence::Repeatable, |attempt| {
+            let request = request.clone();
+            async move { CertificateServiceClient::new(attempt).issue(request).await }
+        })
+        .await
 }
 
 /// What an agent may not have certified.
@@ -171,7 +176,7 @@ async fn as_evidence(scene: &Scene, report: &mut Report, certified: &CertifiedKe
 async fn authorities(scene: &Scene, report: &mut Report, mallory: &Client) {
     let operator = scene.cluster.operator();
     let request = v1::AuthoritiesRequest::default();
-    let known = call!(operator, CertificateServiceClient::authorities, request).unwrap();
+    let known = operator.authorities(request).await.unwrap();
     let certify = |public_key: Vec<u8>| v1::CertifyRequest {
         meta: meta("a test").unwrap(),
         root: known.root.clone(),
@@ -184,14 +189,14 @@ async fn authorities(scene: &Scene, report: &mut Report, mallory: &Client) {
         }],
     };
     let right = known.issuing[0].public_key.clone();
-    let answer = call!(mallory, CertificateServiceClient::certify, certify(right));
+    let answer = mallory.publish_authorities(certify(right)).await;
     report.refused(
         "an agent says which CAs certify agents",
         "METHOD_NOT_PERMITTED",
         &answer,
     );
     let other = known.issuing[1].public_key.clone();
-    let answer = call!(operator, CertificateServiceClient::certify, certify(other));
+    let answer = operator.publish_authorities(certify(other)).await;
     report.refused(
         "a node's CA gets another key than it offered",
         "ISSUING_CA_CHANGED",

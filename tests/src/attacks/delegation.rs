@@ -2,15 +2,11 @@
 
 use chancery_client::{Client, Error, Minted, v1};
 use futures::future::join_all;
-use v1::{
-    revocation_service_client::RevocationServiceClient, subject::Subject,
-    token_service_client::TokenServiceClient,
-};
+use v1::subject::Subject;
 
 use super::{Report, Scene};
 use crate::{
     agent::{AUDIENCE, Agent, wanted},
-    call,
     cluster::patient,
     delegation::{exchange, wanted_for},
     stop::suspend,
@@ -297,8 +293,7 @@ async fn ended(
         credential: Some(v1::revoke_request::Credential::TokenId(lent.token_id)),
     };
     let operator = cluster.operator();
-    let revoked: v1::RevokeResponse =
-        call!(operator, RevocationServiceClient::revoke, request).unwrap();
+    let revoked: v1::RevokeResponse = operator.revoke_token(request).await.unwrap();
     let newest = revoked.committed.unwrap().consistency_token;
     for (node, refused) in everywhere(&derived.token, &newest).await.iter().enumerate() {
         let what = format!(
@@ -340,10 +335,7 @@ async fn ended(
         "AGENT_SUSPENDED",
         &exchange(&scene.patient(searcher), &lent.token).await,
     );
-    let nonce: Result<v1::NonceResponse, Error> = call!(
-        scene.process(),
-        TokenServiceClient::nonce,
-        v1::NonceRequest {}
-    );
+    let nonce: Result<v1::NonceResponse, Error> =
+        scene.process().dpop_nonce(v1::NonceRequest {}).await;
     report.refused("somebody unknown asks for a nonce", "UNKNOWN_KEY", &nonce);
 }

@@ -8,12 +8,10 @@ use chancery_client::{
 };
 use chancery_credential::P256SigningKey;
 use serde_json::{Value, json};
-use v1::token_service_client::TokenServiceClient;
 
 use super::{Report, Scene};
 use crate::{
     agent::{AUDIENCE, wanted},
-    call,
     delegation::wanted_for,
     one_request::redeem,
     platform::now_s,
@@ -173,8 +171,7 @@ async fn to_the_cluster(
         };
         alice.mint(request).await
     };
-    let nonce: v1::NonceResponse =
-        call!(alice, TokenServiceClient::nonce, v1::NonceRequest {}).unwrap();
+    let nonce: v1::NonceResponse = alice.dpop_nonce(v1::NonceRequest {}).await.unwrap();
     let proof = |url: &str, nonce: Option<&str>| key.proof("POST", url, None, nonce);
     // Every node accepts the nonce of one.
     for node in 0..3 {

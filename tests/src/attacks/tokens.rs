@@ -1,14 +1,12 @@
 //! Tokens of the cluster, changed or in the wrong hands. `forged_tokens.rs` has many more of them.
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
-use chancery_client::{Client, Idempotence, v1};
+use chancery_client::{Client, v1};
 use serde_json::{Value, json};
-use v1::{key_service_client::KeyServiceClient, token_service_client::TokenServiceClient};
 
 use super::{Report, Scene};
 use crate::{
     agent::{AUDIENCE, Agent, mint, wanted},
-    call,
     cluster::Cluster,
 };
 
@@ -25,13 +23,7 @@ async fn verdict(scene: &Scene, token: &str, audience: &str, presenter: &Agent) 
         min_revision: String::new(),
     };
     let operator: Client = scene.cluster.operator();
-    let answer: v1::VerifyResponse = operator
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { TokenServiceClient::new(channel).verify(request).await }
-        })
-        .await
-        .unwrap();
+    let answer = operator.verify_token(request).await.unwrap();
     let is_valid = answer.verdict() == v1::verify_response::Verdict::Valid;
     (!is_valid).then_some(answer.reason)
 }
@@ -87,12 +79,10 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     }
 
     let kid = |token: &str| jsonwebtoken::decode_header(token).unwrap().kid;
-    let keys = call!(
-        alice,
-        KeyServiceClient::list,
-        v1::ListKeysRequest::default()
-    )
-    .unwrap();
+    let keys = alice
+        .list_keys(v1::ListKeysRequest::default())
+        .await
+        .unwrap();
     // Each issuer has a key for either algorithm.
     let other_kid = |token: &str| {
         let own = kid(token).unwrap();

@@ -7,7 +7,6 @@ use futures::future::join_all;
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::task::block_in_place;
-use v1::{cluster_service_client::ClusterServiceClient, key_service_client::KeyServiceClient};
 
 use super::{
     fault::{Fault, Step},
@@ -15,7 +14,6 @@ use super::{
 };
 use crate::{
     agent::{Agent, OWNER, register},
-    call,
     cluster::Cluster,
     dice::Dice,
     network::Network,
@@ -380,7 +378,7 @@ async fn rotate(operator: &Client) -> bool {
         meta: meta(),
         emergency: false,
     };
-    call!(operator, KeyServiceClient::rotate, request).is_ok()
+    operator.rotate_keys(request).await.is_ok()
 }
 
 async fn change_seat(operator: &Client, number: u64, votes: bool) -> bool {
@@ -389,12 +387,12 @@ async fn change_seat(operator: &Client, number: u64, votes: bool) -> bool {
             meta: meta(),
             number,
         };
-        call!(operator, ClusterServiceClient::promote, request).is_ok()
+        operator.promote_node(request).await.is_ok()
     } else {
         let request = v1::DemoteRequest {
             meta: meta(),
             number,
         };
-        call!(operator, ClusterServiceClient::demote, request).is_ok()
+        operator.demote_node(request).await.is_ok()
     }
 }

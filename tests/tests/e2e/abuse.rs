@@ -11,7 +11,6 @@ use std::{
 use chancery_client::{Client, meta, v1};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, mint, register},
-    call,
     cluster::Cluster,
     http,
     until::until,
@@ -26,10 +25,7 @@ use tokio::{
     net::{TcpSocket, TcpStream},
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
-use v1::{
-    principal_service_client::PrincipalServiceClient,
-    revocation_service_client::RevocationServiceClient,
-};
+use v1::revocation_service_client::RevocationServiceClient;
 
 /// The number of idle connections: more than the TLS handshakes that a node runs at once.
 const IDLE: usize = 1_500;
@@ -86,12 +82,7 @@ async fn service(cluster: &Cluster) -> Client {
         audiences: vec![AUDIENCE.to_owned()],
         public_keys: vec![shop.identity().public_key().to_vec()],
     };
-    call!(
-        cluster.operator(),
-        PrincipalServiceClient::add_service,
-        request
-    )
-    .unwrap();
+    cluster.operator().add_service(request).await.unwrap();
     shop.at(cluster, &[0])
 }
 

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Client, Error, Idempotence, Identity, v1};
+use chancery_client::{Client, Error, Identity, v1};
 use chancery_tests::{
     agent::{Agent, OWNER, add_owner, mint, register, wanted},
     cluster::{Cluster, TRUST_DOMAIN, impatient},
@@ -17,7 +17,7 @@ use chancery_tests::{
     until::until,
 };
 use rustix::process::Signal;
-use v1::{agent_service_client::AgentServiceClient, token_service_client::TokenServiceClient};
+use v1::token_service_client::TokenServiceClient;
 
 /// The number of concurrent writers.
 const WRITERS: usize = 16;
@@ -275,12 +275,7 @@ async fn read_back(cluster: &Cluster, positions: &[usize], written: &[Written]) 
                     id: id.clone(),
                     min_revision: writer.last_token.clone(),
                 };
-                let found = client
-                    .call(Idempotence::Repeatable, |channel| {
-                        let request = request.clone();
-                        async move { AgentServiceClient::new(channel).get(request).await }
-                    })
-                    .await;
+                let found = client.get_agent(request).await;
                 assert!(found.is_ok(), "{id} on node {}: {found:?}", position + 1);
             }
         }

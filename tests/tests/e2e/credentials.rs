@@ -4,15 +4,10 @@ use chancery_client::{Identity, Minted, meta, v1};
 use chancery_credential::{CertificateThumbprint, ConsistencyToken, Revision};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, add_owner, mint, register, wanted},
-    call,
     cluster::Cluster,
     http,
     until::until,
     verify::{by_jose, verdict},
-};
-use v1::{
-    agent_service_client::AgentServiceClient, key_service_client::KeyServiceClient,
-    token_service_client::TokenServiceClient,
 };
 
 async fn assert_valid_everywhere(cluster: &Cluster, agent: &Agent, token: &str) {
@@ -24,11 +19,10 @@ async fn assert_valid_everywhere(cluster: &Cluster, agent: &Agent, token: &str) 
 
 /// The epoch of the issuer that signed a token, from the list of keys.
 async fn epoch_of(cluster: &Cluster, token: &str) -> Option<u64> {
-    let keys = call!(
-        cluster.operator(),
-        KeyServiceClient::list,
-        v1::ListKeysRequest::default()
-    );
+    let keys = cluster
+        .operator()
+        .list_keys(v1::ListKeysRequest::default())
+        .await;
     let header = jsonwebtoken::decode_header(token).ok()?;
     let mut issuers = keys.ok()?.issuers.into_iter();
     let signer = issuers.find(|issuer| Some(&issuer.key_id) == header.kid.as_ref())?;
@@ -50,7 +44,7 @@ async fn rotate(cluster: &Cluster, emergency: bool) -> v1::RotateResponse {
         meta: meta("rotated").unwrap(),
         emergency,
     };
-    call!(cluster.operator(), KeyServiceClient::rotate, request).unwrap()
+    cluster.operator().rotate_keys(request).await.unwrap()
 }
 
 fn is_none(span: Option<&prost_types::Duration>) -> bool {
@@ -188,17 +182,16 @@ async fn a_bound_token_is_refused_without_its_certificate() {
         ("PROOF_MISSING", Vec::new()),
     ];
     for (expected, certificate) in presented {
-        let response = call!(
-            cluster.operator(),
-            TokenServiceClient::verify,
-            v1::VerifyRequest {
+        let response = cluster
+            .operator()
+            .verify_token(v1::VerifyRequest {
                 token: token.clone(),
                 audience: AUDIENCE.to_owned(),
                 certificate_sha256: certificate,
                 min_revision: String::new(),
-            }
-        )
-        .unwrap();
+            })
+            .await
+            .unwrap();
         assert_eq!(response.verdict(), v1::verify_response::Verdict::Refused);
         assert_eq!(response.reason, expected);
     }
@@ -241,7 +234,7 @@ async fn removing_a_key_also_stops_the_mints_that_are_waiting() {
         agent: Some(spec),
         keep_held: false,
     };
-    let updated = call!(cluster.operator(), AgentServiceClient::update, update).unwrap();
+    let updated = cluster.operator().update_agent(update).await.unwrap();
     let after = updated.committed.unwrap().consistency_token;
     for mint in waiting {
         if let Ok(minted) = mint.await.unwrap() {

@@ -17,7 +17,7 @@ use chancery_tests::{
     until::until,
 };
 use futures::future::join_all;
-use v1::{Subject, agent_service_client::AgentServiceClient, subject::Subject as Of};
+use v1::{Subject, subject::Subject as Of};
 
 /// Mints `count` tokens one after another, and returns their ids. Each mint has to succeed.
 async fn mint_in_turn(client: Client, count: usize, minted: Arc<AtomicUsize>) -> Vec<String> {
@@ -136,29 +136,27 @@ async fn a_token_source_reports_a_suspension_and_recovers_after_it() {
     );
     assert_eq!(client.statistics().calls, 1, "all callers share one mint");
 
-    chancery_tests::call!(
-        cluster.operator(),
-        AgentServiceClient::suspend,
-        v1::SuspendRequest {
+    cluster
+        .operator()
+        .suspend(v1::SuspendRequest {
             meta: meta("odd").unwrap(),
             subject: subject(&agent),
-        }
-    )
-    .unwrap();
+        })
+        .await
+        .unwrap();
     // A verifier refused the token. The source finds out the reason.
     source.refused(&first);
     let refused = source.token().await.unwrap_err();
     assert_eq!(refused.reason(), Some("AGENT_SUSPENDED"), "{refused}");
 
-    chancery_tests::call!(
-        cluster.operator(),
-        AgentServiceClient::resume,
-        v1::ResumeRequest {
+    cluster
+        .operator()
+        .resume(v1::ResumeRequest {
             meta: meta("tried").unwrap(),
             subject: subject(&agent),
-        }
-    )
-    .unwrap();
+        })
+        .await
+        .unwrap();
     let next = until("the agent got tokens again", || async {
         source.token().await.ok()
     })
@@ -174,14 +172,12 @@ async fn a_fleet_that_is_registered_in_one_message_mints_at_any_node() {
     let agent = |number| Agent::unregistered(&format!("fleet/{number}"), OWNER);
     let fleet: Vec<Agent> = (0..100).map(agent).collect();
     let register = async |agents: Vec<v1::AgentSpec>| {
-        chancery_tests::call!(
-            operator,
-            AgentServiceClient::batch_register,
-            v1::BatchRegisterRequest {
+        operator
+            .batch_register(v1::BatchRegisterRequest {
                 meta: meta("a new fleet").unwrap(),
                 agents,
-            }
-        )
+            })
+            .await
     };
     let mut specs: Vec<_> = fleet.iter().map(Agent::spec).collect();
     specs[70].owners = vec!["nobody".to_owned()];

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chancery_client::{Client, Error, Idempotence, Minted, meta, v1};
+use chancery_client::{Client, Error, Minted, meta, v1};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, mint},
     cluster::{Cluster, impatient, patient},
@@ -11,10 +11,7 @@ use chancery_tests::{
 };
 use rustix::process::Signal;
 use tonic::{Code, Status};
-use v1::{
-    EnforcementState, Wait, agent_service_client::AgentServiceClient, subject::Subject,
-    token_service_client::TokenServiceClient,
-};
+use v1::{EnforcementState, Wait, subject::Subject, token_service_client::TokenServiceClient};
 
 /// The operator's client of one node, which may be slow.
 fn operator_of(cluster: &Cluster, position: usize) -> Client {
@@ -37,12 +34,7 @@ async fn suspend(
             subject: Some(Subject::Agent(agent.id.clone())),
         }),
     };
-    let suspended = operator
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { AgentServiceClient::new(channel).suspend(request).await }
-        })
-        .await;
+    let suspended = operator.suspend(request).await;
     suspended.unwrap().committed.unwrap()
 }
 

@@ -13,7 +13,6 @@ use std::{
 use chancery_client::v1;
 use chancery_tests::{
     agent::{Agent, OWNER, mint, register},
-    call,
     chancery::run,
     cluster::Cluster,
     dice::Dice,
@@ -21,7 +20,6 @@ use chancery_tests::{
     trace::files,
 };
 use serde_json::Value;
-use v1::agent_service_client::AgentServiceClient;
 
 /// How long a process may take to refuse or to serve, on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -171,7 +169,7 @@ impl Rig {
                 id: agent.spec.as_ref().unwrap().id.clone(),
                 min_revision: String::new(),
             };
-            let found = call!(operator, AgentServiceClient::get, request);
+            let found = operator.get_agent(request).await;
             let found = found.unwrap_or_else(|error| panic!("{}: {error}", below.display()));
             assert_eq!(found.agent.as_ref(), Some(agent), "{}", below.display());
         }

@@ -5,13 +5,11 @@ use chancery_client::{Minted, v1};
 use chancery_credential::UnverifiedToken;
 use chancery_tests::{
     agent::{Agent, OWNER, add_owner, mint, register, wanted},
-    call,
     chancery::{json, run, succeed},
     cluster::Cluster,
     verify::verdict,
 };
 use serde_json::{Value, json};
-use v1::agent_service_client::AgentServiceClient;
 
 const NODES: usize = 2;
 const SET: &str = "readers";
@@ -198,12 +196,12 @@ async fn a_grant_set_can_be_removed_once_no_agent_refers_to_it() {
         agent: Some(world.agent.spec()),
         keep_held: true,
     };
-    call!(
-        world.cluster.operator(),
-        AgentServiceClient::update,
-        request
-    )
-    .unwrap();
+    world
+        .cluster
+        .operator()
+        .update_agent(request)
+        .await
+        .unwrap();
     assert_eq!(world.refusal(&token).await, None);
     world.command(&remove);
     assert_eq!(

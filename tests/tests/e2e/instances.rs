@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Client, Enrolment, Error, Idempotence, Identity, Instance, v1};
+use chancery_client::{Client, Enrolment, Error, Identity, Instance, v1};
 use chancery_tests::{
     agent::{Agent, mint, wanted},
     cluster::{Cluster, patient},
@@ -16,9 +16,7 @@ use chancery_tests::{
     stop::suspend,
 };
 use futures::future::join_all;
-use v1::{
-    check_request::Credential, revocation_service_client::RevocationServiceClient, subject::Subject,
-};
+use v1::{check_request::Credential, subject::Subject};
 
 /// The pods of a deployment.
 const PODS: usize = 350;
@@ -51,12 +49,7 @@ async fn is_in_force(cluster: &Cluster, position: usize, token: &str) -> bool {
         ..v1::CheckRequest::default()
     };
     let operator = cluster.operator_at(position);
-    let checked: Result<v1::CheckResponse, Error> = operator
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { RevocationServiceClient::new(channel).check(request).await }
-        })
-        .await;
+    let checked = operator.check_token(request).await;
     checked.unwrap().in_force
 }
 

@@ -2,20 +2,16 @@
 
 use std::future::Future;
 
-use chancery_client::{Client, Idempotence, Identity, meta, v1};
+use chancery_client::{Client, Identity, meta, v1};
 use chancery_tests::{
     agent::{Agent, OWNER, add_owner, register},
-    call,
     cluster::{Cluster, TRUST_DOMAIN},
     method::reason,
 };
 use futures::{StreamExt, stream};
 use prost::Message;
 use tonic::{Code, Status, Streaming};
-use v1::{
-    agent_service_client::AgentServiceClient, principal_service_client::PrincipalServiceClient,
-    revocation_service_client::RevocationServiceClient, view_change::Change, watch_response::Event,
-};
+use v1::{view_change::Change, watch_response::Event};
 
 /// The number of registrations. Each has about 16 KiB, so together they are five times too large
 /// for one message.
@@ -56,7 +52,7 @@ async fn add_large_service(client: &Client, number: usize) {
         audiences: (0..60).map(audience).collect(),
         public_keys: vec![Identity::generate().unwrap().public_key().to_vec()],
     };
-    let added = call!(client, PrincipalServiceClient::add_service, request);
+    let added = client.add_service(request).await;
     added.unwrap();
 }
 
@@ -75,7 +71,7 @@ async fn large_registrations_are_listed_in_pages_that_fit_into_a_message() {
     let mut ids = Vec::new();
     let mut pages = 0;
     loop {
-        let page = call!(client, AgentServiceClient::list, request.clone()).unwrap();
+        let page = client.list_agents(request.clone()).await.unwrap();
         assert!(page.encoded_len() < MESSAGE_BYTES / 2);
         pages += 1;
         ids.extend(page.agents.into_iter().map(|agent| agent.spec.unwrap().id));
@@ -96,7 +92,7 @@ async fn large_registrations_are_listed_in_pages_that_fit_into_a_message() {
     };
     let mut names = Vec::new();
     loop {
-        let page = call!(client, PrincipalServiceClient::list, request.clone()).unwrap();
+        let page = client.list_principals(request.clone()).await.unwrap();
         assert!(page.encoded_len() < MESSAGE_BYTES / 2);
         names.extend(page.principals.into_iter().map(|one| match one.kind {
             Some(v1::principal::Kind::Operator(operator)) => operator.name,
@@ -123,11 +119,7 @@ async fn watch(client: &Client, since: &str) -> Streaming<v1::WatchResponse> {
         since: since.to_owned(),
         ping: None,
     };
-    let feed = client.call(Idempotence::Repeatable, |channel| {
-        let begin = tokio_stream::once(request.clone());
-        async move { RevocationServiceClient::new(channel).watch(begin).await }
-    });
-    let mut feed = feed.await.unwrap();
+    let mut feed = client.watch_revocations(request).await.unwrap();
     let terms = feed.message().await.unwrap().unwrap().event;
     assert!(matches!(terms, Some(Event::Terms(_))), "{terms:?}");
     feed
@@ -159,7 +151,7 @@ async fn revoke_tokens(client: &Client, id: &str) -> u64 {
             subject: Some(v1::subject::Subject::Agent(id.to_owned())),
         }),
     };
-    let revoked = call!(client, RevocationServiceClient::revoke_held, request);
+    let revoked = client.revoke_held(request).await;
     let committed = revoked.unwrap().committed.unwrap();
     let token: chancery_credential::ConsistencyToken = committed.consistency_token.parse().unwrap();
     token.revision.0

@@ -5,7 +5,6 @@ use std::time::Duration;
 use chancery_client::{Identity, MintStream, Refusal, meta, v1};
 use chancery_tests::{
     agent::{Agent, OWNER, add_owner, mint, register, wanted},
-    call,
     cluster::{Cluster, ISSUER, impatient},
     https,
     method::{self, Method, reason},
@@ -42,7 +41,7 @@ async fn set_rate(cluster: &Cluster, agent: &Agent, rate: u32) -> String {
         }),
         keep_held: true,
     };
-    let updated = call!(cluster.operator(), AgentServiceClient::update, request).unwrap();
+    let updated = cluster.operator().update_agent(request).await.unwrap();
     updated.committed.unwrap().consistency_token
 }
 

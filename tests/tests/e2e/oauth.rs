@@ -3,7 +3,6 @@
 use chancery_client::{DpopKey, Identity, meta, v1};
 use chancery_tests::{
     agent::{AUDIENCE, Agent},
-    call,
     chancery::succeed,
     cluster::{Cluster, ISSUER, patient},
     delegation::{APPLICATION, signed_in, trust_people, wanted_for},
@@ -15,7 +14,7 @@ use chancery_tests::{
 };
 use jsonwebtoken::{Algorithm, Header};
 use serde_json::json as object;
-use v1::{agent_service_client::AgentServiceClient, subject::Subject};
+use v1::subject::Subject;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_signed_statement_proves_a_key_once_and_only_to_this_cluster() {
@@ -123,7 +122,7 @@ async fn a_node_that_is_a_moment_behind_knows_a_new_key() {
             ..v1::UpdateRequest::default()
         };
         let operator = cluster.operator_at(leader);
-        call!(operator, AgentServiceClient::update, request).unwrap();
+        operator.update_agent(request).await.unwrap();
         keep_public_key(&operator, &next).await;
         let form = format!(
             "{WANTED}{BY_ASSERTION}{}",
@@ -250,7 +249,7 @@ async fn the_key_of_an_instance_is_refused_before_it_signs_in_vain() {
     let process = cluster.client(&[0], Some(pod), patient());
     process.enrol(&enrolment, "a pod").await.unwrap();
     let operator = cluster.operator();
-    let refused = call!(operator, AgentServiceClient::keep_public_key, request).unwrap_err();
+    let refused = operator.keep_public_key(request).await.unwrap_err();
     assert!(refused.to_string().contains("an instance"), "{refused}");
 }
 
@@ -287,7 +286,7 @@ async fn a_client_that_names_no_scope_gets_those_that_it_can_use_or_is_asked_for
         }),
         ..v1::UpdateRequest::default()
     };
-    call!(cluster.operator(), AgentServiceClient::update, request).unwrap();
+    cluster.operator().update_agent(request).await.unwrap();
     suspend(&cluster.operator(), Subject::GrantSet("night".to_owned())).await;
     let (_, said) = token(&cluster, Some(&client), &named_nothing).await;
     assert_eq!(said["scope"], "day:read", "{said}");

@@ -4,11 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use chancery_client::{Client, Idempotence, Identity, meta, v1};
+use chancery_client::{Client, Identity, meta, v1};
 use chancery_credential::UnverifiedToken;
 use chancery_tests::{
     agent::{AUDIENCE, Agent, mint},
-    call,
     cluster::{Cluster, impatient},
     https,
     method::reason,
@@ -17,9 +16,8 @@ use chancery_tests::{
 use serde_json::Value;
 use tonic::{Code, Streaming};
 use v1::{
-    agent_service_client::AgentServiceClient, check_stream_response::Outcome,
-    credential::Credential, revocation_service_client::RevocationServiceClient,
-    view_change::Change, watch_response::Event,
+    check_stream_response::Outcome, credential::Credential,
+    revocation_service_client::RevocationServiceClient, view_change::Change, watch_response::Event,
 };
 
 /// What a poller knows from the answers so far.
@@ -59,7 +57,7 @@ impl Known {
             let request = v1::ListChangesRequest {
                 since: self.next.clone(),
             };
-            let page = call!(client, RevocationServiceClient::list_changes, request).unwrap();
+            let page = client.list_revocations(request).await.unwrap();
             if page.resync {
                 resync = true;
                 *self = Self::default();
@@ -88,7 +86,6 @@ struct Service {
 
 impl Service {
     async fn register(cluster: &Cluster) -> Self {
-        use v1::principal_service_client::PrincipalServiceClient;
         let identity = Identity::generate().unwrap();
         let request = v1::AddServiceRequest {
             meta: meta("a test").unwrap(),
@@ -96,11 +93,7 @@ impl Service {
             audiences: vec![AUDIENCE.to_owned()],
             public_keys: vec![identity.public_key().to_vec()],
         };
-        let added = call!(
-            cluster.operator(),
-            PrincipalServiceClient::add_service,
-            request
-        );
+        let added = cluster.operator().add_service(request).await;
         let seen = added.unwrap().committed.unwrap().consistency_token;
         let (key, certificate) = (identity.private_key_pem(), identity.certificate_pem());
         let again = || Identity::from_pem(&key, Some(&certificate)).unwrap();
@@ -119,16 +112,10 @@ impl Service {
 
 /// Waits until a node has applied this revision.
 async fn await_revision(cluster: &Cluster, node: usize, min_revision: &str) {
-    use v1::cluster_service_client::ClusterServiceClient;
     let request = v1::StatusRequest {
         min_revision: min_revision.to_owned(),
     };
-    call!(
-        cluster.operator_at(node),
-        ClusterServiceClient::status,
-        request
-    )
-    .unwrap();
+    cluster.operator_at(node).status(request).await.unwrap();
 }
 
 /// Revokes a token. Returns the consistency token of this change.
@@ -137,7 +124,7 @@ async fn revoke(cluster: &Cluster, token: &chancery_client::Minted) -> String {
         meta: meta("leaked").unwrap(),
         credential: Some(v1::revoke_request::Credential::Token(token.token.clone())),
     };
-    let revoked = call!(cluster.operator(), RevocationServiceClient::revoke, request);
+    let revoked = cluster.operator().revoke_token(request).await;
     revoked.unwrap().committed.unwrap().consistency_token
 }
 
@@ -149,7 +136,7 @@ async fn suspend(cluster: &Cluster, agent: &Agent) -> String {
             subject: Some(v1::subject::Subject::Agent(agent.id.clone())),
         }),
     };
-    let suspended = call!(cluster.operator(), AgentServiceClient::suspend, request);
+    let suspended = cluster.operator().suspend(request).await;
     suspended.unwrap().committed.unwrap().consistency_token
 }
 
@@ -213,7 +200,7 @@ async fn a_poll_begins_again_in_another_cluster_and_is_refused_at_an_unknown_rev
         let request = v1::ListChangesRequest {
             since: since.to_owned(),
         };
-        call!(operator, RevocationServiceClient::list_changes, request)
+        operator.list_revocations(request).await
     };
     let here = list("").await.unwrap();
     let token: chancery_credential::ConsistencyToken = here.next.parse().unwrap();
@@ -305,11 +292,7 @@ async fn watch(client: &Client, since: &str) -> Streaming<v1::WatchResponse> {
         since: since.to_owned(),
         ping: None,
     };
-    let feed = client.call(Idempotence::Repeatable, |channel| {
-        let begin = tokio_stream::once(request.clone());
-        async move { RevocationServiceClient::new(channel).watch(begin).await }
-    });
-    let mut feed = feed.await.unwrap();
+    let mut feed = client.watch_revocations(request).await.unwrap();
     let terms = feed.message().await.unwrap().unwrap().event;
     assert!(matches!(terms, Some(Event::Terms(_))), "{terms:?}");
     feed

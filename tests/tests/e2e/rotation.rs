@@ -16,7 +16,6 @@ use std::{
 use chancery_client::{Client, v1};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, wanted},
-    call,
     chancery::{json, run, succeed},
     cluster::{Cluster, ISSUER},
     jwks,
@@ -24,10 +23,7 @@ use chancery_tests::{
     until::until,
 };
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, jwk::JwkSet};
-use v1::{
-    revocation_service_client::RevocationServiceClient, revoke_request::Credential,
-    token_service_client::TokenServiceClient,
-};
+use v1::revoke_request::Credential;
 
 /// How often the keys rotate.
 const EPOCH: Duration = Duration::from_secs(10);
@@ -177,7 +173,7 @@ impl Verifiers {
                 certificate_sha256: self.certificate.clone(),
                 min_revision: min_revision.to_owned(),
             };
-            if let Ok(response) = call!(node, TokenServiceClient::verify, request) {
+            if let Ok(response) = node.verify_token(request).await {
                 let valid = response.verdict() == v1::verify_response::Verdict::Valid;
                 verdicts.push((!valid).then_some(response.reason));
             }
@@ -202,7 +198,7 @@ impl Verifiers {
             meta: chancery_client::meta("a slip").unwrap(),
             credential: Some(Credential::Token(token.token.clone())),
         };
-        let revoked = call!(self.operator, RevocationServiceClient::revoke, request);
+        let revoked = self.operator.revoke_token(request).await;
         let revoked = revoked.expect("no revocation fails through the SDK");
         let since = revoked.committed.unwrap().consistency_token;
         while now() < token.expires_at {

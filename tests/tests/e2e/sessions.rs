@@ -5,28 +5,20 @@ use chancery_client::{Client, meta, v1};
 use chancery_credential::{ConsistencyToken, Lineage, Revision};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, mint, register},
-    call,
     cluster::{Cluster, patient},
     method::reason,
     until::until,
 };
 use rustix::process::Signal;
 use tonic::Request;
-use v1::{
-    agent_service_client::AgentServiceClient, cluster_service_client::ClusterServiceClient,
-    token_service_client::TokenServiceClient,
-};
+use v1::{agent_service_client::AgentServiceClient, cluster_service_client::ClusterServiceClient};
 
 /// Waits until a node has applied this revision.
 async fn await_revision(cluster: &Cluster, node: usize, min_revision: &str) {
     let request = v1::StatusRequest {
         min_revision: min_revision.to_owned(),
     };
-    let status = call!(
-        cluster.operator_at(node),
-        ClusterServiceClient::status,
-        request
-    );
+    let status = cluster.operator_at(node).status(request).await;
     status.unwrap();
 }
 
@@ -37,7 +29,7 @@ async fn suspend(client: &Client, agent: &Agent) -> String {
             subject: Some(v1::subject::Subject::Agent(agent.id.clone())),
         }),
     };
-    let suspended = call!(client, AgentServiceClient::suspend, request);
+    let suspended = client.suspend(request).await;
     suspended.unwrap().committed.unwrap().consistency_token
 }
 
@@ -46,13 +38,13 @@ async fn get(client: &Client, agent: &Agent) -> v1::Agent {
         id: agent.id.clone(),
         min_revision: String::new(),
     };
-    let found = call!(client, AgentServiceClient::get, request);
+    let found = client.get_agent(request).await;
     found.unwrap().agent.unwrap()
 }
 
 async fn listed(client: &Client) -> Vec<String> {
     let request = v1::ListRequest::default();
-    let page = call!(client, AgentServiceClient::list, request).unwrap();
+    let page = client.list_agents(request).await.unwrap();
     let specs = page.agents.into_iter().filter_map(|agent| agent.spec);
     specs.map(|spec| spec.id).collect()
 }
@@ -66,7 +58,7 @@ async fn verdict(client: &Client, agent: &Agent, token: &str) -> String {
         certificate_sha256: thumbprint.as_bytes().to_vec(),
         min_revision: String::new(),
     };
-    let answer = call!(client, TokenServiceClient::verify, request);
+    let answer = client.verify_token(request).await;
     answer.unwrap().reason
 }
 

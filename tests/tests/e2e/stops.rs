@@ -14,7 +14,6 @@ use chancery_client::{Client, Error, RetryPolicy, meta, v1};
 use chancery_credential::{TokenId, UnverifiedToken};
 use chancery_tests::{
     agent::{Agent, mint},
-    call,
     chancery::{binary, json, run, succeed},
     cluster::{Cluster, patient},
     until::until,
@@ -22,10 +21,7 @@ use chancery_tests::{
 use futures::future::join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use v1::{
-    agent_service_client::AgentServiceClient, cluster_service_client::ClusterServiceClient,
-    revocation_service_client::RevocationServiceClient, revoke_request::Credential,
-};
+use v1::revoke_request::Credential;
 
 const REFUSED: i32 = 3;
 const OUTAGE: i32 = 4;
@@ -83,7 +79,7 @@ async fn a_token_is_revoked_although_the_first_node_does_not_know_its_issuer() {
         id: newcomer.id.clone(),
         ..v1::GetRequest::default()
     };
-    assert_unavailable(call!(isolated_client, AgentServiceClient::get, get));
+    assert_unavailable(isolated_client.get_agent(get).await);
 
     let api = cluster.nodes[leader].api();
     let rotate = ["epoch", "rotate", "--emergency", "--endpoint", &api];
@@ -100,15 +96,11 @@ async fn a_token_is_revoked_although_the_first_node_does_not_know_its_issuer() {
         credential: Some(Credential::Token(leaked.token.clone())),
     };
     let revoke = request.clone();
-    assert_unavailable(call!(
-        isolated_client,
-        RevocationServiceClient::revoke,
-        revoke
-    ));
+    assert_unavailable(isolated_client.revoke_token(revoke).await);
     let others = (0..3).filter(|other| *other != isolated);
     let order: Vec<usize> = [isolated].into_iter().chain(others).collect();
     let everywhere = cluster.client(&order, Some(cluster.operator_identity()), patient());
-    let revoked = call!(everywhere, RevocationServiceClient::revoke, request).unwrap();
+    let revoked = everywhere.revoke_token(request).await.unwrap();
     assert_eq!(revoked.token_id, leaked.token_id);
 }
 
@@ -254,7 +246,7 @@ async fn an_operator_with_all_its_connections_open_can_suspend() {
         let more: Vec<Client> = (0..30).map(|_| cluster.operator()).collect();
         let requests = more.iter().map(|client| async move {
             let request = v1::StatusRequest::default();
-            call!(client, ClusterServiceClient::status, request).unwrap();
+            client.status(request).await.unwrap();
         });
         join_all(requests).await;
         open.extend(more);

@@ -4,14 +4,10 @@
 use chancery_client::{Minted, meta, v1};
 use chancery_tests::{
     agent::{Agent, OWNER, wanted},
-    call,
     cluster::Cluster,
     verify::{by_jose, verdict},
 };
-use v1::{
-    agent_service_client::AgentServiceClient, key_service_client::KeyServiceClient,
-    revocation_service_client::RevocationServiceClient, revoke_key_request::Keys,
-};
+use v1::revoke_key_request::Keys;
 
 const NODES: usize = 3;
 /// The agent that the commands name.
@@ -120,11 +116,7 @@ impl World {
             meta: meta("odd").unwrap(),
             subject: Some(subject),
         };
-        let response = call!(
-            self.cluster.operator(),
-            AgentServiceClient::suspend,
-            request
-        );
+        let response = self.cluster.operator().suspend(request).await;
         committed(response.unwrap().committed)
     }
 
@@ -133,7 +125,7 @@ impl World {
             meta: meta("cleared").unwrap(),
             subject: Some(subject),
         };
-        let response = call!(self.cluster.operator(), AgentServiceClient::resume, request);
+        let response = self.cluster.operator().resume(request).await;
         committed(response.unwrap().committed)
     }
 
@@ -142,12 +134,7 @@ impl World {
             meta: meta("to be sure").unwrap(),
             subject: Some(subject),
         };
-        let response = call!(
-            self.cluster.operator(),
-            RevocationServiceClient::revoke_held,
-            request
-        )
-        .unwrap();
+        let response = self.cluster.operator().revoke_held(request).await.unwrap();
         assert!(response.may_mint_anew);
         committed(response.committed)
     }
@@ -157,7 +144,7 @@ impl World {
             meta: meta("stolen").unwrap(),
             keys: Some(keys),
         };
-        call!(self.cluster.operator(), KeyServiceClient::revoke, request).unwrap()
+        self.cluster.operator().revoke_keys(request).await.unwrap()
     }
 
     /// Narrows the subject's grant to one scope.
@@ -170,7 +157,7 @@ impl World {
             agent: Some(spec),
             keep_held: keep_tokens,
         };
-        call!(self.cluster.operator(), AgentServiceClient::update, request).unwrap()
+        self.cluster.operator().update_agent(request).await.unwrap()
     }
 }
 
@@ -275,11 +262,7 @@ async fn one_token_is_revoked_and_one_agent_narrowed_and_removed() {
         meta: meta("leaked").unwrap(),
         credential: Some(v1::revoke_request::Credential::Token(leaked.clone())),
     };
-    let revoked = call!(
-        world.cluster.operator(),
-        RevocationServiceClient::revoke,
-        request
-    );
+    let revoked = world.cluster.operator().revoke_token(request).await;
     let seen = committed(revoked.unwrap().committed);
     world
         .expect("Revoke(token)", &tokens, &seen, "TOKEN_REVOKED", |token| {
@@ -311,11 +294,7 @@ async fn one_token_is_revoked_and_one_agent_narrowed_and_removed() {
         meta: meta("retired").unwrap(),
         id: world.agents[SIBLING].id.clone(),
     };
-    let removed = call!(
-        world.cluster.operator(),
-        AgentServiceClient::remove,
-        request
-    );
+    let removed = world.cluster.operator().remove_agent(request).await;
     let seen = committed(removed.unwrap().committed);
     world
         .expect("Remove", &tokens, &seen, "AGENT_REVOKED", |token| {

@@ -6,15 +6,11 @@ use chancery_client::{Minted, meta, v1};
 use chancery_credential::{Claims, IssuerNumber, Revision, SigningKey, TokenId, UnverifiedToken};
 use chancery_tests::{
     agent::{Agent, wanted},
-    call,
     cluster::Cluster,
     until::until,
     verify::verdict,
 };
-use v1::{
-    key_service_client::KeyServiceClient, revocation_service_client::RevocationServiceClient,
-    revoke_key_request::Keys,
-};
+use v1::revoke_key_request::Keys;
 
 use crate::seeds::Seeds;
 
@@ -37,7 +33,7 @@ async fn cluster() -> (Cluster, Seeds) {
 async fn stolen_issuer(cluster: &Cluster, seeds: &Seeds) -> (IssuerNumber, SigningKey) {
     let number = cluster.status(STOLEN).await.unwrap().issuer.unwrap();
     let request = v1::ListKeysRequest::default();
-    let keys = call!(cluster.operator(), KeyServiceClient::list, request).unwrap();
+    let keys = cluster.operator().list_keys(request).await.unwrap();
     let issuer = keys
         .issuers
         .into_iter()
@@ -94,7 +90,7 @@ async fn no_token_of_a_revoked_issuer_is_accepted_whatever_its_claims_are() {
         meta: meta("its memory was read").unwrap(),
         keys: Some(Keys::Issuer(number.0)),
     };
-    let revoked = call!(cluster.operator(), KeyServiceClient::revoke, request).unwrap();
+    let revoked = cluster.operator().revoke_keys(request).await.unwrap();
     let min_revision = revoked.committed.unwrap().consistency_token;
     expect_everywhere(
         &cluster,
@@ -189,7 +185,7 @@ async fn reject_future_revision(
         ..v1::CheckRequest::default()
     };
     let operator = cluster.operator_at(0);
-    let checked = call!(operator, RevocationServiceClient::check, request).unwrap();
+    let checked = operator.check_token(request).await.unwrap();
     assert_eq!(checked.reason, "REVISION_UNKNOWN");
     assert!(
         !has_logged_theft(cluster, 0),

@@ -10,9 +10,8 @@ use std::{
     sync::atomic::Ordering,
 };
 
-use chancery_client::{Idempotence, v1};
+use chancery_client::v1;
 use chancery_tests::{chancery::binary, cluster::Cluster, load::Load, until::until};
-use v1::agent_service_client::AgentServiceClient;
 
 use super::narrator::Narrator;
 
@@ -203,12 +202,7 @@ impl Scenario {
                     id: id.clone(),
                     min_revision: last_token.clone(),
                 };
-                let found = client
-                    .call(Idempotence::Repeatable, |channel| {
-                        let request = request.clone();
-                        async move { AgentServiceClient::new(channel).get(request).await }
-                    })
-                    .await;
+                let found = client.get_agent(request).await;
                 assert!(found.is_ok(), "{id} on node {}: {found:?}", position + 1);
             }
         }

@@ -140,7 +140,7 @@ async fn a_ping_is_answered_after_all_changes_that_were_acknowledged_before_it()
             meta: meta("a test").unwrap(),
             credential: Some(v1::revoke_request::Credential::Token(token.token)),
         };
-        let revoked = chancery_tests::call!(operator, RevocationServiceClient::revoke, request);
+        let revoked = operator.revoke_token(request).await;
         assert!(revoked.is_ok());
         watch.ping(number).await;
         let (pong, ids) = watch.pong().await;

@@ -7,13 +7,11 @@ use chancery_client::{
 };
 use chancery_tests::{
     agent::{AUDIENCE, Agent, mint},
-    call,
     cluster::Cluster,
     service::Service,
     until::until,
 };
 use rustix::process::Signal;
-use v1::revocation_service_client::RevocationServiceClient;
 
 /// How long a verifier may take until it is ready, on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -46,7 +44,7 @@ async fn revoke(operator: Client, token: &Minted) {
         meta: meta("a test").unwrap(),
         credential: Some(v1::revoke_request::Credential::Token(token.token.clone())),
     };
-    call!(operator, RevocationServiceClient::revoke, request).unwrap();
+    operator.revoke_token(request).await.unwrap();
 }
 
 fn pause(cluster: &Cluster, positions: &[usize]) {

@@ -12,7 +12,7 @@ mod upgrades;
 
 use std::time::{Duration, Instant};
 
-use chancery_client::{Client, Error, Idempotence, meta, v1};
+use chancery_client::{Client, Error, meta, v1};
 use chancery_tests::{
     agent::{Agent, mint, register},
     chancery::Build,
@@ -24,7 +24,7 @@ use chancery_tests::{
 };
 use futures::future::join_all;
 use tempfile::TempDir;
-use v1::{revocation_service_client::RevocationServiceClient, subject::Subject};
+use v1::subject::Subject;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -168,12 +168,7 @@ async fn revoke(operator: &Client, token: String) -> Result<v1::RevokeResponse, 
         meta: meta("a test").unwrap(),
         credential: Some(v1::revoke_request::Credential::Token(token)),
     };
-    operator
-        .call(Idempotence::Repeatable, |channel| {
-            let request = request.clone();
-            async move { RevocationServiceClient::new(channel).revoke(request).await }
-        })
-        .await
+    operator.revoke_token(request).await
 }
 
 /// No two clocks agree, and none is far off.

@@ -15,11 +15,9 @@ use std::{
 use chancery_client::{Verifier, VerifierConfig, meta, v1};
 use chancery_tests::{
     agent::{Agent, mint},
-    call,
     cluster::Cluster,
     service::Service,
 };
-use v1::revocation_service_client::RevocationServiceClient;
 
 /// The number of verifiers of one service: fewer than the streams that a principal may have.
 const PER_SERVICE: usize = 200;
@@ -104,7 +102,7 @@ async fn main() {
             credential: Some(v1::revoke_request::Credential::Token(token.token)),
         };
         let asked = Instant::now();
-        call!(cluster.operator(), RevocationServiceClient::revoke, request).unwrap();
+        cluster.operator().revoke_token(request).await.unwrap();
         revoked += 1;
         slowest = slowest.max(asked.elapsed());
         tokio::time::sleep(Duration::from_millis(100)).await;

@@ -9,14 +9,13 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::{Client, Idempotence, Verifier, VerifierConfig, v1};
+use chancery_client::{Client, Verifier, VerifierConfig, v1};
 use chancery_testing::free_port;
 use chancery_workload::{Access, Agent, Identities, serve};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::{net::UnixListener, sync::watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use v1::principal_service_client::PrincipalServiceClient;
 
 /// The service that agents call in these tests.
 pub const AUDIENCE: &str = "https://ledger.example/v1";
@@ -257,13 +256,7 @@ impl Endpoint {
 /// The agent of a profile, as the cluster knows it.
 pub async fn who(profile: &Path) -> Agent {
     let client = Client::from_profile(profile).unwrap();
-    let who = client
-        .call(Idempotence::Repeatable, |attempt| async move {
-            let mut principals = PrincipalServiceClient::new(attempt);
-            principals.who_am_i(v1::WhoAmIRequest::default()).await
-        })
-        .await
-        .unwrap();
+    let who = client.who_am_i(v1::WhoAmIRequest::default()).await.unwrap();
     Agent { client, who }
 }
 

@@ -5,16 +5,11 @@ use std::{path::Path, sync::Arc};
 use chancery_client::{Client, Identity, meta, v1};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, add_owner, register},
-    call,
     chancery::succeed,
     cluster::{Cluster, patient},
     spans::SHORT,
 };
 use tokio::task::JoinSet;
-use v1::{
-    agent_service_client::AgentServiceClient, grant_set_service_client::GrantSetServiceClient,
-    principal_service_client::PrincipalServiceClient,
-};
 
 use crate::Run;
 
@@ -142,7 +137,7 @@ pub async fn put_grant_set(
         }],
         keep_held: false,
     };
-    call!(operator, GrantSetServiceClient::put, request)
+    operator.put_grant_set(request).await
 }
 
 async fn enrol(operator: &Client, shop: &Agent, auditor: &Agent) {
@@ -152,7 +147,7 @@ async fn enrol(operator: &Client, shop: &Agent, auditor: &Agent) {
         audiences: vec![AUDIENCE.to_owned()],
         public_keys: vec![shop.identity().public_key().to_vec()],
     };
-    call!(operator, PrincipalServiceClient::add_service, service).unwrap();
+    operator.add_service(service).await.unwrap();
     let auditor = v1::AddOperatorRequest {
         meta: meta("a long run").unwrap(),
         name: "auditor".to_owned(),
@@ -161,7 +156,7 @@ async fn enrol(operator: &Client, shop: &Agent, auditor: &Agent) {
         expires_at: 0,
         owners: Vec::new(),
     };
-    call!(operator, PrincipalServiceClient::add_operator, auditor).unwrap();
+    operator.add_operator(auditor).await.unwrap();
 }
 
 /// Registers many agents, and returns them.
@@ -218,5 +213,5 @@ pub async fn is_known(
         id: id.to_owned(),
         min_revision: min_revision.to_owned(),
     };
-    call!(operator, AgentServiceClient::get, request)
+    operator.get_agent(request).await
 }

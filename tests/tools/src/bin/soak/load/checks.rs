@@ -3,14 +3,11 @@
 use std::time::Duration;
 
 use chancery_client::v1;
-use chancery_tests::{agent::AUDIENCE, call};
+use chancery_tests::agent::AUDIENCE;
 use futures::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
-use v1::{
-    check_stream_response::Outcome, revocation_service_client::RevocationServiceClient,
-    token_service_client::TokenServiceClient,
-};
+use v1::{check_stream_response::Outcome, revocation_service_client::RevocationServiceClient};
 
 use super::{Load, MintedToken, each};
 
@@ -31,7 +28,7 @@ pub async fn verify(load: &Load<'_>) {
         }
         let Some(token) = load.choose() else { continue };
         let shop = &load.shops[turn % load.shops.len()];
-        let verifying = async { call!(shop, TokenServiceClient::verify, verification(token)) };
+        let verifying = async { shop.verify_token(verification(token)).await };
         if let Some(answer) = load.ask("verify", verifying).await {
             let valid = answer.verdict() == v1::verify_response::Verdict::Valid;
             load.must("verify: valid", valid, answer.reason);
@@ -62,7 +59,7 @@ pub async fn check(load: &Load<'_>) {
             min_revision: token.min_revision,
         };
         let shop = &load.shops[turn % load.shops.len()];
-        let checking = async { call!(shop, RevocationServiceClient::check, request) };
+        let checking = async { shop.check_token(request).await };
         if let Some(answer) = load.ask("check", checking).await {
             load.must("check: in force", answer.in_force, answer.reason);
         }

@@ -3,11 +3,7 @@
 use std::time::Duration;
 
 use chancery_client::{Error, v1};
-use chancery_tests::{call, jwks};
-use v1::{
-    agent_service_client::AgentServiceClient, history_service_client::HistoryServiceClient,
-    revocation_service_client::RevocationServiceClient,
-};
+use chancery_tests::jwks;
 
 use super::{Load, each};
 
@@ -33,7 +29,7 @@ pub async fn history(load: &Load<'_>) {
         };
         for _ in 0..PAGES {
             let listing = request.clone();
-            let listing = async { call!(node, HistoryServiceClient::list, listing) };
+            let listing = async { node.list_history(listing).await };
             let Some(page) = load.ask("history", listing).await else {
                 break;
             };
@@ -71,7 +67,7 @@ async fn poll_once(load: &Load<'_>, position: usize, since: &mut String) -> Resu
             since: since.clone(),
         };
         let shop = &load.shops[position];
-        let answer = call!(shop, RevocationServiceClient::list_changes, request)?;
+        let answer = shop.list_revocations(request).await?;
         *since = answer.next;
         if !answer.more {
             return Ok(());
@@ -94,7 +90,7 @@ pub async fn agents(load: &Load<'_>) {
         };
         loop {
             let listing = request.clone();
-            let listing = async { call!(node, AgentServiceClient::list, listing) };
+            let listing = async { node.list_agents(listing).await };
             match load.ask("list agents", listing).await {
                 Some(page) if !page.next_page_token.is_empty() => {
                     request.page_token = page.next_page_token;

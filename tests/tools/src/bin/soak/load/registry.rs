@@ -4,14 +4,8 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use chancery_client::{meta, v1};
-use chancery_tests::{
-    agent::{Agent, OWNER, register, wanted},
-    call,
-};
-use v1::{
-    Subject, agent_service_client::AgentServiceClient, subject::Subject as Of,
-    token_service_client::TokenServiceClient,
-};
+use chancery_tests::agent::{Agent, OWNER, register, wanted};
+use v1::{Subject, subject::Subject as Of};
 
 use super::{Load, MintedToken, checks::verification, each};
 use crate::rig::{Caller, caller, is_known, put_grant_set};
@@ -62,7 +56,7 @@ async fn remove(load: &Load<'_>, id: String) -> Result<v1::RemoveResponse, chanc
         meta: meta("gone")?,
         id,
     };
-    call!(load.operator, AgentServiceClient::remove, request)
+    load.operator.remove_agent(request).await
 }
 
 /// The tokens of a suspended agent are refused; after it is resumed it can mint again.
@@ -88,13 +82,13 @@ async fn suspend(load: &Load<'_>, position: usize, fickle: &Arc<Caller>) -> Opti
         meta: meta("odd").unwrap(),
         subject: subject.clone(),
     };
-    let suspending = async { call!(load.operator, AgentServiceClient::suspend, suspending) };
+    let suspending = async { load.operator.suspend(suspending).await };
     let suspended = load.ask("suspend", suspending).await?;
 
     let mut token = MintedToken::of(minted, fickle);
     token.min_revision = suspended.committed?.consistency_token;
     let shop = &load.shops[position];
-    let verifying = async { call!(shop, TokenServiceClient::verify, verification(token)) };
+    let verifying = async { shop.verify_token(verification(token)).await };
     if let Some(answer) = load.ask("verify", verifying).await {
         let refused = answer.verdict() == v1::verify_response::Verdict::Refused;
         load.must("verify: refused once suspended", refused, "it was valid");
@@ -104,7 +98,7 @@ async fn suspend(load: &Load<'_>, position: usize, fickle: &Arc<Caller>) -> Opti
         meta: meta("tried").unwrap(),
         subject,
     };
-    let resuming = async { call!(load.operator, AgentServiceClient::resume, resuming) };
+    let resuming = async { load.operator.resume(resuming).await };
     let resumed = load.ask("resume", resuming).await?;
     let seen = resumed.committed?.consistency_token;
     is_known_everywhere(load, &fickle.agent.id, &seen).await;

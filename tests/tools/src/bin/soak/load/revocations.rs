@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use chancery_client::{Error, meta, v1};
-use chancery_tests::{agent::wanted, call};
+use chancery_tests::agent::wanted;
 use futures::future::join_all;
-use v1::{
-    revocation_service_client::RevocationServiceClient, token_service_client::TokenServiceClient,
-};
 
 use super::{Load, MintedToken, checks::verification, each};
 
@@ -39,10 +36,10 @@ async fn revoke_one(load: &Load<'_>, number: usize) -> Result<(), Error> {
         meta: meta("a long run")?,
         credential: Some(v1::revoke_request::Credential::Token(token.token.clone())),
     };
-    let revoked = call!(load.operator, RevocationServiceClient::revoke, request)?;
+    let revoked = load.operator.revoke_token(request).await?;
     token.min_revision = revoked.committed.unwrap_or_default().consistency_token;
     let shop = &load.shops[number % load.shops.len()];
-    let answer = call!(shop, TokenServiceClient::verify, verification(token))?;
+    let answer = shop.verify_token(verification(token)).await?;
     let refused = answer.verdict() == v1::verify_response::Verdict::Refused;
     load.must("verify: refused once revoked", refused, "it was valid");
     Ok(())

@@ -1,9 +1,9 @@
 //! Fills everything in a node that has a limit, so that later growth shows what has none.
 
 use chancery_client::{Client, Error, meta, v1};
-use chancery_tests::{agent::Agent, call};
+use chancery_tests::agent::Agent;
 use futures::future::join_all;
-use v1::{Subject, agent_service_client::AgentServiceClient, subject::Subject as Of};
+use v1::{Subject, subject::Subject as Of};
 
 use crate::{
     nodes::{ObservedNode, metric},
@@ -56,12 +56,12 @@ async fn suspend_and_resume(operator: &Client, agent: &Agent) -> Result<(), Erro
             meta: meta("warm-up")?,
             subject: subject.clone(),
         };
-        call!(operator, AgentServiceClient::suspend, suspending)?;
+        operator.suspend(suspending).await?;
         let resuming = v1::ResumeRequest {
             meta: meta("warm-up")?,
             subject: subject.clone(),
         };
-        call!(operator, AgentServiceClient::resume, resuming)?;
+        operator.resume(resuming).await?;
     }
     Ok(())
 }
