@@ -97,6 +97,6 @@ async fn the_systemd_unit_allows_for_the_longest_drain() {
     .await;
     assert_ne!(code, 0);
     let log = fs::read_to_string(cluster.nodes[0].log()).unwrap();
-    let refused = log.lines().last().unwrap();
-    assert!(refused.contains("drain_seconds"), "{refused}");
+    let refusal = format!("`drain_seconds` is {waits}");
+    assert!(log.contains(&refusal), "{log}");
 }
