@@ -17,7 +17,6 @@ use crate::{
     error::{Ended, Removed},
     events::Events,
     freshness::{Prover, Unproved},
-    heads::HeadsTree,
     history::{self, HistoryPage, HistoryQuery},
     membership::{Asked, ChangeError, Members, MembershipChange, Progress},
     outcome::{Outcome, Proposal, ProposeError},
@@ -25,12 +24,11 @@ use crate::{
     propose::Proposer,
     published::Published,
     raft::Raft,
-    redeeming::Redemptions,
     release::{Hold, Released},
     spans,
     status::{Sources, Status, status, voters_of},
-    status_lists::StatusLists,
     transfers::Transfers,
+    transparency_log::TransparencyLog,
 };
 
 /// How long a shutdown waits until nothing keeps the storage open.
@@ -57,8 +55,6 @@ pub(crate) struct Inner {
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) members: Arc<Members>,
     pub(crate) reporter: Arc<Reporter>,
-    pub(crate) redemptions: Arc<dyn Redemptions>,
-    pub(crate) status_lists: Arc<dyn StatusLists>,
     pub(crate) enforcement_client: EnforcementClient,
     /// The store that the history is read from. Dropped when this node stops.
     pub(crate) history: Mutex<Option<(StateStore, Hold)>>,
@@ -150,21 +146,21 @@ impl Consensus {
         self.inner.readers.read(reading).await
     }
 
-    /// Reads the tree over the heads of records. Like [`history`](Self::history), with which it shares its permits; `read`
-    /// should end when the function that it gets returns false.
+    /// Reads the transparency log on this node's disk. It shares the permits of
+    /// [`history`](Self::history); `read` should end when the function that it gets returns false.
     ///
     /// # Errors
     /// Those of `read`, or this node is stopping.
-    pub async fn heads<T: Send + 'static>(
+    pub async fn transparency_log<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&HeadsTree, &dyn Fn() -> bool) -> io::Result<T> + Send + 'static,
+        read: impl FnOnce(&TransparencyLog, &dyn Fn() -> bool) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let inner = self.inner.clone();
         let reading = move |is_wanted: &dyn Fn() -> bool| {
             let Some((store, _hold)) = inner.history.lock().clone() else {
                 return Err(history::stopping());
             };
-            read(&HeadsTree::over(store), is_wanted)
+            read(&TransparencyLog::over(store), is_wanted)
         };
         self.inner.readers.read(reading).await
     }

@@ -10,10 +10,10 @@ use crate::{
     codec::decode_row,
     consensus::Consensus,
     disk_work::on_a_thread,
-    heads,
     history::{self, HistoryBounds},
     peers::limits::MAX_CHUNK_BYTES,
     release::Hold,
+    transparency_log,
 };
 
 /// What is known of a copy before its rows are read.
@@ -137,5 +137,5 @@ impl Export {
 /// Whether a lineage that begins with a copy has any use for the rows of a table.
 fn is_exported(table: u8) -> bool {
     let known = Table::ALL.into_iter().find(|known| *known as u8 == table);
-    table != heads::TABLE && known.is_none_or(Table::is_inherited)
+    table != transparency_log::TABLE && known.is_none_or(Table::is_inherited)
 }

@@ -18,19 +18,17 @@
 //! - `peers`, `replication`, `peer_service`: connections with pinned keys, what Raft sends over
 //!   them, and what a node answers;
 //! - `history`: every command with its caller and its outcome;
+//! - `transparency_log`: the Merkle tree over the heads of the nodes' issuance logs;
 //! - `comparison`: whether the nodes' states are the same;
 //! - `enforcement`: when a change is enforced on every node;
 //! - `precedence`, `disk_room`: stops go before other commands, and get the last room on the
 //!   disk;
-//! - `redeeming`: tokens that count once;
-//! - `status_lists`: what became of tokens, for verifiers that read lists;
-//! - `sealing`: the keys by which nodes seal issuers' keys on their disks;
+//! - `messaging`: requests between members that do not go through the log;
 //! - `export`, `restoration`: backups, and a new lineage that goes on with one;
 //! - `freshness`, `skew`, `propose`, `precheck`, `membership`, `bootstrap`, `status`.
 
 #![forbid(unsafe_code)]
 
-mod activity;
 mod bootstrap;
 mod clock;
 mod codec;
@@ -55,12 +53,12 @@ mod freshness;
     clippy::indexing_slicing
 )]
 pub mod fuzz_targets;
-mod heads;
 mod heartbeats;
 mod history;
 mod leadership;
 mod log_store;
 mod membership;
+mod messaging;
 mod never_serialised;
 mod options;
 mod outcome;
@@ -74,25 +72,22 @@ mod prefill;
 mod propose;
 mod published;
 mod raft;
-mod redeeming;
 mod release;
 mod replication;
 mod reply;
 mod rest;
 mod restoration;
-mod sealing;
 mod skew;
 mod spans;
 mod start;
 mod state_machine;
 mod status;
-mod status_lists;
 #[cfg(test)]
 mod tests;
 mod transfers;
+mod transparency_log;
 mod versions;
 
-pub use activity::{NoActivity, SharedActivity};
 pub use chancery_authority::first_node_after;
 pub use chancery_storage::{Row, Tally, TallyBuilder};
 pub use clock::{Clocks, Entropy, SystemClocks};
@@ -103,9 +98,9 @@ pub use error::{BootstrapError, Ended, Removed, StartError};
 pub use events::{Events, Missed, Step};
 pub use export::{Export, ExportHead};
 pub use freshness::Unproved;
-pub use heads::HeadsTree;
 pub use history::{HistoryBounds, HistoryEntry, HistoryPage, HistoryQuery};
 pub use membership::{ChangeError, Departure, MembershipChange, Progress};
+pub use messaging::{PeerContext, PeerHandler, PeerHandlers, PeerMessage, SendError};
 pub use options::{Compaction, DirectoryIdentity, Options, Timing};
 pub use outcome::{Outcome, Proposal, ProposeError};
 pub use peer_record::PeerRecord;
@@ -117,11 +112,7 @@ pub use peers::{
 };
 #[cfg(any(test, feature = "prefill"))]
 pub use prefill::prefill;
-pub use redeeming::{NoRedemptions, Redeemed, Redemption, Redemptions, Unredeemed};
 pub use restoration::{FirstNode, Inheritance, Restoration, Restored, Survivor};
-pub use sealing::{
-    Exchange, NoSealingKeys, SealingAnswer, SealingKey, SealingKeys, SealingRequest,
-};
 pub use status::{Member, Status};
-pub use status_lists::{NoStatusLists, NotNow, StatusList, StatusLists, StatusUnknown};
 pub use transfers::SnapshotProgress;
+pub use transparency_log::TransparencyLog;

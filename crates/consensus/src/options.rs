@@ -7,16 +7,13 @@ use chancery_storage::{DataDirectory, Marker};
 use openraft::{Config, SnapshotPolicy};
 
 use crate::{
-    activity::SharedActivity,
     clock::{Clocks, Entropy},
     consumer::Consumer,
     enforcement::Verifiers,
     error::StartError,
     history::HistoryBounds,
+    messaging::PeerHandlers,
     peers::{book::Admission, tls::PeerIdentity, transport::Transport},
-    redeeming::Redemptions,
-    sealing::SealingKeys,
-    status_lists::StatusLists,
 };
 
 /// The node that a data directory belongs to. This is stored in the directory, and only that node
@@ -149,14 +146,8 @@ pub struct Options {
     pub entropy: Arc<dyn Entropy>,
     /// The verifiers that rely on this node's answers.
     pub verifiers: Arc<dyn Verifiers>,
-    /// The tokens of this process that count once.
-    pub redemptions: Arc<dyn Redemptions>,
-    /// What became of the tokens of this node that are in status lists.
-    pub status_lists: Arc<dyn StatusLists>,
-    /// The sealing keys that this process keeps for its peers.
-    pub sealing_keys: Arc<dyn SealingKeys>,
-    /// What this node knows of agents, which the nodes tell each other.
-    pub activity: Arc<dyn SharedActivity>,
+    /// The handlers for messages from peers.
+    pub handlers: PeerHandlers,
     /// Read models that are updated with each change, after the directory and before the revision
     /// is published.
     pub consumers: Vec<Arc<dyn Consumer>>,

@@ -253,10 +253,7 @@ impl Consensus {
                 members: members.clone(),
                 receiving: Arc::new(Semaphore::new(1)),
                 transfers: transfers.clone(),
-                redemptions: options.redemptions.clone(),
-                status_lists: options.status_lists.clone(),
-                sealing_keys: options.sealing_keys,
-                activity: options.activity,
+                handlers: options.handlers,
                 _hold: hold,
             };
             let server = serve(
@@ -294,8 +291,6 @@ impl Consensus {
                 proposer,
                 members,
                 reporter,
-                redemptions: options.redemptions,
-                status_lists: options.status_lists,
                 enforcement_client,
                 history,
                 readers: Readers::default(),

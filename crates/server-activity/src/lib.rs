@@ -27,7 +27,7 @@ use std::{
 };
 
 use chancery_activity::{Activity, Noticed, Uses};
-use chancery_consensus::{Consensus, SharedActivity};
+use chancery_consensus::{Consensus, PeerContext, PeerHandler};
 use chancery_credential::{KeyThumbprint, NodeNumber, SpiffeId};
 use chancery_machine::SystemClock;
 use chancery_records::Recorder;
@@ -178,7 +178,7 @@ impl AgentsActivity {
             let mut uses = recorder.take_uses();
             uses.extend(unknown_keys::former_keys(&self, now_s));
             self.add(&uses);
-            let peers = consensus.peers();
+            let peers = other_members(&consensus);
             *self.own.lock() = (process, outbox.add(&uses, &peers));
             self.take_waiting();
             let noticed = std::mem::take(&mut *self.noticed.lock());
@@ -188,7 +188,7 @@ impl AgentsActivity {
                 let all = async {
                     while let Some(report) = queue.front() {
                         let report = report.as_ref().clone();
-                        let sent = consensus.share_activity(*peer, report, ANSWER_LIMIT).await;
+                        let sent = consensus.send(*peer, report, ANSWER_LIMIT).await;
                         if sent.is_err() {
                             return;
                         }
@@ -229,7 +229,7 @@ impl AgentsActivity {
                 agents_after: Some(after.clone()),
                 ..pb::ShareActivityRequest::default()
             };
-            let answer = consensus.share_activity(peer, request, ANSWER_LIMIT).await;
+            let answer = consensus.send(peer, request, ANSWER_LIMIT).await;
             let Ok(page) = answer else {
                 return false;
             };
@@ -348,7 +348,19 @@ impl AgentsActivity {
     }
 }
 
-impl SharedActivity for AgentsActivity {
+#[tonic::async_trait]
+impl PeerHandler<pb::ShareActivityRequest> for AgentsActivity {
+    async fn handle(
+        &self,
+        context: PeerContext<'_>,
+        request: pb::ShareActivityRequest,
+    ) -> Result<pb::ShareActivityResponse, tonic::Status> {
+        Ok(self.share(context.from, request))
+    }
+}
+
+impl AgentsActivity {
+    /// Takes what another node reports, and answers what it asks.
     fn share(
         &self,
         from: NodeNumber,
@@ -378,6 +390,15 @@ impl SharedActivity for AgentsActivity {
         }
         answer
     }
+}
+
+fn other_members(consensus: &Consensus) -> Vec<NodeNumber> {
+    let own = consensus.node();
+    consensus.read_state(|state| {
+        let members = state.nodes().filter(|node| node.stands());
+        let numbers = members.map(|node| node.number);
+        numbers.filter(|number| *number != own).collect()
+    })
 }
 
 fn is_past(at: BootTime, now: BootTime, span: Duration) -> bool {

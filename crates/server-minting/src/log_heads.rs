@@ -112,7 +112,7 @@ impl LogHeads {
     /// The last head that this node noted, as far as it has applied the log.
     async fn last(&self) -> io::Result<Option<(u64, u64)>> {
         let node = self.consensus.node();
-        let read = self.consensus.heads(move |tree, _| {
+        let read = self.consensus.transparency_log(move |tree, _| {
             let mut last = None;
             tree.heads_of(node, |_, head| {
                 last = Some((head.segment, head.records));

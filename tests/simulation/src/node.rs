@@ -10,8 +10,8 @@ use std::{
 
 use chancery_authority::{Event, State};
 use chancery_consensus::{
-    Admission, Compaction, Consensus, Consumer, DirectoryIdentity, Entropy, HistoryBounds,
-    NoActivity, NoSealingKeys, NoStatusLists, Options, Timing,
+    Admission, Compaction, Consensus, Consumer, DirectoryIdentity, Entropy, HistoryBounds, Options,
+    PeerHandlers, Timing,
 };
 use chancery_credential::{NodeNumber, Revision};
 use chancery_machine::SystemClock;
@@ -148,7 +148,7 @@ struct Followers {
 fn options(
     setup: &Setup,
     followers: &Followers,
-    redemptions: Arc<SingleUse<SystemClock>>,
+    single_use: Arc<SingleUse<SystemClock>>,
 ) -> Options {
     let (peers, as_of) = setup.board.admission();
     Options {
@@ -172,10 +172,7 @@ fn options(
         history: HistoryBounds::default(),
         compaction: setup.compaction,
         event_capacity: 256,
-        redemptions,
-        status_lists: Arc::new(NoStatusLists),
-        sealing_keys: Arc::new(NoSealingKeys),
-        activity: Arc::new(NoActivity),
+        handlers: PeerHandlers::default().with(single_use),
     }
 }
 

@@ -38,8 +38,10 @@ impl Service {
             return;
         };
         let (consensus, oracle, node) = (self.consensus.clone(), self.oracle.clone(), self.node);
+        let single_use = self.single_use.clone();
         tokio::spawn(async move {
-            if let Ok(used) = consensus.redeem(token, attempt, ASKING).await {
+            let redeeming = single_use.redeem_at_issuer(&consensus, token, attempt, ASKING);
+            if let Ok(used) = redeeming.await {
                 let mut oracle = oracle.lock();
                 oracle.redeemed(node, (token, attempt), used.redeemed, began_us);
             }

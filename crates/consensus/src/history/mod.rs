@@ -11,8 +11,6 @@
 //! the entries of others, and refusals displace only refusals. What comes through one node
 //! displaces that node's own entries first. The heads of records are a class of their own.
 
-#[cfg(test)]
-pub(crate) mod chronicle;
 mod named;
 mod part;
 mod read;

@@ -256,7 +256,7 @@ impl PartReader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{HistoryBounds, chronicle::TestHistory};
+    use crate::{history::HistoryBounds, tests::history_fixture::TestHistory};
 
     /// Two hundred parts of large commands: what is read ahead of them is bounded.
     #[test]

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use chancery_credential::Revision;
 
-use super::{HistoryBounds, HistoryQuery, chronicle::TestHistory, page};
+use super::{HistoryBounds, HistoryQuery, page};
 use crate::codec::encode_history_entry;
+use crate::tests::history_fixture::TestHistory;
 
 const BOUND: u64 = 256 << 10;
 

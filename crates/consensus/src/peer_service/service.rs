@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, pin::Pin, sync::Arc, time::Duration};
 
 use chancery_authority::CLUSTER_VERSION;
-use chancery_credential::{NodeNumber, Revision, TokenId};
+use chancery_credential::{NodeNumber, Revision};
 use chancery_storage::{FlushedIndex, StateStore};
 use chancery_wire::peer::{self as pb, peer_service_server::PeerService};
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -16,21 +16,18 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{listener::ProvedKey, proposals};
 use crate::{
-    activity::SharedActivity,
     codec::{self, peer as peer_codec, raft as raft_codec},
     enforcement::{Enforcement, Enforcer, Report, Reporter, Wait},
     freshness::{ProofRefusal, Prover},
     membership::{Asked, ChangeError, Members, answered},
+    messaging::{PeerContext, PeerHandlers, PeerMessage},
     peers::{book::PeerBook, limits::MAX_GROUP_COMMANDS},
     propose::{FORWARDING, Proposer},
     raft::{Raft, Vote},
-    redeeming::{self, Redemptions},
     release::Hold,
     replication::receive_snapshot,
-    sealing::{self, Exchange, Issuers, SealingKeys},
     spans,
     status::metrics_of,
-    status_lists::{self, StatusLists},
     transfers::Transfers,
 };
 
@@ -54,10 +51,7 @@ pub(crate) struct Peers {
     /// The permit to receive a snapshot: one at a time.
     pub(crate) receiving: Arc<Semaphore>,
     pub(crate) transfers: Arc<Transfers>,
-    pub(crate) redemptions: Arc<dyn Redemptions>,
-    pub(crate) status_lists: Arc<dyn StatusLists>,
-    pub(crate) sealing_keys: Arc<dyn SealingKeys>,
-    pub(crate) activity: Arc<dyn SharedActivity>,
+    pub(crate) handlers: PeerHandlers,
     pub(crate) _hold: Hold,
 }
 
@@ -138,6 +132,27 @@ impl Peers {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Authenticates the sender of a message, and passes the message to its handler.
+    async fn dispatch<M: PeerMessage>(
+        &self,
+        request: Request<M>,
+    ) -> Result<Response<M::Response>, Status> {
+        let from = sender(&self.book, &request, request.get_ref().sender().0)?;
+        self.check_recorded_key(from, &proved_key(&request)?)
+            .map_err(Status::permission_denied)?;
+        // The same status as for a method that this build does not know.
+        let handler = self.handlers.get::<M>();
+        let handler = handler.ok_or_else(|| Status::unimplemented(""))?;
+        let context = PeerContext {
+            from,
+            to: self.prover.own,
+            published: &self.prover.published,
+            clocks: &*self.prover.clocks,
+        };
+        let response = handler.handle(context, request.into_inner()).await?;
+        Ok(Response::new(response))
     }
 }
 
@@ -432,74 +447,28 @@ impl PeerService for Peers {
         &self,
         request: Request<pb::RedeemRequest>,
     ) -> Result<Response<pb::RedeemResponse>, Status> {
-        let from = sender(&self.book, &request, request.get_ref().from)?;
-        self.check_recorded_key(from, &proved_key(&request)?)
-            .map_err(Status::permission_denied)?;
-        let (view, now) = (&self.prover.published.view, self.prover.clocks.boot());
-        if !redeeming::may_redeem(view, now) {
-            return Err(Status::unavailable("its state may be outdated"));
-        }
-        let request = request.into_inner();
-        let token = TokenId::try_from(&*request.token);
-        let attempt = <[u8; 32]>::try_from(&*request.attempt);
-        let (Ok(token), Ok(attempt)) = (token, attempt) else {
-            return Err(Status::invalid_argument(
-                "a token's id has 16 bytes, and an attempt 32",
-            ));
-        };
-        let redeemed = self.redemptions.redeem(&token, attempt);
-        Ok(Response::new(redeeming::answer(redeemed)))
+        self.dispatch(request).await
     }
 
     async fn find_status_list(
         &self,
         request: Request<pb::FindStatusListRequest>,
     ) -> Result<Response<pb::FindStatusListResponse>, Status> {
-        let from = sender(&self.book, &request, request.get_ref().from)?;
-        self.check_recorded_key(from, &proved_key(&request)?)
-            .map_err(Status::permission_denied)?;
-        let list = status_lists::asked(request.get_ref());
-        let found = (self.status_lists).find(list, &self.prover.published.view);
-        let found = found.await.map_err(Status::unavailable)?;
-        Ok(Response::new(status_lists::answer(found)))
+        self.dispatch(request).await
     }
 
     async fn share_activity(
         &self,
         request: Request<pb::ShareActivityRequest>,
     ) -> Result<Response<pb::ShareActivityResponse>, Status> {
-        let from = sender(&self.book, &request, request.get_ref().from)?;
-        self.check_recorded_key(from, &proved_key(&request)?)
-            .map_err(Status::permission_denied)?;
-        let answer = self.activity.share(from, request.into_inner());
-        Ok(Response::new(answer))
+        self.dispatch(request).await
     }
 
     async fn exchange_sealing_keys(
         &self,
         request: Request<pb::ExchangeSealingKeysRequest>,
     ) -> Result<Response<pb::ExchangeSealingKeysResponse>, Status> {
-        let from = sender(&self.book, &request, request.get_ref().from)?;
-        self.check_recorded_key(from, &proved_key(&request)?)
-            .map_err(Status::permission_denied)?;
-        let published = &self.prover.published;
-        // What is left here can be kept meanwhile.
-        if !request.get_ref().wanted.is_empty()
-            && !redeeming::may_redeem(&published.view, self.prover.clocks.boot())
-        {
-            return Err(Status::unavailable("its state may be outdated"));
-        }
-        let exchange = Exchange {
-            lineage: published.view.lineage(),
-            from,
-            to: self.prover.own,
-        };
-        let issuers = Issuers::of(&published.state.read(), from);
-        sealing::answer(&*self.sealing_keys, &issuers, exchange, request.get_ref())
-            .map(Response::new)
-            .ok_or_else(|| {
-                Status::failed_precondition("the node's present issuer did not sign this")
-            })
+        self.dispatch(request).await
     }
 
     async fn introduce(

@@ -42,8 +42,8 @@ pub(crate) enum Lane {
     Snapshots,
     /// Requests that wait until a change is enforced, each of which takes long.
     Enforcer,
-    /// Uses of tokens that count once, of which there can be many, status lists, and sealing keys.
-    Redemptions,
+    /// Messages of other crates (`messaging`), of which there can be many.
+    Messages,
 }
 
 /// A client for one peer over one lane. Cheap to clone.

@@ -9,8 +9,8 @@ use chancery_storage::Row;
 use super::invalid;
 use crate::{
     codec::decode_row,
-    heads,
     history::{self, HistoryEntry},
+    transparency_log,
 };
 
 /// What a new lineage goes on with.
@@ -31,7 +31,7 @@ impl Inheritance {
         for row in rows {
             if row.table == history::TABLE {
                 history.push(row);
-            } else if row.table == heads::TABLE {
+            } else if row.table == transparency_log::TABLE {
                 // A new lineage has a log of its own: it may lack what the former one had.
             } else if Table::ALL.iter().any(|table| *table as u8 == row.table) {
                 self.state.load_row(decode_row(row.value)?);

@@ -81,7 +81,7 @@ impl StateMachine {
         };
         // The lock of the state is released before, because this reads the disk.
         rows.extend(self.history.rows(&applied, log_time_ms)?);
-        rows.extend(self.heads.rows(&applied));
+        rows.extend(self.transparency_log.rows(&applied));
         let record = AppliedRecord {
             last: position.last,
             membership: position.membership.clone(),

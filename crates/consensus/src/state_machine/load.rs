@@ -9,8 +9,9 @@ use chancery_storage::{Applied, Rows};
 
 use crate::{
     codec::{AppliedRecord, Undecodable, decode_applied, decode_row},
-    heads, history,
+    history,
     published::Position,
+    transparency_log,
 };
 
 /// A state, and its position in the log.
@@ -67,7 +68,7 @@ pub(crate) fn load(
     for row in rows {
         let row = row.map_err(io::Error::from)?;
         // The last tables are not part of the state.
-        if matches!(row.table, heads::TABLE | history::TABLE) {
+        if matches!(row.table, transparency_log::TABLE | history::TABLE) {
             break;
         }
         if !Table::ALL.iter().any(|table| *table as u8 == row.table) {

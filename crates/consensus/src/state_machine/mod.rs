@@ -26,11 +26,11 @@ use parking_lot::Mutex;
 use crate::{
     clock::{Clocks as _, SystemClocks},
     disk_work::on_a_thread,
-    heads,
     history::{self, HistoryBounds},
     published::Published,
     raft::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types},
     release::Hold,
+    transparency_log,
 };
 
 pub(crate) use apply::history_entry;
@@ -54,7 +54,7 @@ pub(crate) struct StateMachine {
     flushed: Option<Arc<FlushedIndex>>,
     lineage: Lineage,
     history: Arc<history::Writer>,
-    heads: Arc<heads::Writer>,
+    transparency_log: Arc<transparency_log::Writer>,
     current: Arc<Mutex<Option<Checkpoint>>>,
     _hold: Hold,
 }
@@ -77,7 +77,7 @@ impl StateMachine {
         hold: Hold,
     ) -> io::Result<Self> {
         let history = Arc::new(history::Writer::new(store.clone(), bounds)?);
-        let heads = Arc::new(heads::Writer::new(store.clone())?);
+        let transparency_log = Arc::new(transparency_log::Writer::new(store.clone())?);
         let newest = store.newest_checkpoint()?;
         let current = newest.filter(|image| image.index() >= not_before);
         let current = Arc::new(Mutex::new(current));
@@ -87,7 +87,7 @@ impl StateMachine {
             flushed,
             lineage,
             history,
-            heads,
+            transparency_log,
             current,
             _hold: hold,
         })

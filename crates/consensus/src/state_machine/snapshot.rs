@@ -101,13 +101,14 @@ impl StateMachine {
         Ok(self.snapshot_of(newest)?)
     }
 
-    /// The number of rows that an image of the current state has, including those of the history and the heads.
+    /// The number of rows that an image of the current state has, including those of the history and the
+    /// transparency log.
     pub(crate) fn rows_now(&self) -> u64 {
         let state = self.published.state.read().row_count() as u64;
         let history = self.history.row_count();
         state
             .saturating_add(history)
-            .saturating_add(self.heads.row_count())
+            .saturating_add(self.transparency_log.row_count())
     }
 
     /// Replaces an image that the disk has damaged by one of the current state.
@@ -128,7 +129,7 @@ impl StateMachine {
         let Received { finished, loaded } = received;
         self.store.install(finished)?;
         self.history.reload()?;
-        self.heads.reload()?;
+        self.transparency_log.reload()?;
         self.published
             .replace(loaded.state, loaded.position)
             .map_err(io::Error::other)?;

@@ -17,7 +17,8 @@ use super::cluster::{LINEAGE, new_peer_key};
 use crate::{
     HistoryBounds, HistoryEntry, PeerIdentity,
     codec::{encode_key, encode_row},
-    history::{chronicle::TestHistory, named},
+    history::named,
+    tests::history_fixture::TestHistory,
 };
 
 /// The most that one command writes, keys and values together. It counts expired rows that the

@@ -18,8 +18,8 @@ use tempfile::TempDir;
 use super::switchboard::Switchboard;
 use crate::{
     Admission, Clocks, Compaction, Consensus, DirectoryIdentity, Entropy, HistoryBounds,
-    MembershipChange, NoActivity, NoRedemptions, NoSealingKeys, NoStatusLists, NoVerifiers,
-    Options, Outcome, PeerIdentity, PeerRecord, Proposal, ProposeError, SystemClocks, Timing,
+    MembershipChange, NoVerifiers, Options, Outcome, PeerHandlers, PeerIdentity, PeerRecord,
+    Proposal, ProposeError, SystemClocks, Timing,
 };
 
 pub(super) const LINEAGE: Lineage = Lineage {
@@ -135,6 +135,8 @@ pub(super) struct Cluster {
     pub(super) nodes: BTreeMap<u64, Consensus>,
     pub(super) compaction: Compaction,
     pub(super) history: HistoryBounds,
+    /// Makes the handlers of each node that is started.
+    pub(super) handlers: fn() -> PeerHandlers,
     requests: AtomicU64,
 }
 
@@ -151,6 +153,7 @@ impl Cluster {
             nodes: BTreeMap::new(),
             compaction,
             history: HistoryBounds::default(),
+            handlers: PeerHandlers::default,
             requests: AtomicU64::new(1),
         };
         cluster.install_machine(1).await;
@@ -250,10 +253,7 @@ impl Cluster {
             clocks: machine.clocks.clone(),
             entropy: Arc::new(FixedEntropy),
             verifiers: Arc::new(NoVerifiers::default()),
-            redemptions: Arc::new(NoRedemptions),
-            status_lists: Arc::new(NoStatusLists),
-            sealing_keys: Arc::new(NoSealingKeys),
-            activity: Arc::new(NoActivity),
+            handlers: (self.handlers)(),
             consumers: Vec::new(),
             timing: TIMING,
             history: self.history,

@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 
 use super::cluster::{Cluster, PATIENCE, eventually, new_peer_key, owner};
 use crate::{
-    Clocks, Departure, MembershipChange, SystemClocks, codec,
+    Clocks, Departure, MembershipChange, PeerMessage, SystemClocks, codec,
     peer_service::listener::{HANDSHAKE_LIMIT, HANDSHAKES},
     peers::{
         dialer::{Dialer, Lane, PeerClient},
@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// A connection to node `to` with the key `pkcs8`, over links that are never cut.
-async fn connect(cluster: &Cluster, pkcs8: &[u8], to: u64) -> PeerClient {
+pub(super) async fn connect(cluster: &Cluster, pkcs8: &[u8], to: u64) -> PeerClient {
     let identity = PeerIdentity::from_pkcs8(pkcs8).unwrap();
     let wire = cluster.board.listen(99, None).await;
     let dialer = Dialer::new(identity, wire);
@@ -55,6 +55,14 @@ fn report() -> pb::Report {
         applied: 0,
         verifiers: None,
     }
+}
+
+/// The error that an empty message in the name of node `from` gets.
+pub(super) async fn refusal<M: PeerMessage + Default>(client: &PeerClient, from: u64) -> Status {
+    let mut message = M::default();
+    message.set_sender(NodeNumber(from));
+    let response = M::call(client.clone(), tonic::Request::new(message)).await;
+    response.err().expect("the message is refused")
 }
 
 /// Every call that a peer can make, as node `from`.
@@ -129,6 +137,19 @@ async fn every_call(client: &mut PeerClient, from: u64) -> Vec<(&'static str, St
         (
             "ChangeMembership",
             client.change_membership(change).await.unwrap_err(),
+        ),
+        ("Redeem", refusal::<pb::RedeemRequest>(client, from).await),
+        (
+            "FindStatusList",
+            refusal::<pb::FindStatusListRequest>(client, from).await,
+        ),
+        (
+            "ShareActivity",
+            refusal::<pb::ShareActivityRequest>(client, from).await,
+        ),
+        (
+            "ExchangeSealingKeys",
+            refusal::<pb::ExchangeSealingKeysRequest>(client, from).await,
         ),
     ]
 }

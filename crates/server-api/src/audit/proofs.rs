@@ -11,7 +11,9 @@ use chancery_server_minting::{
     log_heads::{LogHeads, Urgency},
 };
 use chancery_server_replica::{Replica, parse};
-use chancery_transparency::{Checkpoint, Hash, TreeHead, origin};
+use chancery_transparency::{
+    Checkpoint, Hash, TreeHead, consistency_path, inclusion_path, origin, root,
+};
 use chancery_wire::v1::{self, proof_service_server::ProofService};
 use tokio::sync::Semaphore;
 use tonic::{Code, Request, Response, Status};
@@ -63,7 +65,7 @@ impl ProofService for Proofs {
             .wait_for_min_revision(&message.min_revision)
             .await?;
         let ((), current) = self.replica.read(|| ())?;
-        let read = self.replica.consensus.heads(move |tree, _| {
+        let read = self.replica.consensus.transparency_log(move |tree, _| {
             let all = tree.size()?;
             let size = if message.size == 0 { all } else { message.size };
             let asked = [
@@ -73,11 +75,15 @@ impl ProofService for Proofs {
             if size > all || asked.iter().any(|asked| *asked > size) {
                 return Ok(Err(all));
             }
+            let subtree = |level, index| tree.subtree(level, index);
             Ok(Ok(Tree {
-                head: tree.head(size)?,
-                consistency: tree.consistency(message.extends, size)?,
+                head: TreeHead {
+                    size,
+                    root: root(size, subtree)?,
+                },
+                consistency: consistency_path(message.extends, size, subtree)?,
                 inclusion: match message.head {
-                    Some(head) => tree.inclusion(head, size)?,
+                    Some(head) => inclusion_path(head, size, subtree)?,
                     None => Vec::new(),
                 },
             }))
@@ -145,23 +151,27 @@ impl ProofService for Proofs {
         noted.map_err(|error| not_noted(&error))?;
         let node = self.replica.consensus.node();
         let directory = self.records_heads.directory().to_owned();
-        let read = self.replica.consensus.heads(move |tree, is_wanted| {
-            let issuer = token.issuer().0;
-            let (mut places, mut heads) = (Vec::new(), Vec::new());
-            tree.heads_of(node, |place, head| {
-                let issuers = head.tree.map(|tree| tree.issuers);
-                if issuers.is_some_and(|(lowest, highest)| (lowest..=highest).contains(&issuer)) {
-                    places.push(place);
-                    heads.push(head);
-                }
-                is_wanted()
-            })?;
-            let place = |head: usize| places.get(head).copied().ok_or(io::ErrorKind::NotFound);
-            let text = |head| tree.text(place(head)?);
-            let proved = chancery_records::prove(&directory, &heads, &text, token, is_wanted)?;
-            let proved = proved.map(|(head, proof)| Ok::<_, io::Error>((place(head)?, proof)));
-            proved.transpose()
-        });
+        let read = self
+            .replica
+            .consensus
+            .transparency_log(move |tree, is_wanted| {
+                let issuer = token.issuer().0;
+                let (mut places, mut heads) = (Vec::new(), Vec::new());
+                tree.heads_of(node, |place, head| {
+                    let issuers = head.tree.map(|tree| tree.issuers);
+                    if issuers.is_some_and(|(lowest, highest)| (lowest..=highest).contains(&issuer))
+                    {
+                        places.push(place);
+                        heads.push(head);
+                    }
+                    is_wanted()
+                })?;
+                let place = |head: usize| places.get(head).copied().ok_or(io::ErrorKind::NotFound);
+                let text = |head| tree.text(place(head)?);
+                let proved = chancery_records::prove(&directory, &heads, &text, token, is_wanted)?;
+                let proved = proved.map(|(head, proof)| Ok::<_, io::Error>((place(head)?, proof)));
+                proved.transpose()
+            });
         let proved = read.await.map_err(|error| unreadable(&error))?;
         let (head, proof) = proved.ok_or_else(|| {
             refuse(

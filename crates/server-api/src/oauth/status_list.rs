@@ -8,10 +8,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use chancery_consensus::StatusList;
 use chancery_credential::StatusListId;
 use chancery_server_listener::caller::{Refusal, http_refusal, refuse};
-use chancery_server_minting::status_lists::{all_revoked, uri};
+use chancery_server_minting::status_lists::{StatusList, all_revoked, uri};
 use http::{HeaderValue, header};
 use serde_json::json;
 use tonic::{Code, Status};
@@ -89,7 +88,7 @@ impl OauthContext {
         }
         let asking = async {
             loop {
-                match self.replica.consensus.status_list(id, ASKING).await {
+                match lists.fetch(&self.replica.consensus, id, ASKING).await {
                     Ok(Some(list)) if list.revision < revoked_at => {
                         tokio::time::sleep(PAUSE).await;
                     }

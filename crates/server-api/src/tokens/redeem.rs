@@ -2,10 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use chancery_consensus::Redeemed;
 use chancery_credential::{Audience, SecretHash, UnverifiedToken};
 use chancery_revocation::{Possession, SignedToken};
 use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_minting::tokens::Redeemed;
 use chancery_server_replica::parse;
 use chancery_wire::v1;
 use tonic::{Code, Status};
@@ -60,11 +60,13 @@ impl Tokens {
             return Ok(self.verified(judgement));
         }
         let attempt = attempt(caller, &message.attempt)?;
-        let used = self
-            .0
-            .replica
-            .consensus
-            .redeem(signed.claims().jti, attempt, ASKING)
+        let used = (self.0.minter.single_use)
+            .redeem_at_issuer(
+                &self.0.replica.consensus,
+                signed.claims().jti,
+                attempt,
+                ASKING,
+            )
             .await;
         let used = used.map_err(|error| {
             refuse(
@@ -76,7 +78,7 @@ impl Tokens {
         })?;
         let judgement = match used.redeemed {
             // It may have been revoked while another node was asked.
-            Redeemed::Accepted if used.was_elsewhere => judge().await?,
+            Redeemed::Accepted if used.was_remote => judge().await?,
             Redeemed::Accepted => judgement,
             Redeemed::Used => use_again(),
             Redeemed::Void => void(),

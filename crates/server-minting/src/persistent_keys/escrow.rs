@@ -9,16 +9,18 @@ use std::{
     time::Duration,
 };
 
-use chancery_consensus::{SealingAnswer, SealingKey, SealingKeys, SealingRequest};
 use chancery_credential::NodeNumber;
 use chancery_revocation::{BootTime, Clock};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::TELL_EVERY;
+use super::{
+    TELL_EVERY,
+    protocol::{EscrowRequest, EscrowResponse, SealingKey},
+};
 
 /// A node has two lasting issuers at most, and one more while it replaces them.
-const MOST_KEYS: usize = 3;
+pub(super) const MOST_KEYS: usize = 3;
 /// How long the process that left keys has to be silent until another one gets them.
 const SILENCE: Duration = TELL_EVERY.saturating_mul(4);
 
@@ -65,10 +67,9 @@ impl<C: Clock> Escrow<C> {
     pub(super) fn set_signs(&self, signs: bool) {
         self.signs.store(signs, Ordering::Release);
     }
-}
 
-impl<C: Clock + Send + Sync + 'static> SealingKeys for Escrow<C> {
-    fn exchange(&self, from: NodeNumber, request: &SealingRequest) -> SealingAnswer {
+    /// Answers a request whose signatures were verified.
+    pub(super) fn exchange(&self, from: NodeNumber, request: &EscrowRequest) -> EscrowResponse {
         let now = self.clock.now().boot;
         let mut peers = self.peers.lock();
         let is_new = !peers.contains_key(&from);
@@ -87,7 +88,7 @@ impl<C: Clock + Send + Sync + 'static> SealingKeys for Escrow<C> {
         let silent_for = peer.heard.map(|heard| now.since(heard).unwrap_or_default());
         let too_early = silent_for.is_some_and(|silent| silent < SILENCE);
         let is_wanted = |key: &&SealingKey| !too_early && request.wanted.contains(&key.issuer);
-        SealingAnswer {
+        EscrowResponse {
             returned: peer.keys.iter().filter(is_wanted).cloned().collect(),
             too_early,
             signs: self.signs.load(Ordering::Acquire),
@@ -136,18 +137,18 @@ mod tests {
     }
 
     fn leaves(escrow: &Escrow<Time>, issuer: u32, leaving: bool) {
-        let request = SealingRequest {
+        let request = EscrowRequest {
             kept: vec![(key(issuer), Vec::new())],
             leaving,
-            ..SealingRequest::default()
+            ..EscrowRequest::default()
         };
         escrow.exchange(NODE, &request);
     }
 
-    fn wants(escrow: &Escrow<Time>, issuer: u32) -> SealingAnswer {
-        let request = SealingRequest {
+    fn wants(escrow: &Escrow<Time>, issuer: u32) -> EscrowResponse {
+        let request = EscrowRequest {
             wanted: vec![IssuerNumber(issuer)],
-            ..SealingRequest::default()
+            ..EscrowRequest::default()
         };
         escrow.exchange(NODE, &request)
     }

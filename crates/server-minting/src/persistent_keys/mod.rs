@@ -11,7 +11,8 @@
 //! - `plan`: when an issuer signs, and when the next one is opened. Pure;
 //! - `keys`: making private keys, and opening those of the former process;
 //! - `sealed`: the key on the disk;
-//! - `escrow`: what this process keeps for its peers.
+//! - `escrow`: what this process keeps for its peers;
+//! - `protocol`: the signed messages that deposit sealing keys and get them back.
 
 mod escrow;
 #[cfg(any(test, fuzzing))]
@@ -19,6 +20,7 @@ mod escrow;
 pub mod fuzz_targets;
 mod keys;
 mod plan;
+mod protocol;
 mod sealed;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -26,7 +28,6 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use chancery_authority::{
     EpochRecord, IssuerRecord, LASTING_ISSUERS_SINCE, MAX_REVOKED_TOKENS, NodeRecord, State,
 };
-use chancery_consensus::{Exchange, SealingAnswer, SealingKey, SealingRequest};
 use chancery_credential::{IssuerNumber, KeyBytes, NodeNumber, SigningKey};
 use chancery_machine::SystemClock;
 use chancery_revocation::BootTime;
@@ -37,6 +38,7 @@ use zeroize::Zeroizing;
 
 use self::{
     plan::{ClusterState, Known},
+    protocol::{EscrowRequest, EscrowResponse, Parties, SealingKey, exchange_keys},
     sealed::{Files, KeyBinding, Sealed},
 };
 use crate::signing_keys::{DrawSeed, IssuerCommands, PersistentIssuer, Signer};
@@ -284,7 +286,7 @@ impl PersistentIssuers {
         let consensus = &self.commands.consensus;
         let asked = facts.peers.iter().map(|peer| {
             let request = self.request(*peer, &numbers, leaving);
-            consensus.exchange_sealing_keys(*peer, request, PEER_WAIT)
+            exchange_keys(consensus, *peer, request, PEER_WAIT)
         });
         let answers = join_all(asked).await;
         let heard = || answers.iter().flatten();
@@ -311,7 +313,7 @@ impl PersistentIssuers {
             }
         }
         let has_none =
-            |answer: &Option<SealingAnswer>| answer.as_ref().is_some_and(|it| !it.too_early);
+            |answer: &Option<EscrowResponse>| answer.as_ref().is_some_and(|it| !it.too_early);
         let is_sure = answers.iter().all(has_none);
         let lost = numbers
             .into_iter()
@@ -322,9 +324,9 @@ impl PersistentIssuers {
         }
     }
 
-    fn request(&self, to: NodeNumber, wanted: &[IssuerNumber], leaving: bool) -> SealingRequest {
+    fn request(&self, to: NodeNumber, wanted: &[IssuerNumber], leaving: bool) -> EscrowRequest {
         let KeyBinding { lineage, node } = self.place();
-        let exchange = Exchange {
+        let parties = Parties {
             lineage,
             from: node,
             to,
@@ -334,13 +336,13 @@ impl PersistentIssuers {
                 issuer: held.issuer.number,
                 key: held.made.sealing_key,
             };
-            let proof = held.issuer.key.sign(&exchange.kept_message(&key, leaving));
+            let proof = held.issuer.key.sign(&parties.kept_message(&key, leaving));
             (key, proof.to_vec())
         });
         // Before it has an issuer of its own, a process can prove nothing.
         let active = self.signer.active().filter(|_| !wanted.is_empty());
-        let proof = active.map(|issuer| issuer.ed25519.sign(&exchange.wanted_message(wanted)));
-        SealingRequest {
+        let proof = active.map(|issuer| issuer.ed25519.sign(&parties.wanted_message(wanted)));
+        EscrowRequest {
             kept: kept.collect(),
             leaving,
             wanted: wanted.to_vec(),

@@ -7,6 +7,7 @@
 //! ```
 
 mod compressed;
+mod protocol;
 
 use std::{
     collections::HashMap,
@@ -18,19 +19,20 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use chancery_authority::State;
-use chancery_consensus::{Consensus, NotNow, StatusList};
-use chancery_credential::{IssuerNumber, NodeNumber, StatusListId, StatusPlace};
+use chancery_consensus::Consensus;
+use chancery_credential::{IssuerNumber, NodeNumber, Revision, StatusListId, StatusPlace};
 use chancery_machine::SystemClock;
 use chancery_records::Filter;
 use chancery_revocation::{BootTime, Issuer, IssuerState, Stale, View};
 use chancery_server_listener::caller::route::STATUS_LIST_PATH;
 use chancery_server_replica::feed::recent::Recent;
-use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use tracing::warn;
 
 use compressed::compressed;
+pub use protocol::FetchError;
 
 use crate::issued::{IssuedCredentials, LONGEST};
 
@@ -38,6 +40,15 @@ use crate::issued::{IssuedCredentials, LONGEST};
 const MOST_HELD: usize = 1_024;
 /// How often the records are read again while something is wrong with them.
 const RECALL_EVERY: Duration = Duration::from_secs(60);
+
+/// The status of each token of a list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StatusList {
+    /// Whatever was revoked by this revision is in the list.
+    pub revision: Revision,
+    /// A bit for each token, 1 if it was revoked, compressed as in the list's JWT.
+    pub compressed: Bytes,
+}
 
 /// The tokens of this node that are in status lists, and the newest lists.
 pub struct StatusLists {
@@ -136,11 +147,13 @@ impl StatusLists {
         (self.issued).recall(records, filter, list_of, now_s, now)
     }
 
+    /// Makes a list of this node's tokens. `None`: no token of the list can be valid. The error says
+    /// why the list cannot be made at present.
     async fn make(
         &self,
         list: StatusListId,
         view: &Arc<View>,
-    ) -> Result<Option<StatusList>, NotNow> {
+    ) -> Result<Option<StatusList>, &'static str> {
         if list.issuer.0 < self.first.load(Ordering::Relaxed) && !self.issued.is_whole() {
             return Err("it has just started, and still reads its records");
         }
@@ -185,16 +198,6 @@ fn made(
         }))
     })?;
     Ok(made)
-}
-
-impl chancery_consensus::StatusLists for StatusLists {
-    fn find<'a>(
-        &'a self,
-        list: StatusListId,
-        view: &'a Arc<View>,
-    ) -> BoxFuture<'a, Result<Option<StatusList>, NotNow>> {
-        self.make(list, view).boxed()
-    }
 }
 
 /// Any list of a node whose issuers were all revoked, as that of a stolen one, which nobody asks.

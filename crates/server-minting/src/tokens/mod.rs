@@ -14,6 +14,7 @@ mod delegate;
 #[cfg(test)]
 mod delegation_tests;
 mod minter;
+mod redemption;
 mod single_use;
 #[cfg(any(test, feature = "test-support"))]
 pub mod test_support;
@@ -26,4 +27,5 @@ pub use authorize::{Bearer, TokenRequest, authorize};
 pub use chain::{act_by, check_length};
 pub use delegate::{Delegator, SignedIn};
 pub use minter::{MintError, Minter, Requester};
-pub use single_use::SingleUse;
+pub use redemption::{RedeemError, Redemption};
+pub use single_use::{Redeemed, SingleUse};

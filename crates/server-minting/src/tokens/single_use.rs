@@ -7,7 +7,6 @@ use std::{
     time::Duration,
 };
 
-use chancery_consensus::{Redeemed, Redemptions};
 use chancery_credential::TokenId;
 use chancery_revocation::{BootTime, Clock};
 use foldhash::quality::RandomState;
@@ -20,6 +19,17 @@ const MOST: usize = 1 << 20;
 const SHARDS: usize = 64;
 /// How often a node that stops looks whether the last ones have expired.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
+
+/// What the process that minted a token says about a use of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Redeemed {
+    /// This is the one use.
+    Accepted,
+    /// It was used before.
+    Used,
+    /// The process did not mint it, or it is too late: a token whose process is gone is void.
+    Void,
+}
 
 /// The tokens that count once, until they expire.
 #[derive(Debug)]
@@ -113,10 +123,10 @@ impl<C: Clock> SingleUse<C> {
             self.used_up.notify_waiters();
         }
     }
-}
 
-impl<C: Clock + Send + Sync + 'static> Redemptions for SingleUse<C> {
-    fn redeem(&self, token: &TokenId, attempt: [u8; 32]) -> Redeemed {
+    /// Uses a token of this process. `attempt` is the same when a service asks again because the
+    /// answer was lost, and different for every other use.
+    pub(super) fn redeem(&self, token: &TokenId, attempt: [u8; 32]) -> Redeemed {
         let now = self.clock.now().boot;
         let Some(shard) = self.shard(token) else {
             return Redeemed::Void;

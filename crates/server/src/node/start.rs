@@ -6,8 +6,8 @@ use std::{sync::Arc, time::Duration};
 use chancery_admission::InstalledNode;
 use chancery_authority::{Actor, CLUSTER_VERSION, Command, Evidence, Inequality, Settings};
 use chancery_consensus::{
-    Admission, Clocks, Compaction, Consensus, Entropy, HistoryBounds, Options, PeerIdentity,
-    PeerRecord, Proposal, SystemClocks, TcpTransport, Timing,
+    Admission, Clocks, Compaction, Consensus, Entropy, HistoryBounds, Options, PeerHandlers,
+    PeerIdentity, PeerRecord, Proposal, SystemClocks, TcpTransport, Timing,
 };
 use chancery_machine::SystemClock;
 use chancery_server_activity::AgentsActivity;
@@ -137,10 +137,11 @@ async fn options(
         clocks: Arc::new(SystemClocks) as Arc<dyn Clocks>,
         entropy: Arc::new(SystemEntropy),
         verifiers: followers.subscriptions.clone(),
-        redemptions: followers.single_use.clone(),
-        status_lists: followers.status_lists.clone(),
-        sealing_keys: followers.escrow.clone(),
-        activity: followers.activity.clone(),
+        handlers: PeerHandlers::default()
+            .with(followers.single_use.clone())
+            .with(followers.status_lists.clone())
+            .with(followers.escrow.clone())
+            .with(followers.activity.clone()),
         consumers: vec![followers.recent.clone(), followers.subscriptions.clone()],
         timing: Timing::default(),
         history: HistoryBounds {

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use chancery_consensus::Redeemed;
 use chancery_credential::TokenId;
+use chancery_server_minting::tokens::Redeemed;
 
 use super::Oracle;
 

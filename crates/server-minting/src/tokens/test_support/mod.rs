@@ -8,7 +8,6 @@ mod certifier;
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{CLUSTER_VERSION, Command};
-use chancery_consensus::{Redeemed, Redemptions as _};
 use chancery_credential::{
     Algorithm, CertificateThumbprint, Claims, P256SigningKey, Restrictions, SpiffeId, Transaction,
     UnverifiedToken, Verified,
@@ -20,7 +19,8 @@ use chancery_server_replica::test_support::{NOW_MS, StateFixture, agent, grant, 
 
 pub use self::certifier::CertifierFixture;
 use super::{
-    Bearer, Delegator, MintError, Minter, Requester, SingleUse, TokenRequest, throttle::Throttles,
+    Bearer, Delegator, MintError, Minter, Redeemed, Requester, SingleUse, TokenRequest,
+    throttle::Throttles,
 };
 use crate::{
     signing_keys::{ActiveIssuer, Signer},

@@ -1,16 +1,19 @@
 //! The cluster's transparency log: a Merkle tree over the heads of all nodes' records, in the order in which the log has
 //! them. Like the history it is written in the batch that holds a command's effects and is part of snapshots, and no
-//! decision depends on it. Unlike the history it loses nothing.
+//! decision depends on it. Unlike the history it loses nothing. This module stores the tree; the server computes
+//! checkpoints and proofs from it.
+//!
+//! The keys of its table:
 //!
 //! ```text
-//! heads/0<index>         a head: a leaf, as JSON
-//! heads/1<level><index>  the root of a whole subtree above the leaves
-//! heads/2<node><index>   which heads a node noted
+//! 0<index>         a head: a leaf, as JSON
+//! 1<level><index>  the root of a whole subtree above the leaves
+//! 2<node><index>   which heads a node noted
 //! ```
 
+mod read;
 #[cfg(test)]
 mod tests;
-mod tree;
 
 use std::io;
 
@@ -20,7 +23,7 @@ use chancery_storage::{RowWrite, StateStore};
 use chancery_transparency::{Frontier, Head, leaf_hash};
 use parking_lot::Mutex;
 
-pub use tree::HeadsTree;
+pub use read::TransparencyLog;
 
 use crate::history::HistoryEntry;
 
@@ -53,13 +56,13 @@ impl Writer {
     /// # Errors
     /// The disk's, or a tree that lacks a part.
     pub(crate) fn new(store: StateStore) -> io::Result<Self> {
-        let frontier = Mutex::new(HeadsTree::over(store.clone()).frontier()?);
+        let frontier = Mutex::new(TransparencyLog::over(store.clone()).frontier()?);
         Ok(Self { store, frontier })
     }
 
     /// Reads the edge of the tree again, after another state was installed with the tree that belongs to it.
     pub(crate) fn reload(&self) -> io::Result<()> {
-        *self.frontier.lock() = HeadsTree::over(self.store.clone()).frontier()?;
+        *self.frontier.lock() = TransparencyLog::over(self.store.clone()).frontier()?;
         Ok(())
     }
 

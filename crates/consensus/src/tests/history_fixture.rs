@@ -8,8 +8,10 @@ use chancery_credential::{Lineage, NodeNumber, Revision};
 use chancery_storage::{Applied, DataDirectory, RowWrite, StateStore};
 use tempfile::TempDir;
 
-use super::{HistoryBounds, HistoryEntry, TABLE, Writer};
-use crate::options::DirectoryIdentity;
+use crate::{
+    history::{HistoryBounds, HistoryEntry, TABLE, Writer},
+    options::DirectoryIdentity,
+};
 
 pub(crate) struct TestHistory {
     pub(crate) store: StateStore,

@@ -2,10 +2,13 @@
 
 use chancery_authority::{Actor, Command, RecordsHead, RecordsTree};
 use chancery_credential::{Lineage, NodeNumber, Revision};
-use chancery_transparency::Head;
+use chancery_transparency::{Head, TreeHead, consistency_path, inclusion_path, root};
 
-use super::{HeadsTree, Writer};
-use crate::history::{HistoryBounds, HistoryEntry, chronicle::TestHistory};
+use super::{TransparencyLog, Writer};
+use crate::{
+    history::{HistoryBounds, HistoryEntry},
+    tests::history_fixture::TestHistory,
+};
 
 fn noted(history: &TestHistory, node: u64, records: u64) -> HistoryEntry {
     let entry = history.entry(Actor::Node(NodeNumber(node)), node, 0);
@@ -31,9 +34,11 @@ fn noted(history: &TestHistory, node: u64, records: u64) -> HistoryEntry {
 #[test]
 fn a_tree_grows_by_what_was_noted_and_by_nothing_else() {
     let history = TestHistory::within(HistoryBounds::default());
-    let tree = HeadsTree::over(history.store.clone());
+    let tree = TransparencyLog::over(history.store.clone());
+    let subtree = |level, index| tree.subtree(level, index);
+    let tree_head = |size| root(size, subtree).map(|root| TreeHead { size, root });
     let mut writer = Writer::new(history.store.clone()).unwrap();
-    let mut heads = vec![tree.head(0).unwrap()];
+    let mut heads = vec![tree_head(0).unwrap()];
     for records in 1..=20 {
         let again = HistoryEntry {
             decided_at: Revision(0),
@@ -47,21 +52,21 @@ fn a_tree_grows_by_what_was_noted_and_by_nothing_else() {
             writer = Writer::new(history.store.clone()).unwrap();
         }
         assert_eq!(tree.size().unwrap(), records);
-        heads.push(tree.head(records).unwrap());
+        heads.push(tree_head(records).unwrap());
     }
     for (size, head) in (0..).zip(&heads) {
-        assert_eq!(tree.head(size).unwrap(), *head, "what is signed stays");
-        let path = tree.consistency(size, 20).unwrap();
+        assert_eq!(tree_head(size).unwrap(), *head, "what is signed stays");
+        let path = consistency_path(size, 20, subtree).unwrap();
         assert!(heads[20].extends(head, &path), "{size}");
     }
     let mut of_second = Vec::new();
     let read = tree.heads_of(NodeNumber(2), |index, head: Head| {
-        let path = tree.inclusion(index, 20).unwrap();
+        let path = inclusion_path(index, 20, subtree).unwrap();
         assert!(heads[20].has(head.leaf().as_bytes(), index, &path));
         of_second.push(head.records);
         head.records > 5
     });
     read.unwrap();
     assert_eq!(of_second, [19, 17, 15, 13, 11, 9, 7, 5]);
-    assert!(tree.head(21).is_err());
+    assert!(tree_head(21).is_err());
 }

@@ -1,12 +1,10 @@
-//! Reads the tree over the heads.
+//! Reads the stored parts of the transparency log.
 
 use std::io;
 
 use chancery_credential::NodeNumber;
 use chancery_storage::StateStore;
-use chancery_transparency::{
-    Frontier, Hash, Head, TreeHead, consistency_path, inclusion_path, leaf_hash, root,
-};
+use chancery_transparency::{Frontier, Hash, Head, leaf_hash};
 
 use super::{TABLE, head_key, node_key, root_key};
 
@@ -15,11 +13,11 @@ const READ_AT_ONCE: usize = 256;
 
 /// The tree over the heads of all nodes' records, on this node's disk.
 #[derive(Clone)]
-pub struct HeadsTree {
+pub struct TransparencyLog {
     store: StateStore,
 }
 
-impl HeadsTree {
+impl TransparencyLog {
     pub(crate) const fn over(store: StateStore) -> Self {
         Self { store }
     }
@@ -32,31 +30,6 @@ impl HeadsTree {
         let all = (head_key(0), root_key(0, 0));
         let last = self.store.last(TABLE, &all.0, &all.1, 1, 1)?;
         Ok(last.first().map_or(0, |row| index(&row.key) + 1))
-    }
-
-    /// The tree that the first `size` heads make.
-    ///
-    /// # Errors
-    /// The disk's, or there are not as many.
-    pub fn head(&self, size: u64) -> io::Result<TreeHead> {
-        let root = root(size, |level, index| self.subtree(level, index))?;
-        Ok(TreeHead { size, root })
-    }
-
-    /// The path from a head to the root of the first `size`.
-    ///
-    /// # Errors
-    /// As [`Self::head`].
-    pub fn inclusion(&self, head: u64, size: u64) -> io::Result<Vec<Hash>> {
-        inclusion_path(head, size, |level, index| self.subtree(level, index))
-    }
-
-    /// The path that shows that the first `size` begin with the first `former`.
-    ///
-    /// # Errors
-    /// As [`Self::head`].
-    pub fn consistency(&self, former: u64, size: u64) -> io::Result<Vec<Hash>> {
-        consistency_path(former, size, |level, index| self.subtree(level, index))
     }
 
     /// The heads that a node noted, the newest first, with their places: until `each` returns false.
@@ -106,7 +79,12 @@ impl HeadsTree {
         leaf.ok_or_else(|| missing(0, index))
     }
 
-    fn subtree(&self, level: u32, index: u64) -> io::Result<Hash> {
+    /// The root of the `index`th complete subtree with 2^`level` leaves. Roots and proofs are
+    /// computed from these.
+    ///
+    /// # Errors
+    /// The disk's, or the log is too short to have this subtree.
+    pub fn subtree(&self, level: u32, index: u64) -> io::Result<Hash> {
         if level == 0 {
             return Ok(leaf_hash(&self.leaf(index)?));
         }

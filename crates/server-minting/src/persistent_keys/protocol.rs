@@ -1,0 +1,223 @@
+//! How nodes deposit sealing keys with their peers, and get them back. A sealing key is the
+//! key-encryption key of a persistent signing key on a node's disk. It exists only in memory: in the
+//! node's own, and in that of its peers, which return it to the node's next process.
+//!
+//! A copy of a node's disk includes the node's peer key, so that key is not enough. A deposit is
+//! signed by the signing key that it protects, and a request to get keys back is signed by the node's
+//! current issuer. Both keys are in memory only, and opening an issuer is an entry in the log.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use chancery_authority::{IssuerRecord, State};
+use chancery_consensus::{Consensus, PeerContext, PeerHandler};
+use chancery_credential::{IssuerNumber, Lineage, NodeNumber};
+use chancery_revocation::Clock;
+use chancery_wire::peer as pb;
+use tonic::Status;
+
+use super::escrow::{Escrow, MOST_KEYS};
+
+/// The key by which a node sealed the key of one of its issuers. It opens nothing but a file on the disk
+/// of that node.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct SealingKey {
+    /// The issuer.
+    pub(super) issuer: IssuerNumber,
+    /// The key.
+    pub(super) key: [u8; 32],
+}
+
+impl fmt::Debug for SealingKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "SealingKey(issuer {})", self.issuer)
+    }
+}
+
+/// The two ends of an exchange, which every signature names.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Parties {
+    /// Of the cluster.
+    pub(super) lineage: Lineage,
+    /// The node that asks.
+    pub(super) from: NodeNumber,
+    /// The node that is asked.
+    pub(super) to: NodeNumber,
+}
+
+impl Parties {
+    /// What the issuer's ES256 key signs when its process leaves the key that seals it.
+    pub(super) fn kept_message(&self, key: &SealingKey, leaving: bool) -> Vec<u8> {
+        let mut message = self.message(b"chancery keep-sealing-key v1\0");
+        message.extend_from_slice(&key.issuer.0.to_be_bytes());
+        message.extend_from_slice(&key.key);
+        message.push(u8::from(leaving));
+        message
+    }
+
+    /// What the present issuer's Ed25519 key signs when its process wants keys back.
+    pub(super) fn wanted_message(&self, wanted: &[IssuerNumber]) -> Vec<u8> {
+        let mut message = self.message(b"chancery return-sealing-keys v1\0");
+        for number in wanted {
+            message.extend_from_slice(&number.0.to_be_bytes());
+        }
+        message
+    }
+
+    fn message(&self, purpose: &[u8]) -> Vec<u8> {
+        let Lineage { generation, random } = self.lineage;
+        let numbers = [generation, random, self.from.0, self.to.0];
+        let numbers = numbers.into_iter().flat_map(u64::to_be_bytes);
+        purpose.iter().copied().chain(numbers).collect()
+    }
+}
+
+/// What a process tells a peer. The peer's escrow sees only the parts whose signatures are valid.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct EscrowRequest {
+    /// For the peer to keep, each with its proof.
+    pub(super) kept: Vec<(SealingKey, Vec<u8>)>,
+    /// Whether the process ends now.
+    pub(super) leaving: bool,
+    /// The issuers of its node whose sealing keys it lacks.
+    pub(super) wanted: Vec<IssuerNumber>,
+    /// Over `wanted`.
+    pub(super) proof: Vec<u8>,
+}
+
+/// What the peer answers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct EscrowResponse {
+    /// Those of the wanted keys that it has kept.
+    pub(super) returned: Vec<SealingKey>,
+    /// The process that left them may still run: ask again.
+    pub(super) too_early: bool,
+    /// Whether the peer signs with a persistent signing key that has been published for long enough.
+    pub(super) signs: bool,
+}
+
+/// The issuers by which a node can prove something.
+struct Issuers {
+    persistent: Vec<Arc<IssuerRecord>>,
+    current: Option<Arc<IssuerRecord>>,
+}
+
+impl Issuers {
+    fn of(state: &State, node: NodeNumber) -> Self {
+        Self {
+            persistent: state.lasting_issuers_of(node).cloned().collect(),
+            current: state.present_issuer(node).cloned(),
+        }
+    }
+
+    /// The parts of a request whose signatures are valid.
+    fn verified(
+        &self,
+        parties: Parties,
+        request: &pb::ExchangeSealingKeysRequest,
+    ) -> EscrowRequest {
+        let leaving = request.leaving;
+        let kept = request.kept.iter().take(MOST_KEYS).filter_map(|message| {
+            let key = read(message)?;
+            let mut issuers = self.persistent.iter();
+            let issuer = issuers.find(|issuer| issuer.number == key.issuer)?;
+            let signed = parties.kept_message(&key, leaving);
+            let is_proved = issuer.keys.p256?.verify(&signed, &message.proof);
+            is_proved.then(|| (key, message.proof.to_vec()))
+        });
+        let wanted: Vec<_> = request.wanted.iter().copied().map(IssuerNumber).collect();
+        let signed = parties.wanted_message(&wanted);
+        let is_proved = self
+            .current
+            .as_ref()
+            .is_some_and(|issuer| issuer.keys.ed25519.verify(&signed, &request.proof));
+        let is_own = |number: &IssuerNumber| {
+            let mut issuers = self.persistent.iter();
+            issuers.any(|issuer| issuer.number == *number)
+        };
+        EscrowRequest {
+            kept: kept.collect(),
+            leaving,
+            wanted: match is_proved {
+                true => wanted.into_iter().filter(is_own).take(MOST_KEYS).collect(),
+                false => Vec::new(),
+            },
+            proof: request.proof.to_vec(),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl<C: Clock + Send + Sync + 'static> PeerHandler<pb::ExchangeSealingKeysRequest> for Escrow<C> {
+    async fn handle(
+        &self,
+        context: PeerContext<'_>,
+        request: pb::ExchangeSealingKeysRequest,
+    ) -> Result<pb::ExchangeSealingKeysResponse, Status> {
+        let wants_keys = !request.wanted.is_empty();
+        // Deposits are accepted without a lease.
+        if wants_keys {
+            context.require_read_lease()?;
+        }
+        let parties = Parties {
+            lineage: context.view().lineage(),
+            from: context.from,
+            to: context.to,
+        };
+        let issuers = context.read_state(|state| Issuers::of(state, context.from));
+        let verified = issuers.verified(parties, &request);
+        // This node may not know the sender's newest issuer yet.
+        if wants_keys && verified.wanted.is_empty() {
+            return Err(Status::failed_precondition(
+                "the node's present issuer did not sign this",
+            ));
+        }
+        let response = self.exchange(context.from, &verified);
+        Ok(pb::ExchangeSealingKeysResponse {
+            returned: response
+                .returned
+                .iter()
+                .map(|key| write(key, &[]))
+                .collect(),
+            too_early: response.too_early,
+            signs: response.signs,
+        })
+    }
+}
+
+fn write(key: &SealingKey, proof: &[u8]) -> pb::SealingKey {
+    pb::SealingKey {
+        issuer: key.issuer.0,
+        key: key.key.to_vec().into(),
+        proof: proof.to_vec().into(),
+    }
+}
+
+fn read(key: &pb::SealingKey) -> Option<SealingKey> {
+    Some(SealingKey {
+        issuer: IssuerNumber(key.issuer),
+        key: (&*key.key).try_into().ok()?,
+    })
+}
+
+/// Exchanges sealing keys with a peer; `None` if it does not answer, or not yet.
+pub(super) async fn exchange_keys(
+    consensus: &Consensus,
+    peer: NodeNumber,
+    request: EscrowRequest,
+    timeout: Duration,
+) -> Option<EscrowResponse> {
+    let kept = request.kept.iter().map(|(key, proof)| write(key, proof));
+    let message = pb::ExchangeSealingKeysRequest {
+        kept: kept.collect(),
+        leaving: request.leaving,
+        wanted: request.wanted.iter().map(|number| number.0).collect(),
+        proof: request.proof.into(),
+        ..pb::ExchangeSealingKeysRequest::default()
+    };
+    let response = consensus.send(peer, message, timeout).await.ok()?;
+    Some(EscrowResponse {
+        returned: response.returned.iter().filter_map(read).collect(),
+        too_early: response.too_early,
+        signs: response.signs,
+    })
+}
