@@ -14,7 +14,7 @@ case $action in
 copy)
     rm -rf "$copy"
     mkdir -p "$copy"
-    tar -c --exclude=./target --exclude=./.git . | tar -x -C "$copy"
+    tar -c --exclude=./target --exclude='./target-*' --exclude=./.git . | tar -x -C "$copy"
     if ! patch -p1 --fuzz=0 --no-backup-if-mismatch -d "$copy" <"$patch" >"$copy/patch.log"; then
         grep -v '^patching' "$copy/patch.log" >&2 || true
         echo "a deliberate mistake no longer fits its place. Make it by hand in $copy," >&2

@@ -44,7 +44,10 @@ impl Network {
     pub fn that_can_be_cut() -> Self {
         match Namespaces::set_up() {
             Some(namespaces) => Self::Namespaces(namespaces),
-            None => Self::of_proxies(),
+            None => {
+                chancery_testing::skip("no network namespaces here: proxies cut the links instead");
+                Self::of_proxies()
+            }
         }
     }
 

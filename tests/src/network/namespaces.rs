@@ -58,7 +58,6 @@ impl Namespaces {
         let is_added = run("ip", &["netns", "add", &network.namespace(SWITCH)]);
         drop(adding);
         if !is_added {
-            eprintln!("network namespaces are not permitted here: links are cut by proxies");
             return None;
         }
         let forward = "net.ipv4.ip_forward=1";

@@ -2,7 +2,7 @@
 //! of a writer with readers, and every value that the orderings let a reader see.
 //!
 //! ```text
-//! RUSTFLAGS="--cfg loom" cargo test -p chancery-revocation --release publication_loom
+//! make loom
 //! ```
 //!
 //! Each promise is followed by the mistakes that would break it, made on purpose: if they went
