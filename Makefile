@@ -44,11 +44,11 @@ SLOW_CHECKS := check-clippy check-docs
 INSTALL := install-test-tools,install-packages
 INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console
 SCRIPTED := beside:handbook beside:typescript python
-BOTH_TIERS := build-tests binary released wait test-rust test-extended test-docs idle:build-sim-smoke,loom \
-	oauth-clients examples conformance $(SCRIPTED) wait sim-smoke
+BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
+	oauth-clients examples conformance $(SCRIPTED) wait test-rust idle:sim-smoke test-extended test-docs
 
 test: setup ## Rust tests, executed docs, and the Python and TypeScript packages
-	@tests/steps.sh beside:$(INSTALL) build-tests binary wait test-rust test-docs $(SCRIPTED)
+	@tests/steps.sh binary idle:build-tests install-test-tools $(SCRIPTED) wait test-rust test-docs
 
 test-all: setup ## The same, and upgrades, interop, conformance, the browser, loom and the simulator
 	@tests/steps.sh beside:$(INSTALL_ALL) $(BOTH_TIERS)

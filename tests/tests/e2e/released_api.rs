@@ -1,7 +1,11 @@
 //! Programs that were written for a released build still work: its API, commands, options, reasons,
 //! metrics and paths all still exist.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::{BTreeMap, HashSet},
+    fs,
+    path::Path,
+};
 
 use chancery_tests::{
     chancery::{Build, run},
@@ -130,12 +134,13 @@ fn every_reason_metric_and_path_still_exists() {
             }
         }
     }
+    let quoted: HashSet<&str> = sources.split('"').collect();
     for commit in COMMITS {
         for word in fs::read_to_string(released::file(commit, "words.txt"))
             .unwrap()
             .lines()
         {
-            assert!(sources.contains(&format!("\"{word}\"")), "{word}");
+            assert!(quoted.contains(word), "{word}");
         }
     }
 }

@@ -27,6 +27,21 @@ const PARSERS: &[(&str, &str, Run)] = &[
         Not("one of two words"),
     ),
     (
+        "client/src/admin/unary.rs",
+        "decode",
+        Not("passes the bytes through"),
+    ),
+    (
+        "client/src/admin/unary.rs",
+        "decoder",
+        Not("returns the codec"),
+    ),
+    (
+        "server-api/src/tokens/request.rs",
+        "parse_request",
+        Not("hands each field to a parser that has a target"),
+    ),
+    (
         "cli/src/command/agent/grant.rs",
         "Grant",
         By("grant_argument"),
