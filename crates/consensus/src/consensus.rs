@@ -1,6 +1,6 @@
 //! [`Consensus`], through which a server uses this crate.
 
-use std::{future::Future, io, sync::Arc, time::Duration};
+use std::{borrow::Borrow, future::Future, io, ops::Deref, sync::Arc, time::Duration};
 
 use chancery_authority::{Directory, RequestId, State};
 use chancery_credential::{NodeNumber, Revision};
@@ -43,7 +43,28 @@ const GIVE_BACK_LIMIT: Duration = Duration::from_millis(1_500);
 /// that awaits them.
 #[derive(Clone)]
 pub struct Consensus {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Shared,
+}
+
+/// An `Arc<Inner>` behind a trait object.
+///
+/// The compiler checks every future that holds a [`Consensus`] for `Send`. Without the trait object
+/// it walks all of openraft's types for each one, which doubles the time to compile the API.
+#[derive(Clone)]
+pub(crate) struct Shared(Arc<dyn Borrow<Inner> + Send + Sync>);
+
+impl Shared {
+    pub(crate) fn new(inner: Inner) -> Self {
+        Self(Arc::new(inner))
+    }
+}
+
+impl Deref for Shared {
+    type Target = Inner;
+
+    fn deref(&self) -> &Inner {
+        (*self.0).borrow()
+    }
 }
 
 pub(crate) struct Inner {
@@ -260,8 +281,8 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Unproved`] when none came within the time.
-    pub async fn prove_now(&self, within: Duration) -> Result<(), Unproved> {
-        self.inner.prover.prove_now(within).await
+    pub fn prove_now(&self, within: Duration) -> BoxFuture<'_, Result<(), Unproved>> {
+        async move { self.inner.prover.prove_now(within).await }.boxed()
     }
 
     /// Waits for a proof of freshness that begins after this call: that of the next tick, or, if
@@ -269,8 +290,8 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Unproved`] when none came within the time.
-    pub async fn next_proof(&self, within: Duration) -> Result<(), Unproved> {
-        self.inner.prover.next_proof(within).await
+    pub fn next_proof(&self, within: Duration) -> BoxFuture<'_, Result<(), Unproved>> {
+        async move { self.inner.prover.next_proof(within).await }.boxed()
     }
 
     /// On the leader: starts to compare the nodes' states, at the newest revision with a digest.

@@ -23,7 +23,7 @@ use tokio::{
 
 use crate::{
     comparison::Comparison,
-    consensus::{Consensus, Inner, Running, TaskGuard},
+    consensus::{Consensus, Inner, Running, Shared, TaskGuard},
     disk_room::DiskRoom,
     disk_work::on_a_thread,
     enforcement::{EnforcementClient, EnforcementWaits, Enforcer, Process, Reporter},
@@ -304,7 +304,7 @@ impl Consensus {
                 running: Mutex::new(Some(Running { tasks, released })),
             };
             Ok(Self {
-                inner: Arc::new(inner),
+                inner: Shared::new(inner),
             })
         }
         .boxed()

@@ -102,7 +102,7 @@ impl Replica {
 
     /// Waits for the node's next proof of freshness that begins after this call.
     pub async fn next_proof(&self) -> Result<(), Status> {
-        let proof = Box::pin(self.consensus.next_proof(PROOF_WAIT));
+        let proof = self.consensus.next_proof(PROOF_WAIT);
         proof.await.map_err(|_| stale())
     }
 
