@@ -122,7 +122,7 @@ impl FairScheduler {
     /// Nearly always a permit is free and no other task is about to ask for one: then it is
     /// given at once, and the task need not be scheduled a second time. Whether others are
     /// about to ask is known only once they have run, so after
-    /// [`BEFORE_YIELD`](Self::BEFORE_YIELD) such permits the next is taken as
+    /// `BEFORE_YIELD` such permits the next is taken as
     /// [`take`](Self::take) does. A flood of single requests is that many signatures ahead of
     /// the others, and no more.
     ///

@@ -103,7 +103,7 @@ impl StreamedRequest {
         TRACER.get().map(|_| SystemTime::now())
     }
 
-    /// Begins it as [`RequestSpan::begin`] does. `traceparent` came with the request, or is empty.
+    /// Begins it as `RequestSpan::begin` does. `traceparent` came with the request, or is empty.
     pub fn begin(path: &'static str, traceparent: &str, arrived: SystemTime) -> Option<Self> {
         let mut span = begin(path, &Traceparent(traceparent), arrived)?;
         span.set_attributes(called(path));

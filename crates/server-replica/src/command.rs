@@ -164,7 +164,7 @@ pub fn wait_at_most(wire: &v1::CommandMeta) -> Result<Duration, Status> {
     wait_limit("meta.wait_at_most", wire.wait_at_most)
 }
 
-/// How long an answer may take; [`DEFAULT_WAIT`] when the caller does not say.
+/// How long an answer may take; `DEFAULT_WAIT` when the caller does not say.
 pub fn wait_limit(name: &str, wire: Option<prost_types::Duration>) -> Result<Duration, Status> {
     let Some(requested) = wire else {
         return Ok(DEFAULT_WAIT);

@@ -48,7 +48,7 @@ pub enum TokenError {
 /// A token that a platform signed for this cluster, and that is valid now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProviderToken {
-    /// As [`signed_hash`] makes it.
+    /// As `signed_hash` makes it.
     pub hash: SecretHash,
     /// The claims that the platform's rules name, as far as the token has them.
     pub claims: Vec<PlatformClaim>,

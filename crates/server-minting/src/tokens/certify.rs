@@ -73,7 +73,7 @@ pub struct IssuedSvid {
 }
 
 impl<C: Clock + Clone> Minter<C> {
-    /// Certifies the key of a request for `requester`, in the order of [`mint`](Self::mint). The
+    /// Certifies the key of a request for `requester`, in the order of [`mint_for`](Self::mint_for). The
     /// certificate may leave the node once its record [is synced](Self::synced): after a crash, the
     /// revocation list is made from the records.
     pub fn certify(
