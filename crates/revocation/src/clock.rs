@@ -10,6 +10,7 @@ pub struct BootTime(pub u64);
 impl BootTime {
     /// How long ago `earlier` was; `None` when it is in the future.
     #[must_use]
+    #[inline]
     pub fn since(self, earlier: Self) -> Option<Duration> {
         self.0.checked_sub(earlier.0).map(Duration::from_nanos)
     }

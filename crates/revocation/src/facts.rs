@@ -34,6 +34,7 @@ pub struct Facts<'a> {
 impl<'a> Facts<'a> {
     /// The facts that a token's claims state; `key_id` is its header's `kid`.
     #[must_use]
+    #[inline]
     pub fn of(key_id: KeyId, claims: &'a Claims) -> Self {
         Self {
             key_id,
@@ -60,6 +61,7 @@ impl<'a> Facts<'a> {
         std::iter::once(self.subject).chain(self.actors)
     }
 
+    #[inline]
     pub(crate) fn within_limits(&self) -> Result<(), Malformed> {
         let at_most = |claim, count, most| {
             if count > most {

@@ -22,6 +22,7 @@ impl Filter {
     }
 
     /// Whether an entry with this hash may have been added. If not, none was.
+    #[inline]
     pub(crate) fn passes(&self, hash: u64) -> bool {
         let bits = bits(hash);
         self.word(hash)

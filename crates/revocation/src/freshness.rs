@@ -30,6 +30,7 @@ impl Freshness {
     ///
     /// [`Stale`] from `as_of + bound` on, and before `as_of`: a clock that went
     /// back proves nothing.
+    #[inline]
     pub fn age(&self, now: BootTime) -> Result<Duration, Stale> {
         let age = now.since(self.as_of).ok_or(Stale)?;
         if age < self.bound {
@@ -97,6 +98,7 @@ impl LatestProof {
             });
     }
 
+    #[inline]
     pub(crate) fn observe(&self) -> Option<Freshness> {
         Freshness::unpacked(self.0.observe())
     }
@@ -109,6 +111,7 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
+    #[inline]
     fn at(milliseconds: u64) -> BootTime {
         BootTime(milliseconds * MS)
     }

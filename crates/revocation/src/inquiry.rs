@@ -34,6 +34,7 @@ pub(crate) struct Signer {
 }
 
 impl Signer {
+    #[inline]
     fn of(issuer: &Issuer, key_id: &KeyId, revoked_id: bool) -> Result<Self, Reason> {
         if !issuer.keys.contains(key_id) {
             let token_id = issuer.number;
@@ -62,6 +63,7 @@ pub(crate) enum Denial {
 }
 
 impl<'v> Inquiry<'v> {
+    #[inline]
     pub(crate) fn begin(view: &'v View) -> Self {
         Self {
             view,

@@ -83,6 +83,7 @@ pub(crate) struct IssuerReader<'v> {
 
 impl IssuerReader<'_> {
     /// Passes the issuer that `id` names to `inspect`, and whether `id` is revoked under it.
+    #[inline]
     pub(crate) fn find<R>(
         &self,
         id: &TokenId,
@@ -144,6 +145,7 @@ impl Issuers {
     }
 
     /// For several look-ups.
+    #[inline]
     pub(crate) fn reader(&self) -> IssuerReader<'_> {
         IssuerReader {
             // Before any issuer is looked up.

@@ -68,6 +68,7 @@ impl View {
     /// Freshness comes first: a proof is published after the revision that it vouches for, so a new
     /// proof is never combined with an old revision. The view revision comes after the revision: it
     /// is published before it, so it is at least the last change up to that revision.
+    #[inline]
     pub fn begin(&self) -> Serving {
         let freshness = self.freshness.observe();
         let revision = Revision(self.revision.observe());
@@ -112,6 +113,7 @@ impl Serving {
         self.at(clock.now())
     }
 
+    #[inline]
     pub(crate) fn at(&self, now: Now) -> Result<Current, Stale> {
         let age = self.freshness.ok_or(Stale)?.age(now.boot)?;
         Ok(Current {

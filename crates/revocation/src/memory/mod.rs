@@ -35,6 +35,7 @@ impl Published {
         self.0.store(word, effective(Ordering::Release));
     }
 
+    #[inline]
     pub(crate) fn observe(&self) -> u64 {
         self.0.load(effective(Ordering::Acquire))
     }

@@ -14,6 +14,7 @@ pub(super) use std::sync::atomic::AtomicU64;
 pub(crate) type Hashing = foldhash::quality::RandomState;
 
 /// The ordering to use: the one that was written.
+#[inline]
 pub(super) const fn effective(ordering: Ordering) -> Ordering {
     ordering
 }
@@ -28,12 +29,14 @@ impl<K: Hash + Eq, V> Table<K, V> {
     }
 
     /// Passes the value of `key` to `inspect` in place, without copying it.
+    #[inline]
     pub(crate) fn read<R>(&self, key: &K, inspect: impl FnOnce(&V) -> R) -> Option<R> {
         self.reader().read(key, inspect)
     }
 
     /// For several reads, each of which finds what is there at its own time. What is replaced
     /// meanwhile is freed only after the reader is dropped.
+    #[inline]
     pub(crate) fn reader(&self) -> Reader<'_, K, V> {
         Reader(self.0.pin())
     }
@@ -69,6 +72,7 @@ impl<K: Hash + Eq, V> Table<K, V> {
 pub(crate) struct Reader<'t, K, V>(papaya::HashMapRef<'t, K, V, Hashing, papaya::LocalGuard<'t>>);
 
 impl<K: Hash + Eq, V> Reader<'_, K, V> {
+    #[inline]
     pub(crate) fn read<R>(&self, key: &K, inspect: impl FnOnce(&V) -> R) -> Option<R> {
         self.0.get(key).map(inspect)
     }
