@@ -13,6 +13,7 @@
 mod caller;
 mod cluster;
 mod command;
+mod credential_file;
 mod elsewhere;
 mod failure;
 #[cfg(test)]

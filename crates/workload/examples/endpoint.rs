@@ -4,8 +4,7 @@
 use std::error::Error;
 
 use chancery_client::{Client, v1};
-use chancery_workload::{Access, Identities, serve};
-use tokio::net::UnixListener;
+use chancery_workload::{Access, Identities, SocketFile, serve};
 use tokio_util::sync::CancellationToken;
 
 #[tokio::main]
@@ -22,8 +21,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
     }
     let identities = Identities::of(agent, service.as_ref());
-    let _ = std::fs::remove_file(&socket);
-    let listener = UnixListener::bind(&socket)?;
+    let (_file, listener) = SocketFile::bind(socket.as_ref(), 0o600)?;
     println!("{socket}");
     serve(
         listener,

@@ -14,6 +14,7 @@ mod envoy;
 mod http;
 mod identities;
 mod server;
+mod socket_file;
 mod spiffe;
 
 /// A fuzz target for each parser of this crate (see `chancery-fuzzing`).
@@ -29,3 +30,4 @@ pub mod fuzz_targets {
 pub use access::{Access, Refused};
 pub use identities::{Agent, Checking, Identities};
 pub use server::serve;
+pub use socket_file::{BindError, SocketFile};

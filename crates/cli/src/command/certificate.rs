@@ -2,13 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use chancery_admission::{create_private_directory, replace_public, write_new_private};
+use chancery_admission::create_private_directory;
 use chancery_client::{CertifiedKey, Client, Error};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::{
     cluster::ClusterArgs,
+    credential_file::CredentialFile,
     failure::Failure,
     output::{Column, Output},
     span::instant,
@@ -66,6 +67,7 @@ impl CertificateCommand {
 async fn issue(args: &IssueArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     create_private_directory(&args.dir)?;
+    check(&args.dir)?;
     let certified = certify(&client, &args.names).await?;
     write(&args.dir, &certified)?;
     let expires_at = certified.expires_at.duration_since(std::time::UNIX_EPOCH);
@@ -86,13 +88,21 @@ pub async fn certify(client: &Client, names: &[String]) -> Result<CertifiedKey, 
 /// Replaces the files of a certificate. The key comes first: a program that reads between the two has
 /// a pair that does not fit, and reads again.
 pub fn write(directory: &Path, certified: &CertifiedKey) -> Result<(), Failure> {
-    let key = directory.join(SVID_KEY_FILE);
-    let staged = directory.join(format!("{SVID_KEY_FILE}.new"));
-    // Left by a process that was killed.
-    let _ = std::fs::remove_file(&staged);
-    write_new_private(&staged, certified.key.as_bytes())?;
-    std::fs::rename(&staged, &key).map_err(Failure::local)?;
-    replace_public(&directory.join(SVID_FILE), certified.chain.as_bytes())?;
-    replace_public(&directory.join(ROOT_FILE), certified.root.as_bytes())?;
-    Ok(())
+    check(directory)?;
+    CredentialFile::PrivateKey.replace(&directory.join(SVID_KEY_FILE), &certified.key)?;
+    CredentialFile::Certificates.replace(&directory.join(SVID_FILE), &certified.chain)?;
+    CredentialFile::Certificates.replace(&directory.join(ROOT_FILE), &certified.root)
+}
+
+/// Removes the certificate and its key. The workload root stays, to verify others.
+pub fn remove(directory: &Path) {
+    CredentialFile::Certificates.remove(&directory.join(SVID_FILE));
+    CredentialFile::PrivateKey.remove(&directory.join(SVID_KEY_FILE));
+}
+
+/// Checks that all three files can be replaced, so that none is replaced without the others.
+fn check(directory: &Path) -> Result<(), Failure> {
+    CredentialFile::PrivateKey.check(&directory.join(SVID_KEY_FILE))?;
+    CredentialFile::Certificates.check(&directory.join(SVID_FILE))?;
+    CredentialFile::Certificates.check(&directory.join(ROOT_FILE))
 }

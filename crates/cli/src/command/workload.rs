@@ -2,14 +2,13 @@
 
 use std::{
     ffi::OsString,
-    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
 use chancery_client::{Client, Verifier, VerifierConfig};
-use chancery_workload::{Access, Agent, Checking, Identities, serve};
+use chancery_workload::{Access, Agent, BindError, Checking, Identities, SocketFile, serve};
 use clap::Args;
 use tokio::{
     net::UnixListener, process::Command, sync::watch, task::JoinSet, time::MissedTickBehavior,
@@ -113,7 +112,7 @@ pub async fn run(args: &WorkloadArgs, output: Output) -> Result<(), Failure> {
         .then(|| Home::of(args.dir.as_deref()))
         .transpose()?;
     let _alone = home.as_ref().map(Home::alone).transpose()?;
-    let listener = listen(socket, !args.users.is_empty())?;
+    let (socket_file, listener) = listen(socket, !args.users.is_empty())?;
     output.note(&format!("programs ask at {}", socket.display()));
     let stop = CancellationToken::new();
     let serving = tokio::spawn(serve(listener, access, identities, stop.clone()));
@@ -134,12 +133,12 @@ pub async fn run(args: &WorkloadArgs, output: Output) -> Result<(), Failure> {
             Ok(0)
         }
     };
+    drop(socket_file);
     stop.cancel();
     let _ = serving.await;
     if let Some(holding) = holding {
         holding.abort();
     }
-    let _ = std::fs::remove_file(socket);
     let agent = held.borrow().clone();
     if let (
         Some(Home {
@@ -257,31 +256,23 @@ async fn hold(
     }
 }
 
-/// Takes the place of a socket that nobody answers any more. `is_shared`: other users may connect; which of them
-/// are answered is decided by the connection.
-fn listen(path: &Path, is_shared: bool) -> Result<UnixListener, Failure> {
-    let failed = |error: std::io::Error| {
-        Failure::local(format_args!("`{}`: {error}", path.display()))
-            .next("name another path with --socket, in a directory that you can write to")
+/// Creates the socket. `is_shared`: other users may connect; which of them are answered is decided by
+/// the connection.
+fn listen(path: &Path, is_shared: bool) -> Result<(SocketFile, UnixListener), Failure> {
+    let failed = |error: BindError| {
+        let next = match error {
+            BindError::NotASocket => "name another path with --socket; nothing was changed",
+            BindError::InUse => "stop it first, or name another path with --socket",
+            BindError::Io(_) => {
+                "name another path with --socket, in a directory that you can write to"
+            }
+        };
+        Failure::local(format_args!("`{}`: {error}", path.display())).next(next)
     };
     if let Some(directory) = path.parent().filter(|it| !it.as_os_str().is_empty()) {
-        std::fs::create_dir_all(directory).map_err(failed)?;
+        std::fs::create_dir_all(directory).map_err(|error| failed(error.into()))?;
     }
-    if std::os::unix::net::UnixStream::connect(path).is_ok() {
-        return Err(Failure::local(format_args!(
-            "another program answers at `{}`",
-            path.display()
-        ))
-        .next("stop it first, or name another path with --socket"));
-    }
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(failed(error)),
-        _ => {}
-    }
-    let listener = UnixListener::bind(path).map_err(failed)?;
-    let mode = if is_shared { 0o666 } else { 0o600 };
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(failed)?;
-    Ok(listener)
+    SocketFile::bind(path, if is_shared { 0o666 } else { 0o600 }).map_err(failed)
 }
 
 /// Runs a program that finds the endpoint, passes signals on to it, and returns its exit code.

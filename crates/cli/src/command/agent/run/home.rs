@@ -58,7 +58,7 @@ impl Home {
         let path = self.path.join(".workload");
         let failed =
             |error: std::io::Error| Failure::local(format_args!("`{}`: {error}", path.display()));
-        let file = std::fs::File::create(&path).map_err(failed)?;
+        let file = open_lock_file(&path).map_err(failed)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
             Failure::local(format_args!(
                 "another program has the key in `{}` to itself",
@@ -161,6 +161,14 @@ impl Instance {
     }
 }
 
+/// Opens a file that is only locked. It is not truncated, in case it is a file of the user's.
+fn open_lock_file(path: &Path) -> std::io::Result<std::fs::File> {
+    std::fs::File::options()
+        .create(true)
+        .append(true)
+        .open(path)
+}
+
 /// Waits until no other run enrols in the directory. The turn ends when the file is closed.
 pub(super) async fn turn(home: &Path) -> Result<std::fs::File, Failure> {
     let path = home.join(".turn");
@@ -168,7 +176,7 @@ pub(super) async fn turn(home: &Path) -> Result<std::fs::File, Failure> {
         Failure::local(format_args!("`{}`: {error}", path.display()))
             .next("give --dir a directory that you can write to")
     };
-    let file = std::fs::File::create(&path).map_err(failed)?;
+    let file = open_lock_file(&path).map_err(failed)?;
     while let Err(error) = flock(&file, FlockOperation::NonBlockingLockExclusive) {
         if error != Errno::WOULDBLOCK {
             return Err(failed(error.into()));
