@@ -10,8 +10,10 @@ use std::{
 
 use chancery_client::{Client, Error, Verifier, VerifierConfig, v1};
 use tokio::sync::watch;
+use tonic::Code;
 
-/// How often the cluster is asked what the agent may do. That also keeps an instance from ending.
+/// How often the cluster is asked what the agent may do. That also keeps an instance from ending, and
+/// bounds how long a revoked credential is served.
 const ASK_EVERY: Duration = Duration::from_secs(10);
 /// The pause after a node did not answer. The client itself has tried for some time then.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
@@ -20,7 +22,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Identities {
     /// The agent whose tokens and certificates programs get. `None` until the cluster has answered. It changes
-    /// when the instance enrols again, and when its grants change.
+    /// with [`Agent::publish`].
     pub agent: watch::Receiver<Option<Arc<Agent>>>,
     /// Judges the tokens and certificates that callers of a service present.
     pub verifier: Checking,
@@ -87,6 +89,65 @@ pub struct Agent {
     pub client: Client,
     /// Its name, its instance and its grants.
     pub who: v1::WhoAmIResponse,
+    /// How often the cluster has refused to identify the agent.
+    refusals: u64,
+}
+
+impl Agent {
+    /// The agent that `client` calls as, with the cluster's answer to `WhoAmI`.
+    #[must_use]
+    pub const fn new(client: Client, who: v1::WhoAmIResponse) -> Self {
+        Self {
+            client,
+            who,
+            refusals: 0,
+        }
+    }
+
+    /// Passes the outcome of a `WhoAmI` call by `client` to the receivers, if it changes anything.
+    ///
+    /// The cluster refuses an agent that is suspended, removed or expired. Every refusal invalidates the
+    /// cached credentials, so requests go to the cluster and succeed as soon as the agent is resumed. An
+    /// outage changes nothing.
+    pub fn publish(
+        sender: &watch::Sender<Option<Arc<Self>>>,
+        client: &Client,
+        outcome: Result<&v1::WhoAmIResponse, &Error>,
+    ) {
+        sender.send_if_modified(|current| {
+            let (who, refusals) = match (outcome, current.as_deref()) {
+                (Ok(who), None) => (who, 0),
+                (Ok(who), Some(known)) if known.who != *who => (who, known.refusals),
+                (Err(error), Some(known)) if is_denial(error) => {
+                    (&known.who, known.refusals.wrapping_add(1))
+                }
+                _ => return false,
+            };
+            *current = Some(Arc::new(Self {
+                client: client.clone(),
+                who: who.clone(),
+                refusals,
+            }));
+            true
+        });
+    }
+
+    /// Whether the credentials that were issued while `previous` was current may still be served.
+    #[must_use]
+    pub fn keeps_credentials_of(&self, previous: &Self) -> bool {
+        let (now, then) = (&self.who, &previous.who);
+        self.refusals == previous.refusals
+            && now.revoked_before == then.revoked_before
+            && now.principal == then.principal
+            && now.instance == then.instance
+            && now.key_thumbprint == then.key_thumbprint
+    }
+}
+
+/// Whether the cluster refuses the caller itself, and is not just busy or unreachable.
+fn is_denial(error: &Error) -> bool {
+    matches!(error, Error::Refused(refusal)
+        if matches!(refusal.code, Code::PermissionDenied | Code::Unauthenticated))
 }
 
 impl Identities {
@@ -114,18 +175,14 @@ async fn keep_asking(client: Client, sender: watch::Sender<Option<Arc<Agent>>>) 
             asked = who_am_i(&client) => asked,
             () = sender.closed() => return,
         };
+        Agent::publish(&sender, &client, asked.as_ref());
+        if let Err(error) = &asked {
+            tracing::warn!(%error, "the cluster does not say what the agent may do");
+        }
         let pause = match asked {
-            Ok(who) => {
-                let (client, present) = (client.clone(), sender.borrow().clone());
-                if present.is_none_or(|present| present.who != who) {
-                    sender.send_replace(Some(Arc::new(Agent { client, who })));
-                }
-                ASK_EVERY
-            }
-            Err(error) => {
-                tracing::warn!(%error, "the cluster does not say what the agent may do");
-                ASK_AGAIN
-            }
+            Ok(_) => ASK_EVERY,
+            Err(Error::Refused(_)) if sender.borrow().is_some() => ASK_EVERY,
+            Err(_) => ASK_AGAIN,
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
@@ -137,4 +194,68 @@ async fn keep_asking(client: Client, sender: watch::Sender<Option<Arc<Agent>>>) 
 /// Who the caller is to the cluster, and what it may mint.
 pub(crate) async fn who_am_i(client: &Client) -> Result<v1::WhoAmIResponse, Error> {
     client.who_am_i(v1::WhoAmIRequest::default()).await
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use chancery_client::{Config, Identity, Refusal, RetryPolicy};
+
+    use super::*;
+
+    /// A client that never makes a call.
+    pub(crate) fn unused_client() -> Client {
+        let identity = Identity::generate().unwrap();
+        let config = Config {
+            endpoints: vec!["127.0.0.1:1".to_owned()],
+            root: identity.certificate_pem(),
+            identity: Some(identity),
+            retry: RetryPolicy::default(),
+        };
+        Client::new(config).unwrap()
+    }
+
+    #[tokio::test]
+    async fn each_refusal_and_revocation_invalidates_credentials_and_an_outage_does_not() {
+        let refused = |code| {
+            Err(Error::Refused(Refusal {
+                code,
+                reason: String::new(),
+                message: String::new(),
+                remedy: String::new(),
+                retry_after: None,
+            }))
+        };
+        let who = |revoked_before, grants| {
+            Ok(v1::WhoAmIResponse {
+                revoked_before,
+                grants: vec![v1::Grant::default(); grants],
+                ..v1::WhoAmIResponse::default()
+            })
+        };
+        let outage = Err(Error::Unavailable {
+            last: String::new(),
+            refusal: None,
+        });
+        let (client, sender) = (unused_client(), watch::Sender::new(None));
+        Agent::publish(&sender, &client, who(0, 0).as_ref());
+        for (outcome, is_kept) in [
+            (who(0, 1), true),
+            (outage, true),
+            (refused(Code::ResourceExhausted), true),
+            (who(7, 1), false),
+            (refused(Code::PermissionDenied), false),
+            // The agent may have been resumed, and suspended again, since the last refusal.
+            (refused(Code::PermissionDenied), false),
+            (refused(Code::Unauthenticated), false),
+        ] {
+            let current = || sender.borrow().clone().unwrap();
+            let previous = current();
+            Agent::publish(&sender, &client, outcome.as_ref());
+            assert_eq!(
+                current().keeps_credentials_of(&previous),
+                is_kept,
+                "{outcome:?}"
+            );
+        }
+    }
 }

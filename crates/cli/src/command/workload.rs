@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::{Client, Verifier, VerifierConfig};
+use chancery_client::{Client, Error, Verifier, VerifierConfig};
 use chancery_workload::{Access, Agent, BindError, Checking, Identities, SocketFile, serve};
 use clap::Args;
 use tokio::{
@@ -16,7 +16,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    agent::run::{Holder, Home, Instance, InstanceOf, Signals, describe, exit_code, tell},
+    agent::run::{Holder, Home, Instance, InstanceOf, Signals, describe, exit_code},
     serve::LogArgs,
     signals::until_stopped,
 };
@@ -190,7 +190,7 @@ async fn introduce(
                 if !std::mem::replace(&mut is_agent, true) {
                     checking.is_not_for_one();
                 }
-                tell(&agent, &client, &who);
+                Agent::publish(&agent, &client, Ok(&who));
                 ASK_EVERY
             }
             Ok(_) => {
@@ -198,12 +198,16 @@ async fn introduce(
                 return;
             }
             Err(error) => {
+                if is_agent {
+                    Agent::publish(&agent, &client, Err(&error));
+                }
+                let is_answer = is_agent && matches!(error, Error::Refused(_));
                 let text = Failure::from(error).to_text();
                 if text != reported {
                     output.note_always(&format!("chancery workload: {text}"));
                     reported = text;
                 }
-                TRY_EVERY
+                if is_answer { ASK_EVERY } else { TRY_EVERY }
             }
         };
         tokio::time::sleep(pause).await;
@@ -228,14 +232,13 @@ async fn hold(
             reported = text;
         }
     };
-    let (mut holder, who) = loop {
-        match Holder::begin(&of, &instance, output).await {
+    let (mut holder, _) = loop {
+        match Holder::begin(&of, &instance, &agent, output).await {
             Ok(begun) => break begun,
             Err(failure) => report(&failure),
         }
         tokio::time::sleep(TRY_EVERY).await;
     };
-    tell(&agent, &holder.client, &who);
     let mut interval = tokio::time::interval(ASK_EVERY);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     if let Err(failure) = holder.say_so().await {
@@ -244,10 +247,7 @@ async fn hold(
     loop {
         interval.tick().await;
         let asked = match holder.ask().await {
-            Ok(who) => {
-                tell(&agent, &holder.client, &who);
-                holder.find_copy(&who).await
-            }
+            Ok(who) => holder.find_copy(&who).await,
             Err(failure) => Err(failure),
         };
         if let Err(failure) = asked {

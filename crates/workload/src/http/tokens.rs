@@ -104,7 +104,7 @@ impl Tokens {
             return Some(present.clone());
         }
         let former = of_agent.take();
-        let kept = former.filter(|former| keeps_tokens(&former.agent.who, &agent.who));
+        let kept = former.filter(|former| agent.keeps_credentials_of(&former.agent));
         let sources = kept.map_or_else(
             || Arc::new(Cache::new(MOST_SOURCES)),
             |it| it.sources.clone(),
@@ -118,19 +118,6 @@ impl Tokens {
         *of_agent = Some(present.clone());
         Some(present)
     }
-}
-
-/// Whether it is the same instance, and none of its tokens was revoked with all others.
-fn keeps_tokens(former: &v1::WhoAmIResponse, present: &v1::WhoAmIResponse) -> bool {
-    let of = |who: &v1::WhoAmIResponse| {
-        (
-            who.principal.clone(),
-            who.key_thumbprint.clone(),
-            who.instance,
-            who.revoked_before,
-        )
-    };
-    of(former) == of(present)
 }
 
 impl OfAgent {

@@ -41,14 +41,12 @@ impl Source for Certificate {
         Ok((Self::of(agent, certified), after))
     }
 
-    /// The instance is another, its certificates were revoked, or it may have other names.
     fn is_outdated(before: &Agent, now: &Agent) -> bool {
-        let basis = |who: &v1::WhoAmIResponse| {
-            let key = who.key_thumbprint.clone();
-            (who.principal.clone(), who.instance, key, who.revoked_before)
-        };
-        basis(&before.who) != basis(&now.who)
-            || dns_names(&before.who.grants) != dns_names(&now.who.grants)
+        dns_names(&before.who.grants) != dns_names(&now.who.grants)
+    }
+
+    fn is_revoked(before: &Agent, now: &Agent) -> bool {
+        !now.keeps_credentials_of(before)
     }
 
     fn is_over(&self) -> bool {

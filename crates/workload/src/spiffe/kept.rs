@@ -32,6 +32,10 @@ pub(crate) trait Source: PartialEq + Send + Sync + Sized + 'static {
     ) -> impl Future<Output = Result<(Self, Duration), Error>> + Send;
     /// Whether the value of `before` does not count for the agent as it is now.
     fn is_outdated(before: &Agent, now: &Agent) -> bool;
+    /// Whether the value of `before` must not be served any more, even if no other can be fetched.
+    fn is_revoked(_before: &Agent, _now: &Agent) -> bool {
+        false
+    }
     /// Whether it is of no use any more.
     fn is_over(&self) -> bool;
 }
@@ -153,15 +157,13 @@ impl<S: Source> Follower<S> {
         Ok(next)
     }
 
-    /// The value that it got last, or the first.
+    /// The current value, whether or not it got that one before.
     ///
     /// # Errors
     /// As [`Self::next`].
     pub(crate) async fn present(&mut self) -> Result<Arc<S>, Status> {
-        match &self.last {
-            Some(last) => Ok(last.clone()),
-            None => self.next().await,
-        }
+        self.last = None;
+        self.next().await
     }
 
     fn awaited(&self) -> Status {
@@ -184,35 +186,55 @@ async fn keep<S: Source>(
 ) {
     asked.notified().await;
     let mut failures = 0;
+    let mut previous: Option<Arc<Agent>> = None;
     loop {
         let agent = match agents.wait_for(Option::is_some).await.as_deref() {
             Ok(Some(agent)) => agent.clone(),
             _ => return,
         };
-        let began = SystemClock::boot();
+        let previous = previous.replace(agent.clone());
+        if previous.is_some_and(|previous| S::is_revoked(&previous, &agent)) {
+            state.send_if_modified(withdraw);
+        }
         let former = match &*state.borrow() {
             State::Known(value) => Some(value.clone()),
             _ => None,
         };
-        let after = match S::fetch(&agent, former.as_deref()).await {
-            Ok((value, after)) => {
-                failures = 0;
-                state.send_if_modified(|state| known(state, value));
-                read.send_replace(Some(began));
-                after
-            }
-            Err(error) => {
-                failures += 1;
-                tracing::warn!(%error, failures, "the cluster gave no certificate or keys");
-                state.send_if_modified(|state| failed::<S>(state, &error));
-                pause_after(failures)
+        let fetch_and_wait = async {
+            let began = SystemClock::boot();
+            let after = match S::fetch(&agent, former.as_deref()).await {
+                Ok((value, after)) => {
+                    failures = 0;
+                    state.send_if_modified(|state| known(state, value));
+                    read.send_replace(Some(began));
+                    after
+                }
+                Err(error) => {
+                    failures += 1;
+                    tracing::warn!(%error, failures, "the cluster gave no certificate or keys");
+                    state.send_if_modified(|state| failed::<S>(state, &error));
+                    pause_after(failures)
+                }
+            };
+            tokio::select! {
+                () = sleep_by_boot_clock(after) => {}
+                () = until_asked(&asked, began) => {}
             }
         };
         tokio::select! {
-            () = until_due::<S>(&mut agents, &agent, after) => {}
-            () = until_asked(&asked, began) => {}
+            () = fetch_and_wait => {}
+            () = until_changed::<S>(&mut agents, &agent) => {}
         }
     }
+}
+
+/// Stops serving the current value. Returns whether there was one.
+fn withdraw<T>(state: &mut State<T>) -> bool {
+    let is_known = matches!(state, State::Known(_));
+    if is_known {
+        *state = State::Awaited("its previous credential was revoked".to_owned());
+    }
+    is_known
 }
 
 /// Waits until somebody asks for another reading than the one that began then.
@@ -248,30 +270,28 @@ fn pause_after(failures: u32) -> Duration {
     longest / 2 + longest.mul_f64(spread as f64 / 2_000.0)
 }
 
-/// Waits for so long, or until the agent is another.
-async fn until_due<S: Source>(
-    agents: &mut watch::Receiver<Option<Arc<Agent>>>,
-    agent: &Agent,
-    after: Duration,
-) {
-    let began: BootTime = SystemClock::boot();
-    let mut is_followed = true;
+/// Sleeps for a duration that includes the time in which the machine is suspended.
+async fn sleep_by_boot_clock(duration: Duration) {
+    let began = SystemClock::boot();
     loop {
         let passed = SystemClock::boot().since(began).unwrap_or_default();
-        let left = after.saturating_sub(passed);
+        let left = duration.saturating_sub(passed);
         if left.is_zero() {
             return;
         }
-        let is_outdated =
-            |now: &Option<Arc<Agent>>| now.as_ref().is_some_and(|now| S::is_outdated(agent, now));
-        tokio::select! {
-            () = tokio::time::sleep(left.min(MAX_SLEEP)) => {}
-            outdated = agents.wait_for(is_outdated), if is_followed => match outdated {
-                Ok(_) => return,
-                // Whoever follows the agent has ended; it stays as it is.
-                Err(_) => is_followed = false,
-            }
-        }
+        tokio::time::sleep(left.min(MAX_SLEEP)).await;
+    }
+}
+
+/// Waits until the value that was fetched for `agent` has to be fetched again.
+async fn until_changed<S: Source>(agents: &mut watch::Receiver<Option<Arc<Agent>>>, agent: &Agent) {
+    let has_changed = |now: &Option<Arc<Agent>>| {
+        (now.as_ref()).is_some_and(|now| S::is_outdated(agent, now) || S::is_revoked(agent, now))
+    };
+    let is_closed = agents.wait_for(has_changed).await.is_err();
+    if is_closed {
+        // Without a sender the agent stays as it is.
+        std::future::pending::<()>().await;
     }
 }
 
@@ -279,9 +299,11 @@ async fn until_due<S: Source>(
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    use chancery_client::{Client, Config, Identity, RetryPolicy, v1};
+    use chancery_client::v1;
+    use futures::FutureExt as _;
 
     use super::*;
+    use crate::identities::tests::unused_client;
 
     /// Counts the readings.
     #[derive(PartialEq)]
@@ -303,6 +325,49 @@ mod tests {
         }
     }
 
+    /// A credential that the cluster issues only until the agent's first revocation.
+    #[derive(PartialEq)]
+    struct Credential;
+
+    impl Source for Credential {
+        async fn fetch(agent: &Agent, _: Option<&Self>) -> Result<(Self, Duration), Error> {
+            if agent.who.revoked_before > 0 {
+                std::future::pending::<()>().await;
+            }
+            Ok((Self, Duration::from_secs(3600)))
+        }
+
+        fn is_outdated(_: &Agent, _: &Agent) -> bool {
+            false
+        }
+
+        fn is_revoked(before: &Agent, now: &Agent) -> bool {
+            !now.keeps_credentials_of(before)
+        }
+
+        fn is_over(&self) -> bool {
+            false
+        }
+    }
+
+    #[tokio::test]
+    async fn a_revoked_credential_is_withdrawn_before_there_is_another() {
+        let (client, sender) = (unused_client(), watch::Sender::new(None));
+        let mut who = v1::WhoAmIResponse::default();
+        Agent::publish(&sender, &client, Ok(&who));
+        let kept = Kept::<Credential>::of(sender.subscribe());
+        let mut stream = kept.follow();
+        assert!(stream.present().await.is_ok());
+
+        let mut state = kept.0.state.subscribe();
+        who.revoked_before = 7;
+        Agent::publish(&sender, &client, Ok(&who));
+        let changed = tokio::time::timeout(Duration::from_secs(60), state.changed());
+        changed.await.unwrap().unwrap();
+        assert!(kept.follow().present().now_or_never().is_none());
+        assert!(stream.present().now_or_never().is_none());
+    }
+
     #[tokio::test]
     async fn an_endpoint_without_an_agent_says_so_before_envoy_gives_up() {
         let (_sender, receiver) = watch::channel(None);
@@ -314,17 +379,7 @@ mod tests {
 
     #[tokio::test]
     async fn whoever_misses_something_gets_what_the_cluster_has_now() {
-        let identity = Identity::generate().unwrap();
-        let config = Config {
-            endpoints: vec!["127.0.0.1:1".to_owned()],
-            root: identity.certificate_pem(),
-            identity: Some(identity),
-            retry: RetryPolicy::default(),
-        };
-        let agent = Agent {
-            client: Client::new(config).unwrap(),
-            who: v1::WhoAmIResponse::default(),
-        };
+        let agent = Agent::new(unused_client(), v1::WhoAmIResponse::default());
         let (_sender, receiver) = watch::channel(Some(Arc::new(agent)));
         let kept = Kept::<Reading>::of(receiver);
         assert_eq!(kept.get().await.unwrap().0, 1);

@@ -257,7 +257,7 @@ impl Endpoint {
 pub async fn who(profile: &Path) -> Agent {
     let client = Client::from_profile(profile).unwrap();
     let who = client.who_am_i(v1::WhoAmIRequest::default()).await.unwrap();
-    Agent { client, who }
+    Agent::new(client, who)
 }
 
 /// Waits for something that has to happen.

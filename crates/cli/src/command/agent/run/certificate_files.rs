@@ -6,7 +6,7 @@ use std::{
 };
 
 use chancery_admission::create_private_directory;
-use chancery_client::{BootTime, Client, Error, SystemClock, v1};
+use chancery_client::{BootTime, Client, Error, SystemClock};
 use tonic::Code;
 
 use crate::{command::certificate, failure::Failure};
@@ -25,10 +25,6 @@ pub(super) struct CertificateFiles {
 struct Written {
     at: BootTime,
     renew_after: Duration,
-    /// Which certificates of the agent were revoked before it.
-    revoked_before: u64,
-    /// The number of the instance that it was issued to.
-    instance: u64,
 }
 
 impl CertificateFiles {
@@ -53,13 +49,21 @@ impl CertificateFiles {
         self.written.as_ref().map(|_| self.directory.as_path())
     }
 
-    /// Replaces the certificate when half of its life is over, or when it may be revoked.
-    pub(super) async fn follow(
-        &mut self,
-        client: &Client,
-        who: &v1::WhoAmIResponse,
-    ) -> Result<(), Failure> {
-        if self.written.as_ref().is_some_and(|it| it.is_good(who)) {
+    /// Marks the certificate as revoked, so that the next [`Self::write`] replaces it.
+    pub(super) const fn invalidate(&mut self) {
+        self.written = None;
+    }
+
+    /// Removes a revoked certificate that was not replaced.
+    pub(super) fn remove_invalid(&self) {
+        if self.written.is_none() {
+            certificate::remove(&self.directory);
+        }
+    }
+
+    /// Writes a certificate if there is no valid one, or if half of its lifetime is over.
+    pub(super) async fn write(&mut self, client: &Client) -> Result<(), Failure> {
+        if self.written.as_ref().is_some_and(Written::is_fresh) {
             return Ok(());
         }
         let certified = match certificate::certify(client, &self.dns_names).await {
@@ -71,19 +75,15 @@ impl CertificateFiles {
         self.written = Some(Written {
             at: SystemClock::boot(),
             renew_after: certified.renew_after,
-            revoked_before: who.revoked_before,
-            instance: who.instance,
         });
         Ok(())
     }
 }
 
 impl Written {
-    fn is_good(&self, who: &v1::WhoAmIResponse) -> bool {
+    fn is_fresh(&self) -> bool {
         let age = SystemClock::boot().since(self.at).unwrap_or_default();
         age < self.renew_after
-            && self.revoked_before == who.revoked_before
-            && self.instance == who.instance
     }
 }
 

@@ -1,6 +1,10 @@
 //! A program that calls as an instance of an agent for as long as it runs.
 
+use std::sync::Arc;
+
 use chancery_client::{Client, Error, v1};
+use chancery_workload::Agent;
+use tokio::sync::watch;
 
 use super::{
     home::Instance,
@@ -15,6 +19,8 @@ pub(crate) struct Holder {
     instance: Instance,
     run: LastRun,
     output: Output,
+    /// Receives every answer of the cluster about the instance.
+    agent: watch::Sender<Option<Arc<Agent>>>,
     /// Calls as the instance.
     pub(crate) client: Client,
 }
@@ -24,6 +30,7 @@ impl Holder {
     pub(crate) async fn begin(
         of: &InstanceOf,
         instance: &Instance,
+        agent: &watch::Sender<Option<Arc<Agent>>>,
         output: Output,
     ) -> Result<(Self, v1::WhoAmIResponse), Failure> {
         let mut run = LastRun::of(of, instance);
@@ -33,8 +40,10 @@ impl Holder {
             instance: instance.clone(),
             run,
             output,
+            agent: agent.clone(),
             client: instance.client()?,
         };
+        Agent::publish(agent, &holder.client, Ok(&who));
         Ok((holder, who))
     }
 
@@ -48,12 +57,15 @@ impl Holder {
 
     /// Asks what the agent may mint now, and what of it is revoked. That also keeps the instance from ending.
     pub(crate) async fn ask(&mut self) -> Result<v1::WhoAmIResponse, Failure> {
-        match who_am_i(&self.client).await {
+        let outcome = who_am_i(&self.client).await;
+        Agent::publish(&self.agent, &self.client, outcome.as_ref());
+        match outcome {
             Err(Error::Refused(refusal)) if refusal.reason == UNKNOWN_KEY => {
                 let (of, instance) = (&self.of, &self.instance);
                 self.run = LastRun::of(of, instance);
                 let who = identity(of, instance, &mut self.run, self.output).await?;
                 self.client = self.instance.client()?;
+                Agent::publish(&self.agent, &self.client, Ok(&who));
                 Ok(who)
             }
             answer => Ok(answer?),

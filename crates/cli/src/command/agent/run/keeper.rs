@@ -9,9 +9,14 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::v1;
+use chancery_client::Client;
 use chancery_workload::{Access, Agent, Checking, Identities, serve};
-use tokio::{net::UnixListener, sync::watch, time::MissedTickBehavior};
+use futures::future::join;
+use tokio::{
+    net::UnixListener,
+    sync::watch,
+    time::{Instant, sleep_until, timeout, timeout_at},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -25,9 +30,11 @@ use crate::{failure::Failure, output::Output};
 
 /// How often the tokens are looked at, which are renewed long before they expire.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// After how many looks the cluster is asked what the agent may mint, and what was revoked. That
-/// also keeps the instance from ending.
-const LOOKS_PER_QUESTION: u32 = 10;
+/// How often the cluster is asked what the agent may mint, and what was revoked. That also keeps the
+/// instance from ending.
+const ASK_EVERY: Duration = Duration::from_secs(10);
+/// How long the file of a revoked credential stays while its replacement is requested.
+const REPLACE_WITHIN: Duration = Duration::from_secs(2);
 
 /// What a program needs, in the directory of its instance.
 pub(super) struct Keeper {
@@ -54,15 +61,15 @@ impl Keeper {
         output: Output,
     ) -> Result<Self, Failure> {
         let home = &*instance.home;
-        let (holder, who) = Holder::begin(of, instance, output).await?;
+        let agent = watch::Sender::new(None);
+        let (holder, who) = Holder::begin(of, instance, &agent, output).await?;
         number.store(who.instance, Ordering::Relaxed);
         let client = holder.client.clone();
         let mut tokens = TokenFiles::in_directory(home.join("tokens"))?;
         tokens.follow(&client, &who, output);
         tokens.write().await?;
         let mut certificate = CertificateFiles::in_home(home, dns_names.to_vec())?;
-        certificate.follow(&client, &who).await?;
-        let agent = watch::Sender::new(Some(Arc::new(Agent { client, who })));
+        certificate.write(&client).await?;
         Ok(Self {
             endpoint: Endpoint::open(&agent)?,
             holder,
@@ -83,35 +90,57 @@ impl Keeper {
     /// Replaces what grows old or was revoked, until the program has ended. Whatever fails is
     /// reported and tried again.
     pub(super) async fn keep(mut self) {
-        let mut interval = tokio::time::interval(LOOK_EVERY);
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for look in 1_u32.. {
-            interval.tick().await;
-            let done = match look % LOOKS_PER_QUESTION {
-                // At once, in case that the key was copied.
-                _ if look == 1 => self.holder.say_so().await,
-                0 => self.ask().await,
-                _ => self.tokens.write().await,
-            };
+        let mut ask_at = Instant::now() + ASK_EVERY;
+        // At once, in case that the key was copied.
+        let mut done = self.holder.say_so().await;
+        loop {
             if let Err(failure) = done {
                 self.report(&failure);
             }
+            sleep_until(ask_at.min(Instant::now() + LOOK_EVERY)).await;
+            done = if Instant::now() < ask_at {
+                // A slow mint must not delay the news of a revocation.
+                let written = timeout_at(ask_at, self.tokens.write());
+                written.await.unwrap_or(Ok(()))
+            } else {
+                let asked = self.ask().await;
+                ask_at = Instant::now() + ASK_EVERY;
+                asked
+            };
         }
     }
 
     /// Takes in what the agent may mint now, and what of it is revoked.
     async fn ask(&mut self) -> Result<(), Failure> {
-        let who = self.holder.ask().await?;
-        self.number.store(who.instance, Ordering::Relaxed);
+        let previous = self.agent.borrow().clone();
+        let asked = self.holder.ask().await;
         let client = self.holder.client.clone();
-        self.tokens.follow(&client, &who, self.output);
-        tell(&self.agent, &client, &who);
+        if let Ok(who) = &asked {
+            self.number.store(who.instance, Ordering::Relaxed);
+            self.tokens.follow(&client, who, self.output);
+        }
+        let agents = self.agent.borrow().clone().zip(previous);
+        if agents.is_some_and(|(now, previous)| !now.keeps_credentials_of(&previous)) {
+            self.replace_revoked(&client).await;
+        }
+        let who = asked?;
         self.tokens.write().await?;
-        self.certificate.follow(&client, &who).await?;
+        self.certificate.write(&client).await?;
         // Last, since the rest does not depend on the log.
         self.holder.find_copy(&who).await?;
         self.reported.clear();
         Ok(())
+    }
+
+    /// Replaces every credential, and removes the files of those that cannot be replaced at once.
+    async fn replace_revoked(&mut self, client: &Client) {
+        self.tokens.invalidate(client);
+        self.certificate.invalidate();
+        let written = join(self.tokens.write(), self.certificate.write(client));
+        // The next attempt reports a failure.
+        let _ = timeout(REPLACE_WITHIN, written).await;
+        self.tokens.remove_invalid();
+        self.certificate.remove_invalid();
     }
 
     fn report(&mut self, failure: &Failure) {
@@ -123,22 +152,6 @@ impl Keeper {
             self.reported = text;
         }
     }
-}
-
-/// Tells the local endpoint what has changed.
-pub(crate) fn tell(
-    agent: &watch::Sender<Option<Arc<Agent>>>,
-    client: &chancery_client::Client,
-    who: &v1::WhoAmIResponse,
-) {
-    agent.send_if_modified(|known| {
-        let is_known = (known.as_ref()).is_some_and(|known| known.who == *who);
-        if !is_known {
-            let (client, who) = (client.clone(), who.clone());
-            *known = Some(Arc::new(Agent { client, who }));
-        }
-        !is_known
-    });
 }
 
 /// The socket over which a program asks for tokens and certificates, in a directory of its own: the path of a

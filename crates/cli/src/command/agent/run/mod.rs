@@ -92,7 +92,6 @@ impl RunArgs {
 pub(crate) use holder::Holder;
 pub(crate) use home::{Home, Instance};
 pub(crate) use identity::{InstanceOf, describe};
-pub(crate) use keeper::tell;
 pub(crate) use signals::Signals;
 
 pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {

@@ -8,12 +8,11 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
-use chancery_admission::{create_private_directory, write_new_private};
+use chancery_admission::create_private_directory;
 use chancery_client::{Client, Minted, TokenPolicy, TokenSource, v1};
 use futures::future::join_all;
 
-use crate::{failure::Failure, output::Output};
+use crate::{credential_file::CredentialFile, failure::Failure, output::Output};
 
 /// The longest name that is made from an audience.
 const MAX_NAME: usize = 100;
@@ -24,15 +23,13 @@ pub struct TokenFiles {
     files: Vec<TokenFile>,
     /// The grants that the files are for, and those that have none.
     grants: Vec<v1::Grant>,
-    /// The number of the instance that minted the tokens.
-    instance: u64,
 }
 
 struct TokenFile {
     path: PathBuf,
     source: TokenSource,
     request: v1::MintRequest,
-    /// The token in the file.
+    /// The token in the file, unless it was revoked.
     written: Option<Arc<Minted>>,
 }
 
@@ -43,7 +40,6 @@ impl TokenFiles {
             directory,
             files: Vec::new(),
             grants: Vec::new(),
-            instance: 0,
         })
     }
 
@@ -56,7 +52,7 @@ impl TokenFiles {
         self.files.first().map(|file| file.path.as_path())
     }
 
-    /// Takes in what the agent may mint now, and which of its tokens were revoked.
+    /// Takes in what the agent may mint now.
     pub fn follow(&mut self, client: &Client, who: &v1::WhoAmIResponse, output: Output) {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH);
         let now_s = now_s.unwrap_or_default().as_secs();
@@ -67,14 +63,20 @@ impl TokenFiles {
             self.grants = grants;
             self.change_grants(client, output);
         }
-        // Another instance has another key. The tokens of the former one are revoked.
-        let is_another = std::mem::replace(&mut self.instance, who.instance) != who.instance;
+    }
+
+    /// Marks all tokens as revoked, so that the next [`Self::write`] replaces them.
+    pub fn invalidate(&mut self, client: &Client) {
         for file in &mut self.files {
-            if is_another {
-                file.source = TokenSource::new(client.clone(), file.request.clone(), policy());
-            } else {
-                file.refuse_before(who.revoked_before);
-            }
+            file.source = TokenSource::new(client.clone(), file.request.clone(), policy());
+            file.written = None;
+        }
+    }
+
+    /// Removes the files of revoked tokens that were not replaced.
+    pub fn remove_invalid(&self) {
+        for file in self.files.iter().filter(|file| file.written.is_none()) {
+            CredentialFile::Token.remove(&file.path);
         }
     }
 
@@ -112,13 +114,12 @@ impl TokenFiles {
         for file in former {
             let is_replaced = self.files.iter().any(|other| other.path == file.path);
             if !is_replaced {
-                let _ = std::fs::remove_file(&file.path);
+                CredentialFile::Token.remove(&file.path);
             }
         }
     }
 
-    /// Writes the tokens that are new. A program whose agent is stopped keeps its last token, which
-    /// nobody accepts. All are renewed together: after a revocation, each waits for some seconds.
+    /// Writes the tokens that are new. All are minted concurrently.
     pub async fn write(&mut self) -> Result<(), Failure> {
         let written = join_all(self.files.iter_mut().map(TokenFile::write)).await;
         written.into_iter().collect()
@@ -138,39 +139,11 @@ impl TokenFile {
         let token = self.source.token().await?;
         let written = self.written.as_ref().map(|written| &written.token_id);
         if written != Some(&token.token_id) || !self.path.exists() {
-            replace(&self.path, &token.token)?;
+            CredentialFile::Token.replace(&self.path, &token.token)?;
             self.written = Some(token);
         }
         Ok(())
     }
-
-    /// Has the token replaced if it was minted before `revision`.
-    fn refuse_before(&mut self, revision: u64) {
-        let written = self.written.as_ref();
-        if let Some(token) = written.filter(|token| revision_of(&token.token) < revision) {
-            self.source.refused(token);
-        }
-    }
-}
-
-/// The claim `rev` of a token; 0 if it has none.
-fn revision_of(token: &str) -> u64 {
-    let payload = token.split('.').nth(1).unwrap_or_default();
-    let payload = BASE64_URL_SAFE_NO_PAD.decode(payload).unwrap_or_default();
-    let claims: serde_json::Value = serde_json::from_slice(&payload).unwrap_or_default();
-    let rev = claims.get("rev").and_then(serde_json::Value::as_u64);
-    rev.unwrap_or(0)
-}
-
-/// Replaces a file. A reader sees the old one or the new one.
-fn replace(path: &Path, token: &str) -> Result<(), Failure> {
-    let mut next = path.as_os_str().to_owned();
-    next.push(format!(".{}", std::process::id()));
-    let next = PathBuf::from(next);
-    let _ = std::fs::remove_file(&next);
-    write_new_private(&next, token.as_bytes())?;
-    std::fs::rename(&next, path)
-        .map_err(|error| Failure::local(format_args!("`{}`: {error}", path.display())))
 }
 
 /// Whether the grant names one audience and single scopes, so that a token can have all of it.
@@ -213,13 +186,6 @@ mod tests {
         assert_eq!(name("https://ledger.example/v1"), "ledger.example-v1");
         assert_eq!(name("../../etc/passwd"), "-..-etc-passwd");
         assert_eq!(name("..."), "token");
-    }
-
-    #[test]
-    fn the_revision_of_a_token_is_read_from_its_claims() {
-        let claims = BASE64_URL_SAFE_NO_PAD.encode(r#"{"sub":"a","rev":41}"#);
-        assert_eq!(revision_of(&format!("e30.{claims}.c2ln")), 41);
-        assert_eq!(revision_of("no token"), 0);
     }
 
     #[test]
