@@ -76,7 +76,8 @@ fn with_limits(mut request: MintRequest) -> MintRequest {
     let is_limited = !request.may_act.is_empty()
         || !request.tool_calls.is_empty()
         || !request.dpop_proof.is_empty()
-        || request.transaction.is_some();
+        || request.transaction.is_some()
+        || request.svid;
     if is_limited && request.limited_audience.is_empty() {
         request.limited_audience = std::mem::take(&mut request.audience);
     }

@@ -33,6 +33,16 @@ pub fn oauth_form(input: &[u8]) -> bool {
     true
 }
 
+/// The parameter `authorization_details`: whatever is accepted limits the token.
+pub fn authorization_details(input: &[u8]) -> bool {
+    let parsed = std::str::from_utf8(input).map(crate::oauth::authorization_details::parse);
+    let Ok(Ok(tool_calls)) = parsed else {
+        return false;
+    };
+    assert!(!tool_calls.is_empty() && tool_calls.iter().all(|calls| calls.is_sound()));
+    true
+}
+
 /// A client's assertion, whose signature is not checked here.
 pub fn client_assertion(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
@@ -192,7 +202,7 @@ pub fn spki(input: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     chancery_fuzzing::exercise! {
-        client_assertion, oauth_form, agent_spec,
+        authorization_details, client_assertion, oauth_form, agent_spec,
         subject_message,
         token_facts,
         command_meta,

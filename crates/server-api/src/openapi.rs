@@ -92,7 +92,15 @@ fn described(path: &str) -> Option<Described> {
         ),
         INTROSPECTION_PATH => new(
             "What a token says, and whether it is in force (RFC 7662)",
-            &[("token", true, "The token.")],
+            &[
+                ("token", true, "The token."),
+                ("scope", false, "Scopes that the token needs to be active."),
+                (
+                    "resource",
+                    false,
+                    "The audience that the token needs to be active.",
+                ),
+            ],
             Some((JSON, Some("Introspection"))),
         ),
         REVOCATION_PATH => new(
@@ -154,6 +162,11 @@ const TOKEN_FIELDS: Fields = &[
     ),
     ("audience", false, "The same, by its other name."),
     ("scope", false, "Scopes, with spaces between them."),
+    (
+        "authorization_details",
+        false,
+        "The only tool calls that the token allows: a JSON array of objects of type `tool_call` (RFC 9396).",
+    ),
     (
         "subject_token",
         false,
@@ -287,6 +300,7 @@ fn schemas() -> Value {
                 "expires_in": number,
                 "scope": text,
                 "issued_token_type": text,
+                "authorization_details": { "type": "array", "items": { "type": "object" } },
             },
         },
         "Introspection": {

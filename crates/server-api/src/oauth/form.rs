@@ -6,6 +6,9 @@ use chancery_server_listener::caller::refuse;
 use http::{HeaderMap, header};
 use tonic::{Code, Status};
 
+/// Parameters that are refused without a value. Taken as missing, they would yield a wider token.
+const NEVER_EMPTY: [&str; 2] = ["authorization_details", "subject_token"];
+
 /// The parameters that were not taken yet.
 pub(crate) struct Form(BTreeMap<String, String>);
 
@@ -30,6 +33,10 @@ impl Form {
         }
         let mut parameters = BTreeMap::new();
         for (name, value) in form_urlencoded::parse(body) {
+            if value.is_empty() && NEVER_EMPTY.contains(&&*name) {
+                let message = format!("the parameter `{name}` is empty");
+                return Err(invalid(message, "give it a value"));
+            }
             if value.is_empty() {
                 continue;
             }
@@ -46,6 +53,14 @@ impl Form {
 
     pub(super) fn has(&self, name: &str) -> bool {
         self.0.contains_key(name)
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
     }
 
     pub(crate) fn take(&mut self, name: &str) -> Option<String> {

@@ -7,7 +7,7 @@ use axum::{
     extract::State,
     response::{IntoResponse, Response},
 };
-use chancery_credential::UnverifiedToken;
+use chancery_credential::{Claims, Scopes, UnverifiedToken};
 use chancery_machine::SystemClock;
 use chancery_revocation::Clock;
 use chancery_server_listener::caller::{Caller, Identity, refuse};
@@ -15,7 +15,13 @@ use http::header;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use super::{OauthContext, assertion::part_of, request::OauthRequest};
+use super::{
+    OauthContext,
+    assertion::part_of,
+    form::{Form, invalid},
+    narrowing::refuse_ignored,
+    request::OauthRequest,
+};
 use crate::revocation::checker::Judgement;
 
 const VERIFY: &str = "/chancery.v1.TokenService/Verify";
@@ -71,12 +77,37 @@ fn signed(context: &OauthContext, client: &Identity, said: &Value) -> Result<Str
     })
 }
 
+/// What the caller requires of the token. RFC 7662 §2.1 leaves such parameters to the server.
+struct Requirements {
+    scopes: Scopes,
+    audiences: [Option<String>; 2],
+}
+
+impl Requirements {
+    fn take(form: &mut Form) -> Result<Self, Status> {
+        let scopes = form.take("scope").unwrap_or_default().parse();
+        let scopes = scopes.map_err(|error| {
+            let message = format!("`scope` cannot be read: {error}");
+            invalid(message, "separate the scopes by single spaces")
+        })?;
+        let audiences = ["resource", "audience"].map(|name| form.take(name));
+        refuse_ignored(form.names())?;
+        Ok(Self { scopes, audiences })
+    }
+
+    fn are_met_by(&self, claims: &Claims) -> bool {
+        let mut audiences = self.audiences.iter().flatten();
+        self.scopes.is_subset_of(&claims.scope) && audiences.all(|it| it == claims.aud.as_str())
+    }
+}
+
 async fn introspect(
     context: &OauthContext,
     request: &mut OauthRequest,
     caller: &Caller,
 ) -> Result<Value, Status> {
     let token = request.form.required("token")?;
+    let requirements = Requirements::take(&mut request.form)?;
     let inactive = || json!({ "active": false });
     let Ok(unverified) = UnverifiedToken::parse(token.trim()) else {
         return Ok(inactive());
@@ -99,6 +130,7 @@ async fn introspect(
         .await?
     {
         Judgement::Refused(..) => Ok(inactive()),
+        Judgement::Valid(signed, _) if !requirements.are_met_by(signed.claims()) => Ok(inactive()),
         // A JWT-SVID allows nothing, and a token for one request has to be redeemed with it.
         Judgement::Valid(signed, _)
             if signed.claims().restrictions().svid

@@ -17,7 +17,7 @@ use http::{HeaderValue, header};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use super::{OauthContext, token::GRANT_TYPES};
+use super::{OauthContext, authorization_details::TOOL_CALL, token::GRANT_TYPES};
 
 /// The algorithms of a client's signatures.
 pub(super) const CLIENT_ALGORITHMS: [&str; 10] = [
@@ -64,6 +64,7 @@ fn document(context: &OauthContext) -> Result<Value, Status> {
         "authorization_endpoint": at("/oauth/authorize"),
         "response_types_supported": [],
         "grant_types_supported": GRANT_TYPES,
+        "authorization_details_types_supported": [TOOL_CALL],
         "authorization_grant_profiles_supported": ["urn:ietf:params:oauth:grant-profile:id-jag"],
         // A process with the token of a platform needs no other proof.
         "token_endpoint_auth_methods_supported":

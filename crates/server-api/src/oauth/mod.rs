@@ -1,13 +1,15 @@
 //! OAuth, for clients that know no API of Chancery's: metadata (RFC 8414), tokens (RFC 6749, 7523, 8693, 8705,
-//! 8707, 9449), introspection (RFC 7662), revocation (RFC 7009), status lists, and stops for other clusters. Each request becomes one of the API, is
+//! 8707, 9396, 9449), introspection (RFC 7662), revocation (RFC 7009), status lists, and stops for other clusters. Each request becomes one of the API, is
 //! authorized as that, and is refused in the words of OAuth.
 
 mod assertion;
+pub(crate) mod authorization_details;
 mod client;
 mod defaults;
 mod form;
 mod introspection;
 mod metadata;
+mod narrowing;
 mod request;
 mod revocation;
 mod status_list;

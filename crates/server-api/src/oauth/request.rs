@@ -16,6 +16,7 @@ use tonic::{Code, Status};
 use super::{
     MOST_BYTES, OauthContext,
     form::{Form, invalid},
+    narrowing::refuse_ignored,
 };
 
 /// How long a form may take to arrive.
@@ -87,6 +88,7 @@ async fn read(request: Request, headers: &HeaderMap) -> Result<Form, Status> {
     if request.body().size_hint().lower() > MOST_BYTES as u64 {
         return Err(too_long());
     }
+    let uri = request.uri().clone();
     let body = tokio::time::timeout(BODY_WITHIN, Bytes::from_request(request, &()));
     let body = body.await.map_err(|_| {
         refuse(
@@ -96,7 +98,14 @@ async fn read(request: Request, headers: &HeaderMap) -> Result<Form, Status> {
             "send the request again, in one piece",
         )
     })?;
-    Form::parse(headers, &body.map_err(unread)?)
+    let form = Form::parse(headers, &body.map_err(unread)?)?;
+    // Only the form is read. Some clients repeat its parameters in the query.
+    for (name, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
+        if form.get(&name).unwrap_or_default() != value {
+            refuse_ignored([&*name])?;
+        }
+    }
+    Ok(form)
 }
 
 fn too_long() -> Status {

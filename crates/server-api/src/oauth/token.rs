@@ -8,14 +8,16 @@ use chancery_server_minting::tokens::TokenRequest;
 use chancery_wire::v1;
 use http::HeaderValue;
 use serde::Serialize;
+use serde_json::Value;
 use tonic::{Code, Status};
 
 use super::{
     OauthContext,
+    assertion::part_of,
+    authorization_details::{self, invalid_details},
     defaults::scopes_for,
-    form::invalid,
     request::OauthRequest,
-    token_parameters::{TokenParameters, invalid_target},
+    token_parameters::{ACCESS_TOKEN, TokenParameters, invalid_target},
 };
 use crate::tokens::{dpop, exchange::SubjectDefaults};
 
@@ -25,10 +27,9 @@ const JWT_BEARER: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
 /// What `grant_type` can be.
 pub(super) const GRANT_TYPES: [&str; 3] = [CLIENT_CREDENTIALS, TOKEN_EXCHANGE, JWT_BEARER];
 
-const ACCESS_TOKEN: &str = "urn:ietf:params:oauth:token-type:access_token";
 const MINT: &str = "/chancery.v1.TokenService/Mint";
 
-/// RFC 6749 §5.1, RFC 8693 §2.2.1.
+/// RFC 6749 §5.1, RFC 8693 §2.2.1, RFC 9396 §7.
 #[derive(Serialize)]
 struct TokenAnswer {
     access_token: String,
@@ -37,6 +38,8 @@ struct TokenAnswer {
     scope: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     issued_token_type: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    authorization_details: Option<Value>,
 }
 
 pub(super) async fn serve(
@@ -104,19 +107,6 @@ async fn mint(
 async fn exchange(request: &mut OauthRequest) -> Result<TokenAnswer, Status> {
     let token = request.form.required("subject_token")?;
     request.form.required("subject_token_type")?;
-    if request.form.take("actor_token").is_some() {
-        return Err(invalid(
-            "`actor_token` is not read: the client itself is the actor",
-            "leave it out, and authenticate as the agent that is to act",
-        ));
-    }
-    let kind = request.form.take("requested_token_type");
-    if kind.is_some_and(|kind| kind != ACCESS_TOKEN && !kind.ends_with(":jwt")) {
-        return Err(invalid(
-            "`requested_token_type` names a kind that is not issued by an exchange",
-            "leave it out, or ask for an access token",
-        ));
-    }
     exchanged(request, &token, Some(ACCESS_TOKEN)).await
 }
 
@@ -167,7 +157,15 @@ async fn by_assertion(request: &mut OauthRequest) -> Result<TokenAnswer, Status>
 
 impl TokenAnswer {
     fn of(minted: v1::MintResponse, wanted: &TokenRequest, kind: Option<&'static str>) -> Self {
+        let claim = || {
+            let mut claims = part_of(&minted.token, 1)?;
+            claims
+                .get_mut(authorization_details::PARAMETER)
+                .map(Value::take)
+        };
+        let is_requested = !wanted.narrowed.tool_calls.is_empty();
         Self {
+            authorization_details: is_requested.then(claim).flatten(),
             access_token: minted.token,
             token_type: match wanted.narrowed.key {
                 Some(_) => "DPoP",
@@ -189,6 +187,14 @@ fn explained(
     wanted: &TokenRequest,
 ) -> Status {
     let reason = reason_of(&status);
+    let is_about_tools = matches!(
+        &*reason,
+        "TOOL_CALLS_NOT_GRANTED" | "TOOL_CALLS_NOT_DELEGATED"
+    );
+    if is_about_tools && !wanted.narrowed.tool_calls.is_empty() {
+        let remedy = "ask for tool calls that the grant and the subject token allow";
+        return invalid_details(status.message(), remedy);
+    }
     if reason == "BEARER_NOT_DELEGATED" {
         return refuse(
             Code::PermissionDenied,

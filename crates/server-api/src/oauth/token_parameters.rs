@@ -1,27 +1,35 @@
 //! What a client asks for at the token endpoint.
 
-use chancery_credential::{Algorithm, Audience, KeyId, Restrictions, Scopes};
+use chancery_credential::{Algorithm, Audience, KeyId, Restrictions, Scopes, ToolCalls};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_minting::tokens::{Bearer, TokenRequest};
 use tonic::{Code, Status};
 
 use super::{
-    OauthContext,
+    OauthContext, authorization_details,
     client::invalid_client,
     defaults::{only_audience, scopes_for},
+    form::invalid,
+    narrowing::refuse_ignored,
     request::OauthRequest,
 };
 use crate::tokens::{dpop, dpop::HTTP_HEADER, exchange::SubjectDefaults};
+
+pub(super) const ACCESS_TOKEN: &str = "urn:ietf:params:oauth:token-type:access_token";
 
 /// What a request says about the token that it wants.
 pub(super) struct TokenParameters {
     audience: Option<Audience>,
     scopes: Option<Scopes>,
+    /// Empty: the request sets no limits of its own.
+    tool_calls: Vec<ToolCalls>,
     /// The key that a proof shows (RFC 9449).
     key: Option<KeyId>,
 }
 
 impl TokenParameters {
+    /// Call it after taking the parameters of the grant type: it refuses those that are left and would
+    /// narrow the token.
     pub(super) fn read(request: &mut OauthRequest) -> Result<Self, Status> {
         let resource = request.form.take("resource");
         let audience = request.form.take("audience");
@@ -49,6 +57,17 @@ impl TokenParameters {
                 let message = format!("`scope` cannot be read: {error}");
                 refuse(Code::InvalidArgument, "INVALID_SCOPE", message, remedy)
             })?;
+        let details = request.form.take(authorization_details::PARAMETER);
+        let tool_calls = details.as_deref().map(authorization_details::parse);
+        let tool_calls = tool_calls.transpose()?.unwrap_or_default();
+        let kind = request.form.take("requested_token_type");
+        if kind.is_some_and(|kind| kind != ACCESS_TOKEN && !kind.ends_with(":jwt")) {
+            return Err(invalid(
+                "`requested_token_type` names a type that this server does not issue",
+                "leave it out, or ask for an access token",
+            ));
+        }
+        refuse_ignored(request.form.names())?;
         let mut proofs = request.headers.get_all("dpop").iter();
         let proof = proofs.next();
         if proofs.next().is_some() {
@@ -67,6 +86,7 @@ impl TokenParameters {
         Ok(Self {
             audience,
             scopes,
+            tool_calls,
             key: key.transpose()?,
         })
     }
@@ -122,6 +142,7 @@ impl TokenParameters {
             },
             narrowed: Restrictions {
                 key: self.key,
+                tool_calls: self.tool_calls.clone(),
                 ..Restrictions::default()
             },
         })

@@ -16,6 +16,10 @@ pub(crate) fn parse_request(
     replica: &Replica,
     message: &v1::MintRequest,
 ) -> Result<TokenRequest, Status> {
+    if !message.limited_audience.is_empty() && message.limited_audience != audience_in(message) {
+        let why = "it differs from `audience`, and a token is for one service";
+        return Err(parse::invalid("limited_audience", why));
+    }
     // A JWT-SVID allows nothing, and some who read it do not know that.
     let scopes = match message.svid {
         true => Vec::new(),

@@ -9,6 +9,13 @@ use tonic::Status;
 pub(crate) fn tool_calls(name: &str, messages: &[v1::ToolCalls]) -> Result<Vec<ToolCalls>, Status> {
     let read = |(position, message): (usize, &v1::ToolCalls)| {
         let at = |field: &str| format!("{name}[{position}].{field}");
+        let has_both = |limit: &v1::ArgumentLimit| {
+            !limit.one_of.is_empty() && (limit.minimum, limit.maximum) != (0, 0)
+        };
+        if message.arguments.iter().any(has_both) {
+            let why = "a limit has either `one_of`, or `minimum` and `maximum`";
+            return Err(parse::invalid(&at("arguments"), why));
+        }
         let mut arguments: Vec<_> = message.arguments.iter().map(argument).collect();
         arguments.sort();
         let calls = ToolCalls {

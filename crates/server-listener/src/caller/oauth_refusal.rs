@@ -63,6 +63,7 @@ fn error_of(code: Code, reason: &str) -> (StatusCode, &'static str) {
         | "SCOPE_NOT_DELEGATED"
         | "TOOL_CALLS_NOT_GRANTED"
         | "TOOL_CALLS_NOT_DELEGATED" => Some("invalid_scope"),
+        "INVALID_AUTHORIZATION_DETAILS" => Some("invalid_authorization_details"),
         "UNSUPPORTED_GRANT_TYPE" => Some("unsupported_grant_type"),
         "SUBJECT_TOKEN_NOT_IN_FORCE"
         | "SUBJECT_TOKEN_FOR_ONE_REQUEST"

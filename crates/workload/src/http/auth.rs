@@ -48,6 +48,13 @@ fn expected(parameters: &Parameters<'_>) -> Result<Expectations, Problem> {
             description,
         )
     };
+    // A scope under a misspelt name would not be checked.
+    if let Some(name) = parameters.unknown(&["resource", "scope"]) {
+        let why = format!("the parameter `{name}` is not known: use `resource` and `scope`");
+        // The proxy shows the response to nobody.
+        tracing::error!(why, "the query of /auth in the configuration of the proxy");
+        return Err(wrong(why));
+    }
     let resource = parameters.get("resource");
     let resource =
         resource.ok_or_else(|| wrong("the parameter `resource` is missing".to_owned()))?;

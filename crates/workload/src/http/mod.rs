@@ -40,7 +40,7 @@ use crate::{access::Refused, identities::Identities};
 pub(crate) fn routes(identities: &Identities) -> Router {
     let tokens = Arc::new(Tokens::of(identities.agent.clone()));
     Router::new()
-        .route("/token", get(token::by_query).post(token::by_form))
+        .route("/token", get(token::token).post(token::token))
         .with_state(tokens)
         .merge(
             Router::new()

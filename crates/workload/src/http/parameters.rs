@@ -25,6 +25,12 @@ impl<'a> Parameters<'a> {
         Ok(Self(parameters))
     }
 
+    /// The name of a parameter that is not one of `known`, with or without a value.
+    pub(super) fn unknown(&self, known: &[&str]) -> Option<&str> {
+        let mut names = self.0.keys().map(AsRef::as_ref);
+        names.find(|name| !known.contains(name))
+    }
+
     /// An empty parameter counts as absent (RFC 6749 §3.2).
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         let value = self.0.get(name).map(AsRef::as_ref);

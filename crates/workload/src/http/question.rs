@@ -86,7 +86,7 @@ impl<'a> Question<'a> {
 }
 
 /// The service made a mistake, not its caller. No status that a service hands on says that.
-fn wrong(description: impl Into<String>) -> Problem {
+pub(super) fn wrong(description: impl Into<String>) -> Problem {
     Problem::new(
         StatusCode::UNPROCESSABLE_ENTITY,
         "invalid_request",

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use axum::{
+    body::HttpBody as _,
     extract::{Request, State},
     response::{IntoResponse, Response},
 };
 use chancery_client::{Clock, SystemClock};
-use http::StatusCode;
+use http::{Method, StatusCode, header::TRANSFER_ENCODING};
 use serde::Serialize;
 
 use super::{
@@ -18,24 +19,32 @@ use super::{
 };
 
 const FORM: &str = "application/x-www-form-urlencoded";
+/// Any other parameter may ask for a narrower token than this endpoint serves, so it is refused.
+const KNOWN: [&str; 9] = [
+    "resource",
+    "audience",
+    "scope",
+    "refused",
+    "grant_type",
+    // OAuth libraries send these. They are ignored, because the socket authenticates the caller.
+    "client_id",
+    "client_secret",
+    "client_assertion",
+    "client_assertion_type",
+];
+/// Where to get a token that this endpoint does not serve.
+const ELSEWHERE: &str = "to exchange a token, bind it or limit its tool calls, use a node's /oauth/token or \
+                         `chancery token`";
 
-/// For programs.
-pub(super) async fn by_form(State(tokens): State<Arc<Tokens>>, request: Request) -> Response {
-    match body::read(request, FORM).await {
-        Ok(form) => answer(&tokens, &form).await,
-        Err(problem) => problem.into_response(),
-    }
-}
-
-/// For shells.
-pub(super) async fn by_query(State(tokens): State<Arc<Tokens>>, request: Request) -> Response {
-    let query = request.uri().query().unwrap_or_default();
-    answer(&tokens, query.as_bytes()).await
-}
-
-async fn answer(tokens: &Tokens, encoded: &[u8]) -> Response {
+pub(super) async fn token(State(tokens): State<Arc<Tokens>>, request: Request) -> Response {
     let given = async {
-        let parameters = Parameters::parse(encoded)?;
+        let has_proof = request.headers().contains_key("dpop");
+        let encoded = query_and_form(request).await?;
+        if has_proof {
+            let description = format!("this endpoint takes no `DPoP` header: {ELSEWHERE}");
+            return Err(Problem::bad_request("invalid_request", description));
+        }
+        let parameters = Parameters::parse(&encoded)?;
         tokens.get(&wanted(&parameters)?).await
     };
     match given.await {
@@ -44,13 +53,35 @@ async fn answer(tokens: &Tokens, encoded: &[u8]) -> Response {
     }
 }
 
+/// The parameters of the query and of the body together, so that none is dropped.
+async fn query_and_form(request: Request) -> Result<Vec<u8>, Problem> {
+    let query = request.uri().query().unwrap_or_default();
+    let mut encoded = query.as_bytes().to_vec();
+    let has_body = request.method() == Method::POST
+        || request.body().size_hint().lower() > 0
+        || request.headers().contains_key(TRANSFER_ENCODING);
+    if has_body {
+        encoded.push(b'&');
+        encoded.extend(body::read(request, FORM).await?);
+    }
+    Ok(encoded)
+}
+
 fn wanted<'a>(parameters: &'a Parameters<'_>) -> Result<Wanted<'a>, Problem> {
     if let Some(other) = parameters
         .get("grant_type")
         .filter(|it| *it != "client_credentials")
     {
-        let description = format!("`{other}` is not offered here: leave grant_type out");
+        let description = format!(
+            "`{other}` is not supported: this endpoint serves only the agent's own tokens; {ELSEWHERE}"
+        );
         return Err(Problem::bad_request("unsupported_grant_type", description));
+    }
+    if let Some(name) = parameters.unknown(&KNOWN) {
+        let description = format!(
+            "the parameter `{name}` is not supported: this endpoint takes `resource` and `scope`; {ELSEWHERE}"
+        );
+        return Err(Problem::bad_request("invalid_request", description));
     }
     let audience = match (parameters.get("resource"), parameters.get("audience")) {
         (Some(one), Some(other)) if one != other => {

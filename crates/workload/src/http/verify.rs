@@ -14,7 +14,7 @@ use super::{
     body,
     claims::ClaimsBody,
     follow,
-    question::Question,
+    question::{Question, wrong},
 };
 use crate::identities::Identities;
 
@@ -24,7 +24,13 @@ const AGAIN: Duration = Duration::from_secs(1);
 
 pub(super) async fn verify(State(identities): State<Identities>, request: Request) -> Response {
     let answer = async {
+        let has_query = request.uri().query().is_some_and(|it| !it.is_empty());
         let body = body::read(request, JSON).await?;
+        if has_query {
+            return Err(wrong(
+                "/verify takes no query: send every requirement in the body",
+            ));
+        }
         let question = Question::parse(&body)?;
         let verifier = verifier(&identities)?;
         let accepted = judge(

@@ -124,6 +124,11 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "Algorithm",
         Not("one of two words"),
     ),
+    (
+        "server-api/src/oauth/authorization_details.rs",
+        "parse",
+        By("authorization_details"),
+    ),
     ("server-api/src/oauth/form.rs", "parse", By("oauth_form")),
     (
         "workload/src/http/parameters.rs",

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use chancery_admission::read;
 use chancery_client::v1;
-use clap::Args;
+use clap::{ArgAction, Args};
 
 use super::{
     verify::{show, thumbprint},
@@ -30,7 +30,7 @@ pub struct RedeemArgs {
     #[arg(long, value_name = "FILE", requires = "proof_for")]
     proof: Option<PathBuf>,
     /// Method and URL of the request that the header came with
-    #[arg(long, num_args = 2, value_names = ["METHOD", "URL"], requires = "proof")]
+    #[arg(long, num_args = 2, action = ArgAction::Set, value_names = ["METHOD", "URL"], requires = "proof")]
     proof_for: Option<Vec<String>>,
     #[command(flatten)]
     cluster: ClusterArgs,

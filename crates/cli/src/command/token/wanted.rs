@@ -8,7 +8,7 @@ use std::{
 
 use chancery_client::{Client, DpopKey, v1};
 use chancery_files::read_secret;
-use clap::Args;
+use clap::{ArgAction, Args};
 use sha2::{Digest, Sha256};
 
 use crate::{caller::agent_id, failure::Failure, span::Span, tool_calls::ToolCalls};
@@ -40,7 +40,7 @@ pub struct WantedArgs {
 #[derive(Debug, Clone, Args)]
 pub struct RequestArgs {
     /// The one request that the token is for: its method, and its URL or another name of its target
-    #[arg(long, num_args = 2, value_names = ["METHOD", "TARGET"])]
+    #[arg(long, num_args = 2, action = ArgAction::Set, value_names = ["METHOD", "TARGET"])]
     request: Option<Vec<String>>,
     /// File with the body of that request [default: it has none]
     #[arg(long, value_name = "FILE", requires = "request")]
@@ -109,7 +109,14 @@ impl WantedArgs {
         scopes: &[String],
     ) -> Result<v1::MintRequest, Failure> {
         let ttl = self.ttl.map(|ttl| ttl.whole_seconds("--ttl"));
-        let ttl = ttl.transpose()?.unwrap_or(0);
+        let ttl = match ttl.transpose()? {
+            // In the request, 0 stands for the cluster's default.
+            Some(0) => {
+                return Err(Failure::usage("--ttl is 0")
+                    .next("give at least 1s, or leave it out for the cluster's default"));
+            }
+            ttl => ttl.unwrap_or(0),
+        };
         let may_act = match &self.may_act {
             Some(name) => agent_id(client, name).await?,
             None => String::new(),

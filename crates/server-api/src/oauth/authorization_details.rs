@@ -1,0 +1,166 @@
+//! The `authorization_details` parameter (RFC 9396), in the same form as the claim.
+
+use std::fmt;
+
+use chancery_credential::{MAX_TOOL_CALLS, ToolCalls};
+use chancery_server_listener::caller::refuse;
+use chancery_wire::v1;
+use serde::{
+    Deserialize, Deserializer,
+    de::{self, MapAccess, Visitor},
+};
+use tonic::{Code, Status};
+
+use crate::tokens::restrictions::tool_calls;
+
+pub(super) const PARAMETER: &str = "authorization_details";
+/// The only supported `type`.
+pub(super) const TOOL_CALL: &str = "tool_call";
+
+/// An unknown or repeated member is refused: it may be a limit, which the token would lack.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Detail {
+    r#type: String,
+    tool: String,
+    #[serde(default, deserialize_with = "non_empty")]
+    actions: Vec<String>,
+    #[serde(default, deserialize_with = "non_empty")]
+    locations: Vec<String>,
+    #[serde(default, deserialize_with = "arguments")]
+    arguments: Vec<v1::ArgumentLimit>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Limit {
+    #[serde(default, deserialize_with = "non_empty")]
+    one_of: Vec<String>,
+    minimum: Option<u64>,
+    maximum: Option<u64>,
+}
+
+/// The tool calls that the parameter limits a token to. The result is never empty.
+pub(crate) fn parse(json: &str) -> Result<Vec<ToolCalls>, Status> {
+    let details: Vec<Detail> = serde_json::from_str(json).map_err(malformed)?;
+    if !(1..=MAX_TOOL_CALLS).contains(&details.len()) {
+        return Err(malformed(format!("it needs 1 to {MAX_TOOL_CALLS} entries")));
+    }
+    if details.iter().any(|detail| detail.r#type != TOOL_CALL) {
+        return Err(malformed(format!(
+            "only the type `{TOOL_CALL}` is supported"
+        )));
+    }
+    let message = |detail: Detail| v1::ToolCalls {
+        tool: detail.tool,
+        actions: detail.actions,
+        locations: detail.locations,
+        arguments: detail.arguments,
+    };
+    let messages: Vec<_> = details.into_iter().map(message).collect();
+    tool_calls(PARAMETER, &messages).map_err(|status| malformed(status.message()))
+}
+
+/// In a token an empty list sets no limit, which is the opposite of what a client would mean by it.
+fn non_empty<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<String>, D::Error> {
+    let list = Vec::deserialize(json)?;
+    if list.is_empty() {
+        return Err(de::Error::custom("a list is empty"));
+    }
+    Ok(list)
+}
+
+/// Keeps a repeated name, which a map would drop, so that it is refused.
+fn arguments<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<v1::ArgumentLimit>, D::Error> {
+    struct Arguments;
+
+    impl<'de> Visitor<'de> for Arguments {
+        type Value = Vec<v1::ArgumentLimit>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("an object with a limit for each argument")
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+            let mut all = Vec::new();
+            while let Some((name, limit)) = map.next_entry::<String, Limit>()? {
+                let is_range = limit.minimum.is_some() || limit.maximum.is_some();
+                if is_range != limit.one_of.is_empty() {
+                    let why = "a limit has either `one_of`, or `minimum` or `maximum`";
+                    return Err(de::Error::custom(why));
+                }
+                all.push(v1::ArgumentLimit {
+                    name,
+                    one_of: limit.one_of,
+                    minimum: limit.minimum.unwrap_or(0),
+                    maximum: limit.maximum.unwrap_or(if is_range { u64::MAX } else { 0 }),
+                });
+            }
+            Ok(all)
+        }
+    }
+
+    json.deserialize_map(Arguments)
+}
+
+fn malformed(why: impl fmt::Display) -> Status {
+    invalid_details(
+        format!("`{PARAMETER}` cannot be used: {why}"),
+        "send a JSON array of objects with `type` and `tool`, and optionally `actions`, `locations` \
+         and `arguments`",
+    )
+}
+
+pub(super) fn invalid_details(message: impl Into<String>, remedy: &str) -> Status {
+    let reason = "INVALID_AUTHORIZATION_DETAILS";
+    refuse(Code::InvalidArgument, reason, message, remedy)
+}
+
+#[cfg(test)]
+mod tests {
+    use chancery_credential::ArgumentValues::{Between, OneOf};
+
+    use super::*;
+
+    fn with(members: &str) -> String {
+        format!(r#"[{{"type":"tool_call","tool":"pay"{members}}}]"#)
+    }
+
+    #[test]
+    fn every_limit_is_read() {
+        let json = with(
+            r#","actions":["send"],"locations":["https://pay.example"],"arguments":
+               {"c":{"one_of":["EUR"]},"b":{"minimum":2},"a":{"maximum":5}}"#,
+        );
+        let [calls] = <[_; 1]>::try_from(parse(&json).unwrap()).unwrap();
+        assert_eq!(calls.tool.to_string(), "pay");
+        assert_eq!(calls.actions, ["send".parse().unwrap()]);
+        assert_eq!(calls.locations, ["https://pay.example".parse().unwrap()]);
+        let values: Vec<_> = calls.arguments.into_iter().map(|it| it.values).collect();
+        let currency = OneOf(vec!["EUR".to_owned()]);
+        assert_eq!(values, [Between(0, 5), Between(2, u64::MAX), currency]);
+    }
+
+    #[test]
+    fn a_limit_that_a_token_cannot_carry_is_refused() {
+        assert!(parse(&with("")).is_ok());
+        for json in [
+            "[]".to_owned(),
+            "null".to_owned(),
+            with("").replace("tool_call", "payment_initiation"),
+            with(r#","datatypes":["contacts"]"#),
+            with(r#","tool":"*""#),
+            with(r#","actions":[]"#),
+            with(r#","locations":null"#),
+            with(r#","arguments":{"a":{}}"#),
+            with(r#","arguments":{"a":{"one_of":[]}}"#),
+            with(r#","arguments":{"a":{"maximum":1.5}}"#),
+            with(r#","arguments":{"a":{"minimum":2,"maximum":1}}"#),
+            with(r#","arguments":{"a":{"maximum":5,"multiple_of":5}}"#),
+            with(r#","arguments":{"a":{"one_of":["9"],"maximum":5}}"#),
+            with(r#","arguments":{"a":{"maximum":5},"a":{"maximum":9}}"#),
+        ] {
+            assert!(parse(&json).is_err(), "{json}");
+        }
+    }
+}

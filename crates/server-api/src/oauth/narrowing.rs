@@ -1,0 +1,76 @@
+//! Refuses a parameter that asks for a narrower token and would be ignored. Other unknown parameters
+//! are ignored, as RFC 6749 §3.2 requires.
+
+use tonic::Status;
+
+use super::form::invalid;
+
+const EXCHANGE: &str =
+    "send it once in the form, with grant_type urn:ietf:params:oauth:grant-type:token-exchange";
+const API_ONLY: &str = "use `chancery token mint` or TokenService.Mint, which support this limit";
+
+/// Parameters that narrow a token here, at other OAuth servers or in the gRPC API, each with a remedy.
+const NARROWING: [(&[&str], &str); 8] = [
+    (&["scope"], "send `scope` in the form"),
+    (
+        &["resource", "audience", "aud"],
+        "send `resource` in the form",
+    ),
+    (
+        &["authorization_details", "tool_calls", "tool"],
+        "send `authorization_details` in the form",
+    ),
+    (
+        &["subject_token", "subject_token_type", "requested_subject"],
+        EXCHANGE,
+    ),
+    (
+        &["actor_token", "actor_token_type"],
+        "leave it out, and authenticate as the agent that is to act",
+    ),
+    (
+        &["assertion"],
+        "send it in the form, with grant_type urn:ietf:params:oauth:grant-type:jwt-bearer",
+    ),
+    (
+        &["dpop_jkt", "dpop_proof", "cnf", "req_cnf"],
+        "send a `DPoP` header to bind the token to a key",
+    ),
+    (
+        &[
+            "may_act",
+            "expires_in",
+            "requested_expires_in",
+            "ttl",
+            "ttl_seconds",
+            "lifetime",
+            "transaction",
+            "request_details",
+            "single_use",
+        ],
+        API_ONLY,
+    ),
+];
+
+/// Fails if one of the parameters that a request is served without would narrow its token.
+pub(super) fn refuse_ignored<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<(), Status> {
+    for name in names {
+        let is_it = |known: &&str| normalized(known) == normalized(name);
+        if let Some((_, remedy)) = NARROWING.iter().find(|(all, _)| all.iter().any(is_it)) {
+            let name = name.escape_default();
+            let message = format!("the parameter `{name}` is not supported in this request");
+            return Err(invalid(message, remedy));
+        }
+    }
+    Ok(())
+}
+
+/// Makes `Scope`, `scopes` and `scope[0]` equal to `scope`, and `mayAct` to `may_act`.
+fn normalized(name: &str) -> String {
+    let (name, _) = name.split_once('[').unwrap_or((name, ""));
+    let letters: String = name.chars().filter(char::is_ascii_alphabetic).collect();
+    letters
+        .to_ascii_lowercase()
+        .trim_end_matches('s')
+        .to_owned()
+}
