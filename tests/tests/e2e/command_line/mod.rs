@@ -16,6 +16,7 @@ mod private_files;
 mod reading;
 mod released;
 mod renewal;
+mod revoked_credentials;
 mod saved_files;
 mod shell;
 mod short_way;
