@@ -181,7 +181,8 @@ def test_the_log_says_what_is_wrong_with_the_service(
 def test_a_proof_is_for_the_path_as_the_client_wrote_it(
     raw_path: bytes | None, signed: str
 ) -> None:
-    scope = {"path": "/a/b c", "raw_path": raw_path, "headers": [(b"dpop", b"a.b.c")]}
+    headers = [(b"authorization", b"DPoP a"), (b"dpop", b"a.b.c")]
+    scope = {"path": "/a/b c", "raw_path": raw_path, "headers": headers}
     assert evidence(scope, "https://ledger.example")["url"] == f"https://ledger.example{signed}"
 
 

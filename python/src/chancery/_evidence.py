@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 import ssl
 from base64 import urlsafe_b64encode
 from typing import Any
@@ -11,6 +12,8 @@ from urllib.parse import quote
 from ._asgi import Scope
 
 LONGEST_TOKEN = 16_384
+ABSOLUTE_FORM = re.compile(r"https?://[^/]+", re.IGNORECASE)
+"""Scheme and host in a request target (RFC 9112 §3.2.2). Like `Host`, they prove nothing."""
 
 
 class Unreadable(Exception):
@@ -20,13 +23,16 @@ class Unreadable(Exception):
 def evidence(scope: Scope, origin: str) -> dict[str, Any]:
     """The fields of a request, as the endpoint's `/verify` wants them."""
     found: dict[str, Any] = {}
-    if authorization := _one(scope, "authorization"):
-        scheme, _, token = authorization.partition(" ")
-        if scheme.lower() in ("bearer", "dpop"):
-            found["token"] = token.strip()
-            if not found["token"] or len(found["token"]) > LONGEST_TOKEN:
-                raise Unreadable("the Authorization header has no token, or one that is too long")
-    if proof := _one(scope, "dpop"):
+    scheme, _, token = (_one(scope, "authorization") or "").partition(" ")
+    if scheme.lower() in ("bearer", "dpop"):
+        found["token"] = token.lstrip(" ")
+        if not found["token"] or len(found["token"]) > LONGEST_TOKEN:
+            raise Unreadable("the Authorization header has no token, or one that is too long")
+    # With the Bearer scheme a proof is ignored, so a bound token is refused (RFC 9449 §7.2).
+    if scheme.lower() == "dpop":
+        proof = _one(scope, "dpop")
+        if proof is None:
+            raise Unreadable("the DPoP scheme needs a proof in the DPoP header")
         found |= {"dpop": proof, "method": scope.get("method", "GET")}
         found["url"] = origin + _path(scope)
     if certificate := _certificate(scope):
@@ -38,14 +44,22 @@ def evidence(scope: Scope, origin: str) -> dict[str, Any]:
 def _path(scope: Scope) -> str:
     """The path as the client wrote it and signed it: `path` itself is decoded."""
     raw: bytes = scope.get("raw_path") or quote(scope["path"]).encode()
-    return raw.partition(b"?")[0].decode("latin-1")
+    path = raw.partition(b"?")[0].decode("latin-1")
+    if absolute := ABSOLUTE_FORM.match(path):
+        path = path[absolute.end() :] or "/"
+    # Anything else would continue the host of the origin that it is appended to.
+    if not path.startswith("/"):
+        raise Unreadable("the request target is not a path")
+    return path
 
 
-def _one(scope: Scope, name: str) -> str:
-    values = [value for key, value in scope["headers"] if key == name.encode()]
+def _one(scope: Scope, name: str) -> str | None:
+    values: list[bytes] = [value for key, value in scope["headers"] if key == name.encode()]
     if len(values) > 1:
         raise Unreadable(f"the {name} header comes twice")
-    return values[0].decode("latin-1").strip() if values else ""
+    if values and not values[0].isascii():
+        raise Unreadable(f"the {name} header is not ASCII")
+    return values[0].decode().strip(" \t") if values else None
 
 
 def _certificate(scope: Scope) -> bytes | None:

@@ -3,6 +3,8 @@
 
 mod answer;
 mod bearer;
+#[cfg(test)]
+mod dpop_vectors;
 mod metadata;
 #[cfg(test)]
 mod tests;
@@ -204,21 +206,21 @@ impl Guard {
         let headers = request.headers();
         let (token, proof) = match Bearer::of(headers) {
             Bearer::Token(token) => (Ok(token.to_owned()), None),
-            Bearer::Bound(token) => match only(headers, "dpop") {
-                Some(proof) => (Ok(token.to_owned()), Some(proof.to_owned())),
+            Bearer::Bound(token) => match only(headers, "dpop").zip(self.url_of(request)) {
+                Some((proof, url)) => (Ok(token.to_owned()), Some((proof.to_owned(), url))),
                 None => (Err(Denied::InvalidRequest), None),
             },
             Bearer::Absent => (Err(Denied::NoToken), None),
             Bearer::Invalid => (Err(Denied::InvalidRequest), None),
         };
         let certificate = (self.certificate)(request.extensions());
-        let (method, url) = (request.method().clone(), self.url_of(request));
+        let method = request.method().clone();
         let (verifier, expected) = (self.verifier.clone(), self.expected.clone());
         async move {
-            let key_proof = proof.as_deref().map(|proof| KeyProof {
+            let key_proof = proof.as_ref().map(|(proof, url)| KeyProof {
                 proof,
                 method: method.as_str(),
-                url: &url,
+                url,
             });
             let presented = Presented {
                 certificate,
@@ -233,17 +235,20 @@ impl Guard {
     }
 
     /// The URL as a client has to name it. The host that the request names proves nothing: whoever was
-    /// sent the proof could name itself there.
-    fn url_of<A>(&self, request: &Request<A>) -> String {
+    /// sent the proof could name itself there. `None` if the request's target has no path, and so would
+    /// continue the host.
+    fn url_of<A>(&self, request: &Request<A>) -> Option<String> {
         let origin = self.origin.as_deref().unwrap_or_default();
-        format!("{origin}{}", request.uri().path())
+        let path = request.uri().path();
+        path.starts_with('/').then(|| format!("{origin}{path}"))
     }
 }
 
 /// `https://ledger.example` of `https://ledger.example/v1`.
 fn origin_of(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
-    let host = rest.split('/').next()?;
+    let host = rest.split(['/', '?', '#']).next()?;
+    let scheme = scheme.to_ascii_lowercase();
     (scheme == "https" || scheme == "http").then(|| format!("{scheme}://{host}"))
 }
 
