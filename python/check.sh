@@ -27,7 +27,7 @@ if [ $# -gt 1 ]; then
 fi
 
 # These tests mostly wait on clocks, so they run beside the rest.
-"$tools/mcp2/bin/pytest" --quiet -p no:cacheprovider tests/test_mcp.py >"$tools/mcp2.log" 2>&1 &
+"$tools/mcp2/bin/pytest" --quiet -p no:cacheprovider tests/test_mcp*.py >"$tools/mcp2.log" 2>&1 &
 mcp2=$!
 trap 'wait; cat "$tools/mcp2.log"' EXIT
 bin=$tools/mcp1/bin

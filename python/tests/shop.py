@@ -95,12 +95,17 @@ async def chat(socket: WebSocket) -> None:
     await socket.close()
 
 
-def app(url: str) -> Any:
+def mcp_server() -> Any:
+    """A server of whichever line of the SDK is installed."""
     try:
         from mcp.server.fastmcp import FastMCP as Server
     except ImportError:
         from mcp.server import MCPServer as Server  # type: ignore[attr-defined, no-redef]
-    mcp = Server("shop")
+    return Server("shop")
+
+
+def app(url: str) -> Any:
+    mcp = mcp_server()
     for tool in (pay, pay_blocking, who):
         mcp.tool()(tool)
     starlette = mcp.streamable_http_app()

@@ -1,59 +1,152 @@
 """Calls that an MCP server handles in a session's own task, which outlives their requests.
 
 That is so before protocol version 2026-07-28. Cancelling the request does not end a tool there;
-what does is the message that a client would send, `notifications/cancelled`.
+what does is the message that a client would send, `notifications/cancelled`. It names a call by an
+id that the caller chose, so a request is refused if its id is ambiguous or cannot be read. If the
+message does not get through, the whole session is terminated.
 """
 
 from __future__ import annotations
 
 import json
+import logging
 import sys
+from collections import OrderedDict
+from contextlib import suppress
 from typing import Any
 
 import anyio
 
-from ._asgi import ASGIApp, Message, Receive, Scope
+from ._asgi import ASGIApp, Headers, Message, Scope
 from ._caller import Caller
 
-LONGEST_BODY = 4 << 20
-"""The SDKs take no larger messages unless told to."""
+log = logging.getLogger("chancery")
+LONGEST_BODY = 64 << 20
+"""The SDKs take 4 MiB, unless they are configured for more."""
+MAX_CANCELLED = 100_000
+DELIVERY_SECONDS = 1.0
+"""How long a session may take to receive a message. A client that does not read can block it."""
+
+
+class Ambiguous(Exception):
+    """The calls in a request could not be cancelled by their ids."""
+
+
+class CallIds:
+    """The ids that no new call may have, in all sessions of an app. Each is a hash."""
+
+    def __init__(self) -> None:
+        self.running: set[int] = set()
+        # A cancelled tool may take time to end, and SDK 1 then forgets whichever call has its id.
+        self._cancelled: OrderedDict[int, None] = OrderedDict()
+
+    def reserve(self, key: int) -> None:
+        if key in self.running or key in self._cancelled:
+            raise Ambiguous("the session has used this request id before; give each its own")
+        self.running.add(key)
+
+    def retire(self, key: int) -> None:
+        self._cancelled[key] = None
+        if len(self._cancelled) > MAX_CANCELLED:
+            self._cancelled.popitem(last=False)
 
 
 class SessionCalls:
     """The calls that one request brought into a session."""
 
-    def __init__(self, app: ASGIApp, scope: Scope) -> None:
+    def __init__(self, app: ASGIApp, scope: Scope, ids: CallIds) -> None:
         self._app = app
         self._scope = scope
+        self._ids = ids
+        self._session = _header(scope["headers"], b"mcp-session-id")
         self._body: bytearray | None = None
-        if any(name == b"mcp-session-id" for name, _ in scope["headers"]):
+        is_json = b"application/json" in _header(scope["headers"], b"content-type").lower()
+        if self._session and is_json and scope.get("method") == "POST":
             self._body = bytearray()
-        self.ids: list[str | int] = []
+        # Whether the app has confirmed the session: any route can be sent its header.
+        self._is_session = False
+        self._is_stream = False
+        self.running: dict[int, object] = {}
+        """The ids of the calls that are not known to have ended."""
 
-    def watch(self, receive: Receive) -> Receive:
-        """Read along, to learn the ids of the calls."""
+    def on_receive(self, message: Message) -> None:
+        """Learn the ids of the calls. After `Ambiguous`, the app must not get the message."""
+        if self._body is None or message["type"] != "http.request":
+            return
+        self._body += message.get("body", b"")
+        if len(self._body) > LONGEST_BODY:
+            raise Ambiguous(f"the message is longer than {LONGEST_BODY >> 20} MiB")
+        if message.get("more_body"):
+            return
+        body, self._body = self._body, None
+        try:
+            calls = _messages(body) if body else []
+        except (ValueError, RecursionError):
+            raise Ambiguous("the message is not JSON") from None
+        for call in calls:
+            params = call.get("params")
+            if call.get("method") == "notifications/cancelled" and isinstance(params, dict):
+                self._ids.retire(self._key(params.get("requestId")))
+            if "method" in call and call.get("id") is not None:
+                key = self._key(call["id"])
+                self._ids.reserve(key)
+                self.running[key] = call["id"]
 
-        async def watched() -> Message:
-            message = await receive()
-            if self._body is not None and message["type"] == "http.request":
-                self._body += message.get("body", b"")
-                if len(self._body) > LONGEST_BODY:
-                    self._body = None
-                elif not message.get("more_body"):
-                    self.ids = _ids(bytes(self._body))
-                    self._body = None
-            return message
+    def on_send(self, message: Message) -> None:
+        """Learn which calls have ended. A stream may be closed before its calls are answered."""
+        if not self.running:
+            return
+        if message["type"] == "http.response.start":
+            self._note_session(message)
+            kind = _header(message.get("headers", ()), b"content-type")
+            self._is_stream = kind.startswith(b"text/event-stream")
+            if not self._is_session or 400 <= message["status"] < 500:
+                self.release()
+            return
+        body = bytes(message.get("body", b""))
+        events = (line[5:] for line in body.splitlines() if line.startswith(b"data:"))
+        for text in events if self._is_stream else [body]:
+            with suppress(ValueError, RecursionError):
+                for answer in filter(_is_final, _messages(text)):
+                    key = self._key(answer.get("id"))
+                    if self.running.pop(key, None) is not None:
+                        self._ids.running.discard(key)
 
-        return receive if self._body is None else watched
+    def release(self) -> None:
+        """Forget the calls."""
+        self._ids.running.difference_update(self.running)
+        self.running.clear()
 
-    async def cancel(self, why: str) -> None:
-        """Cancel the calls as their client would."""
-        for id in self.ids:
-            params = {"requestId": id, "reason": why}
-            message = {"jsonrpc": "2.0", "method": "notifications/cancelled", "params": params}
-            await self._post(json.dumps(message).encode())
+    async def cancel(self, why: str) -> bool:
+        """Cancel the calls as their client would. Returns whether they run in a session."""
+        if not self.running:
+            return False
+        with anyio.move_on_after(DELIVERY_SECONDS, shield=True) as delivery:
+            for key, id in list(self.running.items()):
+                self._ids.retire(key)
+                params = {"requestId": id, "reason": why}
+                message = {"jsonrpc": "2.0", "method": "notifications/cancelled", "params": params}
+                await self._request("POST", json.dumps(message).encode())
+        if delivery.cancelled_caught:
+            await self.terminate()
+        return self._is_session
 
-    async def _post(self, body: bytes) -> None:
+    async def terminate(self) -> None:
+        """Terminate the session as its client would, which cancels every call in it."""
+        if self._is_session and self.running:
+            with anyio.move_on_after(DELIVERY_SECONDS, shield=True):
+                await self._request("DELETE", b"")
+
+    def _key(self, id: Any) -> int:
+        """The same for all ids that an SDK may confuse: 2, 2.0, "2" and " +2"."""
+        with suppress(TypeError, ValueError, OverflowError):
+            id = int(id)
+        return hash((self._session, str(id)))
+
+    def _note_session(self, start: Message) -> None:
+        self._is_session |= _header(start.get("headers", ()), b"mcp-session-id") == self._session
+
+    async def _request(self, method: str, body: bytes) -> None:
         headers = [
             (name, value)
             for name, value in self._scope["headers"]
@@ -68,24 +161,28 @@ class SessionCalls:
             return messages.pop()
 
         async def send(message: Message) -> None:
-            pass
+            self._note_session(message)
 
-        await self._app({**self._scope, "headers": headers}, receive, send)
+        try:
+            await self._app({**self._scope, "method": method, "headers": headers}, receive, send)
+        except Exception:
+            log.exception("the MCP server failed to cancel calls")
 
 
-def _ids(body: bytes) -> list[str | int]:
-    try:
-        said = json.loads(body)
-    except (ValueError, RecursionError):
-        return []
-    messages = said if isinstance(said, list) else [said]
-    return [
-        message["id"]
-        for message in messages
-        if isinstance(message, dict)
-        and "method" in message
-        and isinstance(message.get("id"), (str, int))
-    ]
+def _header(headers: Headers, name: bytes) -> bytes:
+    """The first value, which is the one that the SDKs read."""
+    return next((value for key, value in headers if key.lower() == name), b"")
+
+
+def _messages(text: bytes | bytearray) -> list[dict[str, Any]]:
+    said = json.loads(text)
+    return [one for one in (said if isinstance(said, list) else [said]) if isinstance(one, dict)]
+
+
+def _is_final(message: dict[str, Any]) -> bool:
+    """Whether it answers a call, and not with a task that continues the work."""
+    result = message.get("result")
+    return "method" not in message and not (isinstance(result, dict) and "task" in result)
 
 
 def with_mcp_user(scope: Scope, caller: Caller, token: str) -> Scope:

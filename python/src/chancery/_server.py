@@ -19,7 +19,7 @@ from ._evidence import Unreadable, evidence
 from ._following import Following
 from ._http import Request
 from ._mcp import with_mcp_user
-from ._work import Work
+from ._work import Sessions, Work
 
 WELL_KNOWN = "/.well-known/oauth-protected-resource"
 log = logging.getLogger("chancery")
@@ -57,6 +57,7 @@ class _Protect:
         self._scopes = scopes
         self._public = public
         self._endpoint = endpoint
+        self._sessions = Sessions()
         self._origin = f"{parts.scheme}://{parts.netloc}"
         self._metadata_path = WELL_KNOWN + ("" if parts.path == "/" else parts.path)
 
@@ -91,7 +92,8 @@ class _Protect:
                 return
             caller = Caller(answer.json())
             scope = with_mcp_user(scope, caller, question["token"])
-            await Work(self._app, following, caller).run(scope, receive, send, refuse)
+            work = Work(self._app, self._sessions, following, caller)
+            await work.run(scope, receive, send, refuse)
         finally:
             with anyio.CancelScope(shield=True):
                 await following.aclose()
