@@ -7,6 +7,8 @@ tools=${1:?usage: typescript/check.sh DIRECTORY-FOR-TOOLS}
 cd "$(dirname "$0")"
 ../tests/need.sh npm:npm
 export CHANCERY_BIN="${CHANCERY_BIN:-$(cd .. && pwd)/target/debug/chancery}"
+CHANCERY_VECTORS=$(cd ../tests/vectors && pwd)
+export CHANCERY_VECTORS
 
 mkdir -p "$tools"
 rm -rf "$tools/src" "$tools/test" "$tools/dist" "$tools/examples"

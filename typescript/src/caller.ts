@@ -10,10 +10,11 @@ export class Caller {
   /** The agents that act for the subject, the one that called first. */
   readonly actors: readonly string[];
   readonly scopes: ReadonlySet<string>;
-  readonly #abort = new AbortController();
-  #why = "";
+  readonly #abort: AbortController;
+  #hasEnded = false;
 
-  constructor(claims: Record<string, unknown>) {
+  constructor(claims: Record<string, unknown>, abort = new AbortController()) {
+    this.#abort = abort;
     this.claims = claims;
     this.subject = String(claims.sub ?? "");
     this.actors = Array.isArray(claims.act) ? claims.act.map(String) : [];
@@ -31,7 +32,8 @@ export class Caller {
 
   /** Throws `Stopped` if the token is no longer in force. For each step that cannot be undone. */
   check(): void {
-    if (this.#why) throw this.#stopped();
+    this.signal.throwIfAborted();
+    if (this.#hasEnded) throw this.#stopped("the request that it came with has ended");
   }
 
   /** Throws `NotAllowed` if the token forbids a call that its scopes allow. */
@@ -42,17 +44,16 @@ export class Caller {
 
   /** @internal */
   stop(why: string): void {
-    this.#why ||= why;
-    this.#abort.abort(this.#stopped());
+    this.#abort.abort(this.#stopped(why));
   }
 
-  /** @internal The request is over, and nobody hears of the token any more. */
+  /** @internal The response has been sent. */
   end(): void {
-    this.#why ||= "the request that it came with has ended";
+    this.#hasEnded = true;
   }
 
-  #stopped(): Stopped {
-    return new Stopped(`${this.subject} may not go on: ${this.#why}`);
+  #stopped(why: string): Stopped {
+    return new Stopped(`${this.subject} may not go on: ${why}`);
   }
 }
 

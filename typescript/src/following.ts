@@ -1,22 +1,31 @@
+import { setMaxListeners } from "node:events";
 import type { ServerResponse } from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
-import type { Caller } from "./caller.ts";
+import { Caller } from "./caller.ts";
 import type { Answer, Conversation, Endpoint, Question } from "./endpoint.ts";
 
 /** How long work goes on while nothing can be known of its caller's token. */
 const UNKNOWN_MS = 5000;
-/** How long work is followed whose client has hung up: a tool may run on in its session. */
+/** How long a token is followed after its last request, if work may outlive that. */
 const LEFT_ALONE_MS = 3_600_000;
+/** Beyond this number of such tokens, the work of the oldest is stopped early. */
 const MAX_LEFT_ALONE = 1000;
-let leftAlone = 0;
+const leftAlone = new Set<Following>();
 
 /** A question about a token, whose connection stays open while work goes on. */
 export class Following {
   readonly #endpoint: Endpoint;
   readonly #question: Question;
   readonly #log: (message: string) => void;
+  readonly #abort = new AbortController();
   #conversation: Conversation | undefined;
   #isOver = false;
+  /** The first caller. All share its signal. */
+  #caller: Caller | undefined;
+  #openResponses = 0;
+  #timer: NodeJS.Timeout | undefined;
+  /** Set if work may outlive a complete response. Called when the token is no longer followed. */
+  #unshare: (() => void) | undefined;
 
   constructor(endpoint: Endpoint, question: Question, log: (message: string) => void) {
     this.#endpoint = endpoint;
@@ -32,50 +41,65 @@ export class Following {
     return this.#conversation.answer;
   }
 
-  /** Stop the caller's work when the token is revoked, until the response is sent. */
-  during(response: ServerResponse, caller: Caller): void {
-    const end = () => {
-      caller.end();
+  /**
+   * Follow the token after its responses are complete too, over one connection for all of its requests.
+   * Returns the instance that does so.
+   */
+  shareIn(shared: Map<string, Following>, token: string): Following {
+    const existing = shared.get(token);
+    if (existing) {
       this.close();
-    };
-    // The client may have hung up during the check: nothing tells of that any more.
-    if (response.closed) {
-      caller.stop(HUNG_UP);
-      end();
-      return;
+      return existing;
     }
+    shared.set(token, this);
+    this.#unshare = () => shared.delete(token);
+    setMaxListeners(0, this.#abort.signal);
+    return this;
+  }
+
+  /** The caller of a request, whose work is stopped when the token is revoked. */
+  callerOf(response: ServerResponse, claims: Record<string, unknown>): Caller {
+    const caller = new Caller(claims, this.#abort);
+    if (!this.#caller) {
+      this.#caller = caller;
+      void this.#untilStopped().then((why) => {
+        if (this.#isOver) return;
+        this.#log(`work for ${caller.subject} was stopped: ${why}`);
+        this.#stop(why);
+      });
+    }
+    this.#openResponses += 1;
+    leftAlone.delete(this);
+    clearTimeout(this.#timer);
     response.once("close", () => {
-      if (response.writableFinished || this.#isOver) end();
-      else this.#leaveAlone(caller, end);
+      if (response.writableFinished) caller.end();
+      this.#openResponses -= 1;
+      if (this.#openResponses > 0 || this.#isOver) return;
+      if (response.writableFinished && !this.#unshare) this.close();
+      else this.#leaveAlone();
     });
-    void this.#untilStopped().then((why) => {
-      if (this.#isOver) return;
-      this.#log(`work for ${caller.subject} was stopped: ${why}`);
-      caller.stop(why);
-      this.close();
-    });
+    return caller;
   }
 
   close(): void {
+    if (this.#isOver) return;
     this.#isOver = true;
     this.#conversation?.close();
+    this.#unshare?.();
+    leftAlone.delete(this);
+    clearTimeout(this.#timer);
   }
 
-  #leaveAlone(caller: Caller, end: () => void): void {
-    if (leftAlone >= MAX_LEFT_ALONE) {
-      caller.stop(HUNG_UP);
-      end();
-      return;
-    }
-    leftAlone += 1;
-    const timer = setTimeout(() => {
-      caller.stop("its client hung up an hour ago");
-      end();
-    }, LEFT_ALONE_MS).unref();
-    caller.signal.addEventListener("abort", () => {
-      leftAlone -= 1;
-      clearTimeout(timer);
-    });
+  #stop(why: string): void {
+    this.close();
+    this.#caller?.stop(why);
+  }
+
+  #leaveAlone(): void {
+    const [oldest] = leftAlone;
+    if (oldest && leftAlone.size >= MAX_LEFT_ALONE) oldest.#stop(UNFOLLOWED);
+    leftAlone.add(this);
+    this.#timer = setTimeout(() => this.#stop(UNFOLLOWED), LEFT_ALONE_MS).unref();
   }
 
   async #untilStopped(): Promise<string> {
@@ -101,5 +125,5 @@ export class Following {
   }
 }
 
-const HUNG_UP = "its client hung up";
+const UNFOLLOWED = "its request has ended, and its token is no longer monitored";
 const STALE = "nothing can be known of its token";

@@ -9,6 +9,8 @@ import { Following } from "./following.ts";
 
 const WELL_KNOWN = "/.well-known/oauth-protected-resource";
 const LONGEST_TOKEN = 16_384;
+/** Scheme and host in a request target (RFC 9112 §3.2.2). Like `Host`, they prove nothing. */
+const ABSOLUTE_FORM = /^https?:\/\/[^/]+\/?/i;
 
 export interface ProtectOptions {
   /** Paths that need no token. */
@@ -65,6 +67,8 @@ class Protection {
   readonly #public: ReadonlySet<string>;
   readonly #endpoint: Endpoint;
   readonly #log: (message: string) => void;
+  /** The tokens of MCP requests that are being followed. */
+  readonly #ofMcp = new Map<string, Following>();
 
   constructor(url: URL, resource: string, scopes: string, options: ProtectOptions) {
     this.#resource = resource;
@@ -84,7 +88,7 @@ class Protection {
         await this.#tellWhereTokensComeFrom(response);
         return false;
       }
-      return await this.#admit(request, response, path);
+      return await this.#admit(request, response);
     } catch (error) {
       if (error instanceof Unreadable) {
         const challenge = `Bearer error="invalid_request", error_description="${error.message}"`;
@@ -99,8 +103,8 @@ class Protection {
     }
   }
 
-  async #admit(request: IncomingMessage, response: ServerResponse, path: string): Promise<boolean> {
-    const shown = evidence(request, this.#origin + path);
+  async #admit(request: IncomingMessage, response: ServerResponse): Promise<boolean> {
+    const shown = evidence(request, this.#origin);
     const body = { resource: this.#resource, scope: this.#scopes, follow: true, ...shown };
     const question: Question = { method: "POST", path: "/verify", body };
     const following = new Following(this.#endpoint, question, this.#log);
@@ -110,9 +114,18 @@ class Protection {
       this.#passOn(response, answer);
       return false;
     }
-    const caller = new Caller(answer.said);
-    following.during(response, caller);
-    Object.assign(request, { auth: authInfo(caller, shown.token ?? "") });
+    const token = shown.token ?? "";
+    let caller: Caller;
+    // The client may have hung up during the check: nothing tells of that any more.
+    if (response.closed) {
+      following.close();
+      caller = new Caller(answer.said);
+      caller.stop("its client hung up");
+    } else {
+      const follower = mayBeMcp(request) ? following.shareIn(this.#ofMcp, token) : following;
+      caller = follower.callerOf(response, answer.said);
+    }
+    Object.assign(request, { auth: authInfo(caller, token) });
     return true;
   }
 
@@ -160,19 +173,39 @@ class Protection {
   }
 }
 
+/**
+ * Whether an MCP server would take the request. Its tools can outlive the response, and a client can
+ * arrange that: by reusing a request id, with a batch, or by deleting its session. Streamable HTTP
+ * requires the `Accept` header, and the older SSE transport names its session in the query.
+ */
+function mayBeMcp({ method, headers, url }: IncomingMessage): boolean {
+  return method === "POST" && (/text\/event-stream/i.test(headers.accept ?? "") || isInSseSession(url));
+}
+
+function isInSseSession(url = ""): boolean {
+  return new URLSearchParams(url.replace(/^[^?]*/, "")).has("sessionId");
+}
+
 /** What a request shows for its caller: a token, and the key that the token may be bound to. */
-function evidence(request: IncomingMessage, url: string): Record<string, string> {
+function evidence(request: IncomingMessage, origin: string): Record<string, string> {
   const found: Record<string, string> = {};
-  const authorization = one(request, "authorization");
-  const [, scheme, token] = /^(\S+)\s*(.*)$/.exec(authorization) ?? [];
-  if (scheme && /^(bearer|dpop)$/i.test(scheme)) {
+  const authorization = one(request, "authorization") ?? "";
+  const [, scheme = "", token] = /^([^ ]+) *(.*)$/.exec(authorization) ?? [];
+  if (/^(bearer|dpop)$/i.test(scheme)) {
     if (!token || token.length > LONGEST_TOKEN) {
       throw new Unreadable("the Authorization header has no token, or one that is too long");
     }
     found.token = token;
   }
-  const proof = one(request, "dpop");
-  if (proof) Object.assign(found, { dpop: proof, method: request.method ?? "GET", url });
+  // With the Bearer scheme a proof is ignored, so a bound token is refused (RFC 9449 §7.2).
+  if (/^dpop$/i.test(scheme)) {
+    const proof = one(request, "dpop");
+    if (proof === undefined) throw new Unreadable("the DPoP scheme needs a proof in the DPoP header");
+    const path = pathOf(request).replace(ABSOLUTE_FORM, "/");
+    // Anything else would continue the host of the origin that it is appended to.
+    if (!path.startsWith("/")) throw new Unreadable("the request target is not a path");
+    Object.assign(found, { dpop: proof, method: request.method ?? "GET", url: origin + path });
+  }
   const certificate = request.socket instanceof TLSSocket && request.socket.getPeerCertificate().raw;
   if (certificate) {
     found.certificate_sha256 = createHash("sha256").update(certificate).digest("base64url");
@@ -180,10 +213,11 @@ function evidence(request: IncomingMessage, url: string): Record<string, string>
   return found;
 }
 
-function one(request: IncomingMessage, name: string): string {
+function one(request: IncomingMessage, name: string): string | undefined {
   const values = request.headersDistinct[name] ?? [];
   if (values.length > 1) throw new Unreadable(`the ${name} header comes twice`);
-  return values[0]?.trim() ?? "";
+  if (/[^\t -~]/.test(values[0] ?? "")) throw new Unreadable(`the ${name} header is not ASCII`);
+  return values[0]?.trim();
 }
 
 /** What MCP servers pass to their tools. */

@@ -47,9 +47,9 @@ export class Authority {
     this.run("owner", "add", "payments");
   }
 
-  run(...command: string[]): void {
+  run(...command: string[]): string {
     const env = { ...process.env, CHANCERY_PROFILE: this.#at("c/profile") };
-    execFileSync(CHANCERY, command, { env, stdio: "pipe" });
+    return execFileSync(CHANCERY, command, { env, stdio: "pipe", encoding: "utf8" });
   }
 
   /** The socket of a service that is registered for a URL. */
@@ -68,6 +68,11 @@ export class Authority {
     const more = ["--grant", `${grant} bearer ttl=${ttl}`, "--public-key", key];
     this.run("agent", "register", name, "--owner=payments", ...more);
     return { name, ...(await this.endpoint(name)) };
+  }
+
+  /** The directory with the profile and the key of an agent. */
+  profile(agent: string): string {
+    return this.#at(agent);
   }
 
   /** Returns once every verifier has heard of it. */

@@ -132,3 +132,52 @@ for (const [line, connect] of Object.entries(lines)) {
     void answer;
   });
 }
+
+const call = (id: number | string) => ({ jsonrpc: "2.0", id, method: "tools/call", params: { name: "pay" } });
+const ping = (id: number | string) => ({ jsonrpc: "2.0", id, method: "ping" });
+type Send = (method: string, message?: object) => Promise<Response>;
+
+/** Ways in which a client completes a response while the tool that its request started runs on. */
+const escapes: Record<string, [path: string, escape: (send: Send) => Promise<Response>]> = {
+  "a batch that repeats an id, SDK 1": ["/mcp", (send) => send("POST", [call(2), ping(2)])],
+  "a batch that repeats an id, SDK 2": ["/second", (send) => send("POST", [call(2), ping(2)])],
+  "deleting the session": [
+    "/mcp",
+    async (send) => {
+      const response = await send("POST", call(2));
+      await send("DELETE");
+      return response;
+    },
+  ],
+};
+
+for (const [how, [path, complete]] of Object.entries(escapes)) {
+  test(`a tool stops although its response was completed by ${how}`, async () => {
+    const { name, socket } = await authority.agent(`${url} tools:call`, "5m");
+    const subject = `spiffe://dev.internal/${name}`;
+    const auth = new Auth(url, "", { socket });
+    const headers = new Headers({
+      "content-type": "application/json",
+      accept: "application/json, text/event-stream",
+    });
+    const send: Send = (method, message) =>
+      auth.fetch(new URL(path, url), { method, headers, body: message ? JSON.stringify(message) : null });
+    const params = {
+      protocolVersion: "2025-03-26",
+      capabilities: {},
+      clientInfo: { name: "test", version: "1" },
+    };
+    const opened = await send("POST", { jsonrpc: "2.0", id: 0, method: "initialize", params });
+    await opened.text();
+    const session = opened.headers.get("mcp-session-id");
+    if (session) headers.set("mcp-session-id", session);
+
+    await (await complete(send)).text();
+    const paid = payments.get(subject) ?? 0;
+    await until(() => (payments.get(subject) ?? 0) > paid + 1, "a payment after the response");
+    authority.suspend(name);
+    const before = payments.get(subject) ?? 0;
+    await until(() => ended.has(subject), "the end of the payments");
+    assert((payments.get(subject) ?? 0) < before + 5);
+  });
+}
