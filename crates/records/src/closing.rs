@@ -18,7 +18,7 @@ use chancery_authority::SumsHead;
 use chancery_credential::NodeNumber;
 use tracing::{info, warn};
 
-use super::{files, sums::Summing, walk::segments};
+use super::{files, format::Version, sums::Summing, walk::segments};
 
 /// What cannot be done is tried again after so long.
 const TRY_AGAIN: Duration = Duration::from_secs(30);
@@ -35,8 +35,8 @@ pub(super) struct Closed {
 /// What there is to do, in this order.
 #[derive(Debug, Clone, Copy)]
 enum Job {
-    /// Another segment follows this one.
-    Close(u64),
+    /// Another segment, of this format, follows this one.
+    Close(u64, Version),
     /// All segments up to this one are deleted.
     Delete(u64),
 }
@@ -73,10 +73,11 @@ impl Closer {
         })
     }
 
-    /// Takes a segment that is closed, and that another one follows.
-    pub(super) fn take(&self, segment: u64) {
+    /// Takes a segment that is closed, and that another one follows. `format` is the one that the
+    /// node writes.
+    pub(super) fn take(&self, segment: u64, format: Version) {
         // The thread ends with this side only.
-        let _ = self.jobs.send(Job::Close(segment));
+        let _ = self.jobs.send(Job::Close(segment, format));
     }
 
     /// Deletes all segments up to one, after they were summed up.
@@ -113,12 +114,12 @@ fn work(
             }
         }
         waiting.extend(to_do.try_iter());
-        let segment = match waiting.front() {
-            Some(Job::Close(_)) if is_stopping.load(Ordering::Relaxed) => {
+        let (segment, format) = match waiting.front() {
+            Some(Job::Close(..)) if is_stopping.load(Ordering::Relaxed) => {
                 waiting.pop_front();
                 continue;
             }
-            Some(Job::Close(segment)) => *segment,
+            Some(Job::Close(segment, format)) => (*segment, *format),
             Some(Job::Delete(through)) => {
                 closing.delete(*through);
                 waiting.pop_front();
@@ -126,7 +127,7 @@ fn work(
             }
             None => continue,
         };
-        let error = match closing.close(segment) {
+        let error = match closing.close(segment, format) {
             Ok(closed) => {
                 waiting.pop_front();
                 // Nobody asks after the writer has ended.
@@ -141,11 +142,11 @@ fn work(
         // What is to be deleted makes room.
         let deletions = waiting.iter().filter_map(|job| match job {
             Job::Delete(through) => Some(*through),
-            Job::Close(_) => None,
+            Job::Close(..) => None,
         });
         if let Some(through) = deletions.max() {
             closing.delete(through);
-            waiting.retain(|job| matches!(job, Job::Close(segment) if *segment > through));
+            waiting.retain(|job| matches!(job, Job::Close(segment, _) if *segment > through));
             continue;
         }
         match to_do.recv_timeout(TRY_AGAIN) {
@@ -189,12 +190,14 @@ impl Closing {
     }
 
     /// Sums a segment up, and compresses it unless it is, or is not to be.
-    fn close(&mut self, segment: u64) -> io::Result<Closed> {
+    fn close(&mut self, segment: u64, format: Version) -> io::Result<Closed> {
         (self.check_room)()?;
         let summing = self.summing()?;
         summing.add(segment)?;
         let sums = summing.head();
-        let bytes = match self.compress && files::is_plain(&self.directory, segment) {
+        // Builds that read only the first format do not find compressed segments.
+        let compress = self.compress && format == Version::Second;
+        let bytes = match compress && files::is_plain(&self.directory, segment) {
             true => Some(files::seal(&self.directory, segment)?),
             false => None,
         };

@@ -55,11 +55,11 @@ pub struct Found {
     pub grant_sets: Vec<String>,
     /// The tokens it was derived from.
     pub ancestors: Vec<TokenId>,
-    /// Its `scope` claim; `None` when that is longer than 1 KiB, or an earlier build wrote the record.
+    /// Its `scope` claim; `None` when that is longer than 1 KiB, or the record has format 1.
     pub scope: Option<String>,
     /// SHA-256 of its `scope` claim.
     pub scope_sha256: [u8; 32],
-    /// The audience of the grant that allowed it; `None` for what needs no grant, and in records of earlier builds.
+    /// The audience of the grant that allowed it; `None` for what needs no grant, and in records of format 1.
     pub grant: Option<String>,
     /// From where it was requested.
     pub network: Option<Network>,

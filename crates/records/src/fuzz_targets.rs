@@ -56,6 +56,9 @@ pub fn segment_close(input: &[u8]) -> bool {
 pub fn segment_record(input: &[u8]) -> bool {
     if let Some(former) = Record::decode(input, Version::First) {
         assert!(!former.is_named(&Names::default()), "it has a subject");
+        let mut written = Vec::new();
+        former.encode(&mut written);
+        assert_eq!(Record::decode(&written, Version::First), Some(former));
     }
     let Some(record) = Record::decode(input, Version::Second) else {
         return false;

@@ -83,10 +83,32 @@ fn end_of(
             hash: next.header.former.hash,
             ..*present
         })),
+        Ok(next) if next.follows_rollback() => end_by_reading(directory, segment, present),
         Ok(_) | Err(Unopened::Damaged(_)) => Ok(None),
         Err(Unopened::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(Unopened::Io(error)) => Err(error),
     }
+}
+
+/// Where the valid frames of a segment end.
+fn end_by_reading(
+    directory: &Path,
+    segment: u64,
+    present: &RecordsHead,
+) -> io::Result<Option<RecordsHead>> {
+    let mut reader = match SegmentReader::open(directory, segment, u64::MAX) {
+        Ok(reader) => reader,
+        Err(Unopened::Io(error)) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        Err(_) => return Ok(None),
+    };
+    while !matches!(reader.step()?, Step::End | Step::Torn | Step::Damaged(_)) {}
+    Ok(Some(RecordsHead {
+        segment,
+        length: reader.end().length,
+        records: reader.header().records_before + reader.records_read(),
+        hash: reader.end().hash,
+        ..*present
+    }))
 }
 
 /// A tree while its records are read.

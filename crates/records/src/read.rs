@@ -9,11 +9,11 @@ use bytes::Buf;
 use chancery_credential::IssuerNumber;
 
 use super::{
-    Gap,
+    Cause, Gap,
     files::{self, Contents},
     format::{
         Chain, Close, IssuedWithin, Kind, Mark, Names, Piece, Record, RefusalRow, SegmentEnd,
-        SegmentHeader, frame_bytes,
+        SegmentHeader, Version, frame_bytes,
     },
 };
 
@@ -325,6 +325,32 @@ impl Opening {
                 _ => break,
             }
         }
+        if let Some(gap) = &mut opening.gap
+            && is_rollback(directory, &opening.header, gap)
+        {
+            gap.cause = Cause::Rollback;
+        }
         Ok(opening)
+    }
+
+    /// Whether the header says nothing about the previous segment, because of a rollback.
+    pub(super) fn follows_rollback(&self) -> bool {
+        (self.gap.as_ref()).is_some_and(|gap| gap.cause == Cause::Rollback)
+    }
+}
+
+/// Whether the gap at the beginning of a segment only shows that its writer did not know the format
+/// of the previous one. Such a build records that whole segment as damaged, with its size.
+fn is_rollback(directory: &Path, header: &SegmentHeader, gap: &Gap) -> bool {
+    if gap.cause != Cause::Damage || header.version != Version::First || header.former.length > 0 {
+        return false;
+    }
+    match SegmentReader::open(directory, header.segment.saturating_sub(1), u64::MAX) {
+        Ok(previous) => {
+            previous.header().version == Version::Second && previous.file_bytes() == gap.torn_bytes
+        }
+        // A missing segment is reported as such, unless it was deleted for its age.
+        Err(Unopened::Io(error)) => error.kind() == io::ErrorKind::NotFound,
+        Err(Unopened::Damaged(_)) => false,
     }
 }

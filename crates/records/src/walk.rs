@@ -221,7 +221,7 @@ impl Walk<'_> {
             self.former = None;
             return Ok(ControlFlow::Continue(None));
         }
-        self.read(segment, next.as_ref(), visitor)
+        self.read(&opening, next.as_ref(), visitor)
     }
 
     /// Checks the beginning of a segment against the end of the previous one.
@@ -242,7 +242,7 @@ impl Walk<'_> {
         let through = opening.deleted.unwrap_or_default();
         self.walked.deleted_through = self.walked.deleted_through.max(through);
         let before = header.segment.saturating_sub(1);
-        if let Some((end, records)) = self.former.take() {
+        if let Some((end, records)) = self.former.take().filter(|_| !opening.follows_rollback()) {
             if end != header.former {
                 let what = "the next segment follows a segment with another end";
                 self.damage(before, end.length, what);
@@ -269,11 +269,13 @@ impl Walk<'_> {
 
     fn read(
         &mut self,
-        segment: u64,
+        opening: &Opening,
         next: Option<&Opening>,
         visitor: &mut dyn Visitor,
     ) -> io::Result<ControlFlow<(), Option<Standing>>> {
-        let length = next.map_or(u64::MAX, |next| next.header.former.length);
+        let segment = opening.header.segment;
+        let linked = next.filter(|next| !next.follows_rollback());
+        let length = linked.map_or(u64::MAX, |next| next.header.former.length);
         let mut reader = match SegmentReader::open(self.directory, segment, length) {
             Ok(reader) => reader,
             Err(Unopened::Io(error)) => return Err(error),
@@ -295,7 +297,12 @@ impl Walk<'_> {
                     }
                 }
                 Step::Refusals => visitor.refusals(&reader),
-                Step::Gap(gap) => visitor.gap(segment, gap),
+                Step::Gap(mut gap) => {
+                    if gap.cause == Cause::Damage && opening.follows_rollback() {
+                        gap.cause = Cause::Rollback;
+                    }
+                    visitor.gap(segment, gap);
+                }
                 Step::Deleted(_) | Step::Passed => {}
                 Step::End => break None,
                 Step::Torn => break Some(TORN.to_owned()),
@@ -338,6 +345,14 @@ impl Walk<'_> {
         let Some(next) = next else {
             return self.last_end(reader, behind, wrong);
         };
+        if next.follows_rollback() {
+            return match (reader.closed(), wrong) {
+                (Some(_), None) => Ok(Standing::Closed),
+                (None, None) => Ok(Standing::Cut),
+                (None, Some(why)) if why == TORN => Ok(Standing::Cut),
+                (_, Some(why)) => Err(why),
+            };
+        }
         if let Some(why) = wrong {
             return Err(why);
         }

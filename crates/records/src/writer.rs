@@ -101,6 +101,8 @@ pub(super) struct Writer<D> {
     is_gone: bool,
     /// The last segment that was given to the closer.
     closing: u64,
+    /// The format of the newest segment of this process.
+    format: Version,
     /// What is synced once the sync that runs has succeeded.
     syncing_head: Option<RecordsHead>,
     /// The segments have every record that was handed over before this, milliseconds since the Unix
@@ -141,6 +143,7 @@ impl<D: Disk> Writer<D> {
         let closing = disk.closing(author.node, limits.compress);
         let closer = closing.map(Closer::start).transpose()?;
         Ok(Self {
+            format: recorder.format(),
             recorder,
             disk,
             limits,
@@ -267,7 +270,9 @@ impl<D: Disk> Writer<D> {
         }
         while let Some(refused) = self.recorder.take_refused() {
             self.uses.add_refused(&refused);
-            self.refusals.add(refused);
+            if self.format == Version::Second {
+                self.refusals.add(refused);
+            }
         }
         let kept_ms = self.kept_ms();
         let are_due = kept_ms.saturating_sub(self.refusals_ms) >= REFUSALS_EVERY_MS;
@@ -292,7 +297,7 @@ impl<D: Disk> Writer<D> {
         Ok(if drained { Pass::Idle } else { Pass::More })
     }
 
-    /// Begins another segment when this one is large or old enough.
+    /// Begins another segment when this one is large or old enough, or the format has changed.
     fn rotate_when_due(&mut self, now_ms: u64) -> io::Result<()> {
         let (kept_ms, limits) = (self.kept_ms(), &self.limits);
         let age_ms = limits.segment_seconds.saturating_mul(1000);
@@ -302,8 +307,12 @@ impl<D: Disk> Writer<D> {
                 "somebody removed the file of the newest records of mints: another one is begun"
             );
         }
+        let format = self.recorder.format();
         let is_due = |segment: &&mut Segment| {
-            is_gone || segment.is_full(limits.segment_bytes) || segment.age_ms(kept_ms) >= age_ms
+            is_gone
+                || segment.version() != format
+                || segment.is_full(limits.segment_bytes)
+                || segment.age_ms(kept_ms) >= age_ms
         };
         let Some(segment) = self.segment.as_mut().filter(is_due) else {
             return Ok(());
@@ -419,10 +428,15 @@ impl<D: Disk> Writer<D> {
         if self.segment.is_some() {
             return Ok(());
         }
+        let format = self.recorder.format();
+        if std::mem::replace(&mut self.format, format) != format {
+            // The segments that had to stay uncompressed go to the closer again.
+            self.closing = 0;
+        }
         let reserved = self.reservation();
         let beginning = Beginning {
             header: SegmentHeader {
-                version: Version::Second,
+                version: format,
                 segment: self.next.number,
                 node: self.author.node,
                 lineage: self.author.lineage,
@@ -461,7 +475,7 @@ impl<D: Disk> Writer<D> {
         };
         // All of them have a successor now. At a start these are all that there are.
         for segment in self.kept.after(self.closing) {
-            closer.take(segment);
+            closer.take(segment, format);
             self.closing = segment;
         }
         if let Some(through) = beginning.deleted {

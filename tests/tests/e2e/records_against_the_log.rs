@@ -10,8 +10,6 @@ use chancery_tests::{
 };
 use serde_json::{Value, json as object};
 
-const FIRST: &str = "records/00000000000000000001.seg";
-
 /// What `records verify --log` says of a node's files, and why it fails.
 fn held_against_the_log(cluster: &Cluster, node: &Node) -> (Value, String) {
     let directory = node.directory();
@@ -46,9 +44,11 @@ async fn who_rewrites_the_records_of_a_node_is_found_by_the_log_of_the_others() 
 
     // Shortened, to where a node ends that was killed.
     let directory = node.directory();
-    let sound = fs::read(directory.join(FIRST)).unwrap();
+    let last = report["segments"].as_array().unwrap().len();
+    let last = directory.join(format!("records/{last:020}.seg"));
+    let sound = fs::read(&last).unwrap();
     let length = u32::from_be_bytes([0, sound[1], sound[2], sound[3]]) as usize;
-    fs::write(directory.join(FIRST), &sound[..length + 40]).unwrap();
+    fs::write(&last, &sound[..length + 40]).unwrap();
     assert!(is_intact(&directory));
     let (report, said) = held_against_the_log(&cluster, node);
     assert_eq!(report["intact"], false, "{report}");

@@ -25,10 +25,14 @@ pub enum Cause {
     /// There were no records at all, although the cluster knows issuers of earlier processes of
     /// this node.
     Absent,
+    /// The node was rolled back to a build that could not read the previous segment, and began the
+    /// chain anew. That segment is readable, but no hash links it to this one. The file has
+    /// [`Self::Damage`]; readers tell the two apart.
+    Rollback,
 }
 
 impl Cause {
-    /// All causes, in the order of their numbers in the file, which begin at 1.
+    /// The causes that a file has, in the order of their numbers in the file, which begin at 1.
     const ALL: [Self; 6] = [
         Self::Crash,
         Self::Dropped,
@@ -38,7 +42,7 @@ impl Cause {
         Self::Absent,
     ];
 
-    /// `crash`, `dropped`, `damage`, `power loss`, `volume loss` or `absent`.
+    /// `crash`, `dropped`, `damage`, `power loss`, `volume loss`, `absent` or `rollback`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -48,6 +52,7 @@ impl Cause {
             Self::PowerLoss => "power loss",
             Self::VolumeLoss => "volume loss",
             Self::Absent => "absent",
+            Self::Rollback => "rollback",
         }
     }
 
@@ -55,7 +60,7 @@ impl Cause {
         match self {
             Self::Crash => 1,
             Self::Dropped => 2,
-            Self::Damage => 3,
+            Self::Damage | Self::Rollback => 3,
             Self::PowerLoss => 4,
             Self::VolumeLoss => 5,
             Self::Absent => 6,
@@ -71,7 +76,7 @@ pub struct Gap {
     /// How many records are missing. Exact for `Dropped`. After a crash, a power loss or a loss of
     /// the volume the most that can be missing: what waited, what was not synced, and, where the
     /// cluster's setting is `drop`, what may have been dropped without being counted. 0 when it is
-    /// not known: for `Damage` and `Absent`.
+    /// not known: for `Damage`, `Absent` and `Rollback`.
     pub records: u64,
     /// The missing records were handed over at or after this, milliseconds since the Unix epoch. If
     /// the clock was set back since, this is the last time in the file that is not later than the

@@ -6,7 +6,7 @@ use chancery_credential::{Revision, TokenId};
 use super::{Hash, NameKind, NameTable, Names, Version};
 use crate::{Issued, Network};
 
-/// The size of every record that is written.
+/// The size of a record in version 2, which is the smaller one.
 pub(crate) const RECORD_BYTES: usize = 80;
 /// Its size in version 1.
 const FORMER_RECORD_BYTES: usize = 100;
@@ -38,7 +38,7 @@ pub(crate) struct Record {
     pub(crate) lifetime: u32,
     /// Whether the token is bound to a certificate or a key, which has to be proved with it.
     pub(crate) bound: bool,
-    /// Whether it is in a status list. Former builds never say so.
+    /// Whether it is in a status list. Builds without status lists ignore the flag.
     pub(crate) listed: bool,
 }
 
@@ -52,8 +52,10 @@ pub(crate) enum Scope {
 }
 
 impl Record {
-    /// Replaces names by their numbers, and assigns numbers to new names.
-    pub(crate) fn new(issued: &Issued, names: &mut NameTable) -> Self {
+    /// Replaces names by their numbers, and assigns numbers to new names. It adds no kind of name
+    /// that `version` lacks.
+    pub(crate) fn new(issued: &Issued, names: &mut NameTable, version: Version) -> Self {
+        let is_detailed = version == Version::Second;
         let lifetime = issued.expires_at.saturating_sub(issued.issued_at);
         Self {
             id: issued.id,
@@ -62,7 +64,7 @@ impl Record {
             owners: names.list(NameKind::Owner, &issued.owners),
             audience: names.number(NameKind::Audience, issued.audience.as_str().as_bytes()),
             grant_sets: names.list(NameKind::GrantSet, &issued.grant_sets),
-            grant: match &issued.grant {
+            grant: match issued.grant.as_ref().filter(|_| is_detailed) {
                 Some(grant) => names.number(NameKind::Grant, grant.to_string().as_bytes()),
                 None => 0,
             },
@@ -70,8 +72,12 @@ impl Record {
             key: names.number(NameKind::Key, issued.key.as_bytes()),
             network: issued
                 .address
+                .filter(|_| is_detailed)
                 .map_or(0, |address| names.network(Network::of(address))),
-            scope: Scope::Named(scope(issued, names)),
+            scope: match version {
+                Version::First => Scope::Hashed(super::scopes_hash(&issued.scopes.to_string())),
+                Version::Second => Scope::Named(scope(issued, names)),
+            },
             rev: issued.rev,
             issued_at: issued.issued_at,
             lifetime: u32::try_from(lifetime).unwrap_or(u32::MAX),
@@ -100,12 +106,8 @@ impl Record {
             }
     }
 
+    /// Writes the record in the version that it was made for or read in.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        let scope = match self.scope {
-            Scope::Named(number) => number,
-            // Nobody writes version 1.
-            Scope::Hashed(_) => 0,
-        };
         out.put_slice(self.id.as_bytes());
         for number in [
             self.subject,
@@ -113,13 +115,20 @@ impl Record {
             self.owners,
             self.audience,
             self.grant_sets,
-            self.grant,
-            self.ancestors,
-            self.key,
-            self.network,
-            scope,
         ] {
             out.put_u32(number);
+        }
+        match self.scope {
+            Scope::Hashed(hash) => {
+                out.put_u32(self.ancestors);
+                out.put_u32(self.key);
+                out.put_slice(&hash);
+            }
+            Scope::Named(scope) => {
+                for number in [self.grant, self.ancestors, self.key, self.network, scope] {
+                    out.put_u32(number);
+                }
+            }
         }
         out.put_u64(self.rev.0);
         out.put_u64(self.issued_at);

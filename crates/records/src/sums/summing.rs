@@ -84,12 +84,12 @@ impl Summing {
         self.head
     }
 
-    /// Adds a closed segment, and writes a file when it is time.
+    /// Adds a closed segment unless it was added before, and writes a file when it is time.
     ///
     /// # Errors
     /// The system's error. The segment is added again after a start.
     pub(crate) fn add(&mut self, segment: u64) -> io::Result<()> {
-        if segment <= self.through {
+        if segment <= self.through.max(self.added) {
             return Ok(());
         }
         let Some(span) = count(&self.directory, segment, &mut self.sums)? else {

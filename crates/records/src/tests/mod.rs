@@ -7,6 +7,7 @@ mod closing;
 mod crash;
 mod disk_faults;
 mod faulty_disk;
+mod formats;
 mod hand_over;
 mod keeping;
 mod names;
@@ -150,6 +151,7 @@ fn author(process: u64) -> Author {
         },
         process,
         boot: BootId([1; 16]),
+        cluster_version: chancery_authority::CLUSTER_VERSION,
     }
 }
 

@@ -4,10 +4,10 @@
 use std::{future::Future, path::PathBuf, sync::Arc, time::Duration};
 
 use chancery_admission::{AdmissionError, InstalledNode};
-use chancery_authority::WhenBehind;
+use chancery_authority::{State, WhenBehind};
 use chancery_consensus::Consensus;
 use chancery_machine::SystemClock;
-use chancery_records::{Author, BootId, RECORDS_DIRECTORY, Records, RecordsError};
+use chancery_records::{Author, BootId, RECORDS_DIRECTORY, Recorder, Records, RecordsError};
 use chancery_server_activity::AgentsActivity;
 use chancery_server_api::{
     Components, bundle_routes,
@@ -225,6 +225,8 @@ impl Running {
         running.spawn(raft, maintenance::run(consensus.clone()));
         running.spawn(api, instance_renewal::run(consensus.clone()));
         running.spawn(api, running.records_heads.clone().run());
+        let recorder = running.records.recorder().clone();
+        running.spawn(api, follow_cluster_version(consensus.clone(), recorder));
         let following = running.activity.clone().run(
             consensus.clone(),
             running.records.recorder().clone(),
@@ -392,6 +394,7 @@ fn start_records(
         lineage: consensus.view().lineage(),
         process,
         boot: BootId::current(),
+        cluster_version: consensus.read_state(State::version),
     };
     let issuers_of = |former: Option<u64>| {
         consensus.read_state(|state| {
@@ -418,6 +421,16 @@ fn start_records(
         records.recorder().expect_drops();
     }
     Ok(records)
+}
+
+/// Tells the recorder when the cluster version allows a newer format. Never returns.
+async fn follow_cluster_version(consensus: Consensus, recorder: Arc<Recorder>) {
+    while !recorder.has_newest_format() {
+        let (version, revision) = consensus.read_state(|state| (state.version(), state.revision()));
+        recorder.set_cluster_version(version);
+        consensus.wait_past(revision).await;
+    }
+    std::future::pending().await
 }
 
 async fn bind_public(
