@@ -62,8 +62,8 @@ impl Place {
                 NewFile::create(path).map(Sink::File)
             }
             Self::Bucket(object) => {
-                let object = object.named(&name(time_ms));
-                Uploader::begin(object, runtime.clone()).map(|it| Sink::Bucket(Box::new(it)))
+                let uploader = Uploader::begin(object, &name(time_ms), runtime.clone())?;
+                Ok(Sink::Bucket(Box::new(uploader)))
             }
         }
     }
@@ -164,12 +164,14 @@ impl NewFile {
             return Err(at(&path, &exists));
         }
         let mut unfinished = path.clone().into_os_string();
-        unfinished.push(format!(".{}.part", std::process::id()));
+        // Process ids repeat, above all in containers. A file that a crash left can be another link
+        // to a complete backup.
+        let (process, now) = (std::process::id(), Timestamp::now().as_nanosecond());
+        unfinished.push(format!(".{process}-{now}.part"));
         let unfinished = PathBuf::from(unfinished);
         let file = OpenOptions::new()
             .write(true)
-            .create(true)
-            .truncate(true)
+            .create_new(true)
             .mode(0o600)
             .open(&unfinished)
             .map_err(|error| at(&path, &error))?;

@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{Method, Request, StatusCode, header};
+use http::{HeaderName, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
@@ -24,7 +24,7 @@ use rusty_s3::{
     Bucket, Credentials, S3Action, UrlStyle,
     actions::{
         AbortMultipartUpload, CompleteMultipartUpload, CompleteMultipartUploadResponse,
-        CreateMultipartUpload, GetObject, UploadPart,
+        CreateMultipartUpload, GetObject, HeadObject, UploadPart,
     },
 };
 use tokio::runtime::Handle;
@@ -38,6 +38,9 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// How often a request is sent, and how long the first pause is.
 const TRIES: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(500);
+
+const EXISTS: &str = "it exists, and is never overwritten: choose another key, or end the key \
+                      with a slash, so that each backup is named by its time";
 
 /// The name of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +68,7 @@ impl FromStr for Object {
 
 impl Object {
     /// Itself, or the object of this name below it if it is a prefix.
-    pub(crate) fn named(&self, name: &str) -> Self {
+    fn named(&self, name: &str) -> Self {
         let mut named = self.clone();
         if named.key.is_empty() || named.key.ends_with('/') {
             named.key.push_str(name);
@@ -147,7 +150,7 @@ impl Connection {
         &self,
         action: &impl S3Action<'a>,
         method: &Method,
-        range: Option<String>,
+        header: Option<(HeaderName, &str)>,
         body: &Bytes,
     ) -> Result<Answer, BackupError> {
         let mut pause = PAUSE;
@@ -155,7 +158,7 @@ impl Connection {
         loop {
             tried += 1;
             let answer = self.runtime.block_on(async {
-                let sent = self.try_once(action, method, range.clone(), body.clone());
+                let sent = self.try_once(action, method, header.clone(), body.clone());
                 tokio::time::timeout(TIMEOUT, sent)
                     .await
                     .unwrap_or_else(|_| Err(format!("no answer within {TIMEOUT:?}")))
@@ -177,14 +180,14 @@ impl Connection {
         &self,
         action: &impl S3Action<'a>,
         method: &Method,
-        range: Option<String>,
+        header: Option<(HeaderName, &str)>,
         body: Bytes,
     ) -> Result<Answer, String> {
         // Signed for each try: the signature expires. It is in the URL, which must not be printed.
         let url = action.sign(TIMEOUT * 2);
         let mut request = Request::builder().method(method).uri(url.as_str());
-        if let Some(range) = range {
-            request = request.header(header::RANGE, range);
+        if let Some((name, value)) = header {
+            request = request.header(name, value);
         }
         let request = request.body(Full::new(body));
         let request = request.map_err(|error| error.to_string())?;
@@ -207,22 +210,33 @@ impl Connection {
         &self,
         action: &impl S3Action<'a>,
         method: &Method,
-        range: Option<String>,
         body: &Bytes,
     ) -> Result<Answer, BackupError> {
-        let answer = self.send(action, method, range, body)?;
+        let answer = self.send(action, method, None, body)?;
         if answer.status.is_success() {
             Ok(answer)
         } else {
             Err(self.object.fault(answer.told()))
         }
     }
+
+    /// Fails if the object exists. Returns whether it is known to be absent: an account that may
+    /// only write is not told.
+    fn check_absent(&self) -> Result<bool, BackupError> {
+        let action = HeadObject::new(&self.bucket, Some(&self.credentials), &self.object.key);
+        let answer = self.send(&action, &Method::HEAD, None, &Bytes::new())?;
+        if answer.status.is_success() {
+            return Err(self.object.fault(EXISTS));
+        }
+        Ok(answer.status == StatusCode::NOT_FOUND)
+    }
 }
 
 impl Answer {
     /// Whether the same request may be answered otherwise a moment later.
     fn is_passing(&self) -> bool {
-        self.status.is_server_error() || self.status == StatusCode::TOO_MANY_REQUESTS
+        (self.status.is_server_error() && self.status != StatusCode::NOT_IMPLEMENTED)
+            || self.status == StatusCode::TOO_MANY_REQUESTS
     }
 
     /// What the server says, which is XML.
@@ -268,9 +282,12 @@ fn causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// An object that is being written, in parts.
+/// An object that is being written, in parts. It never replaces another: the upload is completed
+/// with `If-None-Match: *`. Some stores ignore that header, so the key is also looked up first.
 pub struct Uploader {
     connection: Connection,
+    /// Whether the key has the time of the backup, so that no earlier backup has it.
+    is_named_by_time: bool,
     upload: String,
     etags: Vec<String>,
     part: Vec<u8>,
@@ -278,17 +295,20 @@ pub struct Uploader {
 }
 
 impl Uploader {
-    pub(crate) fn begin(object: Object, runtime: Handle) -> Result<Self, BackupError> {
-        let connection = Connection::new(object, runtime)?;
+    /// Begins to write `place`, or the object `name` below it if it is a prefix.
+    pub(crate) fn begin(place: &Object, name: &str, runtime: Handle) -> Result<Self, BackupError> {
+        let connection = Connection::new(place.named(name), runtime)?;
+        connection.check_absent()?;
         let key = &connection.object.key;
         let action =
             CreateMultipartUpload::new(&connection.bucket, Some(&connection.credentials), key);
-        let answer = connection.must(&action, &Method::POST, None, &Bytes::new())?;
+        let answer = connection.must(&action, &Method::POST, &Bytes::new())?;
         let text = String::from_utf8_lossy(&answer.body);
         let created = CreateMultipartUpload::parse_response(&text);
         let upload = created.map_err(|error| connection.object.fault(error))?;
         let upload = upload.upload_id().to_owned();
         Ok(Self {
+            is_named_by_time: connection.object != *place,
             connection,
             upload,
             etags: Vec::new(),
@@ -308,7 +328,7 @@ impl Uploader {
         let number = number.map_err(|_| object.fault("the backup is too large for a bucket"))?;
         let action = UploadPart::new(bucket, Some(credentials), &object.key, number, &self.upload);
         let part = Bytes::from(std::mem::take(&mut self.part));
-        let answer = self.connection.must(&action, &Method::PUT, None, &part)?;
+        let answer = self.connection.must(&action, &Method::PUT, &part)?;
         let etag = answer.etag.ok_or_else(|| {
             (self.connection.object).fault("the server acknowledged a part without an ETag")
         })?;
@@ -335,7 +355,25 @@ impl Uploader {
             etags,
         );
         let body = Bytes::from(action.clone().body());
-        let answer = self.connection.must(&action, &Method::POST, None, &body)?;
+        // Another backup may have taken the key during the upload.
+        let is_absent = self.connection.check_absent()?;
+        let mut conditional = action.clone();
+        conditional.headers_mut().insert("if-none-match", "*");
+        let condition = Some((header::IF_NONE_MATCH, "*"));
+        let mut answer = (self.connection).send(&conditional, &Method::POST, condition, &body)?;
+        match answer.status {
+            StatusCode::PRECONDITION_FAILED => return Err(object.fault(EXISTS)),
+            StatusCode::NOT_IMPLEMENTED if is_absent || self.is_named_by_time => {
+                answer = self.connection.must(&action, &Method::POST, &body)?;
+            }
+            StatusCode::NOT_IMPLEMENTED => {
+                return Err(object.fault(
+                    "it may exist: the server has no conditional writes, and the account may not \
+                     look it up. Let the account read the bucket, or end the key with a slash",
+                ));
+            }
+            _ => {}
+        }
         // An error can come after the status 200.
         let text = String::from_utf8_lossy(&answer.body);
         CompleteMultipartUploadResponse::parse(&text).map_err(|_| object.fault(answer.told()))?;
@@ -408,7 +446,8 @@ impl Reader {
         let action = GetObject::new(bucket, Some(credentials), &object.key);
         let end = self.next + PART as u64 - 1;
         let range = format!("bytes={}-{end}", self.next);
-        let answer = (self.connection).send(&action, &Method::GET, Some(range), &Bytes::new())?;
+        let range = Some((header::RANGE, range.as_str()));
+        let answer = (self.connection).send(&action, &Method::GET, range, &Bytes::new())?;
         match answer.status {
             StatusCode::PARTIAL_CONTENT => self.part = answer.body,
             // The former part was the last one, and full.

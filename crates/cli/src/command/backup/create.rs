@@ -42,7 +42,8 @@ A bucket's account is in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, its region
 server, if it is not Amazon's, in AWS_ENDPOINT_URL.")]
 pub struct CreateArgs {
     /// New file, a directory, `-` for standard output, or s3://BUCKET/KEY. In a directory and below a
-    /// KEY that ends with a slash, each backup is named by its time
+    /// KEY that ends with a slash, each backup is named by its time. An existing file or object is never
+    /// replaced
     #[arg(value_name = "PLACE")]
     place: Place,
     /// File with the public keys that it is encrypted for: `chancery backup key` makes one
