@@ -1,5 +1,6 @@
 //! `chancery platform`: the platforms whose tokens enrol instances of agents.
 
+mod change;
 mod operators;
 pub(crate) mod people;
 pub(crate) mod rule;
@@ -7,13 +8,14 @@ pub(crate) mod rule;
 use std::path::PathBuf;
 
 use chancery_client::{
-    PlatformAccess,
+    Client, PlatformAccess,
     v1::{self, platform::Keys},
 };
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use self::{
+    change::{Mode, combine, removed_rules},
     operators::OperatorRule,
     people::PeopleRule,
     rule::{Jobs, Pods, Rule},
@@ -22,7 +24,7 @@ use crate::{
     caller::who_am_i,
     cluster::ClusterArgs,
     failure::Failure,
-    order::OrderArgs,
+    order::{CommittedView, OrderArgs},
     output::{Column, Output, print},
     read::ReadArgs,
 };
@@ -36,17 +38,17 @@ const GITHUB: &str = "https://token.actions.githubusercontent.com";
 pub enum PlatformCommand {
     /// Trust a Kubernetes cluster: its service accounts are agents
     ///
-    /// A pod needs a projected token whose audience is the cluster's issuer URL. All that was said
-    /// about a platform of this name before is replaced.
+    /// A pod needs a projected token whose audience is the cluster's issuer URL. A platform of this
+    /// name is replaced, unless --add is given.
     Kubernetes(KubernetesArgs),
     /// Trust GitHub Actions: jobs of your repositories are agents
     ///
     /// A job needs `permissions: id-token: write`, and asks for a token whose audience is the
-    /// cluster's issuer URL. All that was said about a platform of this name before is replaced.
+    /// cluster's issuer URL. A platform of this name is replaced, unless --add is given.
     Github(GithubArgs),
     /// Trust any OpenID Connect issuer
     ///
-    /// All that was said about a platform of this name before is replaced. Of several rules that a
+    /// A platform of this name is replaced, unless --add is given. Of several rules that a
     /// token matches, the first counts. A value with spaces stands in double quotes:
     /// `--rule 'ci repository_id=42 workflow="Nightly build"'`.
     Put(PutArgs),
@@ -54,15 +56,14 @@ pub enum PlatformCommand {
     ///
     /// An agent exchanges the ID token or access token of a person (`chancery token exchange`) for one in
     /// which `sub` is the person. It allows no more than both may. `chancery suspend agent people/ann` ends
-    /// what all agents hold for that person. All that was said about a platform of this name before is
-    /// replaced.
+    /// what all agents hold for that person. A platform of this name is replaced, unless --add is given.
     People(PeopleArgs),
     /// Let operators sign in with their company's account, for a working day (`chancery login`)
     ///
     /// Register a public client for this at the provider, without a secret, with the redirect address
     /// `http://127.0.0.1/` and any port. A person gets the roles of all rules that match; what rules limit to
-    /// owners is limited, unless another rule gives the same roles without. Needs an admin. All that was said
-    /// about a platform of this name before is replaced, and whoever signed in by other rules is signed out.
+    /// owners is limited, unless another rule gives the same roles without. Needs an admin. A platform of this
+    /// name is replaced, unless --add is given, and whoever signed in by other rules is signed out.
     Operators(OperatorsArgs),
     /// Write the file with which processes on a platform find the cluster; it holds no secret
     Access(AccessArgs),
@@ -88,6 +89,12 @@ pub struct TrustArgs {
     /// nodes' systems]
     #[arg(long, value_name = "FILE", conflicts_with = "key_set")]
     roots: Option<PathBuf>,
+    /// Keep the platform's present rules, and its settings that are not given
+    #[arg(long)]
+    add: bool,
+    /// Replace the platform's rules even if the new ones share no agent and no claims with them
+    #[arg(long, conflicts_with = "add")]
+    replace: bool,
     #[command(flatten)]
     order: OrderArgs,
     #[command(flatten)]
@@ -241,6 +248,21 @@ const COLUMNS: [Column; 6] = [
     ("problem", "/problem"),
 ];
 
+/// The answer to a command that changed a platform.
+#[derive(Serialize)]
+struct ChangedView {
+    name: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    removed_rules: Vec<String>,
+    committed: CommittedView,
+}
+
+const CHANGED_COLUMNS: [Column; 3] = [
+    ("removed rules", "/removed_rules"),
+    ("state", "/committed/reached"),
+    ("consistency token", "/committed/consistency_token"),
+];
+
 impl PlatformCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
@@ -298,23 +320,42 @@ async fn put(
         (Some(url), None) => Some(Keys::KeysUrl(url.clone())),
         (None, None) => None,
     };
+    let mut platform = v1::Platform {
+        name: name.to_owned(),
+        issuer: issuer.to_owned(),
+        audience: trust.audience.clone().unwrap_or_default(),
+        keys,
+        roots: read(&trust.roots)?.unwrap_or_default(),
+        review_url: review_url.unwrap_or_default(),
+        rules: rules.iter().map(|rule| message(rule, &domain)).collect(),
+    };
+    let mut removed = Vec::new();
+    if let Some(present) = present(&client, name).await? {
+        let mode = match (trust.add, trust.replace) {
+            (true, _) => Mode::Add,
+            (_, true) => Mode::Replace,
+            _ => Mode::Edit,
+        };
+        platform = combine(&present, platform, mode)?;
+        removed = removed_rules(&present, &platform.rules);
+        if platform.review_url.is_empty() && !present.review_url.is_empty() {
+            output.note_always("this turns off the platform's TokenReview; --api-server keeps it");
+        }
+    }
     let request = v1::PutPlatformRequest {
         meta: order.meta(),
-        platform: Some(v1::Platform {
-            name: name.to_owned(),
-            issuer: issuer.to_owned(),
-            audience: trust.audience.clone().unwrap_or_default(),
-            keys,
-            roots: read(&trust.roots)?.unwrap_or_default(),
-            review_url: review_url.unwrap_or_default(),
-            rules: rules.iter().map(|rule| message(rule, &domain)).collect(),
-        }),
+        platform: Some(platform),
     };
-    let put = order.send(client.put_platform(request)).await?;
-    order
-        .committed(put.committed)
-        .await?
-        .print(&format!("platform {name}"), output)?;
+    let put = order.send(client.put_platform(request)).await;
+    // The change may still be approved, or its outcome may be unknown.
+    let put = put.map_err(|mut failure| {
+        if !removed.is_empty() {
+            let rules = removed.join("; ");
+            failure.message = format!("{}. The change removes: {rules}", failure.message);
+        }
+        failure
+    })?;
+    show_change(name, removed, order.committed(put.committed).await?, output)?;
     if is_for_operators {
         output.note(
             "\nnext: each of them types `chancery login --endpoint HOST:PORT --root root.pem` once, with a \
@@ -334,6 +375,27 @@ async fn put(
          run\n  chancery agent run --platform cluster.toml -- COMMAND",
     );
     Ok(())
+}
+
+/// The platform of this name, if there is one.
+async fn present(client: &Client, name: &str) -> Result<Option<v1::Platform>, Failure> {
+    let listed = client.list_platforms(v1::ListPlatformsRequest::default());
+    let mut platforms = (listed.await?.platforms.into_iter()).filter_map(|it| it.platform);
+    Ok(platforms.find(|platform| platform.name == name))
+}
+
+fn show_change(
+    name: &str,
+    removed_rules: Vec<String>,
+    committed: CommittedView,
+    output: Output,
+) -> Result<(), Failure> {
+    let view = ChangedView {
+        name: format!("platform {name}"),
+        removed_rules,
+        committed,
+    };
+    output.record(&view, &CHANGED_COLUMNS)
 }
 
 fn message(rule: &Rule, domain: &str) -> v1::PlatformRule {
@@ -393,9 +455,9 @@ async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         meta: order.meta(),
         name: args.name.clone(),
     };
-    let removed = order
-        .send(args.cluster.client()?.remove_platform(request))
-        .await?;
+    let client = args.cluster.client()?;
+    let present = present(&client, &args.name).await?.unwrap_or_default();
+    let removed = order.send(client.remove_platform(request)).await?;
     let committed = order.committed(removed.committed).await?;
-    committed.print(&format!("platform {}", args.name), output)
+    show_change(&args.name, removed_rules(&present, &[]), committed, output)
 }

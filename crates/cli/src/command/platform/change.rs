@@ -1,0 +1,141 @@
+//! What a command does to a platform that exists already. The API replaces a platform whole, so a
+//! command that does not repeat a rule removes it.
+
+use chancery_client::v1;
+
+use super::rule;
+use crate::failure::Failure;
+
+/// What happens to the rules that a command does not repeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// They are removed if the command is evidently an edit of the present rules.
+    Edit,
+    /// They stay.
+    Add,
+    /// They are removed.
+    Replace,
+}
+
+/// The platform to put in place of `present`.
+pub fn combine(
+    present: &v1::Platform,
+    new: v1::Platform,
+    mode: Mode,
+) -> Result<v1::Platform, Failure> {
+    let is_edit = |rule: &v1::PlatformRule| {
+        let is_related = |old: &v1::PlatformRule| {
+            old.agent == rule.agent || (old.claims == rule.claims && !rule.claims.is_empty())
+        };
+        present.rules.iter().any(is_related)
+    };
+    match mode {
+        Mode::Add => add(present, new),
+        Mode::Edit if !new.rules.iter().any(is_edit) => Err(Failure::usage(format_args!(
+            "platform {} exists, and this would remove all its rules: {}; nothing was changed",
+            present.name,
+            removed_rules(present, &new.rules).join("; ")
+        ))
+        .next("give --add to keep them, or --replace to remove them")),
+        Mode::Edit | Mode::Replace => Ok(new),
+    }
+}
+
+/// The present platform with further rules, and with the settings that the command gives.
+fn add(present: &v1::Platform, new: v1::Platform) -> Result<v1::Platform, Failure> {
+    if new.issuer != present.issuer {
+        return Err(Failure::usage(format_args!(
+            "platform {} has the issuer {}; nothing was changed",
+            present.name, present.issuer
+        ))
+        .next("give that issuer, or another name for the platform"));
+    }
+    let mut rules = present.rules.clone();
+    for rule in new.rules {
+        match rules.iter_mut().find(|old| is_same(old, &rule)) {
+            Some(old) => old.instance_lasts = rule.instance_lasts.or(old.instance_lasts),
+            None => rules.push(rule),
+        }
+    }
+    let or_present = |new: String, present: &String| match new.is_empty() {
+        true => present.clone(),
+        false => new,
+    };
+    Ok(v1::Platform {
+        name: new.name,
+        issuer: new.issuer,
+        audience: or_present(new.audience, &present.audience),
+        keys: new.keys.or_else(|| present.keys.clone()),
+        roots: or_present(new.roots, &present.roots),
+        review_url: or_present(new.review_url, &present.review_url),
+        rules,
+    })
+}
+
+/// The present rules that are not among `new`, as text.
+pub fn removed_rules(present: &v1::Platform, new: &[v1::PlatformRule]) -> Vec<String> {
+    let rules = present.rules.iter();
+    let removed = rules.filter(|old| !new.iter().any(|rule| is_same(old, rule)));
+    removed.map(rule::text).collect()
+}
+
+/// Whether two rules allow the same, whatever their lifetimes and the order of their lists.
+fn is_same(one: &v1::PlatformRule, other: &v1::PlatformRule) -> bool {
+    let normal = |rule: &v1::PlatformRule| {
+        let mut rule = rule.clone();
+        rule.instance_lasts = None;
+        if let Some(people) = &mut rule.people {
+            people.agents.sort();
+        }
+        if let Some(operators) = &mut rule.operators {
+            operators.roles.sort_unstable();
+            operators.owners.sort();
+        }
+        rule
+    };
+    normal(one) == normal(other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each rule is an agent and the value of `sub`.
+    fn platform(rules: &[(&str, &str)]) -> v1::Platform {
+        let rule = |(agent, sub): &(&str, &str)| v1::PlatformRule {
+            agent: (*agent).to_owned(),
+            claims: [("sub".to_owned(), (*sub).to_owned())].into(),
+            ..v1::PlatformRule::default()
+        };
+        v1::Platform {
+            rules: rules.iter().map(rule).collect(),
+            ..v1::Platform::default()
+        }
+    }
+
+    #[test]
+    fn an_edit_goes_through_and_names_what_it_removes() {
+        let present = platform(&[("a", "1"), ("b", "2")]);
+        for (edit, removed) in [
+            (("a", "1"), &["b sub=2"][..]),
+            (("a", "3"), &["a sub=1", "b sub=2"]),
+            (("c", "1"), &["a sub=1", "b sub=2"]),
+        ] {
+            let put = combine(&present, platform(&[edit]), Mode::Edit).unwrap();
+            assert_eq!(removed_rules(&present, &put.rules), removed);
+        }
+    }
+
+    #[test]
+    fn added_rules_keep_the_order_and_the_settings() {
+        let reviewed = |rules| v1::Platform {
+            review_url: "https://api.example".to_owned(),
+            ..platform(rules)
+        };
+        let (present, more) = (reviewed(&[("a", "1")]), platform(&[("b", "2"), ("a", "1")]));
+        let put = combine(&present, more.clone(), Mode::Add).unwrap();
+        assert_eq!(put, reviewed(&[("a", "1"), ("b", "2")]));
+        let issuer = "https://other.example".to_owned();
+        assert!(combine(&present, v1::Platform { issuer, ..more }, Mode::Add).is_err());
+    }
+}
