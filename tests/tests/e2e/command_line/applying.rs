@@ -150,7 +150,7 @@ async fn of_several_new_agents_only_the_refused_one_is_named() {
 
 /// Some editors show `b.toml` for a file that they have named `b.toml.txt`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_agent_is_removed_because_an_editor_has_renamed_its_file() {
+async fn no_agent_is_removed_because_its_file_is_left_out_or_an_editor_has_renamed_it() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     let file = |name: &str| home.join("registry").join(name);
@@ -159,6 +159,11 @@ async fn no_agent_is_removed_because_an_editor_has_renamed_its_file() {
     fs::write(file("a.toml"), complete).unwrap();
     fs::write(file("b.toml"), "[agent.two]\nowners=['team']\n").unwrap();
     succeed(&home, &command(&["apply", "-f", "registry"]));
+
+    let refused = run(&home, &command(&["apply", "-f", "registry/a.toml"]));
+    assert_eq!(refused.status.code(), Some(2));
+    let told = String::from_utf8(refused.stderr).unwrap();
+    assert!(told.contains("b.toml` defines"), "{told}");
 
     fs::rename(file("b.toml"), file("b.toml.txt")).unwrap();
     let refused = run(&home, &command(&["apply", "-f", "registry"]));
@@ -169,4 +174,50 @@ async fn no_agent_is_removed_because_an_editor_has_renamed_its_file() {
     fs::rename(file("b.toml.txt"), file("B.TOML")).unwrap();
     let diff = json(&home, &command(&["diff", "-f", "registry"]));
     assert_eq!(diff, serde_json::json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_that_was_removed_during_a_suspension_returns_only_on_confirmation() {
+    let cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    let line = |line: &'static str| command(&line.split(' ').collect::<Vec<_>>());
+    let key = |name| json(&home, &["agent", "key", name])["key_thumbprint"].clone();
+    let (old, new) = (key("old"), key("new"));
+    let text = "[owner.a]\n[agent.one]\nowners=['a']\npublic-keys=['old/identity.pub']\n";
+    fs::write(home.join("registry.toml"), text).unwrap();
+    for step in [
+        "operator key pipeline",
+        "operator add pipeline --role registrar --public-key pipeline/identity.pub",
+        "apply -f registry.toml",
+        "stop one",
+        "agent update one --public-key new/identity.pub --reason stolen",
+        "resume agent one --reason replaced",
+    ] {
+        succeed(&home, &line(step));
+    }
+
+    let change = &json(&home, &line("diff -f registry.toml"))[0];
+    assert_eq!(
+        (&change["added_keys"][0], &change["removed_keys"][0]),
+        (&old, &new)
+    );
+    let old = old.as_str().unwrap();
+    // The pipeline cannot read the audit log.
+    for (profile, why) in [("profile", "was removed from"), ("pipeline", "auditor")] {
+        let refused = run(
+            &home,
+            &["apply", "-f", "registry.toml", "--profile", profile],
+        );
+        assert_eq!(refused.status.code(), Some(3));
+        let shown = String::from_utf8(refused.stdout).unwrap();
+        assert!(shown.contains(old) && shown.contains(why), "{shown}");
+    }
+    succeed(
+        &home,
+        &command(&["apply", "-f", "registry.toml", "--allow-key", old]),
+    );
+    assert_eq!(
+        json(&home, &line("diff -f registry.toml")),
+        serde_json::json!([])
+    );
 }

@@ -14,7 +14,7 @@ use super::super::agent::Grant;
 use crate::{failure::Failure, key_files::public_key, span::Ending};
 
 /// The longest file, bytes: about a million agents.
-const MAX_FILE: usize = 256 << 20;
+pub const MAX_FILE: usize = 256 << 20;
 
 /// What all files together say.
 #[derive(Debug, Default)]

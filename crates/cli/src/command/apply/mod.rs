@@ -4,6 +4,8 @@ mod carry_out;
 mod files;
 mod plan;
 mod registered;
+mod removed_keys;
+mod siblings;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +18,7 @@ use self::{
     files::{Wanted, WantedAgent},
     plan::{ChangeView, Planned, plan},
     registered::Registered,
+    siblings::Siblings,
 };
 use crate::{
     caller::agent_id,
@@ -46,12 +49,16 @@ const HELP: &str = r#"The files are in TOML, and as many as you like:
   grant-sets = ["reader"]
   rate = 100                                # also: expires, description, public-keys
 
-  [complete]                                # what is not in the files is removed
+  [complete]                                # of these, what is not in the files is removed
   agents-of = ["payments"]                  # agents that belong to these owners alone
   grant-sets = ["payments-*"]
   services = ["payments-*"]
 
-An owner's description stays as it was first given. Without [complete] nothing is ever removed. Nothing is suspended or resumed."#;
+An owner's description stays as it was first given. Without [complete] nothing is ever removed. Nothing is suspended or resumed.
+
+A key that was removed from an agent during a suspension may be stolen, and returns only with --allow-key. That is
+looked up in the audit log, which needs the role auditor. Without that role, every key that is added to an agent that
+has been changed since its registration needs --allow-key."#;
 
 /// Arguments of `diff`.
 #[derive(Debug, Args)]
@@ -70,10 +77,14 @@ pub struct DiffArgs {
 pub struct ApplyArgs {
     #[command(flatten)]
     diff: DiffArgs,
-    /// Confirm that this many agents, grant sets and services are removed, if that is more than 3 or all
-    /// agents of an owner
+    /// Confirm that this many agents, grant sets and services are removed, if that is more than 3, all
+    /// agents of an owner, or something that a file beside PATH defines
     #[arg(long, value_name = "COUNT")]
     remove: Option<usize>,
+    /// Confirm that a key is registered although it may have been removed during a suspension; repeat
+    /// the option for more
+    #[arg(long = "allow-key", value_name = "THUMBPRINT")]
+    allowed_keys: Vec<String>,
     #[command(flatten)]
     reason: ReasonArgs,
 }
@@ -95,6 +106,21 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
     let (planned, is_emptied) = args.diff.plan(&client).await?;
     show(&planned, output)?;
     let removed = planned.iter().filter(|planned| planned.removes()).count();
+    let mut views = planned.iter().map(|planned| &planned.view);
+    if let Some((view, file)) = views.find_map(|view| Some((view, view.defined_in.as_ref()?)))
+        && args.remove != Some(removed)
+    {
+        return Err(Failure::usage(format_args!(
+            "this would remove {} {}, which `{}` defines; nothing was changed",
+            view.kind,
+            view.name,
+            file.display()
+        ))
+        .next(format_args!(
+            "apply the directory that has both files; or, to remove it, add --remove {removed}"
+        )));
+    }
+    check_keys(&planned, &args.allowed_keys)?;
     let is_much = removed > FEW || (removed > 0 && is_emptied);
     if is_much && args.remove != Some(removed) {
         return Err(Failure::usage(format_args!(
@@ -114,6 +140,26 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
         )));
     }
     carry_out::all(&client, &planned, &args.reason, output).await
+}
+
+/// Refuses keys that need confirmation and do not have it.
+fn check_keys(planned: &[Planned], allowed: &[String]) -> Result<(), Failure> {
+    let keys = planned.iter().flat_map(|it| &it.view.keys_to_confirm);
+    let keys: Vec<&str> = keys
+        .filter(|key| !allowed.contains(key))
+        .map(String::as_str)
+        .collect();
+    if keys.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::refused(
+        "this would register a key that may have been removed during a suspension because it was \
+         stolen; nothing was changed",
+    )
+    .next(format_args!(
+        "put the agent's present public key into the files; or, if the key is safe, add --allow-key {}",
+        keys.join(" --allow-key ")
+    )))
 }
 
 fn show(planned: &[Planned], output: Output) -> Result<(), Failure> {
@@ -136,7 +182,18 @@ impl DiffArgs {
             !agents.any(|agent| agent.spec.owners.contains(owner))
         };
         let is_emptied = wanted.complete.agents_of.iter().any(has_none);
-        let planned = plan(&wanted, &found);
+        let mut planned = plan(&wanted, &found);
+        removed_keys::mark(client, &found, &mut planned).await?;
+        if planned.iter().any(Planned::removes) {
+            let siblings = Siblings::of(&self.path, &wanted);
+            for Planned { view, .. } in planned.iter_mut().filter(|it| it.removes()) {
+                if let Some(file) = siblings.defining(view.kind, &view.name) {
+                    view.difference =
+                        format!("`{}` defines it, and is not applied", file.display());
+                    view.defined_in = Some(file.to_owned());
+                }
+            }
+        }
         match wanted.unread.first() {
             Some(file) if planned.iter().any(Planned::removes) => Err(Failure::usage(format_args!(
                 "`{}` is not read, and something would be removed that it may name; nothing was changed",

@@ -1,6 +1,6 @@
 //! The changes that make the registry what the files say.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use chancery_client::v1::{self, subject::Subject};
 use chancery_credential::KeyThumbprint;
@@ -46,6 +46,18 @@ pub struct ChangeView {
     pub name: String,
     /// What differs.
     pub difference: String,
+    /// The thumbprints of the keys that it adds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub added_keys: Vec<String>,
+    /// The thumbprints of the keys that it removes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removed_keys: Vec<String>,
+    /// The added keys that need `--allow-key`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub keys_to_confirm: Vec<String>,
+    /// For a removal: a file that defines it, and is not applied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub defined_in: Option<PathBuf>,
 }
 
 /// A change and how it is shown.
@@ -73,12 +85,23 @@ impl Planned {
 pub fn plan(wanted: &Wanted, found: &Registered) -> Vec<Planned> {
     let mut plan = Vec::new();
     let mut add = |action, kind, name: &str, difference: String, change| {
-        let name = name.to_owned();
+        let (added_keys, removed_keys) = changed_keys(&change, found);
+        let keys = [("adds", &added_keys), ("removes", &removed_keys)];
+        let keys = (keys.iter())
+            .flat_map(|(verb, keys)| keys.iter().map(move |key| format!("{verb} key {key}")));
+        let parts = Some(difference)
+            .filter(|it| !it.is_empty())
+            .into_iter()
+            .chain(keys);
         let view = ChangeView {
             action,
             kind,
-            name,
-            difference,
+            name: name.to_owned(),
+            difference: parts.collect::<Vec<_>>().join("; "),
+            added_keys,
+            removed_keys,
+            keys_to_confirm: Vec::new(),
+            defined_in: None,
         };
         plan.push(Planned { change, view });
     };
@@ -154,7 +177,10 @@ pub fn plan(wanted: &Wanted, found: &Registered) -> Vec<Planned> {
             spec.key_thumbprints.clone_from(&former.key_thumbprints);
         }
         if in_order(spec.clone()) != in_order(former.clone()) {
-            let mut difference = compared("", &former, &spec, describe);
+            let mut difference = match describe(&former) == describe(&spec) {
+                true => String::new(),
+                false => compared("", &former, &spec, describe),
+            };
             let leaves = left_suspension(known, &spec);
             if let Some(subject) = &leaves {
                 difference.push_str(&format!("; leaves the suspension of {subject}"));
@@ -207,6 +233,36 @@ pub fn plan(wanted: &Wanted, found: &Registered) -> Vec<Planned> {
     plan
 }
 
+/// The thumbprints of the keys that a change adds, and of those that it removes.
+fn changed_keys(change: &Change, found: &Registered) -> (Vec<String>, Vec<String>) {
+    let thumbprints = |keys: &[Vec<u8>]| {
+        let each = keys
+            .iter()
+            .map(|key| KeyThumbprint::of_spki(key).to_string());
+        each.collect()
+    };
+    match change {
+        Change::Register(spec) | Change::Update { spec, .. } => {
+            let known = found.agents.get(&spec.id);
+            let before = known.map_or(&[][..], |agent| &agent.key_thumbprints);
+            let after = in_order(spec.clone()).key_thumbprints;
+            let only_in = |one: &[String], other: &[String]| {
+                one.iter()
+                    .filter(|key| !other.contains(key))
+                    .cloned()
+                    .collect()
+            };
+            (only_in(&after, before), only_in(before, &after))
+        }
+        Change::AddService(request) => (thumbprints(&request.public_keys), Vec::new()),
+        Change::UpdateService(request) => (
+            thumbprints(&request.added_public_keys),
+            request.removed_key_thumbprints.clone(),
+        ),
+        _ => (Vec::new(), Vec::new()),
+    }
+}
+
 /// The suspended owner or grant set that an update takes away from an agent which is not suspended
 /// itself.
 fn left_suspension(known: &v1::Agent, spec: &v1::AgentSpec) -> Option<String> {
@@ -240,11 +296,11 @@ fn service_change(
         name: name.to_owned(),
         ..v1::UpdateServiceRequest::default()
     };
-    let mut difference = Vec::new();
+    let mut difference = String::new();
     if set(audiences) != set(&service.audiences) {
         request.audiences.clone_from(&service.audiences);
         let (former, new) = (audiences.join(", "), service.audiences.join(", "));
-        difference.push(format!("audiences: {former} → {new}"));
+        difference = format!("audiences: {former} → {new}");
     }
     if let Some(wanted) = &service.public_keys {
         let thumbprint = |key: &Vec<u8>| KeyThumbprint::of_spki(key).to_string();
@@ -253,15 +309,10 @@ fn service_change(
         let kept: Vec<String> = wanted.iter().map(thumbprint).collect();
         let removed = keys.iter().filter(|key| !kept.contains(key));
         request.removed_key_thumbprints = removed.cloned().collect();
-        let (added, removed) = (
-            request.added_public_keys.len(),
-            request.removed_key_thumbprints.len(),
-        );
-        if added + removed > 0 {
-            difference.push(format!("keys: {added} added, {removed} removed"));
-        }
     }
-    (!difference.is_empty()).then(|| (request, difference.join("; ")))
+    let changes_keys =
+        !request.added_public_keys.is_empty() || !request.removed_key_thumbprints.is_empty();
+    (changes_keys || !difference.is_empty()).then_some((request, difference))
 }
 
 /// Both sides of a difference.
@@ -285,7 +336,7 @@ fn lines(grants: &[v1::Grant]) -> String {
     format!("[{}]", shown.join("; "))
 }
 
-/// What an agent may do, without what is not set.
+/// What an agent may do, without its keys and what is not set.
 fn describe(spec: &v1::AgentSpec) -> String {
     let mut words = vec![format!("owners {}", spec.owners.join(", "))];
     if !spec.grants.is_empty() {
@@ -305,7 +356,5 @@ fn describe(spec: &v1::AgentSpec) -> String {
     if !spec.description.is_empty() {
         words.push(format!("`{}`", spec.description));
     }
-    let keys = spec.public_keys.len() + spec.key_thumbprints.len();
-    words.push(format!("{keys} keys"));
     words.join(", ")
 }

@@ -6,6 +6,7 @@ use super::{
     files::read,
     plan::{Planned, plan},
     registered::Registered,
+    siblings::Siblings,
 };
 
 const FILE: &str = r#"
@@ -137,4 +138,20 @@ fn a_file_with_a_mistake_is_named_with_the_mistake() {
     }
     fs::remove_file(&file).unwrap();
     assert!(read(home.path()).unwrap_err().message.contains("no file"));
+}
+
+#[test]
+fn siblings_are_the_rest_of_the_registry_and_not_copies_of_it() {
+    let home = tempfile::tempdir().unwrap();
+    let file = |name: &str| home.path().join(name);
+    fs::create_dir(file("team")).unwrap();
+    fs::write(file("all.toml"), FILE).unwrap();
+    fs::write(file("team/b.toml"), "[agent.two]\n[grant-set.writer]\n").unwrap();
+    fs::write(file("staging.toml"), "[agent.billing]\n[agent.trial]\n").unwrap();
+    fs::write(file("other.toml"), "no TOML").unwrap();
+    let siblings = Siblings::of(&file("all.toml"), &read(&file("all.toml")).unwrap());
+    let agent = |path| siblings.defining("agent", &format!("spiffe://example.org/{path}"));
+    assert_eq!(agent("two"), Some(file("team/b.toml").as_path()));
+    assert!(siblings.defining("grant set", "writer").is_some());
+    assert_eq!((agent("trial"), agent("writer")), (None, None));
 }
