@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::{CLIENT_FILE, Client, Config, Identity, Profile, RetryPolicy};
+use chancery_client::{CLIENT_FILE, Client, ClusterPin, Config, Identity, Profile, RetryPolicy};
 use clap::Args;
 
 use crate::{
@@ -37,6 +37,9 @@ pub struct ClusterArgs {
     /// are done]
     #[arg(long, value_name = "SPAN")]
     timeout: Option<Span>,
+    /// Whether clients also call nodes of another cluster than the profile's.
+    #[arg(skip)]
+    is_unpinned: bool,
 }
 
 /// The default of `--timeout`.
@@ -51,7 +54,40 @@ impl ClusterArgs {
             root: None,
             identity: None,
             timeout: Some(timeout),
+            is_unpinned: false,
         }
+    }
+
+    /// The same options, whose clients call a node whichever cluster it belongs to.
+    pub fn unpinned(&self) -> Self {
+        Self {
+            is_unpinned: true,
+            ..self.clone()
+        }
+    }
+
+    /// The cluster that the profile was made for. `--endpoint` and `--root` together name a cluster
+    /// without the profile.
+    pub fn pin(&self) -> Result<Option<ClusterPin>, Failure> {
+        let is_named = self.root.is_some() && !self.endpoints.is_empty();
+        match self.profile() {
+            Some(directory) if !is_named && !self.is_unpinned => profile::read_pin(&directory),
+            _ => Ok(None),
+        }
+    }
+
+    /// The addresses of the nodes.
+    pub fn endpoints(&self) -> Result<Vec<String>, Failure> {
+        Ok(self.effective()?.endpoints)
+    }
+
+    /// A client for one node, which need not be in the profile.
+    pub fn client_for(&self, endpoint: &str) -> Result<Client, Failure> {
+        self.client_of(
+            &self.effective()?,
+            vec![endpoint.to_owned()],
+            self.timeout(),
+        )
     }
 
     /// The same cluster, whose nodes have to show certificates of this root.
@@ -68,7 +104,8 @@ impl ClusterArgs {
         self.timeout.is_some()
     }
 
-    fn timeout(&self) -> Span {
+    /// How long to retry.
+    pub fn timeout(&self) -> Span {
         self.timeout.unwrap_or(TIMEOUT)
     }
 
@@ -130,7 +167,7 @@ impl ClusterArgs {
 
     /// The directory of the profile that is given, or of the one in the user's home when nothing
     /// else names a cluster.
-    fn profile(&self) -> Option<PathBuf> {
+    pub fn profile(&self) -> Option<PathBuf> {
         if self.profile.is_some() || self.root.is_some() || !self.endpoints.is_empty() {
             return self.profile.clone();
         }
@@ -248,8 +285,12 @@ impl ClusterArgs {
             identity,
             retry,
         };
-        Client::new(config).map_err(|error| {
+        let client = Client::new(config).map_err(|error| {
             Failure::usage(error).next("correct --endpoint, --root or --identity, or the profile")
+        })?;
+        Ok(match self.pin()? {
+            Some(pin) => client.pinned_to(pin.cluster_id),
+            None => client,
         })
     }
 }

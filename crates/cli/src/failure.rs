@@ -19,7 +19,8 @@ Exit codes:
   3  refused: the cluster or this node rejected the command; do not repeat it unchanged
   4  an outage: no node could answer, and nothing was changed
   5  unknown: the command may have been carried out; repeat it with --request-id
-  6  `chancery doctor` found something that needs you";
+  6  something needs you: `chancery doctor` found a problem, or a suspension or revocation
+     may have missed its target";
 
 /// The kind of a failure, by who has to act next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

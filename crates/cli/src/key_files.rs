@@ -132,6 +132,14 @@ const COLUMNS: [Column; 5] = [
     ("certificate thumbprint", "/certificate_thumbprint"),
 ];
 
+/// As [`make`], and the new profile is pinned to the same cluster. Profiles of agents and services
+/// are not, so that they keep working after a restore.
+pub fn make_for_operator(args: &KeyArgs, output: Output) -> Result<(), Failure> {
+    let pin = args.cluster.pin()?;
+    make(args, output)?;
+    pin.map_or(Ok(()), |pin| profile::write_pin(&args.dir, &pin))
+}
+
 /// Makes a private key, its certificate and its public key in a new directory.
 pub fn make(args: &KeyArgs, output: Output) -> Result<(), Failure> {
     let cluster = args.cluster.try_profile()?;

@@ -6,7 +6,10 @@ use std::path::{Path, PathBuf};
 use chancery_admission::{
     create_private_directory, read, replace_public, spki_pem, write_new_private, write_new_public,
 };
-use chancery_client::{CLIENT_FILE, Identity, InvalidIdentity, InvalidProfile, Profile};
+use chancery_client::{
+    CLIENT_FILE, ClusterId, ClusterPin, Identity, InvalidIdentity, InvalidProfile, PIN_FILE,
+    Profile,
+};
 
 use crate::failure::Failure;
 
@@ -29,10 +32,46 @@ pub fn add_endpoint(directory: &Path, endpoint: &str) -> Result<(), Failure> {
     replace(directory, &profile)
 }
 
-/// Names another cluster's only node in place of all others.
-pub fn replace_endpoints(directory: &Path, endpoint: &str) -> Result<(), Failure> {
+/// The cluster that a profile was made for; `None` if it names none.
+pub fn read_pin(directory: &Path) -> Result<Option<ClusterPin>, Failure> {
+    ClusterPin::read(directory).map_err(|error| {
+        Failure::local(error).next("correct the file, or remove it and run `chancery profile pin`")
+    })
+}
+
+/// Names the cluster of a profile.
+pub fn write_pin(directory: &Path, pin: &ClusterPin) -> Result<(), Failure> {
+    let text = toml::to_string(pin).map_err(Failure::local)?;
+    Ok(replace_public(&directory.join(PIN_FILE), text.as_bytes())?)
+}
+
+/// Points a profile at a cluster and its nodes. If that is another cluster than before, the pin
+/// keeps the addresses that the profile no longer lists, and those in `previous`. The caller tells
+/// the user.
+pub fn repoint(
+    directory: &Path,
+    cluster: ClusterId,
+    endpoints: &[String],
+    previous: &[String],
+) -> Result<(), Failure> {
     let mut profile = Profile::read(directory).map_err(|error| load_failure(directory, error))?;
-    profile.endpoints = vec![endpoint.to_owned()];
+    let before = read_pin(directory)?;
+    let is_same = (before.as_ref()).is_some_and(|pin| pin.cluster_id == cluster);
+    let mut pin = before.unwrap_or_else(|| ClusterPin::new(cluster));
+    pin.cluster_id = cluster;
+    let known = &mut pin.previous_endpoints;
+    if !is_same {
+        known.extend(profile.endpoints.iter().chain(previous).cloned());
+    }
+    known.retain(|endpoint| !endpoints.contains(endpoint));
+    known.sort();
+    known.dedup();
+    // The pin comes first: after an interruption, commands are refused instead of misdirected.
+    write_pin(directory, &pin)?;
+    if profile.endpoints == endpoints {
+        return Ok(());
+    }
+    profile.endpoints = endpoints.to_vec();
     replace(directory, &profile)
 }
 

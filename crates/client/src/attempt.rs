@@ -96,7 +96,8 @@ where
         let pending = self.channel.call(request);
         let seen = self.seen.clone();
         Box::pin(async move {
-            let answer = pending.await?;
+            let mut answer = pending.await?;
+            seen.check_cluster(answer.headers_mut());
             seen.record_from(answer.headers());
             Ok(answer)
         })

@@ -13,6 +13,7 @@ use crate::{
     delivery::Delivery,
     endpoints::{Endpoints, Node},
     error::{Error, Refusal, reason_of},
+    pin::OTHER_CLUSTER,
     retry::{Failure, RetryPolicy, classify},
 };
 
@@ -95,7 +96,10 @@ impl Tries {
         let began = SystemClock::boot();
         let before = u32::from(idempotence == Idempotence::Repeated);
         let mut rounds = 0;
+        // Whether a node has answered that is not known to be of another cluster.
+        let mut is_reached = false;
         'rounds: loop {
+            let mut other_cluster = None;
             for _ in 0..endpoints.len() {
                 let Some((position, node)) = endpoints.preferred() else {
                     break;
@@ -120,6 +124,10 @@ impl Tries {
                 }
                 endpoints.counters.try_failed(number);
                 self.record(&node.address, &status, failure);
+                match reason_of(&status).as_deref() {
+                    Some(OTHER_CLUSTER) => other_cluster = Some((&node.address, status.clone())),
+                    reason => is_reached |= reason.is_some(),
+                }
                 if failure == Failure::RateLimited {
                     let refusal = Refusal::of(&status);
                     let retry_after = refusal.retry_after.unwrap_or(policy.pause_max);
@@ -137,6 +145,15 @@ impl Tries {
                 if failure == Failure::Unknown && idempotence == Idempotence::Once {
                     return Err(self.deadline_error());
                 }
+            }
+            // Waiting does not help if the only nodes that answer are those of another cluster.
+            if let Some((address, status)) = other_cluster
+                && !is_reached
+                && !self.unknown.load(Ordering::Relaxed)
+            {
+                let mut refusal = Refusal::of(&status);
+                refusal.message = format!("{address}: {}", refusal.message);
+                return Err(Error::Refused(refusal));
             }
             tokio::time::sleep(policy.pause_after(rounds, jitter())).await;
             rounds += 1;

@@ -13,6 +13,7 @@ use crate::{
     error::Error,
     identity::Identity,
     mint_stream::MintStream,
+    pin::ClusterId,
     retry::RetryPolicy,
     statistics::Statistics,
     trace::TraceSource,
@@ -104,6 +105,17 @@ impl Client {
             retry,
             trace: TraceSource::default(),
         }
+    }
+
+    /// Restricts this client and its clones to one cluster. A node of another cluster, such as a
+    /// restored copy, carries out none of their calls. The client then tries the other nodes, and
+    /// fails with the reason [`OTHER_CLUSTER`](crate::OTHER_CLUSTER) if none of them answers.
+    ///
+    /// This does not apply to a [`Verifier`](crate::Verifier) or to calls over [`Self::channel`].
+    #[must_use]
+    pub fn pinned_to(self, cluster: ClusterId) -> Self {
+        self.endpoints.seen.pin(cluster);
+        self
     }
 
     /// The same client, whose calls are part of the program's traces. `current` returns the

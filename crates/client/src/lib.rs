@@ -63,6 +63,7 @@ mod identity;
 mod lane;
 mod metrics;
 mod mint_stream;
+mod pin;
 mod platform;
 mod preference;
 mod profile;
@@ -90,6 +91,7 @@ pub use enrolment::{Enrolment, Instance};
 pub use error::{Error, Refusal};
 pub use identity::{Identity, InvalidIdentity, RUN_VARIABLE};
 pub use mint_stream::MintStream;
+pub use pin::{ClusterId, ClusterPin, InvalidClusterId, OTHER_CLUSTER, PIN_FILE};
 pub use platform::PlatformAccess;
 pub use profile::{CLIENT_FILE, InvalidProfile, Profile};
 pub use protect::{ClientCertificate, Protect, Protected, ResourceMetadata};
@@ -106,5 +108,5 @@ pub use chancery_credential::{DpopError, ToolCall, ToolCallRefusal, Transaction}
 
 pub use chancery_revocation::{BootTime, Clock, Now, Proof, Reason, Standing};
 
-pub use chancery_wire::{reasons, v1};
+pub use chancery_wire::{headers, reasons, v1};
 pub use tonic::transport::Channel;

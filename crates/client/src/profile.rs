@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! client.toml    endpoints, root, identity
+//! pin.toml       the cluster ID, in an operator's profile
 //! root.pem       the cluster's root certificate
 //! identity.key   the private key, 0600
 //! identity.pem   the certificate that presents it; tokens are bound to it
@@ -18,6 +19,7 @@ use crate::{
     client::{Client, Config},
     endpoints::InvalidEndpoint,
     identity::{Identity, InvalidIdentity},
+    pin::ClusterPin,
     retry::RetryPolicy,
 };
 
@@ -115,7 +117,7 @@ impl Profile {
 
 impl Client {
     /// Makes a client from the directory of a profile: with its nodes, its root certificate and its
-    /// key.
+    /// key. If the profile has a cluster ID, the client is [pinned](Self::pinned_to) to it.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -155,9 +157,13 @@ impl Client {
             },
             retry: RetryPolicy::default(),
         };
-        Self::new(config).map_err(|why| InvalidProfile::Endpoint {
+        let client = Self::new(config).map_err(|why| InvalidProfile::Endpoint {
             path: directory.join(CLIENT_FILE),
             why,
+        })?;
+        Ok(match ClusterPin::read(directory)? {
+            Some(pin) => client.pinned_to(pin.cluster_id),
+            None => client,
         })
     }
 }

@@ -1,9 +1,20 @@
 //! The newest state that a client has seen, so that no node answers it from an older one.
 
-use chancery_credential::ConsistencyToken;
-use chancery_wire::{headers, v1::MintRequest};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chancery_credential::{ConsistencyToken, Revision};
+use chancery_wire::{
+    headers, reasons,
+    v1::{self, MintRequest},
+};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use parking_lot::Mutex;
+use tonic::{Code, Status};
+
+use crate::{
+    error::{reason_of, status_of},
+    pin::{ClusterId, OTHER_CLUSTER},
+};
 
 const CONSISTENCY_TOKEN: HeaderName = HeaderName::from_static(headers::CONSISTENCY_TOKEN);
 const MIN_REVISION: HeaderName = HeaderName::from_static(headers::MIN_REVISION);
@@ -11,17 +22,74 @@ const MIN_REVISION: HeaderName = HeaderName::from_static(headers::MIN_REVISION);
 /// The newest state that any answer came from, whichever node gave it: a single node does not go
 /// back, but several nodes may have one address.
 #[derive(Debug, Default)]
-pub(crate) struct NewestState(Mutex<Option<ConsistencyToken>>);
+pub(crate) struct NewestState {
+    state: Mutex<Option<ConsistencyToken>>,
+    /// Whether the state stays one of the same cluster.
+    is_pinned: AtomicBool,
+}
 
 impl NewestState {
+    /// Names a state of this cluster in every call. Nodes of all releases refuse a call that names
+    /// a state of another cluster, before they carry it out.
+    pub(crate) fn pin(&self, cluster: ClusterId) {
+        let mut seen = self.state.lock();
+        self.is_pinned.store(true, Ordering::Release);
+        if seen.is_none_or(|seen| seen.lineage != cluster.0) {
+            *seen = Some(ConsistencyToken {
+                lineage: cluster.0,
+                revision: Revision(0),
+            });
+        }
+    }
+
+    fn is_pinned(&self) -> bool {
+        self.is_pinned.load(Ordering::Acquire)
+    }
+
+    /// Replaces the headers of an answer by a refusal if it comes from another cluster than the
+    /// pinned one. That includes `Status`, which a node answers whatever state the call names.
+    pub(crate) fn check_cluster(&self, headers: &mut HeaderMap) {
+        let Some(pinned) = self.state.lock().filter(|_| self.is_pinned()) else {
+            return;
+        };
+        let pinned = ClusterId(pinned.lineage);
+        let token = headers.get(CONSISTENCY_TOKEN);
+        let is_other = match token.and_then(|token| token.to_str().ok()) {
+            Some(token) => ClusterId::of_consistency_token(token).is_some_and(|id| id != pinned),
+            None => Status::from_header_map(headers)
+                .and_then(|status| reason_of(&status))
+                .is_some_and(|reason| reason == reasons::OTHER_LINEAGE),
+        };
+        if !is_other {
+            return;
+        }
+        let refusal = status_of(v1::Refusal {
+            code: Code::Unavailable.into(),
+            reason: OTHER_CLUSTER.to_owned(),
+            message: format!(
+                "the node belongs to another cluster than {pinned}, which the profile was made for; \
+                 nothing was done there"
+            ),
+            remedy:
+                "if that is a trial copy, correct the address. If it has replaced your cluster \
+                     after a restore or a recovery, run `chancery profile pin --endpoint HOST:PORT`"
+                    .to_owned(),
+            retry_after: None,
+        });
+        // It fails only for a text that cannot be encoded.
+        let _ = refusal.add_header(headers);
+    }
+
     /// Records the state that an answer came from. One that cannot be read is ignored.
     pub(crate) fn record(&self, consistency_token: &str) {
         let Ok(state) = consistency_token.parse::<ConsistencyToken>() else {
             return;
         };
-        let mut seen = self.0.lock();
-        let newer = seen
-            .is_none_or(|seen| seen.lineage != state.lineage || seen.revision <= state.revision);
+        let mut seen = self.state.lock();
+        let newer = seen.is_none_or(|seen| match seen.lineage == state.lineage {
+            true => seen.revision <= state.revision,
+            false => !self.is_pinned(),
+        });
         if newer {
             *seen = Some(state);
         }
@@ -56,18 +124,18 @@ impl NewestState {
     }
 
     /// Forgets the state, because the cluster that answers now is of another lineage. Returns
-    /// whether there was one.
+    /// whether there was one. A pinned state is never forgotten.
     pub(crate) fn forget(&self) -> bool {
-        self.0.lock().take().is_some()
+        !self.is_pinned() && self.state.lock().take().is_some()
     }
 
     /// Whether any state was seen.
     pub(crate) fn is_known(&self) -> bool {
-        self.0.lock().is_some()
+        self.state.lock().is_some()
     }
 
     fn text(&self) -> Option<String> {
-        self.0.lock().map(|state| state.to_string())
+        self.state.lock().map(|state| state.to_string())
     }
 }
 
@@ -86,7 +154,7 @@ fn with_limits(mut request: MintRequest) -> MintRequest {
 
 #[cfg(test)]
 mod tests {
-    use chancery_credential::{Lineage, Revision};
+    use chancery_credential::Lineage;
 
     use super::*;
 

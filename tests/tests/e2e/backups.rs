@@ -15,7 +15,7 @@ use chancery_client::v1;
 use chancery_tests::{
     agent::{Agent, add_owner, mint, register_fleet},
     bucket::BucketServer,
-    chancery::{binary, json, run, succeed},
+    chancery::{Build, binary, json, run, succeed},
     cluster::Cluster,
     node::Node,
     until::until,
@@ -265,6 +265,11 @@ async fn a_backup_in_a_bucket_is_read_back_whole_and_the_account_is_checked() {
     let verify = ["backup", "verify", place, "--key", "backup.key"];
     let (code, told) = command(&verify, None);
     assert_eq!(code, Some(0), "{told}");
+    let (code, told) = command(&create, None);
+    assert!(
+        code == Some(1) && told.contains("never overwritten"),
+        "{told}"
+    );
     let missing = [
         "backup",
         "verify",
@@ -281,6 +286,7 @@ async fn a_backup_in_a_bucket_is_read_back_whole_and_the_account_is_checked() {
 async fn a_cluster_goes_on_from_one_disk_of_three() {
     let mut cluster = Cluster::of(3).await;
     let home = cluster.path();
+    cluster.settled().await;
     let agent = Agent::register(&cluster, "billing").await;
     add_owner(&cluster.operator(), "the-last").await;
     until("each node had the last change", async || {
@@ -293,7 +299,6 @@ async fn a_cluster_goes_on_from_one_disk_of_three() {
     .await;
     for node in &mut cluster.nodes[..2] {
         node.kill();
-        fs::remove_dir_all(node.directory()).unwrap();
     }
     let recover = ["recover", "--dir", "n3"];
     let told = run(&home, &[&recover[..], &["--yes"]].concat());
@@ -301,7 +306,11 @@ async fn a_cluster_goes_on_from_one_disk_of_three() {
     cluster.nodes[2].kill();
     let told = run(&home, &recover);
     assert_eq!(told.status.code(), Some(2), "it has to be confirmed");
-    succeed(&home, &[&recover[..], &["--yes"]].concat());
+    // A profile of an earlier release has no pin, and knows only the survivor.
+    let survivor = cluster.nodes[2].api();
+    copy_profile(&home, "unpinned");
+    fs::remove_file(home.join("unpinned/pin.toml")).unwrap();
+    succeed(&home, &[&recover[..], &["--yes"], &PROFILE].concat());
 
     cluster.nodes[2].start();
     cluster.serving(2).await;
@@ -313,4 +322,159 @@ async fn a_cluster_goes_on_from_one_disk_of_three() {
     let joined = cluster.join().await;
     assert!(cluster.status(joined).await.unwrap().fresh);
     assert!(home.join("n3/data.lineage-1").exists());
+
+    // The lost nodes come back, and have a quorum of the previous cluster.
+    for position in 0..2 {
+        cluster.nodes[position].start();
+    }
+    let previous = cluster.nodes[0].api();
+    for profile in [
+        &PROFILE[..],
+        &["--profile", "unpinned", "--endpoint", &survivor],
+    ] {
+        for command in [&["stop", "billing"][..], &["doctor"]] {
+            until("the previous nodes were reported", async || {
+                let output = run(&home, &[command, profile].concat());
+                let shown = String::from_utf8(output.stdout).unwrap();
+                (output.status.code() == Some(6) && shown.contains(&previous)).then_some(())
+            })
+            .await;
+        }
+    }
+}
+
+fn copy_profile(home: &Path, to: &str) {
+    let copied = Command::new("cp")
+        .args(["-r", "profile", to])
+        .current_dir(home)
+        .status();
+    assert!(copied.unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_trial_copy_gets_no_command_that_is_meant_for_the_original() {
+    let mut cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    make_key(&home);
+    let agent = Agent::register(&cluster, "billing").await;
+    succeed(&home, &["operator", "key", "bob", "--profile", "profile"]);
+    back_up(&home, "drill.age");
+    let read = |file: &str| fs::read_to_string(home.join(file)).unwrap();
+    let before = (read("profile/client.toml"), read("profile/pin.toml"));
+    assert_eq!(read("bob/pin.toml"), before.1);
+    let trial = cluster.request();
+    restore(&mut cluster, "drill.age", trial).await;
+    assert_eq!(
+        (read("profile/client.toml"), read("profile/pin.toml")),
+        before
+    );
+
+    let (original, copy) = (cluster.nodes[0].api(), cluster.nodes[trial].api());
+    let at_copy = ["--profile", "profile", "--endpoint", &copy];
+    let suspend = ["suspend", "owner", "payments", "--reason", "a test"];
+    for command in [
+        &suspend[..],
+        &["stop", "billing"],
+        &["doctor"],
+        &["node", "list"],
+    ] {
+        let refused = run(&home, &[command, &at_copy].concat());
+        let told = String::from_utf8(refused.stderr).unwrap();
+        assert_eq!(refused.status.code(), Some(3), "{command:?}: {told}");
+        assert!(told.contains("chancery profile pin"), "{told}");
+    }
+    succeed(&home, &[&["whoami"][..], &at_copy].concat());
+    // Listed before the original, the copy is skipped and reported.
+    until("the copy was reported", async || {
+        let stop = [
+            "stop",
+            "billing",
+            "--endpoint",
+            &copy,
+            "--endpoint",
+            &original,
+        ];
+        (run(&home, &[&stop[..], &PROFILE].concat()).status.code() == Some(6)).then_some(())
+    })
+    .await;
+    let refused = mint(&agent.at(&cluster, &[0])).await.unwrap_err();
+    assert_eq!(refused.reason(), Some("AGENT_SUSPENDED"));
+
+    copy_profile(&home, "trial");
+    succeed(
+        &home,
+        &["profile", "pin", "--profile", "trial", "--endpoint", &copy],
+    );
+    let there = json(&home, &["agent", "get", "billing", "--profile", "trial"]);
+    assert_eq!(there["kept_down_by"], serde_json::json!(["everything"]));
+    // This profile is that of an operator whom the copy does not know.
+    succeed(
+        &home,
+        &["profile", "pin", "--profile", "bob", "--endpoint", &copy],
+    );
+    assert_eq!(read("bob/pin.toml"), read("trial/pin.toml"));
+}
+
+/// A store that has an object under every key, and answers `HEAD` and a conditional write with
+/// these statuses. Returns its URL, and whether the object was replaced.
+async fn occupied_store(head: u16, conditional: u16) -> (String, Arc<AtomicBool>) {
+    use axum::{extract::Request, http::StatusCode};
+    let replaced = Arc::new(AtomicBool::new(false));
+    let noted = replaced.clone();
+    let answer = move |request: Request| async move {
+        let (request, body) = request.into_parts();
+        axum::body::to_bytes(body, usize::MAX).await.unwrap();
+        let has_upload = request
+            .uri
+            .query()
+            .is_some_and(|it| it.contains("uploadId"));
+        let completes = request.method == "POST" && has_upload;
+        let status = match request.method.as_str() {
+            "HEAD" => head,
+            _ if completes && request.headers.contains_key("if-none-match") => conditional,
+            _ => 200,
+        };
+        noted.fetch_or(completes && status == 200, Ordering::AcqRel);
+        let body = "<InitiateMultipartUploadResult xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
+                    <UploadId>1</UploadId></InitiateMultipartUploadResult>";
+        (StatusCode::from_u16(status).unwrap(), [("etag", "1")], body)
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
+    (url, replaced)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_kind_of_store_replaces_a_backup() {
+    let cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    make_key(&home);
+    for (store, head, conditional, why) in [
+        ("ignores the condition", 200, 200, "never overwritten"),
+        ("can only be written", 403, 412, "never overwritten"),
+        (
+            "can only be written, and rejects the condition",
+            403,
+            501,
+            "may exist",
+        ),
+    ] {
+        let (url, replaced) = occupied_store(head, conditional).await;
+        let build = Build::this()
+            .with("AWS_ENDPOINT_URL_S3", url)
+            .with("AWS_ACCESS_KEY_ID", "a-key")
+            .with("AWS_SECRET_ACCESS_KEY", "a-secret");
+        let create = [
+            "backup",
+            "create",
+            "s3://backups/one",
+            "--for",
+            "backup.pub",
+        ];
+        let output = build.run(&home, &[&create[..], &PROFILE].concat());
+        let told = String::from_utf8(output.stderr).unwrap();
+        assert!(told.contains(why), "a store that {store}: {told}");
+        assert!(!replaced.load(Ordering::Acquire), "a store that {store}");
+    }
 }

@@ -9,7 +9,7 @@ use std::{
 use chancery_admission::{
     Admission, Bootstrap, BootstrapSettings, FirstOperator, NewRoot, NodeRequest, SubjectName,
 };
-use chancery_client::Identity;
+use chancery_client::{ClusterId, ClusterPin, Identity};
 use chancery_credential::{Lineage, NodeNumber, PrincipalName, Revision};
 use clap::Args;
 use serde::Serialize;
@@ -227,6 +227,8 @@ pub fn create_cluster(args: &InitArgs, now: SystemTime) -> Result<Admission, Fai
     write_identity(&args.profile, &operator)?;
     let endpoints = [admission.api_address.clone()];
     profile::create(&args.profile, &endpoints, root.certificate_pem())?;
+    let pin = ClusterPin::new(ClusterId(admission.lineage));
+    profile::write_pin(&args.profile, &pin)?;
     admission.write_new(&admission_path)?;
     Ok(admission)
 }

@@ -28,6 +28,7 @@ mod operator;
 mod owner;
 pub(crate) mod platform;
 mod principal;
+mod profile;
 mod prove;
 mod records;
 mod recover;
@@ -96,7 +97,10 @@ pub enum Command {
     Restore(restore::RestoreArgs),
     /// On the only node that is left: go on without the others, whose disks are lost
     Recover(recover::RecoverArgs),
-    /// Register owners, agents, grant sets and services as files say, and remove what is not in them
+    /// The cluster that a profile belongs to: pin
+    #[command(subcommand)]
+    Profile(profile::ProfileCommand),
+    /// Register owners, agents, grant sets and services as files say; remove others only with `[complete]`
     Apply(apply::ApplyArgs),
     /// Show what `apply` would change
     Diff(apply::DiffArgs),
@@ -220,7 +224,8 @@ impl Command {
             Self::Top(args) => top::run(args, output).await,
             Self::Backup(command) => command.run(output).await,
             Self::Restore(args) => restore::run(args, output).await,
-            Self::Recover(args) => recover::run(args, output),
+            Self::Recover(args) => recover::run(args, output).await,
+            Self::Profile(command) => command.run(output).await,
             Self::Apply(args) => apply::apply(args, output).await,
             Self::Diff(args) => apply::diff(args, output).await,
             Self::Login(args) => login::login(args, output).await,

@@ -167,7 +167,7 @@ const COLUMNS: [Column; 5] = [
 impl OperatorCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
-            Self::Key(args) => key_files::make(args, output),
+            Self::Key(args) => key_files::make_for_operator(args, output),
             Self::Add(args) => add(args, output).await,
             Self::Update(args) => update(args, output).await,
             Self::List(args) => list(args, output).await,

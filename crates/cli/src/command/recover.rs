@@ -2,20 +2,22 @@
 
 use std::{
     net::{TcpStream, ToSocketAddrs as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
 use chancery_admission::{Admission, data_directory};
 use chancery_backup::{Survivor, complete_recovery, recover};
+use chancery_client::ClusterId;
 use clap::Args;
 
 use super::{
     init::next_lineage,
     node::request::CONFIG_FILE,
+    profile::Successor,
     restore::{BegunView, COLUMNS, NEXT},
 };
-use crate::{failure::Failure, output::Output, shell::shell_word, span::Moment};
+use crate::{failure::Failure, output::Output, profile, shell::shell_word, span::Moment};
 
 /// How long another node may take to accept a connection.
 const ANSWER: Duration = Duration::from_secs(1);
@@ -41,9 +43,13 @@ pub struct RecoverArgs {
     /// Do it; without this the command only says what the node has
     #[arg(long)]
     yes: bool,
+    /// An operator's profile of the former cluster; if none of its nodes answers, it is pointed at the
+    /// new cluster
+    #[arg(long, env = "CHANCERY_PROFILE", value_name = "DIR")]
+    profile: Option<PathBuf>,
 }
 
-pub fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
+pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     let admission = Admission::load(&args.dir)?;
     let data = data_directory(&args.dir);
     complete_recovery(&data)?;
@@ -78,15 +84,48 @@ pub fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         admission.node,
         survivor.last()
     );
+    let others = state.nodes().filter(|node| node.number != admission.node);
+    let others = others.map(|node| node.api_address.clone());
+    let successor = Successor {
+        cluster_id: ClusterId(lineage),
+        endpoint: admission.api_address.clone(),
+        previous: others.filter(|it| *it != admission.api_address).collect(),
+    };
+    let previous_id = ClusterId(survivor.identity().lineage);
     let (restored, former) = recover(survivor, &data, lineage, &reason)?;
     let admission = admission.begin_lineage(&args.dir, lineage)?;
-    output.record(&BegunView::new(&admission, &restored, time), &COLUMNS)?;
+    let mut begun = BegunView::new(&admission, &restored, time);
+    if let Some(profile) = &args.profile
+        && let Some(endpoints) = remaining_endpoints(profile, previous_id, &successor)
+    {
+        begun.profile = Some(successor.offer_to(profile, &endpoints).await);
+    }
+    output.record(&begun, &COLUMNS)?;
     output.note(&format!(
-        "\nThe former data is in `{}`.\nnext: chancery serve --config {}\n{NEXT}",
+        "\nThe former data is in `{}`.\nnext: chancery serve --config {}\n{}\n{NEXT}",
         former.display(),
-        shell_word(&args.dir.join(CONFIG_FILE))
+        shell_word(&args.dir.join(CONFIG_FILE)),
+        successor.advice()
     ));
     Ok(())
+}
+
+/// The addresses of a profile without those of the lost nodes; `None` unless the profile is pinned
+/// to the cluster that was recovered. One without a pin keeps working as it is.
+fn remaining_endpoints(
+    directory: &Path,
+    previous: ClusterId,
+    successor: &Successor,
+) -> Option<Vec<String>> {
+    if profile::read_pin(directory).ok()??.cluster_id != previous {
+        return None;
+    }
+    let mut endpoints = profile::load(directory).ok()?.endpoints;
+    endpoints.retain(|endpoint| !successor.previous.contains(endpoint));
+    if endpoints.is_empty() {
+        endpoints.push(successor.endpoint.clone());
+    }
+    Some(endpoints)
 }
 
 fn numbers(survivor: &Survivor) -> String {

@@ -9,7 +9,7 @@ use chancery_admission::{
     ADMISSION_FILE, Admission, NodeKeys, NodeRequest, SubjectName, data_directory,
 };
 use chancery_backup::{Archive, FirstNode, Place, Restored, first_node_after, restore};
-use chancery_client::Profile;
+use chancery_client::{ClusterId, Profile};
 use chancery_credential::Revision;
 use clap::Args;
 use serde::Serialize;
@@ -22,11 +22,11 @@ use super::{
         check_root, load_root,
         request::{self, CONFIG_FILE, REQUEST_FILE, RequestArgs},
     },
+    profile::{ProfileOutcome, Successor},
 };
 use crate::{
     failure::Failure,
     output::{Column, Output},
-    profile,
     shell::shell_word,
     span::Moment,
 };
@@ -38,8 +38,10 @@ The new cluster has the agents, owners, grants, operators, services, settings an
 backup. No token and no certificate of the former cluster counts in it, and nobody gets a new one until
 you resume it: what was suspended or removed after the backup was made is not in the backup.
 
-Run it on the machine that will be the node, or elsewhere, and move the directory there. Never start a
-node of the former cluster again.")]
+Run it on the machine that will be the node, or elsewhere, and move the directory there. Once the new
+cluster is in use, never start a node of the former one again.
+
+To test a backup while the cluster runs, give the node other addresses. Your profile is then unchanged.")]
 pub struct RestoreArgs {
     /// The backup: a file, `-` for standard input, or s3://BUCKET/KEY
     #[arg(value_name = "PLACE")]
@@ -54,7 +56,8 @@ pub struct RestoreArgs {
     /// Directory with the private key of the former cluster's root, which `chancery init` made
     #[arg(long, value_name = "DIR", default_value = "chancery-ca")]
     ca: PathBuf,
-    /// An operator's profile of the former cluster; it names the new node instead of the former ones
+    /// An operator's profile of the former cluster; if none of its nodes answers, it is pointed at the
+    /// new cluster
     #[arg(long, env = "CHANCERY_PROFILE", value_name = "DIR")]
     profile: Option<PathBuf>,
 }
@@ -68,15 +71,18 @@ pub struct BegunView {
     agents: usize,
     as_of_revision: u64,
     as_of: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub profile: Option<ProfileOutcome>,
 }
 
-pub const COLUMNS: [Column; 6] = [
+pub const COLUMNS: [Column; 7] = [
     ("lineage", "/lineage"),
     ("node", "/node"),
     ("name", "/name"),
     ("agents", "/agents"),
     ("as of revision", "/as_of_revision"),
     ("as of", "/as_of"),
+    ("profile", "/profile/summary"),
 ];
 
 impl BegunView {
@@ -88,6 +94,7 @@ impl BegunView {
             agents: restored.agents,
             as_of_revision: restored.former.0,
             as_of,
+            profile: None,
         }
     }
 }
@@ -95,17 +102,22 @@ impl BegunView {
 pub async fn run(args: &RestoreArgs, output: Output) -> Result<(), Failure> {
     let (copy, runtime) = (args.clone(), Handle::current());
     let restoring = tokio::task::spawn_blocking(move || copy.restore(&runtime));
-    let begun = restoring.await.map_err(Failure::local)??;
+    let (mut begun, successor) = restoring.await.map_err(Failure::local)??;
+    if let Some(profile) = &args.profile {
+        let endpoints = [successor.endpoint.clone()];
+        begun.profile = Some(successor.offer_to(profile, &endpoints).await);
+    }
     output.record(&begun, &COLUMNS)?;
     output.note(&format!(
-        "\nnext: chancery serve --config {}\n{NEXT}",
-        shell_word(&args.request.dir.join(CONFIG_FILE))
+        "\nnext: chancery serve --config {}\n{}\n{NEXT}",
+        shell_word(&args.request.dir.join(CONFIG_FILE)),
+        successor.advice()
     ));
     Ok(())
 }
 
 impl RestoreArgs {
-    fn restore(&self, runtime: &Handle) -> Result<BegunView, Failure> {
+    fn restore(&self, runtime: &Handle) -> Result<(BegunView, Successor), Failure> {
         let now = SystemTime::now();
         let directory = &self.request.dir;
         check_is_free(directory)?;
@@ -149,11 +161,12 @@ impl RestoreArgs {
             |progress| line.show(progress),
         )?;
         admission.install(directory, &NodeKeys::load(directory)?, now)?;
-        if let Some(profile) = &self.profile {
-            // The former nodes are gone, and must not be asked if one of them comes back.
-            profile::replace_endpoints(profile, &admission.api_address)?;
-        }
-        Ok(BegunView::new(&admission, &restored, time))
+        let successor = Successor {
+            cluster_id: ClusterId(admission.lineage),
+            endpoint: admission.api_address.clone(),
+            previous: Vec::new(),
+        };
+        Ok((BegunView::new(&admission, &restored, time), successor))
     }
 
     /// The node's request: that of an earlier try, or a new one.

@@ -2,16 +2,13 @@
 
 use std::time::Duration;
 
-use chancery_client::{
-    Client, reasons,
-    v1::{self, subject::Subject},
-};
+use chancery_client::{Client, reasons, v1::subject::Subject};
 use clap::Args;
 
 use super::{agent::read, verb};
 use crate::{
     caller::agent_id_to_stop, cluster::ClusterArgs, failure::Failure, order::OrderArgs,
-    output::Output, stop::Stop,
+    output::Output, similar_names::with_hint, stop::Stop,
 };
 
 /// How long the suspension waits for a node to say whether the agent is known. The nodes that answer
@@ -36,10 +33,11 @@ async fn known_agent(client: &Client, order: &Stop, name: &str) -> Result<String
     let found = read::agent(client, &id, String::new());
     match tokio::time::timeout(LOOK_UP, found).await {
         Ok(Err(failure)) if failure.reason == reasons::AGENT_UNKNOWN => {
-            Err(failure.next(format_args!(
+            let failure = failure.next(format_args!(
                 "nothing was stopped. `chancery agent list` shows the names; `chancery suspend agent \
                  {id} --reason TEXT` stops an agent that is not registered yet"
-            )))
+            ));
+            Err(with_hint(client, &Subject::Agent(id), failure).await)
         }
         // It is stopped whether or not a node can say that it is known.
         _ => Ok(id),
@@ -50,12 +48,17 @@ pub async fn run(args: &StopArgs, output: Output) -> Result<(), Failure> {
     let until_done = !(args.order.is_bounded() || args.cluster.is_bounded());
     let client = args.cluster.client()?;
     let id = known_agent(&client, &args.order.stop(until_done, output)?, &args.agent).await?;
-    let subject = v1::Subject {
-        subject: Some(Subject::Agent(id.clone())),
-    };
+    let subject = Subject::Agent(id.clone());
     let order = args.order.stop(until_done, output)?;
     let name = format!("agent {id}");
-    verb::suspend_subject(&args.cluster, &client, &order, subject, name, output).await?;
+    if verb::suspend_subject(&args.cluster, &client, &order, subject, name, output).await? {
+        return Err(
+            Failure::unwell(format_args!("agent {id} is not registered")).next(format_args!(
+                "`chancery agent list` shows the names; `chancery resume agent {id} --reason TEXT` \
+                 lifts the suspension of this one"
+            )),
+        );
+    }
     output.note(&format!(
         "\nnext: `chancery resume agent {id} --reason TEXT` lets it mint again"
     ));

@@ -1,12 +1,9 @@
 //! `chancery suspend`, `resume` and `revoke`.
 
-use std::collections::BTreeSet;
-
 use chancery_client::{
-    Client, reasons,
+    Client, ClusterId, reasons,
     v1::{self, subject::Subject},
 };
-use chancery_credential::SpiffeId;
 use clap::Args;
 use serde::Serialize;
 
@@ -16,7 +13,10 @@ use crate::{
     elsewhere::Elsewhere,
     failure::Failure,
     order::{CommittedView, StopOrderArgs},
+    other_clusters::{self, ProbedNode},
     output::{Column, Output},
+    person::person_id,
+    similar_names::{self, Unregistered, with_hint},
     stop::Stop,
     subject::SubjectArgs,
 };
@@ -34,12 +34,21 @@ pub struct VerbArgs {
 
 #[derive(Serialize)]
 struct VerbView {
+    /// Why the command may have missed its target.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
     subject: String,
     /// What became of the subject's tokens.
     held: &'static str,
     /// Whether nothing is registered under its name, which may be misspelt.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     unknown: bool,
+    /// Registered names that differ from an unknown one only in case.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    similar_names: Vec<String>,
+    /// Nodes of other clusters that serve clients, and that the command did not reach.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    other_clusters: Vec<ProbedNode>,
     /// Whether the subject can mint new tokens now.
     may_mint_anew: bool,
     /// Where it is an agent, too.
@@ -47,7 +56,8 @@ struct VerbView {
     committed: CommittedView,
 }
 
-const COLUMNS: [Column; 7] = [
+const COLUMNS: [Column; 8] = [
+    ("warning", "/warning"),
     ("subject", "/subject"),
     ("its tokens", "/held"),
     ("can mint again", "/may_mint_anew"),
@@ -69,126 +79,99 @@ const UNKNOWN: Tokens = (
 const RESUMED: Tokens = ("stay revoked", "stays dead");
 const REVOKED: Tokens = ("revoked", "dead");
 
+const PERSON: &str = "people are not registered, so a misspelt name is not noticed, and case matters: \
+                      `chancery records find --agent ID` shows whether agents had tokens for this one";
+
 pub async fn suspend(args: &VerbArgs, output: Output) -> Result<(), Failure> {
     let order = args.order.stop(&args.cluster, output)?;
     let client = args.cluster.client()?;
-    let (subject, name) = (
-        subject_to_stop(args, &client, &order).await?,
-        args.subject.to_string(),
-    );
-    let name = match &subject.subject {
-        Some(Subject::Agent(id)) if args.subject.is_person() => format!("person {id}"),
-        _ => name,
-    };
-    suspend_subject(&args.cluster, &client, &order, subject, name, output).await
+    let (subject, name) = subject_to_stop(args, &client, &order).await?;
+    let suspended = suspend_subject(&args.cluster, &client, &order, subject, name, output);
+    suspended.await.map(drop)
 }
 
-/// The subject, with the whole id of an agent that was named by its path.
+/// The subject, with the whole id of an agent or a person, and the name to show.
 async fn subject_to_stop(
     args: &VerbArgs,
     client: &Client,
     order: &Stop,
-) -> Result<v1::Subject, Failure> {
-    let mut subject = args.subject.subject()?;
-    if let Some(Subject::Agent(name)) = &mut subject.subject {
-        *name = if args.subject.is_person() {
+) -> Result<(Subject, String), Failure> {
+    let subject = args.subject.subject()?.subject;
+    let mut subject = subject.ok_or_else(|| Failure::usage("no subject is named"))?;
+    let mut shown = args.subject.to_string();
+    if let Subject::Agent(name) = &mut subject {
+        if args.subject.is_person() {
             let platforms = order
                 .send(client.list_platforms(v1::ListPlatformsRequest::default()))
                 .await?;
-            person_id(&platforms, name)?
+            *name = person_id(&platforms, name)?;
+            shown = format!("person {name}");
         } else {
-            agent_id_to_stop(client, order, name).await?
-        };
+            *name = agent_id_to_stop(client, order, name).await?;
+        }
     }
-    Ok(subject)
+    Ok((subject, shown))
 }
 
-/// The id of the person that a login service calls `name`.
-fn person_id(platforms: &v1::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
-    if name.starts_with("spiffe://") {
-        return Ok(name.to_owned());
-    }
-    let platforms = platforms
-        .platforms
-        .iter()
-        .filter_map(|it| it.platform.as_ref());
-    let rules = platforms.flat_map(|platform| &platform.rules);
-    let of_people = rules.filter(|rule| rule.people.is_some());
-    let id = |rule: &v1::PlatformRule| {
-        let (before, rest) = rule.agent.split_once('{')?;
-        let (_, after) = rest.split_once('}')?;
-        let is_whole = !after.contains('{');
-        is_whole.then(|| format!("{before}{}{after}", SpiffeId::segment_of(name)))
-    };
-    let ids: BTreeSet<String> = of_people.filter_map(id).collect();
-    let mut ids = ids.into_iter();
-    match (ids.next(), ids.next()) {
-        (Some(id), None) => Ok(id),
-        (None, _) => Err(
-            Failure::usage("the cluster trusts no service where people sign in").next(
-                "if it did before, give the person's whole id, `spiffe://…`, which \
-                     `chancery history` and the claim `sub` of a token have",
-            ),
-        ),
-        (Some(one), Some(other)) => Err(Failure::usage(format_args!(
-            "several services have people, so this could be `{one}` or `{other}`"
-        ))
-        .next("say which: `chancery suspend agent ID --reason TEXT`")),
-    }
+fn message(subject: &Subject) -> Option<v1::Subject> {
+    Some(v1::Subject {
+        subject: Some(subject.clone()),
+    })
 }
 
-/// Suspends a subject, and shows it as `name`.
+/// Suspends a subject, and shows it as `name`. Returns whether its name is unknown. Whether the
+/// suspension has missed its target is checked afterwards, so that no check delays it.
 pub async fn suspend_subject(
     cluster: &ClusterArgs,
     client: &Client,
     order: &Stop,
-    subject: v1::Subject,
+    subject: Subject,
     name: String,
     output: Output,
-) -> Result<(), Failure> {
-    let agent = match &subject.subject {
-        Some(Subject::Agent(id)) => Some(id.clone()),
-        _ => None,
-    };
+) -> Result<bool, Failure> {
     let request = v1::SuspendRequest {
         meta: order.meta(),
-        subject: Some(subject),
+        subject: message(&subject),
     };
-    let answer = order.send(client.suspend(request)).await?;
+    let answer = match order.send(client.suspend(request)).await {
+        Ok(answer) => answer,
+        Err(failure) => return Err(with_hint(client, &subject, failure).await),
+    };
     let committed = order.committed(answer.committed).await?;
-    let is_person = name.starts_with("person ");
-    let is_instance = name.starts_with("instance ");
-    let elsewhere = match agent {
-        Some(agent) => Elsewhere::of_stop(cluster, &agent, output).await,
-        None => Elsewhere::default(),
+    let elsewhere = async {
+        match &subject {
+            Subject::Agent(agent) => Elsewhere::of_stop(cluster, agent, output).await,
+            _ => Elsewhere::default(),
+        }
     };
-    let is_late = !elsewhere.not_yet.is_empty();
-    let is_unknown = answer.unknown && !is_person;
-    let tokens = if is_unknown { UNKNOWN } else { SUSPENDED };
-    show(
-        name, tokens, is_unknown, false, elsewhere, committed, output,
-    )?;
-    if is_late {
+    let unregistered = async {
+        match answer.unknown {
+            true => Some(similar_names::look_up(client, &subject).await),
+            false => None,
+        }
+    };
+    let (elsewhere, unregistered, others) =
+        tokio::join!(elsewhere, unregistered, serving_others(cluster, &committed));
+    let mut view = VerbView::new(name, SUSPENDED, false, committed, output);
+    view.elsewhere = elsewhere;
+    let missed = unregistered.and_then(|found| view.note_unregistered(found, output).err());
+    let bypassed = view.note_other_clusters(others).err();
+    view.show(output)?;
+    if !view.elsewhere.not_yet.is_empty() {
         output.note("\nwhere it is not stopped yet, it is as soon as that cluster asks again.");
     }
-    if answer.unknown && is_person {
-        output.note(
-            "\nnobody registers people, so a name that is typed wrongly looks the same: `chancery \
-             records find --agent ID` shows whether agents had tokens for this one.",
-        );
-    } else if answer.unknown && is_instance {
-        output.note(
-            "\nno instance with that number runs now; if one has ended, what it minted is revoked. \
-             `chancery agent instances AGENT` shows those that run.",
-        );
-    } else if answer.unknown {
-        output.note(
-            "\nnothing is registered under that name yet; it will be suspended when it is \
-             registered. If this is a mistake, `chancery agent list`, `owner list` and `grant-set \
-             list` show the right name.",
-        );
-    }
-    Ok(())
+    missed.or(bypassed).map_or(Ok(view.unknown), Err)
+}
+
+/// The nodes that serve clients of another cluster than the one that committed a command.
+async fn serving_others(
+    cluster: &ClusterArgs,
+    committed: &CommittedView,
+) -> Result<Vec<ProbedNode>, Failure> {
+    let own = ClusterId::of_consistency_token(&committed.consistency_token);
+    let mut others = other_clusters::find(cluster, own).await?;
+    others.retain(|node| node.serving);
+    Ok(others)
 }
 
 pub async fn resume(args: &VerbArgs, output: Output) -> Result<(), Failure> {
@@ -220,15 +203,8 @@ pub async fn resume(args: &VerbArgs, output: Output) -> Result<(), Failure> {
         None => Elsewhere::default(),
     };
     let still_stopped = elsewhere.stopped.join(", ");
-    show(
-        args.subject.to_string(),
-        RESUMED,
-        false,
-        answer.may_mint_anew,
-        Elsewhere::default(),
-        committed,
-        output,
-    )?;
+    let name = args.subject.to_string();
+    VerbView::new(name, RESUMED, answer.may_mint_anew, committed, output).show(output)?;
     if let Some(agent) = agent.filter(|_| answer.may_mint_anew) {
         note_instances(&client, &agent, output).await;
     }
@@ -249,24 +225,24 @@ pub async fn resume(args: &VerbArgs, output: Output) -> Result<(), Failure> {
 pub async fn revoke_tokens(args: &VerbArgs, output: Output) -> Result<(), Failure> {
     let order = args.order.stop(&args.cluster, output)?;
     let client = args.cluster.client()?;
+    let (subject, name) = subject_to_stop(args, &client, &order).await?;
     let request = v1::RevokeHeldRequest {
         meta: order.meta(),
-        subject: Some(subject_to_stop(args, &client, &order).await?),
+        subject: message(&subject),
     };
-    let answer = order
-        .send(client.revoke_held(request))
-        .await
-        .map_err(or_suspend)?;
+    let answer = match order.send(client.revoke_held(request)).await {
+        Ok(answer) => answer,
+        Err(failure) => return Err(with_hint(&client, &subject, or_suspend(failure)).await),
+    };
     let committed = order.committed(answer.committed).await?;
-    show(
-        args.subject.to_string(),
-        REVOKED,
-        false,
-        answer.may_mint_anew,
-        Elsewhere::default(),
-        committed,
-        output,
-    )
+    let others = serving_others(&args.cluster, &committed).await;
+    let mut view = VerbView::new(name, REVOKED, answer.may_mint_anew, committed, output);
+    if args.subject.is_person() {
+        view.warn(PERSON);
+    }
+    let reached_all = view.note_other_clusters(others);
+    view.show(output)?;
+    reached_all
 }
 
 /// People have tokens and no registration.
@@ -297,22 +273,107 @@ async fn note_instances(client: &Client, agent: &str, output: Output) {
     }
 }
 
-fn show(
-    subject: String,
-    (text, value): Tokens,
-    unknown: bool,
-    may_mint_anew: bool,
-    elsewhere: Elsewhere,
-    committed: CommittedView,
-    output: Output,
-) -> Result<(), Failure> {
-    let view = VerbView {
-        subject,
-        held: if output.is_json() { value } else { text },
-        unknown,
-        may_mint_anew,
-        elsewhere,
-        committed,
-    };
-    output.record(&view, &COLUMNS)
+impl VerbView {
+    fn new(
+        subject: String,
+        tokens: Tokens,
+        may_mint_anew: bool,
+        committed: CommittedView,
+        output: Output,
+    ) -> Self {
+        Self {
+            warning: None,
+            subject,
+            held: held(tokens, output),
+            unknown: false,
+            similar_names: Vec::new(),
+            other_clusters: Vec::new(),
+            may_mint_anew,
+            elsewhere: Elsewhere::default(),
+            committed,
+        }
+    }
+
+    fn warn(&mut self, text: &str) {
+        self.warning = Some(match self.warning.take() {
+            Some(first) => format!("{first}; {text}"),
+            None => text.to_owned(),
+        });
+    }
+
+    /// Notes that nothing is registered under the suspended name. Fails if a registered subject was
+    /// probably meant, or if that is not known.
+    fn note_unregistered(
+        &mut self,
+        found: Result<Unregistered, Failure>,
+        output: Output,
+    ) -> Result<(), Failure> {
+        if found.as_ref().is_ok_and(|found| found.is_person) {
+            self.warn(PERSON);
+            return Ok(());
+        }
+        (self.unknown, self.held) = (true, held(UNKNOWN, output));
+        if self.subject.starts_with("instance ") {
+            self.warn(
+                "no instance with that number runs; `chancery agent instances AGENT` shows those that do",
+            );
+            "no running instance was stopped".clone_into(&mut self.committed.reached);
+            return Ok(());
+        }
+        self.warn("nothing is registered under that name; whatever is registered under it later is suspended");
+        "suspended in advance; nothing registered was stopped"
+            .clone_into(&mut self.committed.reached);
+        self.similar_names = found
+            .map_err(|failure| {
+                Failure::unwell(format_args!(
+                    "{} is not registered, and similar names could not be looked up: {}",
+                    self.subject, failure.message
+                ))
+                .next("check the name: `chancery agent list`, `owner list` or `grant-set list`")
+            })?
+            .similar;
+        if self.similar_names.is_empty() {
+            return Ok(());
+        }
+        let similar = self.similar_names.join("` and `");
+        let mut failure = Failure::unwell(format_args!(
+            "`{similar}` was not stopped: {} differs from it in case, and is not registered",
+            self.subject
+        ));
+        "SIMILAR_NAME".clone_into(&mut failure.reason);
+        Err(failure.next(
+            "run the command again with the registered name; `chancery resume` lifts the suspension \
+             of the misspelt one",
+        ))
+    }
+
+    /// Notes the nodes of other clusters that serve clients. Fails if there are any, or if that is
+    /// not known.
+    fn note_other_clusters(
+        &mut self,
+        others: Result<Vec<ProbedNode>, Failure>,
+    ) -> Result<(), Failure> {
+        self.other_clusters = others?;
+        if self.other_clusters.is_empty() {
+            return Ok(());
+        }
+        let addresses = other_clusters::addresses(&self.other_clusters);
+        let text = format!("another cluster serves clients at {addresses}, and is not affected");
+        self.warn(&text);
+        self.committed.reached.push_str(", in this cluster only");
+        let mut failure = Failure::unwell(text);
+        "OTHER_CLUSTER_SERVES".clone_into(&mut failure.reason);
+        Err(failure.next(
+            "shut down the nodes of the cluster that is not in use; `chancery doctor` lists them. If \
+             that is this one, run `chancery profile pin --endpoint HOST:PORT`, and repeat the command",
+        ))
+    }
+
+    fn show(&self, output: Output) -> Result<(), Failure> {
+        output.record(self, &COLUMNS)
+    }
+}
+
+const fn held((text, value): Tokens, output: Output) -> &'static str {
+    if output.is_json() { value } else { text }
 }

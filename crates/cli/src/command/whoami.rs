@@ -1,5 +1,6 @@
 //! `chancery whoami`: the principal that the cluster identifies the caller as.
 
+use chancery_client::OTHER_CLUSTER;
 use clap::Args;
 use serde::Serialize;
 
@@ -49,7 +50,18 @@ const COLUMNS: [Column; 7] = [
 ];
 
 pub async fn run(args: &WhoAmIArgs, output: Output) -> Result<(), Failure> {
-    let who = who_am_i(&args.cluster.client()?).await?;
+    let cluster = &args.cluster;
+    let names_node = cluster.profile_of_endpoints().is_none();
+    let who = match who_am_i(&cluster.client()?).await {
+        // This is how an operator checks a node by its address, and it changes nothing.
+        Err(error) if names_node && error.reason() == Some(OTHER_CLUSTER) => {
+            output.note_always(
+                "this node belongs to another cluster than the profile: other commands are refused",
+            );
+            who_am_i(&cluster.unpinned().client()?).await?
+        }
+        who => who?,
+    };
     let operator = who.operator.unwrap_or_default();
     output.record(
         &WhoAmIView {

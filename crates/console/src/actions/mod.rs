@@ -29,6 +29,8 @@ pub(crate) enum Progress {
     /// It is sent again and again, for this reason.
     Waits(Problem),
     Done(String),
+    /// It was carried out for a name under which nothing is registered.
+    Unregistered(String),
     Failed(Problem),
 }
 
@@ -44,7 +46,10 @@ pub(crate) struct Actions(Mutex<BTreeMap<u64, Ordered>>);
 
 impl Progress {
     const fn is_final(&self) -> bool {
-        matches!(self, Self::Done(_) | Self::Failed(_))
+        matches!(
+            self,
+            Self::Done(_) | Self::Unregistered(_) | Self::Failed(_)
+        )
     }
 }
 
@@ -82,10 +87,7 @@ impl Actions {
                 sender.send_replace(Progress::Waits(Problem::from(error.clone())));
                 begun.elapsed()
             });
-            let outcome = match outcome.await {
-                Ok(done) => Progress::Done(done),
-                Err(problem) => Progress::Failed(problem),
-            };
+            let outcome = outcome.await.unwrap_or_else(Progress::Failed);
             info!(order = order.title(), ?outcome, "ended");
             sender.send_replace(outcome);
         });

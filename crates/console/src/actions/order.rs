@@ -7,6 +7,7 @@ use chancery_client::{
     v1::{self, subject::Subject},
 };
 
+use super::Progress;
 use crate::{
     fields::Fields,
     problem::Problem,
@@ -118,7 +119,7 @@ impl Order {
         client: &Client,
         reason: &str,
         mut waits: impl FnMut(&Error) -> Duration,
-    ) -> Result<String, Problem> {
+    ) -> Result<Progress, Problem> {
         // Later a node refuses it as too old, and nobody learns whether it was carried out.
         let longest = if self.is_stop() {
             Duration::MAX
@@ -130,7 +131,7 @@ impl Order {
             false => ControlFlow::Break(()),
         };
         let meta = meta(reason)?;
-        match self {
+        let done: Result<String, Problem> = match self {
             Self::Slow { agent, seconds } => {
                 let request = v1::SlowAgentRequest {
                     meta,
@@ -151,8 +152,15 @@ impl Order {
                     meta,
                     subject: subject(agent),
                 };
-                let suspended = client.suspend(request).until_answered(waits);
-                let is_enforced = is_enforced(client, suspended.await?.committed).await;
+                let suspended = client.suspend(request).until_answered(waits).await?;
+                let is_enforced = is_enforced(client, suspended.committed).await;
+                if suspended.unknown {
+                    return Ok(Progress::Unregistered(format!(
+                        "No agent is registered as {}, so no registered agent was stopped. Names are \
+                         case-sensitive. The name is suspended, for a person or a later agent that has it.",
+                        short(agent)
+                    )));
+                }
                 Ok(format!(
                     "{} is suspended. {}",
                     short(agent),
@@ -187,7 +195,8 @@ impl Order {
                 closed.await?;
                 Ok(format!("Finding {finding} is closed as safe."))
             }
-        }
+        };
+        done.map(Progress::Done)
     }
 }
 

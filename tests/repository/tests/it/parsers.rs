@@ -26,6 +26,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "WhenBehind",
         Not("one of two words"),
     ),
+    ("client/src/pin.rs", "ClusterId", Not("two numbers")),
     (
         "client/src/admin/unary.rs",
         "decode",

@@ -11,6 +11,7 @@ mod file_readers;
 mod health;
 mod hostile_text;
 mod logging;
+mod mistakes;
 mod newcomer;
 mod private_files;
 mod reading;

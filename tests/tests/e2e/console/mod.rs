@@ -1,6 +1,6 @@
 //! `chancery console` in Debian's Chromium: `make console` installs it and runs these tests.
 
-mod served;
+pub mod served;
 
 use std::{fs, path::Path};
 

@@ -7,6 +7,7 @@ mod tests;
 
 use std::time::Duration;
 
+use chancery_client::OTHER_CLUSTER;
 use clap::Args;
 use futures::future::join_all;
 
@@ -15,6 +16,7 @@ use self::finding::{Finding, Severity};
 use crate::{
     cluster::ClusterArgs,
     failure::{Failure, Kind},
+    other_clusters::{self, ProbedNode},
     output::{Column, Output},
     span::Span,
 };
@@ -25,7 +27,8 @@ const TIMEOUT: Span = Span(Duration::from_secs(3));
 /// Arguments of `doctor`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It asks each node of the profile, and needs an operator's profile; any role will do.
+It asks each node of the profile, and needs an operator's profile; any role will do. After a restore or a
+recovery it also asks the addresses of the previous cluster's nodes.
 
 For a monitor: the exit code is 0 if nothing is wrong, 6 if something needs you, and 4 if no node answers.
 With --output json, `severity` is `warning` for what can wait until working hours.")]
@@ -46,12 +49,23 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     let asked = clients
         .iter()
         .map(|(endpoint, client)| Examined::ask(endpoint, client));
-    let mut nodes = join_all(asked).await;
-    // The nodes are well: it is the operator's own key.
+    let (mut nodes, others) =
+        tokio::join!(join_all(asked), other_clusters::find(&args.cluster, None));
+    let others = others?;
+    let is_other = |node: &Examined| {
+        others.iter().any(|other| other.endpoint == node.endpoint)
+            || (node.refused.as_ref()).is_some_and(|it| it.reason == OTHER_CLUSTER)
+    };
+    // If only other clusters answer, the refusal below says what to do about the profile.
+    if (nodes.iter()).any(|node| node.status.is_some() && !is_other(node)) {
+        nodes.retain(|node| !is_other(node));
+    }
+    // The nodes are well: it is the operator's own key or profile.
     if let Some(refused) = nodes.iter_mut().find_map(|node| node.refused.take()) {
         return Err(refused);
     }
     let mut findings = examine(&nodes);
+    findings.extend(others.iter().map(of_other_cluster));
     findings.sort_by_key(|finding| finding.severity);
     if findings.is_empty() {
         if output.is_json() {
@@ -72,4 +86,20 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
         "{urgent} urgent, {} that can wait",
         findings.len() - urgent
     )))
+}
+
+fn of_other_cluster(node: &ProbedNode) -> Finding {
+    let effect = match node.serving {
+        true => "serves clients without this cluster's suspensions",
+        false => "serves clients as soon as it has a quorum",
+    };
+    Finding::fault(
+        Some(&node.endpoint),
+        format!(
+            "the nodes are of different clusters: this one belongs to {}, and {effect}",
+            node.cluster_id
+        ),
+        "stop it permanently, and remove its address from all profiles; if its cluster has replaced \
+         the profile's, run `chancery profile pin --endpoint HOST:PORT`",
+    )
 }

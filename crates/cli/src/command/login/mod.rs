@@ -111,6 +111,7 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
         .operator
         .ok_or_else(|| Failure::unexpected("operator"))?;
     files.keep(&directory, &endpoints, &root)?;
+    session::pin(&directory, signed_in.committed.as_ref(), output)?;
     output.record(
         &SignInView {
             operator: operator.name,

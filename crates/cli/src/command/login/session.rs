@@ -7,11 +7,16 @@ use std::{
 };
 
 use chancery_admission::{create_private_directory, replace_public, write_new_private};
-use chancery_client::{CLIENT_FILE, Identity, Profile};
+use chancery_client::{CLIENT_FILE, ClusterId, ClusterPin, Identity, Profile, v1};
 
 use zeroize::Zeroizing;
 
-use crate::{cluster::ClusterArgs, failure::Failure, profile::certificate_beside};
+use crate::{
+    cluster::ClusterArgs,
+    failure::Failure,
+    output::Output,
+    profile::{certificate_beside, read_pin, write_pin},
+};
 
 const KEY_FILE: &str = "login.key";
 const ROOT_FILE: &str = "root.pem";
@@ -59,6 +64,25 @@ impl KeyFiles {
         replace_public(&directory.join(ROOT_FILE), root.as_bytes())?;
         write_profile(directory, endpoints, Some(KEY_FILE.into()))
     }
+}
+
+/// Pins the profile to the cluster that committed the sign-in, and says so if it was another's.
+pub fn pin(
+    directory: &Path,
+    committed: Option<&v1::Committed>,
+    output: Output,
+) -> Result<(), Failure> {
+    let cluster = committed.and_then(|it| ClusterId::of_consistency_token(&it.consistency_token));
+    let cluster = cluster.ok_or_else(|| Failure::unexpected("consistency token"))?;
+    match read_pin(directory)?.map(|pin| pin.cluster_id) {
+        Some(before) if before == cluster => return Ok(()),
+        Some(before) => output.note_always(&format!(
+            "the profile `{}` points to cluster {cluster} instead of {before}",
+            directory.display()
+        )),
+        None => {}
+    }
+    write_pin(directory, &ClusterPin::new(cluster))
 }
 
 /// Removes the key of a sign-in that has ended, and keeps where the cluster is.

@@ -1,0 +1,193 @@
+//! The SPIFFE IDs of people. People are not registered: the rules of identity providers name them.
+
+use std::collections::BTreeSet;
+
+use chancery_client::v1;
+use chancery_credential::SpiffeId;
+
+use crate::failure::Failure;
+
+/// The IDs that a rule gives to people: `spiffe://example.org/staff/{tid}/{sub}`.
+struct Pattern<'a> {
+    rule: &'a v1::PlatformRule,
+    /// The claims, in order.
+    claims: Vec<&'a str>,
+    /// The ID with `{}` for each claim, whose name may contain a slash.
+    shape: String,
+}
+
+fn patterns(platforms: &v1::ListPlatformsResponse) -> impl Iterator<Item = Pattern<'_>> {
+    let platforms = platforms.platforms.iter();
+    let rules = platforms.flat_map(|it| it.platform.iter().flat_map(|platform| &platform.rules));
+    rules.filter(|rule| rule.people.is_some()).map(Pattern::of)
+}
+
+impl<'a> Pattern<'a> {
+    fn of(rule: &'a v1::PlatformRule) -> Self {
+        let (mut claims, mut shape, mut rest) = (Vec::new(), String::new(), rule.agent.as_str());
+        while let Some((before, (claim, after))) =
+            (rest.split_once('{')).and_then(|(before, it)| Some((before, it.split_once('}')?)))
+        {
+            claims.push(claim);
+            shape.extend([before, "{}"]);
+            rest = after;
+        }
+        shape.push_str(rest);
+        Self {
+            rule,
+            claims,
+            shape,
+        }
+    }
+
+    /// The ID with `name` for the last claim whose value the rule does not fix. Other such claims
+    /// stay in braces.
+    fn candidate(&self, name: &str) -> String {
+        let fixed = &self.rule.claims;
+        let open = self.claims.iter().rfind(|it| !fixed.contains_key(**it));
+        let named = open.or(self.claims.last());
+        self.claims
+            .iter()
+            .fold(self.rule.agent.clone(), |id, claim| {
+                let value = match fixed.get(*claim) {
+                    _ if Some(claim) == named => name,
+                    Some(value) => value,
+                    None => return id,
+                };
+                id.replace(&format!("{{{claim}}}"), &SpiffeId::segment_of(value))
+            })
+    }
+
+    /// `id` as the rule spells it, if it fits the rule except for case.
+    fn respell(&self, id: &str) -> Option<String> {
+        if self.shape.split('/').count() != id.split('/').count() {
+            return None;
+        }
+        let segment = |(shape, segment): (&str, &str)| {
+            let spelt = match shape.split_once("{}") {
+                Some((before, after)) => {
+                    let value = segment.get(before.len()..segment.len().checked_sub(after.len())?);
+                    format!("{before}{}{after}", value.filter(|it| !it.is_empty())?)
+                }
+                None => shape.to_owned(),
+            };
+            spelt.eq_ignore_ascii_case(segment).then_some(spelt)
+        };
+        let segments = self.shape.split('/').zip(id.split('/')).map(segment);
+        Some(segments.collect::<Option<Vec<_>>>()?.join("/"))
+    }
+
+    /// The ID that has this path in the rule's trust domain.
+    fn in_domain(&self, path: &str) -> Option<String> {
+        let (domain, _) = self.shape.strip_prefix("spiffe://")?.split_once('/')?;
+        Some(format!(
+            "spiffe://{domain}/{}",
+            path.trim_start_matches('/')
+        ))
+    }
+}
+
+/// The IDs of people that equal `id` except for the case of what the rules spell out.
+pub fn spellings(platforms: &v1::ListPlatformsResponse, id: &str) -> BTreeSet<String> {
+    let spelt = patterns(platforms).filter_map(|pattern| pattern.respell(id));
+    spelt.collect()
+}
+
+/// The ID of a person, who is named by ID, by its path, or as the identity provider names them.
+pub fn person_id(platforms: &v1::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
+    if name.starts_with("spiffe://") {
+        return Ok(name.to_owned());
+    }
+    let as_path = patterns(platforms).find_map(|pattern| {
+        let id = pattern.in_domain(name).filter(|_| name.contains('/'))?;
+        pattern.respell(&id).map(|_| id)
+    });
+    if let Some(id) = as_path {
+        return Ok(id);
+    }
+    let candidates = patterns(platforms).map(|pattern| pattern.candidate(name));
+    let candidates = Vec::from_iter(candidates.collect::<BTreeSet<_>>());
+    match candidates.as_slice() {
+        [id] if !id.contains('{') => Ok(id.clone()),
+        [] => Err(
+            Failure::usage("the cluster trusts no service where people sign in").next(
+                "if it did before, give the person's whole id, `spiffe://…`, which \
+                 `chancery history` and the claim `sub` of a token have",
+            ),
+        ),
+        _ => Err(Failure::usage(format_args!(
+            "`{name}` is ambiguous, and nothing was done. It could be: {}",
+            candidates.join(", ")
+        ))
+        .next("give the whole ID in place of the name, with a value for each claim in braces")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DOMAIN: &str = "spiffe://example.org/";
+
+    /// Each rule is a path, and perhaps ` claim=value`.
+    fn platforms(rules: &[&str]) -> v1::ListPlatformsResponse {
+        let rule = |text: &&str| {
+            let (path, claim) = text.split_once(' ').unwrap_or((text, ""));
+            let claim = claim.split_once('=');
+            v1::PlatformRule {
+                agent: format!("{DOMAIN}{path}"),
+                claims: claim
+                    .map(|(a, b)| (a.into(), b.into()))
+                    .into_iter()
+                    .collect(),
+                people: Some(v1::People::default()),
+                ..v1::PlatformRule::default()
+            }
+        };
+        let platform = Some(v1::Platform {
+            rules: rules.iter().map(rule).collect(),
+            ..v1::Platform::default()
+        });
+        v1::ListPlatformsResponse {
+            platforms: vec![v1::PlatformStatus {
+                platform,
+                ..v1::PlatformStatus::default()
+            }],
+            ..v1::ListPlatformsResponse::default()
+        }
+    }
+
+    #[test]
+    fn a_name_with_one_meaning_is_resolved() {
+        let both = ["staff/{tid}/{sub}", "partners/{sub}"];
+        for (rules, name, path) in [
+            (&["people/{sub}"][..], "a@b.c", "people/a_40b.c"),
+            (&["people/{sub}"], "people/ann", "people/ann"),
+            (&["people/{sub}"], "a/b", "people/a_2fb"),
+            (&["people/{/user/id}"], "ann", "people/ann"),
+            (&["staff/{sub}/{tid} tid=t1"], "ann", "staff/ann/t1"),
+            (&both, "staff/t1/ann", "staff/t1/ann"),
+        ] {
+            let id = person_id(&platforms(rules), name).unwrap();
+            assert_eq!(id, format!("{DOMAIN}{path}"));
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_name_is_refused_with_every_candidate() {
+        let refused = |rules| person_id(&platforms(rules), "ann").unwrap_err().message;
+        let both = refused(&["staff/{tid}/{sub}", "partners/{sub}"]);
+        assert!(both.contains("staff/{tid}/ann") && both.contains("partners/ann"));
+        assert!(refused(&["staff/{tid}/{sub}"]).contains("staff/{tid}/ann"));
+    }
+
+    #[test]
+    fn the_case_of_a_rule_is_restored_and_that_of_a_claim_is_kept() {
+        let rules = platforms(&["people/u-{sub}"]);
+        let spelt = |path| Vec::from_iter(spellings(&rules, &format!("{DOMAIN}{path}")));
+        assert_eq!(spelt("People/U-Ann"), [format!("{DOMAIN}people/u-Ann")]);
+        for other in ["people/u-", "people/u", "people/u-a/b", "staff/u-ann"] {
+            assert!(spelt(other).is_empty(), "{other}");
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Commands that would miss their target, or remove more than was meant, say so.
+
+use std::{fs, path::Path, process::Command};
+
+use chancery_tests::{
+    agent::{Agent, OWNER, register_fleet},
+    chancery::run,
+    cluster::Cluster,
+    delegation::trust_people,
+    platform::Platform,
+    until::until,
+};
+use serde_json::{Value, json};
+
+use crate::console::served::Console;
+
+/// Runs a command of the first operator. Returns its exit code, and both outputs one after the other.
+fn typed(home: &Path, line: &str, more: &[&str]) -> (i32, String) {
+    let words: Vec<_> = line.split(' ').collect();
+    let output = run(home, &[&words, more, &["--profile", "profile"]].concat());
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), text)
+}
+
+fn first_json(text: &str) -> Value {
+    let mut values = serde_json::Deserializer::from_str(text).into_iter();
+    values.next().unwrap().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_name_that_is_not_registered_is_reported_first_and_fails_if_only_its_case_differs() {
+    let cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    let billing = Agent::register(&cluster, "biLLing").await;
+    // More than a page of agents lies between the first possible spelling and the registered one.
+    let fleet = (0..120).map(|number| Agent::unregistered(&format!("C{number}"), OWNER).spec());
+    register_fleet(&cluster.operator(), fleet.collect())
+        .await
+        .unwrap();
+    trust_people(&cluster, &Platform::start().await, "biLLing");
+    let verb = |line: &str| typed(&home, line, &["--reason", "a test"]);
+
+    for (subject, meant) in [
+        ("agent Billing", billing.id.as_str()),
+        ("owner Payments", OWNER),
+        ("grant-set STAFF", "staff"),
+        ("person People/ann", "spiffe://test.example/people/ann"),
+    ] {
+        let (code, said) = verb(&format!("revoke {subject}"));
+        assert!(code == 3 && said.contains(&format!("`{meant}`")), "{said}");
+        let (code, said) = verb(&format!("suspend {subject}"));
+        assert!(code == 6 && said.starts_with("warning"), "{said}");
+        assert!(!said.contains("enforced"), "{said}");
+        let (code, said) = verb(&format!("suspend {subject} --output json"));
+        let shown = first_json(&said);
+        assert_eq!((code, &shown["unknown"]), (6, &json!(true)));
+        assert_eq!(shown["similar_names"], json!([meant]));
+    }
+    let (code, said) = verb("stop billing");
+    assert!(code == 3 && said.contains(&billing.id), "{said}");
+    for subject in [
+        "agent later",
+        "owner later",
+        "grant-set later",
+        "instance 1",
+        "person ann",
+    ] {
+        let (code, said) = verb(&format!("suspend {subject}"));
+        assert!(code == 0 && said.starts_with("warning"), "{said}");
+        assert_eq!(said.contains("enforced"), subject == "person ann", "{said}");
+    }
+    let (code, said) = verb("suspend owner payments");
+    assert!(
+        code == 0 && said.contains("enforced") && !said.contains("warning"),
+        "{said}"
+    );
+
+    let console = Console::start(&home, "profile");
+    let curl = |arguments: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args([
+            "--silent",
+            "--noproxy",
+            "*",
+            "--cookie",
+            "jar",
+            "--cookie-jar",
+            "jar",
+        ]);
+        String::from_utf8(
+            curl.args(arguments)
+                .current_dir(&home)
+                .output()
+                .unwrap()
+                .stdout,
+        )
+        .unwrap()
+    };
+    curl(&[&console.link]);
+    let origin = format!("origin: {}", console.page(""));
+    let form = "action=suspend&agent=spiffe://test.example/Billing&reason=test";
+    curl(&["--header", &origin, "--data", form, &console.page("/order")]);
+    let page = until("the console showed the outcome", async || {
+        Some(curl(&[&console.page("/ordered?number=1")])).filter(|it| it.contains("is suspended"))
+    });
+    assert!(page.await.contains("No agent is registered as"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_command_for_a_platform_removes_no_rule_silently() {
+    let cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    fs::write(home.join("keys"), Platform::start().await.jwks()).unwrap();
+    for agent in ["billing", "helper"] {
+        Agent::register(&cluster, agent).await;
+    }
+    let put = |agent: &str, flags: &str| {
+        let line =
+            format!("platform kubernetes prod --issuer https://k.test --key-set keys{flags}");
+        typed(&home, &line, &["--pods", &format!("{agent} prod/{agent}")])
+    };
+    let rules = || {
+        let listed = first_json(&typed(&home, "platform list --output json", &[]).1);
+        listed[0]["rules"].as_array().unwrap().len()
+    };
+    assert_eq!(put("billing", "").0, 0);
+    let (code, said) = put("helper", "");
+    assert!(
+        code == 2 && said.contains("/billing") && said.contains("--add"),
+        "{said}"
+    );
+    for _ in 0..2 {
+        assert_eq!((put("helper", " --add").0, rules()), (0, 2));
+    }
+    for (agent, flags, removed) in [
+        ("helper", "", "/billing"),
+        ("billing", " --replace", "/helper"),
+    ] {
+        let (code, said) = put(agent, flags);
+        assert!(
+            said.starts_with("removed rules") && said.contains(removed),
+            "{said}"
+        );
+        assert_eq!((code, rules()), (0, 1));
+    }
+    assert!(
+        typed(&home, "platform remove prod", &[])
+            .1
+            .contains("/billing")
+    );
+}
