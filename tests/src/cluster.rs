@@ -25,7 +25,7 @@ pub struct Cluster {
     /// The nodes in the order of their numbers, from 1.
     pub nodes: Vec<Node>,
     /// The build of the operator's commands and of the nodes that are still to be created.
-    build: Build,
+    pub build: Build,
     home: TempDir,
     network: Network,
 }

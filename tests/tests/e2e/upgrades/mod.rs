@@ -1,6 +1,9 @@
 //! Clusters of the first and of the latest released build are upgraded to this build under load,
 //! node by node. `make test-all` provides the released binaries.
 
+mod files;
+mod rollback;
+
 use std::{cell::RefCell, fs, sync::atomic::Ordering, time::Instant};
 
 use chancery_client::v1::subject::Subject;

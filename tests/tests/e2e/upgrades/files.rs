@@ -1,0 +1,95 @@
+//! Every kind of file in a node's directory. A new kind has to be added here, and to the steps of
+//! `rollback`, which shows that the released builds cope with it.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// What the first release does with a kind of file. The latest release reads all of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FirstRelease {
+    /// It reads the file.
+    Reads,
+    /// It does not know the file, and leaves it as it is for the next upgrade.
+    Ignores,
+    /// It would fail, or lose data, so no node writes the file at cluster version 1.
+    MustNotSee,
+}
+use FirstRelease::{Ignores, MustNotSee, Reads};
+
+/// The kinds, by their paths with `#` for a number.
+pub const KINDS: [(&str, FirstRelease); 22] = [
+    ("node.toml", Reads),
+    ("request.json", Reads),
+    ("admission.json", Reads),
+    ("peer.key", Reads),
+    ("server.key", Reads),
+    ("server.pem", Reads),
+    ("issuing-ca.key", Ignores),
+    ("checkpoint.key", Ignores),
+    ("lasting-issuers/KEY.pem", MustNotSee),
+    ("data.reached", Ignores),
+    ("data/LOCK", Reads),
+    ("data/MARKER", Reads),
+    ("data/STARTS", Reads),
+    ("data/log.synced", Reads),
+    ("data/log/ROCKSDB", Reads),
+    ("data/state/INSTALLED", Reads),
+    ("data/state/#/ROCKSDB", Reads),
+    ("data/checkpoints/#/ROCKSDB", Reads),
+    ("records/#.seg", Reads),
+    ("records/#.seg.zst", MustNotSee),
+    ("records/sums/#.sum.zst", Ignores),
+    ("records/activity", Ignores),
+];
+
+/// The files of a RocksDB database.
+const ROCKSDB: [&str; 9] = [
+    "#.log",
+    "#.sst",
+    "CURRENT",
+    "IDENTITY",
+    "LOCK",
+    "LOG",
+    "LOG.old.#",
+    "MANIFEST-#",
+    "OPTIONS-#",
+];
+
+/// The files of a node that does not run, each with its entry of [`KINDS`].
+///
+/// # Panics
+/// When a file is of no known kind.
+pub fn of_node(directory: &Path) -> BTreeMap<PathBuf, (&'static str, FirstRelease)> {
+    let (mut found, mut left) = (BTreeMap::new(), vec![directory.to_owned()]);
+    while let Some(path) = left.pop() {
+        if path.is_dir() {
+            left.extend(fs::read_dir(path).unwrap().map(|it| it.unwrap().path()));
+            continue;
+        }
+        let kind = kind_of(path.strip_prefix(directory).unwrap().to_str().unwrap());
+        let known = KINDS.into_iter().find(|(known, _)| *known == kind);
+        let known = known.unwrap_or_else(|| panic!("no test rolls back a node with `{kind}`"));
+        found.insert(path, known);
+    }
+    found
+}
+
+fn kind_of(path: &str) -> String {
+    let mut kind: Vec<char> = (path.chars())
+        .map(|it| if it.is_ascii_digit() { '#' } else { it })
+        .collect();
+    kind.dedup_by(|one, other| *one == '#' && *other == '#');
+    let kind = String::from_iter(kind);
+    match kind.rsplit_once('/') {
+        Some(("lasting-issuers", name)) if name.ends_with(".pem") => {
+            "lasting-issuers/KEY.pem".into()
+        }
+        Some((directory, name)) if directory != "data" && ROCKSDB.contains(&name) => {
+            format!("{directory}/ROCKSDB")
+        }
+        _ => kind,
+    }
+}
