@@ -91,6 +91,7 @@ fn crowd(agents: u32) -> impl Iterator<Item = AgentRecord> {
             spec,
             registered_at: Revision(1),
             changed_at: Revision(1),
+            templates: Box::default(),
         }
     })
 }

@@ -253,6 +253,17 @@ impl Command {
     /// Its other parameters, human-readable: `keep-held`, `roles=admin`, `ttl_cap_s=60`.
     #[must_use]
     pub fn details(&self) -> String {
+        self.described().text
+    }
+
+    /// The length of [`details`](Self::details) without quoting, which a limit of the state machine
+    /// applies to.
+    pub(crate) fn details_bytes(&self) -> usize {
+        let Details { text, quoting } = self.described();
+        text.len().saturating_sub(quoting)
+    }
+
+    fn described(&self) -> Details {
         let mut details = Details::default();
         match self {
             Self::RegisterAgent(spec) => spec.describe(&mut details),
@@ -343,7 +354,7 @@ impl Command {
             }
             _ => {}
         }
-        details.0
+        details
     }
 }
 
@@ -356,45 +367,10 @@ fn owners_and_sets(spec: &AgentSpec) -> impl Iterator<Item = String> {
 
 /// The parameters of a command as words, with spaces between them.
 #[derive(Default)]
-pub(crate) struct Details(String);
-
-/// `+until=1798761600+depth=0+tool=payments.send`.
-fn conditions(conditions: &Conditions) -> String {
-    let Conditions {
-        from,
-        until,
-        depth,
-        tool_calls,
-    } = conditions;
-    let times = [("from", from), ("until", until)].into_iter();
-    let mut texts: Vec<String> = times
-        .filter(|(_, at)| **at != 0)
-        .map(|(name, at)| format!("+{name}={at}"))
-        .collect();
-    texts.extend(depth.map(|depth| format!("+depth={depth}")));
-    texts.extend(
-        tool_calls
-            .iter()
-            .map(|calls| format!("+tool={}{}", calls.tool, limits(calls))),
-    );
-    texts.concat()
-}
-
-/// What may be done with tools, where, and with which arguments.
-fn limits(calls: &ToolCalls) -> String {
-    let ToolCalls {
-        tool: _,
-        actions,
-        locations,
-        arguments,
-    } = calls;
-    let actions = actions.iter().map(|it| format!("+action={it}"));
-    let locations = locations.iter().map(|it| format!("+location={it}"));
-    let arguments = arguments.iter().map(|it| match &it.values {
-        ArgumentValues::OneOf(texts) => format!("+{}={texts:?}", it.name),
-        other => format!("+{}={other:?}", it.name),
-    });
-    actions.chain(locations).chain(arguments).collect()
+pub(crate) struct Details {
+    text: String,
+    /// How many of its bytes [`word`](Self::word) added.
+    quoting: usize,
 }
 
 /// Stands for a long text that nobody reads.
@@ -404,16 +380,36 @@ pub(crate) fn hash_of(text: &str) -> impl fmt::Display {
 
 impl Details {
     pub(crate) fn field(&mut self, name: &str, value: impl fmt::Display) {
-        let space = if self.0.is_empty() { "" } else { " " };
+        let space = if self.text.is_empty() { "" } else { " " };
         // Writing to a string does not fail.
-        let _ = write!(self.0, "{space}{name}={value}");
+        let _ = write!(self.text, "{space}{name}={value}");
+    }
+
+    /// A user's text, in quotes if it could be mistaken for the separators around it. The result has
+    /// to become part of a field.
+    pub(crate) fn word(&mut self, text: impl fmt::Display) -> String {
+        let text = text.to_string();
+        if text
+            .chars()
+            .all(|it| it.is_ascii_graphic() && !"[]+=,\">".contains(it))
+        {
+            return text;
+        }
+        let quoted = format!("{text:?}");
+        self.quoting += quoted.len().saturating_sub(text.len());
+        quoted
+    }
+
+    fn words(&mut self, texts: &[impl fmt::Display]) -> String {
+        let words: Vec<_> = texts.iter().map(|text| self.word(text)).collect();
+        words.join(",")
     }
 
     pub(crate) fn flag(&mut self, name: &str, set: bool) {
         if set {
-            let space = if self.0.is_empty() { "" } else { " " };
-            self.0.push_str(space);
-            self.0.push_str(name);
+            let space = if self.text.is_empty() { "" } else { " " };
+            self.text.push_str(space);
+            self.text.push_str(name);
         }
     }
 
@@ -446,43 +442,86 @@ impl Details {
 
     pub(crate) fn grants(&mut self, grants: &[Grant]) {
         for grant in grants {
-            let scopes: Vec<_> = grant.scopes.iter().map(ToString::to_string).collect();
+            let (audience, scopes) = (self.word(&grant.audience), self.words(&grant.scopes));
             let bearer = if grant.bearer { "+bearer" } else { "" };
-            let scopes = scopes.join(",");
             let lasts = match grant.max_ttl_seconds {
                 0 => String::new(),
                 seconds => format!("+{seconds}s"),
             };
-            let conditions = conditions(grant.conditions());
+            let conditions = self.conditions(grant.conditions());
             self.field(
                 "grant",
-                format_args!("{}[{scopes}]{lasts}{bearer}{conditions}", grant.audience),
+                format_args!("{audience}[{scopes}]{lasts}{bearer}{conditions}"),
             );
         }
     }
 
+    /// `+until=1798761600+depth=0+tool=payments.send`.
+    fn conditions(&mut self, conditions: &Conditions) -> String {
+        let Conditions {
+            from,
+            until,
+            depth,
+            tool_calls,
+        } = conditions;
+        let times = [("from", from), ("until", until)].into_iter();
+        let mut texts: Vec<String> = times
+            .filter(|(_, at)| **at != 0)
+            .map(|(name, at)| format!("+{name}={at}"))
+            .collect();
+        texts.extend(depth.map(|depth| format!("+depth={depth}")));
+        for ToolCalls {
+            tool,
+            actions,
+            locations,
+            arguments,
+        } in tool_calls
+        {
+            texts.push(format!("+tool={}", self.word(tool)));
+            texts.extend(
+                actions
+                    .iter()
+                    .map(|it| format!("+action={}", self.word(it))),
+            );
+            texts.extend((locations.iter()).map(|it| format!("+location={}", self.word(it))));
+            texts.extend(arguments.iter().map(|it| match &it.values {
+                ArgumentValues::OneOf(texts) => format!("+{}={texts:?}", self.word(&it.name)),
+                other => format!("+{}={other:?}", self.word(&it.name)),
+            }));
+        }
+        texts.concat()
+    }
+
     fn settings(&mut self, change: &SettingsChange) {
-        if let Some(url) = &change.issuer_url {
-            self.field("issuer_url", url);
+        for (name, values) in change.entries() {
+            let values = self.words(&values);
+            self.field(name, values);
         }
-        if let Some(what) = &change.records_when_behind {
-            self.field("records_when_behind", what);
+    }
+}
+
+impl SettingsChange {
+    /// The settings that change, each with its value or its list of values.
+    pub(crate) fn entries(&self) -> Vec<(&'static str, Vec<String>)> {
+        fn one(value: Option<impl ToString>) -> Option<Vec<String>> {
+            value.map(|value| vec![value.to_string()])
         }
-        if let Some(slow) = change.slow_on_alert {
-            self.field("slow_on_alert", slow);
-        }
-        if let Some(days) = change.hold_idle_days {
-            self.field("hold_idle_days", days);
-        }
-        if let Some(second_person) = change.second_person {
-            self.field("second_person", second_person);
-        }
-        if let Some(sensitive) = &change.sensitive {
-            let sensitive: Vec<_> = sensitive.iter().map(ToString::to_string).collect();
-            self.field("sensitive", sensitive.join(","));
-        }
-        for (name, number) in change.numbers() {
-            self.field(name, number);
-        }
+        let sensitive = self.sensitive.as_ref();
+        let sensitive = sensitive.map(|all| all.iter().map(ToString::to_string).collect());
+        let named = [
+            ("issuer_url", one(self.issuer_url.as_ref())),
+            (
+                "records_when_behind",
+                one(self.records_when_behind.as_ref()),
+            ),
+            ("slow_on_alert", one(self.slow_on_alert)),
+            ("hold_idle_days", one(self.hold_idle_days)),
+            ("second_person", one(self.second_person)),
+            ("sensitive", sensitive),
+        ];
+        let numbers = (self.numbers()).map(|(name, number)| (name, one(Some(number))));
+        let all = named.into_iter().chain(numbers);
+        all.filter_map(|(name, values)| Some((name, values?)))
+            .collect()
     }
 }

@@ -7,11 +7,14 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use arcstr::ArcStr;
-use chancery_credential::{Grant, GrantSetName, KeyThumbprint, OwnerName, Revision, SpiffeId};
+use chancery_credential::{
+    Grant, GrantSetName, KeyThumbprint, OwnerName, Revision, SpiffeId, Subject,
+};
 
 use crate::about::Details;
 use crate::bounds::{
     MAX_AGENT_GRANT_SETS, MAX_AGENT_OWNERS, MAX_DESCRIPTION_BYTES, MAX_GRANTS, MAX_KEYS,
+    MAX_TEMPLATES,
 };
 use crate::encoding::Canonical;
 use crate::instance::INSTANCES_SINCE;
@@ -75,6 +78,9 @@ pub struct AgentRecord {
     pub registered_at: Revision,
     /// Never after the applied revision.
     pub changed_at: Revision,
+    /// The template that the agent was created from, then the template of that one, and so on.
+    /// Suspending any of them suspends the agent. From cluster version 12 on.
+    pub templates: Box<[SpiffeId]>,
 }
 
 impl Deref for AgentRecord {
@@ -243,6 +249,21 @@ impl Transition<'_> {
 }
 
 impl AgentRecord {
+    /// The subjects whose suspension affects the agent: itself, its templates, its owners and its
+    /// grant sets.
+    pub fn subjects(&self) -> impl Iterator<Item = Subject> {
+        let agents = std::iter::once(&self.id).chain(&self.templates).cloned();
+        let owners = self.terms.owners.iter().cloned().map(Subject::Owner);
+        let sets = self.terms.grant_sets.iter().cloned().map(Subject::GrantSet);
+        agents.map(Subject::Agent).chain(owners).chain(sets)
+    }
+
+    /// Whether the agent is what a rule with this template would register. Agents that were created
+    /// before cluster version 12 are recognized by this.
+    pub(crate) fn is_copy_of(&self, template: &Self) -> bool {
+        self.id != template.id && self.keys.is_empty() && self.terms == template.terms
+    }
+
     /// Writes the record's canonical bytes, for the digest of the state.
     pub(crate) fn encode(&self, out: &mut Canonical) {
         let Self {
@@ -256,6 +277,7 @@ impl AgentRecord {
                 },
             registered_at,
             changed_at,
+            templates,
         } = self;
         let AgentTerms {
             owners,
@@ -273,6 +295,10 @@ impl AgentRecord {
         out.text(description);
         out.u64(registered_at.0);
         out.u64(changed_at.0);
+        // Other agents have the bytes that released builds know.
+        if !templates.is_empty() {
+            out.list(templates, |out, template| out.text(template.as_str()));
+        }
     }
 
     /// Checks the invariants of the fields.
@@ -288,6 +314,7 @@ impl AgentRecord {
                 },
             registered_at,
             changed_at,
+            templates,
         } = self;
         let AgentTerms {
             owners,
@@ -312,6 +339,10 @@ impl AgentRecord {
                 "the grant sets are invalid",
             ),
             (grants.len() <= MAX_GRANTS, "there are too many grants"),
+            (
+                templates.len() <= MAX_TEMPLATES,
+                "there are too many templates",
+            ),
             (
                 description.len() <= MAX_DESCRIPTION_BYTES,
                 "the description is too long",
@@ -347,7 +378,7 @@ fn all_in<T: Ord>(former: &[T], next: &[T]) -> bool {
 }
 
 /// Orders 0, which stands for no limit, after every limit.
-const fn unlimited_last(limit: u64) -> u64 {
+pub(crate) const fn unlimited_last(limit: u64) -> u64 {
     match limit {
         0 => u64::MAX,
         limit => limit,

@@ -98,6 +98,7 @@ impl State {
                 events,
             });
         }
+        self.check_unobstructive(stamped)?;
         let outcome = self.transact(revision, stamped)?;
         self.drop_overtaken(&stamped.command);
         Ok(outcome)

@@ -1,17 +1,20 @@
 //! Commands that wait until a second operator has approved them, from cluster version 10 on.
 //!
-//! The settings say whether there are any. What takes something away never waits.
+//! The settings say whether there are any. A command waits because of its gains, or because it
+//! takes something away from another admin.
 
 use std::sync::Arc;
 
-use chancery_credential::{AudiencePattern, Grant, PrincipalName, Revision, Subject};
+use chancery_credential::{Revision, Subject};
 
-use crate::agent::{AgentSpec, AgentTerms};
-use crate::bounds::SUSPENSIONS_DROP_SINCE;
+use crate::bounds::{EFFECTS_SINCE, SUSPENSIONS_DROP_SINCE};
 use crate::command::Command;
 use crate::encoding::Canonical;
-use crate::operator::{OperatorChange, OperatorRecord};
+use crate::gains::{Effect, Gain, Grantee};
+use crate::operator::OperatorRecord;
+use crate::principal::has_ended;
 use crate::rejection::{Reason, Rejection};
+use crate::role::Role;
 use crate::stamped::{Actor, Meta, Stamped};
 use crate::state::State;
 use crate::validate::{Broken, ensure};
@@ -20,6 +23,8 @@ use crate::validate::{Broken, ensure};
 pub const APPROVALS_SINCE: u32 = 10;
 /// Commands that wait at a time.
 pub const MAX_PENDING: usize = 64;
+/// Removals of other operators that each admin can have pending even when the queue is full.
+pub const RESERVED_REMOVALS: usize = 8;
 /// Longest description of a command that waits, in bytes: an approver has to read it.
 pub const MAX_PENDING_BYTES: usize = 65_536;
 /// Audiences that can be called sensitive.
@@ -86,89 +91,59 @@ impl State {
         self.tables.pending.values()
     }
 
-    /// Whether an operator's command has to wait for a second one: it changes who may do what, or the settings, or
-    /// gives agents more at a sensitive audience.
+    /// Whether an operator's command has to wait for a second operator.
     pub(crate) fn needs_approval(&self, stamped: &Stamped) -> bool {
-        let is_asked = self.settings().is_some_and(|it| it.second_person);
-        if !is_asked || !matches!(stamped.meta.actor, Actor::Operator(_)) {
+        let (actor, command) = (&stamped.meta.actor, &stamped.command);
+        if !self.has_two_person_approval() || !matches!(actor, Actor::Operator(_)) {
             return false;
         }
-        // With one stolen key nobody removes those who could approve what is done about it.
-        let is_other_admin = |name: &PrincipalName| {
-            let other = self.operator(name).filter(|it| it.is_lasting_admin());
-            other.is_some_and(|it| stamped.meta.actor != Actor::Operator(it.name.clone()))
+        let now_ms = self.now_with(stamped).calendar_ms();
+        let sensitivity = self.sensitivity(now_ms);
+        let waits = |Effect { grantee, gains }: &Effect| match grantee {
+            Grantee::Agent { .. } | Grantee::GrantSet(_) | Grantee::Service { .. } => {
+                (gains.iter()).any(|gain| sensitivity.is_sensitive(grantee, gain))
+            }
+            Grantee::Operator(_) => !gains.is_empty(),
+            // Even removing a rule or a setting can widen something else.
+            Grantee::Platform(_)
+            | Grantee::TrustDomain(_)
+            | Grantee::Node(_)
+            | Grantee::Cluster => true,
         };
-        match &stamped.command {
-            Command::AddOperator(_)
-            | Command::SetSettings(_)
-            | Command::PutPlatform(_)
-            | Command::PutTrustDomain(_)
-            // A node is believed about who called it.
-            | Command::AdmitNode(_)
-            | Command::ReadmitNode { .. } => true,
-            Command::CertifyIssuingCas(certification) => (self.workload_root())
-                .is_some_and(|present| present.certificate != certification.root),
-            Command::RemoveOperator(name) => is_other_admin(name),
-            Command::UpdateOperator(change) => {
-                let former = self.operator(&change.name);
-                is_other_admin(&change.name)
-                    || former.is_some_and(|former| gives_more(change, former))
-            }
-            Command::RegisterAgent(spec) => self.is_any_sensitive(&self.grants_of(&spec.terms)),
-            Command::RegisterAgents(specs) => specs
-                .iter()
-                .any(|spec| self.is_any_sensitive(&self.grants_of(&spec.terms))),
-            Command::UpdateAgent { spec, .. } => self.opens_sensitive(spec),
-            Command::PutGrantSet { name, grants, .. } => {
-                let former = self.grant_set(name);
-                self.adds_sensitive(grants, former.map_or(&[], |former| &*former.grants))
-            }
-            // Whoever has the secret can do what the agent can.
-            Command::AddEnrolment(spec) => (self.agent(&spec.agent))
-                .is_some_and(|agent| self.is_any_sensitive(&self.grants_of(&agent.terms))),
-            _ => false,
+        self.gains(actor, command).iter().any(waits) || self.changes_other_admin(stamped, now_ms)
+    }
+
+    pub(crate) fn has_two_person_approval(&self) -> bool {
+        self.settings().is_some_and(|it| it.second_person)
+    }
+
+    /// One stolen key must not remove those who could approve its own removal. Before cluster
+    /// version 12 that protects only admins without an expiry date.
+    fn changes_other_admin(&self, stamped: &Stamped, now_ms: u64) -> bool {
+        let (actor, command) = (&stamped.meta.actor, &stamped.command);
+        let named = match command {
+            Command::RemoveOperator(name) => self.operator(name),
+            Command::UpdateOperator(change) => self.operator(&change.name),
+            _ => None,
+        };
+        let is_admin = |target: &&Arc<OperatorRecord>| {
+            target.roles.contains(Role::Admin) && !has_ended(target.expires_at, now_ms / 1_000)
+        };
+        named.is_some_and(|it| it.is_lasting_admin() && !actor.is_operator(&it.name))
+            || self.version() >= EFFECTS_SINCE && self.targets(actor, command).iter().any(is_admin)
+    }
+
+    /// Rejects the approval of a command by the person who sent it, under any name.
+    pub(crate) fn check_other_person(
+        &self,
+        approver: &Actor,
+        pending: &PendingRecord,
+    ) -> Result<(), Rejection> {
+        let sender = self.operator_of(&pending.meta.actor);
+        match sender.is_some_and(|sender| self.is_same_person(approver, sender)) {
+            true => Err(Rejection::new(Reason::PendingOwn, pending.number)),
+            false => Ok(()),
         }
-    }
-
-    /// Whether an agent gets a grant for a sensitive audience, or one that has such a grant another key or a later end.
-    fn opens_sensitive(&self, spec: &AgentSpec) -> bool {
-        let grants = self.grants_of(&spec.terms);
-        let Some(former) = self.agent(&spec.id) else {
-            return self.is_any_sensitive(&grants);
-        };
-        let is_new = |key| !former.keys.contains(key);
-        let is_more =
-            spec.keys.iter().any(is_new) || ends(spec.expires_at) > ends(former.expires_at);
-        self.adds_sensitive(&grants, &self.grants_of(&former.terms))
-            || (is_more && self.is_any_sensitive(&grants))
-    }
-
-    fn adds_sensitive(&self, grants: &[Grant], former: &[Grant]) -> bool {
-        let is_new = |grant: &&Grant| !former.iter().any(|former| former.covers(grant));
-        let mut new = grants.iter().filter(is_new);
-        new.any(|grant| self.is_sensitive(&grant.audience))
-    }
-
-    fn is_any_sensitive(&self, grants: &[Grant]) -> bool {
-        grants
-            .iter()
-            .any(|grant| self.is_sensitive(&grant.audience))
-    }
-
-    /// Whether a pattern has a sensitive audience in it.
-    fn is_sensitive(&self, audience: &AudiencePattern) -> bool {
-        let sensitive = self.settings().map_or(&[][..], |it| &it.sensitive);
-        sensitive
-            .iter()
-            .any(|other| other.covers(audience) || audience.covers(other))
-    }
-
-    /// The grants of an agent and of its sets.
-    fn grants_of(&self, terms: &AgentTerms) -> Vec<Grant> {
-        let sets = terms.grant_sets.iter();
-        let sets = sets.filter_map(|name| self.grant_set(name));
-        let of_sets = sets.flat_map(|set| set.grants.iter());
-        terms.grants.iter().chain(of_sets).cloned().collect()
     }
 
     /// The command that `stamped` approves, as its sender sent it. Both operators have to be allowed to send it.
@@ -186,7 +161,16 @@ impl State {
         }
         let roles = self.present_roles(stamped, now_ms)?;
         self.check_may_send(&pending.command, &stamped.meta.actor, roles)?;
-        self.check_entry_node(&pending.meta)?;
+        let has_effects = self.version() >= EFFECTS_SINCE;
+        if has_effects {
+            self.check_other_person(&stamped.meta.actor, pending)?;
+            let operators = [&stamped.meta.actor, &pending.meta.actor];
+            self.check_no_obstruction(&operators, &pending.command)?;
+        }
+        // The target of a removal could otherwise void it by revoking the node that it came through.
+        if !(has_effects && self.is_removal(&pending.meta.actor, &pending.command)) {
+            self.check_entry_node(&pending.meta)?;
+        }
         let approved = Stamped {
             command: pending.command.clone(),
             meta: pending.meta.clone(),
@@ -205,8 +189,13 @@ impl State {
         let is_overtaken = |pending: &&Arc<PendingRecord>| {
             let own = changed_by(&pending.command);
             own.iter().any(|one| changed.contains(one))
-                || matches!(command, Command::Suspend(subject)
-                    if self.gets_around(&pending.command, subject))
+                || match command {
+                    Command::Suspend(subject) => self.gets_around(pending, subject),
+                    Command::RemoveOperator(name) if self.version() >= EFFECTS_SINCE => {
+                        pending.meta.actor.is_operator(name)
+                    }
+                    _ => false,
+                }
         };
         let overtaken = self.all_pending().filter(is_overtaken);
         overtaken.map(|pending| pending.number).collect()
@@ -214,45 +203,29 @@ impl State {
 
     /// Whether a command that was sent before the subject was suspended would take an agent out of the
     /// suspension, or keep a way in for the time after it.
-    fn gets_around(&self, earlier: &Command, suspended: &Subject) -> bool {
-        let names = |terms: &AgentTerms| match suspended {
-            Subject::Owner(owner) => terms.owners.contains(owner),
-            Subject::GrantSet(set) => terms.grant_sets.contains(set),
-            Subject::Agent(_) | Subject::Everything => false,
-        };
-        self.version() >= SUSPENSIONS_DROP_SINCE
-            && match earlier {
-                Command::UpdateAgent { spec, .. } => (self.agent(&spec.id))
-                    .is_some_and(|former| names(&former.terms) && !names(&spec.terms)),
-                Command::AddEnrolment(spec) => *suspended == Subject::Agent(spec.agent.clone()),
-                _ => false,
+    fn gets_around(&self, earlier: &PendingRecord, suspended: &Subject) -> bool {
+        let gets_around = |grantee: &Grantee, gain: &Gain| match (grantee, gain, suspended) {
+            (_, Gain::LeavesOwner(left), Subject::Owner(owner)) => left == owner,
+            (_, Gain::LeavesGrantSet(left), Subject::GrantSet(set)) => left == set,
+            (Grantee::Agent { id, .. }, Gain::EnrolmentSecret, _) => {
+                self.version() >= EFFECTS_SINCE && self.stops(suspended, id)
             }
+            _ => false,
+        };
+        // Its agent need not be registered at the moment.
+        let is_own_secret = matches!((&earlier.command, suspended),
+            (Command::AddEnrolment(spec), Subject::Agent(id)) if spec.agent == *id);
+        let effects = self.gains(&earlier.meta.actor, &earlier.command);
+        self.version() >= SUSPENSIONS_DROP_SINCE
+            && (is_own_secret
+                || (effects.iter())
+                    .any(|it| it.gains.iter().any(|gain| gets_around(&it.grantee, gain))))
     }
 
     /// Admins whose registration has no end.
     pub(crate) fn lasting_admins(&self) -> impl Iterator<Item = &Arc<OperatorRecord>> {
         self.operators().filter(|it| it.is_lasting_admin())
     }
-}
-
-/// When a registration ends; 0 stands for never.
-const fn ends(at: u64) -> u64 {
-    match at {
-        0 => u64::MAX,
-        at => at,
-    }
-}
-
-/// Whether a change of an operator does more than take something away.
-fn gives_more(change: &OperatorChange, former: &OperatorRecord) -> bool {
-    let has_role = |role| former.roles.contains(role);
-    !change.keys.added.is_empty()
-        || (change.roles).is_some_and(|roles| !roles.iter().all(has_role))
-        || (change.expires_at).is_some_and(|at| ends(at) > ends(former.expires_at))
-        || (change.owners.as_ref()).is_some_and(|owners| {
-            let is_new = |owner| !former.owners.contains(owner);
-            !former.owners.is_empty() && (owners.is_empty() || owners.iter().any(is_new))
-        })
 }
 
 /// What a command replaces or removes, as [`Command::about`] names it.
@@ -267,6 +240,9 @@ fn changed_by(command: &Command) -> Vec<String> {
         Command::PutGrantSet { .. } | Command::RemoveGrantSet(_) => about("grant-set:"),
         Command::AddOperator(_) | Command::UpdateOperator(_) | Command::RemoveOperator(_) => {
             about("operator:")
+        }
+        Command::AddService(_) | Command::UpdateService(_) | Command::RemoveService(_) => {
+            about("service:")
         }
         Command::PutPlatform(_) | Command::RemovePlatform(_) => about("platform:"),
         Command::PutTrustDomain(_) | Command::RemoveTrustDomain(_) => about("trust-domain:"),

@@ -7,10 +7,11 @@ use chancery_credential::{KeyThumbprint, Revision, SpiffeId, Subject};
 
 use crate::access::Operation;
 use crate::agent::AgentRecord;
-use crate::bounds::MAX_REASON_BYTES;
+use crate::bounds::{EFFECTS_SINCE, MAX_REASON_BYTES};
 use crate::command::Command;
 use crate::evidence::Evidence;
 use crate::node::NodeRecord;
+use crate::operator::OperatorRecord;
 use crate::principal::has_ended;
 use crate::record::Holder;
 use crate::rejection::{Reason, Rejection};
@@ -38,6 +39,7 @@ impl State {
         }
         let roles = self.present_roles(stamped, now_ms)?;
         self.check_may_send(&stamped.command, &meta.actor, roles)?;
+        self.check_restorer(&meta.actor, &stamped.command)?;
         self.check_barred(stamped)
     }
 
@@ -48,8 +50,47 @@ impl State {
         actor: &Actor,
         roles: Roles,
     ) -> Result<(), Rejection> {
-        command.check_permission_for(self.operation_of(command), actor, roles)?;
-        self.check_team(actor, command)
+        let operation = self.operation_of(command);
+        command.check_permission_for(operation, actor, roles)?;
+        self.check_team(actor, operation, command, Self::owner_limit)
+    }
+
+    /// Whether an actor may resume a subject.
+    pub(crate) fn may_resume(&self, actor: &Actor, subject: &Subject) -> bool {
+        let resume = Command::Resume(subject.clone());
+        let roles = self.operator_of(actor).map_or(Roles::NONE, |it| it.roles);
+        self.check_may_send(&resume, actor, roles).is_ok()
+            && self.check_restorer(actor, &resume).is_ok()
+    }
+
+    /// Until the cluster version is raised to 12, `apply` has to accept what released builds accept.
+    /// The node that takes a request applies the newer refusals instead, with this check.
+    ///
+    /// # Errors
+    /// Why cluster version 12 would reject the command.
+    pub fn check_before_upgrade(&self, actor: &Actor, command: &Command) -> Result<(), Rejection> {
+        if self.version() >= EFFECTS_SINCE || !matches!(actor, Actor::Operator(_)) {
+            return Ok(());
+        }
+        let (mut sender, mut command) = (actor, command);
+        if let Command::Approve(number) = command
+            && let Some(pending) = self.pending(*number)
+        {
+            self.check_other_person(actor, pending)?;
+            (sender, command) = (&pending.meta.actor, &pending.command);
+        }
+        let operation = self.operation_of(command);
+        self.check_team(actor, operation, command, Self::owner_limit_by_rules)?;
+        self.check_no_obstruction(&[actor, sender], command)?;
+        self.check_escapes(sender, command).map(drop)
+    }
+
+    /// The record of an actor that is an operator.
+    pub(crate) fn operator_of(&self, actor: &Actor) -> Option<&Arc<OperatorRecord>> {
+        match actor {
+            Actor::Operator(name) => self.operator(name),
+            _ => None,
+        }
     }
 
     /// The operation that a command belongs to. Whoever changes where operators sign in, manages operators.
@@ -225,11 +266,11 @@ impl State {
         }
     }
 
-    /// Whether an agent or one of its owners is suspended.
+    /// Whether an agent, one of its templates or one of its owners is suspended.
     pub(crate) fn is_agent_suspended(&self, id: &SpiffeId) -> bool {
-        let owned = |owner| self.is_suspended(&Subject::Owner(owner));
+        let mut subjects = self.agent(id).into_iter().flat_map(|it| it.subjects());
         self.is_suspended(&Subject::Agent(id.clone()))
-            || (self.agent(id)).is_some_and(|agent| agent.terms.owners.iter().cloned().any(owned))
+            || subjects.any(|it| !matches!(it, Subject::GrantSet(_)) && self.is_suspended(&it))
     }
 }
 

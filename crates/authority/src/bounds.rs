@@ -2,7 +2,7 @@
 
 /// The newest cluster version that this build knows (`docs/operating.md`). A new kind of
 /// command or row, and another outcome of an old command, needs a new one.
-pub const CLUSTER_VERSION: u32 = 11;
+pub const CLUSTER_VERSION: u32 = 12;
 /// Longest reason of a command, in bytes.
 pub const MAX_REASON_BYTES: usize = 512;
 /// Longest description, in bytes.
@@ -85,12 +85,26 @@ pub const MAX_CRL_BYTES: usize = 1_024 * 1_024;
 pub const MAX_CA_SERIALS: usize = 64;
 /// The cluster version from which on issuers can outlive the process that opened them.
 pub const LASTING_ISSUERS_SINCE: u32 = 7;
-/// The cluster version from which on a suspension drops what would get around it later: an agent's
-/// enrolment secrets, and changes that wait for a second operator.
-pub(crate) const SUSPENSIONS_DROP_SINCE: u32 = 11;
 /// The longest that such an issuer stays open, by log time, milliseconds: two days. Its node replaces
 /// it after one.
 pub const LASTING_ISSUER_MS: u64 = 2 * 24 * 3_600 * 1_000;
+/// The cluster version from which on a suspension drops what would get around it later: an agent's
+/// enrolment secrets, and changes that wait for a second operator.
+pub(crate) const SUSPENSIONS_DROP_SINCE: u32 = 11;
+/// The cluster version from which on commands are authorized by their effect (`gains`), and a
+/// suspension follows what it covers.
+pub const EFFECTS_SINCE: u32 = 12;
+/// Agents that may have kept their tokens on coming to one owner, at a time. Suspending the owner
+/// revokes the tokens of each of them in one command.
+pub const MAX_KEPT_TOKEN_LINKS: usize = 1_024;
+/// Instances of one pod or job. They are suspended together, in one command.
+pub const MAX_WORKLOAD_INSTANCES: usize = 1_024;
+/// Templates of an agent: its own, and those that its template was created from.
+pub const MAX_TEMPLATES: usize = 3;
+/// Senders whose reasons a suspension keeps.
+pub const MAX_SUSPENDED_BY: usize = 8;
+/// Claims in an enrolment from cluster version 12 on, which includes those that former rules name.
+pub const MAX_ENROLMENT_CLAIMS: usize = 1_024;
 /// Recorded requests. An id stays for at most two windows.
 pub const MAX_REQUESTS: usize = 1 << 20;
 /// How many of these only operators and nodes can fill, so that any number of agents leaves room

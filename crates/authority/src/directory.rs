@@ -44,6 +44,8 @@ struct Tables {
     /// The agents that have instances. So a change of an agent is published once, however many
     /// instances it has.
     instanced: HashMap<SpiffeId, AgentEntry>,
+    /// The suspended agents from which others were created.
+    suspended_templates: HashMap<SpiffeId, ()>,
     owners: HashMap<OwnerName, OwnerEntry>,
     grant_sets: HashMap<GrantSetName, GrantSetEntry>,
     /// Of the audiences that an operator said something about.
@@ -143,6 +145,12 @@ impl Directory {
     pub fn check_agent(&self, agent: &AgentEntry, now_s: u64) -> Result<(), NoStanding> {
         if agent.suspended {
             return Err(NoStanding::Suspended);
+        }
+        for template in &agent.templates {
+            let tables = self.tables.load();
+            if tables.suspended_templates.pin().contains_key(template) {
+                return Err(NoStanding::TemplateSuspended(template.clone()));
+            }
         }
         if agent.instance.as_ref().is_some_and(|it| it.suspended) {
             return Err(NoStanding::InstanceSuspended);
@@ -259,6 +267,9 @@ impl Tables {
             tables.publish_instanced(state, &instance.agent);
             tables.publish_keys(state, [&instance.key]);
         }
+        for template in state.tables.derived_from.keys() {
+            tables.publish_template(state, template);
+        }
         for owner in state.owners_after(None) {
             tables.publish_owner(state, &owner.name);
         }
@@ -285,7 +296,10 @@ impl Tables {
             Event::OwnerChanged(name) => self.publish_owner(state, name),
             Event::GrantSetChanged(name) => self.publish_grant_set(state, name),
             Event::AudienceChanged(audience) => self.publish_audience(state, audience),
-            Event::AgentChanged(id) => self.publish_instanced(state, id),
+            Event::AgentChanged(id) => {
+                self.publish_instanced(state, id);
+                self.publish_template(state, id);
+            }
             Event::SettingsChanged => self.publish_settings(state),
             Event::FindingsChanged => self.slowed.store(Arc::new(state.slowed())),
             Event::EverythingSuspended(_) => self.publish_everything(state),
@@ -324,6 +338,15 @@ impl Tables {
             put(&self.instanced, id, agent_entry(state, id));
         } else if !self.instanced.is_empty() {
             put(&self.instanced, id, None);
+        }
+    }
+
+    /// No agent is created from a template while it is suspended.
+    fn publish_template(&self, state: &State, id: &SpiffeId) {
+        let suspended =
+            state.derived_from(id) > 0 && state.is_suspended(&Subject::Agent(id.clone()));
+        if suspended || !self.suspended_templates.is_empty() {
+            put(&self.suspended_templates, id, suspended.then_some(()));
         }
     }
 

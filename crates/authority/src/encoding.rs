@@ -10,7 +10,9 @@ use std::fmt::{self, Display, Write as _};
 use chancery_credential::{ArgumentValues, Conditions, Grant, KeyThumbprint, Subject, ToolCalls};
 
 use crate::event::Answer;
-use crate::record::{GrantSetRecord, IssuerRecord, IssuerStanding, RequestKey, RequestRecord};
+use crate::record::{
+    GrantSetRecord, IssuerRecord, IssuerStanding, RequestKey, RequestRecord, SuspendedBy,
+};
 use crate::row::Row;
 use crate::settings::{Settings, WhenBehind};
 use crate::stamped::Actor;
@@ -55,6 +57,16 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
             out.subject(subject);
             out.u64(record.since.0);
             out.u64(record.asked_ms);
+            // Without any, the record has the bytes that released builds know.
+            for SuspendedBy { actor, reason } in &record.by {
+                out.display(actor);
+                out.text(reason);
+            }
+        }
+        Row::Link(link, ends_ms) => {
+            out.subject(&link.subject);
+            out.display(&link.to);
+            out.u64(*ends_ms);
         }
         Row::Watermark(subject, revision) => {
             out.subject(subject);
@@ -77,7 +89,7 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
         Row::Instance(instance) => instance.encode(&mut out),
         Row::Enrolment(enrolment) => enrolment.encode(&mut out),
         Row::Audience(audience) => audience.encode(&mut out),
-        Row::Platform(platform) => platform.encode(&mut out),
+        Row::Platform(platform) | Row::FormerPlatform(platform) => platform.encode(&mut out),
         Row::PlatformToken(token) => token.encode(&mut out),
         Row::IssuingCa(ca) => ca.encode(&mut out),
         Row::WorkloadRoot(root) => root.encode(&mut out),

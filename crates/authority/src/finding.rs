@@ -276,7 +276,7 @@ impl State {
     #[must_use]
     pub fn is_template(&self, agent: &SpiffeId) -> bool {
         let mut rules = self.platforms().flat_map(|platform| &platform.spec.rules);
-        rules.any(|rule| rule.like.as_ref() == Some(agent))
+        self.derived_from(agent) > 0 || rules.any(|rule| rule.like.as_ref() == Some(agent))
     }
 
     /// How agents are slowed, perhaps in several ways.

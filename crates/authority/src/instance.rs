@@ -39,6 +39,8 @@ pub struct InstanceRecord {
     pub ends_ms: u64,
     /// The platform's token by which it enrolled, if it was one.
     pub platform_token: Option<Box<SecretHash>>,
+    /// A hash that identifies its pod or job, if that token names one. From cluster version 12 on.
+    pub workload: Option<Box<SecretHash>>,
     /// The last run that began with its key; none before the second, and after it was resumed. Few
     /// instances have one.
     pub run: Option<Box<Run>>,
@@ -78,6 +80,7 @@ impl InstanceRecord {
             lifetime_ms,
             ends_ms,
             platform_token,
+            workload,
             run,
         } = self;
         out.u64(number.0);
@@ -89,6 +92,10 @@ impl InstanceRecord {
         // Instances without one have the bytes that builds of cluster version 3 know.
         if let Some(token) = platform_token {
             out.fixed(token.as_bytes());
+        }
+        if let Some(workload) = workload {
+            out.text("workload");
+            out.fixed(workload.as_bytes());
         }
         if let Some(run) = run {
             out.text("run");
@@ -217,6 +224,15 @@ impl State {
         let registered_at = self.agent(agent).map_or(u64::MAX, |it| it.registered_at.0);
         let from = InstanceNumber(after.0.max(registered_at.saturating_sub(1)));
         self.tables.instances_of(agent, from)
+    }
+
+    /// The instances of a pod or job, of any agent, the oldest first.
+    pub(crate) fn instances_in(
+        &self,
+        workload: &SecretHash,
+    ) -> impl Iterator<Item = &Arc<InstanceRecord>> + use<'_> {
+        let numbers = self.tables.workload_instances.get(workload);
+        (numbers.into_iter().flatten()).filter_map(|number| self.instance(*number))
     }
 
     /// An enrolment secret that was not used yet.

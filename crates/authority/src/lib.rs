@@ -15,7 +15,9 @@
 //!
 //! - requests: `command`, `stamped` (the requester, the reason and the time), `evidence` (how the
 //!   requester proves who it is), `access` (who may do what);
-//! - state: `agent`, `instance`, `platform`, `trust_domain`, `operator`, `service`, `audience`, `node`, `record`,
+//! - guards: `gains` (what a command widens), and its consumers `escape` (suspensions), `approval` with
+//!   `sensitive` and `removal` (two-person approval), and `team`;
+//! - state: `link`, `agent`, `instance`, `platform`, `trust_domain`, `operator`, `service`, `audience`, `node`, `record`,
 //!   `row`, `state`, `settings`, `bounds`;
 //! - outcomes: `event`, `rejection`, `directory`, and `precheck`, which predicts them.
 
@@ -34,14 +36,18 @@ mod command;
 mod digest;
 mod directory;
 mod encoding;
+mod escape;
 mod event;
 mod evidence;
 mod finding;
+mod former_rules;
+mod gains;
 mod inequality;
 mod instance;
 mod key_holders;
 mod keys;
 mod lasting_issuer;
+mod link;
 mod node;
 mod operator;
 mod platform;
@@ -52,9 +58,11 @@ mod public_key;
 mod record;
 mod records_head;
 mod rejection;
+mod removal;
 mod requests;
 mod role;
 mod row;
+mod sensitive;
 mod service;
 mod settings;
 mod sign_in;
@@ -72,21 +80,24 @@ mod workload_ca;
 
 pub use access::{Operation, Rule, TABLE, Who};
 pub use agent::{AgentRecord, AgentSpec, AgentTerms, Limits};
-pub use approval::{APPROVALS_SINCE, MAX_PENDING, PendingRecord};
+pub use approval::{APPROVALS_SINCE, MAX_PENDING, PendingRecord, RESERVED_REMOVALS};
 pub use audience::{ALGORITHMS_SINCE, AudienceRecord, STATUS_LISTS_SINCE};
 pub use bounds::*;
 pub use chancery_transparency::RecordsTree;
 pub use command::{Bootstrap, Command, OpenIssuer, ProvedP256Key, Seat};
 pub use directory::{Directory, TokenForm};
+pub use escape::Escape;
 pub use event::{Answer, Event};
 pub use evidence::{Evidence, EvidenceKind};
 pub use finding::{
     ClosedFinding, FINDINGS_SINCE, FindingRecord, FindingSpec, HOLDS_SINCE, IDLE,
     MAX_FINDING_BYTES, MAX_FINDINGS, MAX_SLOWED_AN_HOUR, SLOWED_BY_OPERATOR, Slowed, Slowing,
 };
+pub use gains::{Effect, Gain, Grantee};
 pub use inequality::Inequality;
 pub use instance::{EnrolmentRecord, EnrolmentSpec, InstanceRecord, Run};
 pub use keys::KeyChange;
+pub use link::{Link, Linked};
 pub use node::{NodeRecord, NodeSpec};
 pub use operator::{MAX_OPERATOR_OWNERS, OperatorChange, OperatorRecord, OperatorSpec};
 pub use platform::{
@@ -99,13 +110,14 @@ pub use principal::{AgentEntry, GrantSetEntry, InstanceEntry, NoStanding, OwnerE
 pub use public_key::PublicKeyRecord;
 pub use record::{
     CalendarRecord, ClockRecord, EpochRecord, FormerCalendar, GrantSetRecord, Holder, IssuerRecord,
-    IssuerStanding, MetaRecord, OwnerRecord, RequestKey, RequestRecord, SuspensionRecord,
-    VersionRecord,
+    IssuerStanding, MetaRecord, OwnerRecord, RequestKey, RequestRecord, SuspendedBy,
+    SuspensionRecord, VersionRecord,
 };
 pub use records_head::{RECORDS_HEADS_SINCE, RecordsHead, SumsHead};
 pub use rejection::{Kind, Reason, Rejection};
 pub use role::{Role, Roles};
 pub use row::{Row, RowKey, Table};
+pub use sensitive::Sensitivity;
 pub use service::{ServiceChange, ServiceRecord, ServiceSpec};
 pub use settings::{FormerSpans, ParseWhenBehindError, Settings, SettingsChange, WhenBehind};
 pub use sign_in::{

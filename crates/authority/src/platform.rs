@@ -11,8 +11,8 @@ use chancery_credential::{InstanceNumber, PrincipalName, Revision, SecretHash, S
 
 use crate::about::{Details, hash_of};
 use crate::bounds::{
-    LONGEST_ENROLMENT_MS, MAX_CLAIM_BYTES, MAX_PLATFORM_CLAIMS, MAX_PLATFORM_KEYS_BYTES,
-    MAX_PLATFORM_RULES, MAX_PLATFORM_URL_BYTES,
+    LONGEST_ENROLMENT_MS, MAX_CLAIM_BYTES, MAX_PLATFORM_KEYS_BYTES, MAX_PLATFORM_RULES,
+    MAX_PLATFORM_URL_BYTES,
 };
 use crate::encoding::Canonical;
 use crate::platform_rule::{People, PlatformClaim, PlatformRule};
@@ -28,6 +28,10 @@ pub(crate) const PEOPLE_SINCE: u32 = 5;
 
 /// The cluster version from which on a platform can stop the agents that its tokens enrol.
 pub const PASSED_STOPS_SINCE: u32 = 8;
+
+/// The claims that identify one pod or job across its tokens: those of Kubernetes, GitHub Actions and
+/// GitLab CI.
+pub(crate) const WORKLOAD_CLAIMS: [&str; 3] = ["/kubernetes.io/pod/uid", "check_run_id", "job_id"];
 
 /// A platform, and which of its tokens enrol an instance of which agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,8 +94,8 @@ pub struct PlatformTokenRecord {
 pub struct PlatformEnrolment {
     /// The [`changed_at`](PlatformRecord::changed_at) of the record by which the token was checked.
     pub platform_changed_at: Revision,
-    /// The claims of the token that the platform's rules name, as far as it has them. At most 64,
-    /// in order of their names.
+    /// The claims of the token that the platform's rules or [`State::further_claims`] name, as far as it
+    /// has them, in order of their names.
     pub claims: Vec<PlatformClaim>,
     /// After how long the token has certainly expired, milliseconds: at most a week.
     pub valid_ms: u64,
@@ -125,6 +129,26 @@ impl PlatformSpec {
         let rules = self.rules.iter();
         let mut rules = rules.filter_map(|rule| Some((rule, rule.people.as_deref()?)));
         rules.find(|(rule, _)| rule.mismatch(claims).is_none())
+    }
+
+    /// The pod or job that a token with these claims belongs to.
+    pub(crate) fn workload_of(&self, claims: &[PlatformClaim]) -> Option<SecretHash> {
+        let claim = |name: &&str| claims.iter().find(|claim| claim.name == *name);
+        let claim = WORKLOAD_CLAIMS.iter().find_map(claim)?;
+        Some(SecretHash::of_secret(&format!("{} {claim}", self.issuer)))
+    }
+
+    /// Whether every token that matched a rule of `before` has the same name, template and grant set
+    /// under these rules.
+    pub(crate) fn extends(&self, before: &Self) -> bool {
+        let set = |rule: &PlatformRule| rule.people.as_ref().map(|it| it.grant_set.clone());
+        let is_same = |(new, old): (&PlatformRule, &PlatformRule)| {
+            (&new.claims, &new.agent, &new.like, set(new))
+                == (&old.claims, &old.agent, &old.like, set(old))
+        };
+        self.issuer == before.issuer
+            && self.rules.len() >= before.rules.len()
+            && self.rules.iter().zip(&before.rules).all(is_same)
     }
 
     pub(crate) fn has_people(&self) -> bool {
@@ -167,7 +191,8 @@ impl PlatformSpec {
 
     pub(crate) fn describe(&self, details: &mut Details) {
         details.field("issuer", &self.issuer);
-        details.field("audience", &self.audience);
+        let audience = details.word(&self.audience);
+        details.field("audience", audience);
         match &self.keys {
             PlatformKeys::Fetched { url, roots } => {
                 if !url.is_empty() {
@@ -183,7 +208,9 @@ impl PlatformSpec {
             details.field("review", &self.review_url);
         }
         for rule in &self.rules {
-            let claims: Vec<_> = rule.claims.iter().map(PlatformClaim::to_string).collect();
+            let claim = |it: &PlatformClaim| format!("{}={:?}", details.word(&it.name), it.value);
+            let claims: Vec<_> = rule.claims.iter().map(claim).collect();
+            let agent = details.word(&rule.agent);
             let set = rule.people.as_ref().map(|people| {
                 let agents: Vec<_> = people.agents.iter().map(SpiffeId::as_str).collect();
                 format!("[{}]by[{}]", people.grant_set, agents.join(","))
@@ -194,7 +221,7 @@ impl PlatformSpec {
             let set = set.or(operators).unwrap_or_default();
             details.field(
                 "rule",
-                format_args!("{}->{}{set}{like}", claims.join(","), rule.agent),
+                format_args!("{}->{agent}{set}{like}", claims.join(",")),
             );
         }
     }
@@ -270,13 +297,13 @@ impl PlatformTokenRecord {
 }
 
 impl PlatformEnrolment {
-    pub(crate) fn check(&self) -> Result<(), Rejection> {
+    pub(crate) fn check(&self, max_claims: usize) -> Result<(), Rejection> {
         if self.valid_ms > LONGEST_ENROLMENT_MS {
             return Err(Rejection::new(Reason::PlatformTokenTooLong, self.valid_ms));
         }
         let is_short =
             |claim: &PlatformClaim| claim.name.len().max(claim.value.len()) <= MAX_CLAIM_BYTES;
-        let is_sound = self.claims.len() <= MAX_PLATFORM_CLAIMS
+        let is_sound = self.claims.len() <= max_claims
             && is_ordered(&self.claims)
             && self.claims.iter().all(is_short);
         if !is_sound {
@@ -317,6 +344,12 @@ impl State {
         };
         let mut rules = platform.spec.rules.iter();
         self.version() >= PASSED_STOPS_SINCE && rules.any(|rule| rule.may_name(id))
+    }
+
+    /// The templates of the rules that would register this agent if it did not exist.
+    pub fn templates_for<'a>(&'a self, id: &'a SpiffeId) -> impl Iterator<Item = &'a SpiffeId> {
+        let rules = self.platforms().flat_map(|platform| &platform.spec.rules);
+        rules.filter_map(|rule| rule.like.as_ref().filter(|_| rule.may_name(id)))
     }
 
     /// Every platform, in order.

@@ -199,7 +199,8 @@ impl PlatformRule {
 
     /// Whether the rule can lead to this name.
     pub(crate) fn may_name(&self, id: &SpiffeId) -> bool {
-        are_alike(id.as_str(), &self.shape(), fits)
+        let prefix = self.agent.split('{').next().unwrap_or_default();
+        id.as_str().starts_with(prefix) && are_alike(id.as_str(), &self.shape(), fits)
     }
 
     /// Whether both are for people, or for operators, and can lead to the same name.

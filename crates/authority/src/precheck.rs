@@ -84,6 +84,9 @@ impl State {
             Transition::for_dry_run(self, next, &approved).carry_out(&approved.command)?;
             return Ok(());
         }
+        if !self.tables.pending.is_empty() && !self.needs_approval(stamped) {
+            self.check_unobstructive(stamped)?;
+        }
         Transition::for_dry_run(self, next, stamped).carry_out(&stamped.command)?;
         Ok(())
     }

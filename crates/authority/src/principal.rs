@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use chancery_credential::{Audience, KeyThumbprint, OwnerName};
+use chancery_credential::{Audience, GrantSetName, KeyThumbprint, OwnerName, SpiffeId};
 
 use crate::agent::AgentRecord;
 use crate::instance::InstanceRecord;
@@ -31,6 +31,15 @@ pub struct InstanceEntry {
     pub record: Arc<InstanceRecord>,
     /// Whether it is itself suspended.
     pub suspended: bool,
+}
+
+impl AgentEntry {
+    /// The names that the agent's credentials carry among their grant sets, so that suspending its
+    /// instance or one of its templates revokes them at verifiers of any release.
+    pub fn revocation_names(&self) -> impl Iterator<Item = GrantSetName> {
+        let instance = self.instance.iter().map(|it| it.record.number.set_name());
+        instance.chain(self.templates.iter().map(GrantSetName::of_template))
+    }
 }
 
 impl Deref for AgentEntry {
@@ -143,6 +152,9 @@ pub enum NoStanding {
     /// The agent itself is suspended.
     #[error("the agent is suspended")]
     Suspended,
+    /// The template that the agent was created from is suspended.
+    #[error("its template `{0}` is suspended")]
+    TemplateSuspended(SpiffeId),
     /// This instance of the agent is suspended.
     #[error("this instance of the agent is suspended")]
     InstanceSuspended,
@@ -158,7 +170,7 @@ impl NoStanding {
         match self {
             Self::Unknown => "UNKNOWN_KEY",
             Self::Expired => "REGISTRATION_EXPIRED",
-            Self::Suspended => "AGENT_SUSPENDED",
+            Self::Suspended | Self::TemplateSuspended(_) => "AGENT_SUSPENDED",
             Self::InstanceSuspended => "INSTANCE_SUSPENDED",
             Self::OwnerSuspended(_) => "OWNER_SUSPENDED",
         }
@@ -176,7 +188,7 @@ impl NoStanding {
                 "ask a responder: `chancery history` says why. If its key was copied, the instance has \
                  to be ended, and the program enrols anew; otherwise it can be resumed"
             }
-            Self::Suspended | Self::OwnerSuspended(_) => {
+            Self::Suspended | Self::TemplateSuspended(_) | Self::OwnerSuspended(_) => {
                 "ask a responder to resume it; tokens that were minted before stay revoked"
             }
         }

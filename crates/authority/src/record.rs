@@ -37,7 +37,7 @@ pub struct GrantSetRecord {
 }
 
 /// The suspension of a subject.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SuspensionRecord {
     /// The revision of the first suspension since the subject was last resumed. Never after the
     /// applied revision.
@@ -45,6 +45,17 @@ pub struct SuspensionRecord {
     /// Requests to resume the subject that were made before this time do not lift the suspension,
     /// milliseconds since the Unix epoch. Set by the last suspension.
     pub asked_ms: u64,
+    /// The latest request of each of the last 8 senders, the oldest first. From cluster version 12 on.
+    pub by: Vec<SuspendedBy>,
+}
+
+/// Who suspended a subject, and why.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SuspendedBy {
+    /// The sender of the command.
+    pub actor: Actor,
+    /// The reason that it gave.
+    pub reason: String,
 }
 
 /// An issuer: a numbered signing key of a node.

@@ -206,7 +206,7 @@ reasons! {
         "an instance lasts 5 minutes to 90 days after it was last heard of, not {} ms"
         "choose a time between the two"
     EnrolmentUnknown "ENROLMENT_UNKNOWN" PermissionDenied
-        "the enrolment secret for {} was used already, has ended, was made before the agent was suspended, or was never made"
+        "the enrolment secret for {} was used already, has ended, was made before a suspension that covered the agent, or was never made"
         "ask a registrar for another one, with `chancery agent secret`; each can be used once"
     EnrolmentExists "ENROLMENT_EXISTS" AlreadyExists
         "the same enrolment secret was made for {} before"
@@ -237,7 +237,7 @@ reasons! {
         "send the token again"
     PlatformTokenBarred "PLATFORM_TOKEN_BARRED" PermissionDenied
         "the token enrolled instance {} before, which an operator has ended or suspended"
-        "ask a responder; a new token of the platform enrols again"
+        "ask a responder, or use a new token unless that instance is still suspended"
     PlatformTokenTooLong "PLATFORM_TOKEN_TOO_LONG" InvalidArgument
         "a platform's token enrols only if it expires within a week, and not after {} ms"
         "let the platform make a token that expires earlier"
@@ -245,7 +245,7 @@ reasons! {
         "the ID token leads to no operator's name, because {}"
         "ask an admin to change the platform's rule, so that it uses a claim of 1 to 128 of A-Z a-z 0-9 . _ @ -"
     SignInNameTaken "SIGN_IN_NAME_TAKEN" AlreadyExists
-        "operator {} is registered, and does not sign in here"
+        "the name {} belongs to a registered operator, or to another account that is signed in"
         "ask an admin to remove that operator, or to let the platform's rule make another name"
     SignInKey "SIGN_IN_KEY" PermissionDenied
         "the ID token was not made for the key {}"
@@ -317,6 +317,12 @@ reasons! {
     AgentExists "AGENT_EXISTS" AlreadyExists
         "agent {} is registered"
         "change it with `chancery agent update`, or choose another id"
+    AgentHeldDown "AGENT_HELD_DOWN" PermissionDenied
+        "{} is suspended, and this would give an agent or a key access that the suspension took away"
+        "ask a responder to resume it first, or have an operator with the roles registrar and responder make this change"
+    AgentRemoved "AGENT_REMOVED" PermissionDenied
+        "agent {} was removed, so its template does not register it again"
+        "ask a registrar to register it, with `chancery agent register`"
     AgentTwice "AGENT_TWICE" InvalidArgument
         "agent {} is named twice"
         "name each agent once"
@@ -424,8 +430,14 @@ reasons! {
         "no command {} waits for approval"
         "see which do, with `chancery approve`; after a week, and when somebody else has changed the same, or has suspended what it would take an agent out of, it has to be sent again"
     PendingOwn "PENDING_OWN" PermissionDenied
-        "you sent command {} yourself"
+        "you sent command {} yourself, or your account did under another name"
         "ask another operator who could have sent it"
+    PendingRemoval "PENDING_REMOVAL" PermissionDenied
+        "pending change {} removes or restricts the operator who sent or approved this command, which would cancel that change"
+        "ask another admin to approve or decline it"
+    RestoreNotResumed "RESTORE_NOT_RESUMED" FailedPrecondition
+        "operator {} restored this cluster and has not resumed it, so other operators can only take access away"
+        "ask that operator to make this change, or to run `chancery resume everything`"
     PendingFull "PENDING_FULL" ResourceExhausted
         "{} commands wait for approval, and no more can"
         "approve or decline some first, with `chancery approve`"

@@ -56,7 +56,8 @@ impl Roles {
     pub const NONE: Self = Self(0);
 
     /// As the command line calls them.
-    pub(crate) fn as_typed(self) -> String {
+    #[must_use]
+    pub fn as_typed(self) -> String {
         self.to_string().replace("keeper", "admin")
     }
 

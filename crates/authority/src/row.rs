@@ -13,6 +13,7 @@ use crate::approval::PendingRecord;
 use crate::audience::AudienceRecord;
 use crate::finding::FindingRecord;
 use crate::instance::{EnrolmentRecord, InstanceRecord};
+use crate::link::Link;
 use crate::node::NodeRecord;
 use crate::operator::OperatorRecord;
 use crate::platform::{PlatformRecord, PlatformTokenRecord};
@@ -86,11 +87,15 @@ pub enum Table {
     Finding = 27,
     /// Commands that wait for a second operator, from cluster version 10 on.
     Pending = 28,
+    /// What suspensions reach outside the registry, from cluster version 12 on.
+    Link = 29,
+    /// Providers' rules that were replaced during a suspension, from cluster version 12 on.
+    FormerPlatform = 30,
 }
 
 impl Table {
     /// All of them, in order.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 30] = [
         Self::Clock,
         Self::Meta,
         Self::Settings,
@@ -119,6 +124,8 @@ impl Table {
         Self::TrustDomain,
         Self::Finding,
         Self::Pending,
+        Self::Link,
+        Self::FormerPlatform,
     ];
 
     /// Whether builds of cluster version 1 know the table. The others are empty until the version
@@ -187,6 +194,10 @@ pub enum RowKey {
     Finding(Revision),
     /// A row of [`Table::Pending`].
     Pending(Revision),
+    /// A row of [`Table::Link`].
+    Link(Box<Link>),
+    /// A row of [`Table::FormerPlatform`]: the revision at which the rules were replaced.
+    FormerPlatform(Revision),
 }
 
 impl RowKey {
@@ -222,6 +233,8 @@ impl RowKey {
             Self::TrustDomain(_) => Table::TrustDomain,
             Self::Finding(_) => Table::Finding,
             Self::Pending(_) => Table::Pending,
+            Self::Link(_) => Table::Link,
+            Self::FormerPlatform(_) => Table::FormerPlatform,
         }
     }
 }
@@ -285,6 +298,10 @@ pub enum Row {
     Finding(Arc<FindingRecord>),
     /// A row of [`Table::Pending`].
     Pending(Arc<PendingRecord>),
+    /// A row of [`Table::Link`], with the log time at which it expires, milliseconds; 0: never.
+    Link(Box<Link>, u64),
+    /// A row of [`Table::FormerPlatform`]. Its `changed_at` is when the rules were replaced.
+    FormerPlatform(Arc<PlatformRecord>),
 }
 
 impl Row {
@@ -320,6 +337,8 @@ impl Row {
             Self::TrustDomain(record) => RowKey::TrustDomain(record.spec.name.clone()),
             Self::Finding(record) => RowKey::Finding(record.number),
             Self::Pending(record) => RowKey::Pending(record.number),
+            Self::Link(link, _) => RowKey::Link(link.clone()),
+            Self::FormerPlatform(record) => RowKey::FormerPlatform(record.changed_at),
         }
     }
 }

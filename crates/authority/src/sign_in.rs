@@ -1,6 +1,8 @@
 //! Operators who sign in with their company's account: the rules of a platform give them roles for some
 //! hours. From cluster version 10 on.
 
+use std::sync::Arc;
+
 use chancery_credential::{KeyThumbprint, OwnerName, PrincipalName, Revision};
 
 use crate::about::Details;
@@ -12,6 +14,8 @@ use crate::platform_rule::{PlatformClaim, PlatformRule};
 use crate::record::{is_ordered, sorted};
 use crate::rejection::{Reason, Rejection};
 use crate::role::{Role, Roles};
+use crate::stamped::Actor;
+use crate::state::State;
 
 /// The cluster version from which on operators sign in, and can be limited to owners.
 pub const SIGN_INS_SINCE: u32 = 10;
@@ -22,6 +26,10 @@ pub const LONGEST_SIGN_IN_MS: u64 = 12 * 3_600_000;
 /// The claim that binds an ID token to the key of the person who signs in (OpenID Connect Core 1.0 §2):
 /// its value is the key's thumbprint.
 pub const NONCE: &str = "nonce";
+
+/// The claim that identifies an account at its provider (OpenID Connect Core 1.0 §5.7). Unlike an
+/// e-mail address, the account's holder cannot change it.
+pub(crate) const ACCOUNT: &str = "sub";
 
 /// What a rule gives the people whose tokens match it. [`PlatformRule::agent`] is the operator's name, and
 /// [`PlatformRule::lifetime_ms`] how long they stay signed in.
@@ -67,7 +75,8 @@ pub struct SignInTerms {
     pub name: PrincipalName,
     /// The roles of all rules.
     pub roles: Roles,
-    /// The owners of all rules; empty: no limit.
+    /// The owners of all rules; empty: no limit. From cluster version 12 on each role has its own limit
+    /// ([`State::owner_limit`]).
     pub owners: Vec<OwnerName>,
     /// The shortest time of any rule, milliseconds.
     pub lifetime_ms: u64,
@@ -238,9 +247,53 @@ impl SignIn {
     }
 }
 
+/// Whether two sets of claims from one issuer may be those of one account.
+pub(crate) fn may_be_one_account(one: &[PlatformClaim], other: &[PlatformClaim]) -> bool {
+    let is_account = |claim: &&PlatformClaim| claim.name == ACCOUNT;
+    let accounts = one
+        .iter()
+        .find(is_account)
+        .zip(other.iter().find(is_account));
+    accounts.is_none_or(|(one, other)| one == other)
+}
+
+impl State {
+    /// Whether an actor is this operator, or has signed in with the same account under another name.
+    pub(crate) fn is_same_person(&self, actor: &Actor, operator: &OperatorRecord) -> bool {
+        let issuer = |it: &SignedIn| self.platform(&it.platform).map(|it| &it.spec.issuer);
+        let own = self
+            .operator_of(actor)
+            .and_then(|it| it.signed_in.as_deref());
+        let both = own.zip(operator.signed_in.as_deref());
+        actor.is_operator(&operator.name)
+            || both.is_some_and(|(one, other)| {
+                issuer(one) == issuer(other) && may_be_one_account(&one.claims, &other.claims)
+            })
+    }
+
+    /// The operators whose sign-in ends when a provider is replaced by `next`, or removed.
+    pub(crate) fn signed_out_by(
+        &self,
+        platform: &PrincipalName,
+        next: Option<&PlatformSpec>,
+    ) -> Vec<&Arc<OperatorRecord>> {
+        let present = self.platform(platform).map(|record| &record.spec);
+        let rules = next.filter(|next| {
+            present.is_some_and(|it| it.issuer == next.issuer && it.audience == next.audience)
+        });
+        let is_signed_out = |operator: &&Arc<OperatorRecord>| {
+            operator.signed_in.as_ref().is_some_and(|it| {
+                it.platform == *platform
+                    && !rules.is_some_and(|rules| it.stands_by(rules, operator))
+            })
+        };
+        self.operators().filter(is_signed_out).collect()
+    }
+}
+
 impl SignedIn {
     /// Whether the operator would be the same by these rules.
-    pub(crate) fn stands_by(&self, spec: &PlatformSpec, operator: &OperatorRecord) -> bool {
+    fn stands_by(&self, spec: &PlatformSpec, operator: &OperatorRecord) -> bool {
         let terms = spec.sign_in_terms(&self.claims).ok().flatten();
         terms.is_some_and(|terms| {
             let now = (&terms.name, terms.roles, &terms.owners);

@@ -55,6 +55,14 @@ pub enum Actor {
     Platform(PrincipalName),
 }
 
+impl Actor {
+    /// Whether it is the operator with this name.
+    #[must_use]
+    pub fn is_operator(&self, name: &PrincipalName) -> bool {
+        matches!(self, Self::Operator(own) if own == name)
+    }
+}
+
 impl fmt::Display for Actor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

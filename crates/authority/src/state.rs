@@ -337,6 +337,12 @@ impl State {
         self.tables.agents_under.get(set).copied().unwrap_or(0)
     }
 
+    /// How many agents were created from a template, directly or through another template.
+    #[must_use]
+    pub fn derived_from(&self, template: &SpiffeId) -> u64 {
+        self.tables.derived_from.get(template).copied().unwrap_or(0)
+    }
+
     /// An operator.
     #[must_use]
     pub fn operator(&self, name: &PrincipalName) -> Option<&Arc<OperatorRecord>> {
@@ -399,7 +405,8 @@ impl State {
     }
 
     /// The suspension of the subject itself.
-    pub(crate) fn suspension(&self, subject: &Subject) -> Option<&SuspensionRecord> {
+    #[must_use]
+    pub fn suspension(&self, subject: &Subject) -> Option<&SuspensionRecord> {
         self.tables.suspensions.get(subject)
     }
 }

@@ -7,14 +7,20 @@
 
 use std::sync::Arc;
 
-use chancery_credential::{EpochNumber, Lineage, NodeNumber, Revision, Subject};
+use chancery_credential::{
+    EpochNumber, KeyThumbprint, Lineage, NodeNumber, PrincipalName, Revision, Subject,
+};
 
-use crate::bounds::MAX_NODES;
+use crate::bounds::{EFFECTS_SINCE, MAX_NODES};
+use crate::command::Command;
 use crate::instance::InstanceRecord;
+use crate::link::{Link, Linked};
 use crate::node::{NodeRecord, NodeSpec};
-use crate::record::{EpochRecord, SuspensionRecord};
+use crate::record::{EpochRecord, Holder, SuspensionRecord};
 use crate::rejection::{Reason, Rejection};
+use crate::role::Role;
 use crate::row::{Row, RowKey, Table};
+use crate::stamped::Actor;
 use crate::state::State;
 use crate::workload_ca::IssuingCaRecord;
 
@@ -100,13 +106,67 @@ impl State {
         // Log time stands still until a node runs again. So all that was asked of the former lineage was
         // asked before this, and does not lift the suspension.
         let asked_ms = self.log_time_ms();
-        let former = self.suspension(&Subject::Everything).copied();
+        let former = self.suspension(&Subject::Everything);
         let record = SuspensionRecord {
             since: former.map_or(began, |former| former.since),
             asked_ms: former.map_or(asked_ms, |former| former.asked_ms.max(asked_ms)),
+            by: former.map_or_else(Vec::new, |former| former.by.clone()),
         };
         self.put(Row::Suspension(Subject::Everything, record));
+        for to in self
+            .links_from(&Subject::Everything)
+            .cloned()
+            .collect::<Vec<_>>()
+        {
+            let subject = Subject::Everything;
+            self.erase(RowKey::Link(Box::new(Link { subject, to })));
+        }
         Ok(())
+    }
+
+    /// After [`succeed`](Self::succeed), lets only the operator with this key resume the cluster:
+    /// any other may have been removed since the backup. Returns that operator. Has no effect before
+    /// cluster version 12, or unless the operator may resume everything and has no expiry date.
+    pub fn reserve_resumption(&mut self, key: &KeyThumbprint) -> Option<PrincipalName> {
+        let Some(Holder::Operator(name)) = self.holder(key) else {
+            return None;
+        };
+        if self.version() < EFFECTS_SINCE || !self.can_resume_cluster(&name) {
+            return None;
+        }
+        let (subject, to) = (Subject::Everything, Linked::Restorer(name.clone()));
+        self.put(Row::Link(Box::new(Link { subject, to }), 0));
+        Some(name)
+    }
+
+    fn can_resume_cluster(&self, name: &PrincipalName) -> bool {
+        self.operator(name).is_some_and(|it| {
+            it.expires_at == 0 && it.roles.contains(Role::Responder) && it.owners.is_empty()
+        })
+    }
+
+    /// Until the operator who restored the cluster has resumed it, others may take access away, but
+    /// may not resume or grant anything, or change that operator.
+    pub(crate) fn check_restorer(&self, actor: &Actor, command: &Command) -> Result<(), Rejection> {
+        if self.tables.links.is_empty() || !matches!(actor, Actor::Operator(_)) {
+            return Ok(());
+        }
+        let restorer = self
+            .links_from(&Subject::Everything)
+            .find_map(|to| match to {
+                Linked::Restorer(name) if self.can_resume_cluster(name) => Some(name),
+                _ => None,
+            });
+        let Some(restorer) = restorer.filter(|name| !actor.is_operator(name)) else {
+            return Ok(());
+        };
+        let is_reserved = matches!(command, Command::Resume(_))
+            || (self.gains(actor, command).iter()).any(|effect| !effect.gains.is_empty())
+            || (self.targets(actor, command).iter()).any(|it| it.name == *restorer);
+        match is_reserved {
+            true => Err(Rejection::new(Reason::RestoreNotResumed, restorer)),
+            false => Ok(()),
+        }
     }
 
     /// Removes all nodes but the survivor. Those with an issuing CA stay on record, so that the root

@@ -36,7 +36,8 @@ impl State {
     }
 
     fn watermark_below_floor(&self) -> Option<RowKey> {
-        let (revision, subject) = self.tables.watermark_at.first_key_value()?;
-        (*revision <= self.floor()).then(|| RowKey::Watermark(subject.clone()))
+        let (revision, subjects) = self.tables.watermark_at.first_key_value()?;
+        let subject = subjects.first().filter(|_| *revision <= self.floor())?;
+        Some(RowKey::Watermark(subject.clone()))
     }
 }

@@ -18,6 +18,7 @@ use crate::digest::Sum;
 use crate::finding::FindingRecord;
 use crate::instance::{EnrolmentRecord, InstanceRecord};
 use crate::key_holders::KeyHolders;
+use crate::link::{Link, Linked};
 use crate::node::NodeRecord;
 use crate::operator::OperatorRecord;
 use crate::platform::{PlatformRecord, PlatformTokenRecord};
@@ -63,18 +64,27 @@ pub(crate) struct Tables {
     pub(crate) trust_domains: BTreeMap<TrustDomain, Arc<TrustDomainRecord>>,
     pub(crate) findings: BTreeMap<Revision, Arc<FindingRecord>>,
     pub(crate) pending: BTreeMap<Revision, Arc<PendingRecord>>,
+    /// With the log time at which each expires; 0: never.
+    pub(crate) links: BTreeMap<Link, u64>,
+    pub(crate) former_platforms: BTreeMap<Revision, Arc<PlatformRecord>>,
+    /// Index: the subjects that are linked to each target. Never an empty set.
+    pub(crate) link_subjects: BTreeMap<Linked, BTreeSet<Subject>>,
     /// Index: the principal or node of each key. Exactly the keys of the principals' and the nodes'
     /// records.
     pub(crate) keys: KeyHolders,
-    /// Index: the watermarks by revision. A revision sets at most one.
-    pub(crate) watermark_at: BTreeMap<Revision, Subject>,
+    /// Index: the watermarks by revision. Never an empty set.
+    pub(crate) watermark_at: BTreeMap<Revision, BTreeSet<Subject>>,
     /// Index: the registrations that end, ordered by when, seconds since the Unix epoch.
     pub(crate) ends: BTreeSet<(u64, Holder)>,
-    /// Index: the instances, enrolment secrets and platforms' tokens, ordered by the log time at
-    /// which they end.
+    /// Index: the instances, enrolment secrets, platforms' tokens and links, ordered by the log time
+    /// at which they end.
     pub(crate) log_time_ends: BTreeSet<(u64, RowKey)>,
     /// Index: the instances of each agent.
     pub(crate) agent_instances: BTreeSet<(SpiffeId, InstanceNumber)>,
+    /// Index: the instances of each pod or job. Never an empty set.
+    pub(crate) workload_instances: BTreeMap<SecretHash, BTreeSet<InstanceNumber>>,
+    /// Index: how many agents were created from a template. Never 0.
+    pub(crate) derived_from: BTreeMap<SpiffeId, u64>,
     /// Index: the unused enrolment secrets of each agent.
     pub(crate) agent_enrolments: BTreeSet<(SpiffeId, SecretHash)>,
     /// Index: how many agents refer to a grant set. Never 0.
@@ -91,11 +101,11 @@ impl Tables {
         let key = row.key();
         if let Some(former) = self.row(&key) {
             self.sum(key.table(), |sum| sum.subtract(&former));
-            self.unlink(&former);
+            self.unindex(&former);
         }
         self.sum(key.table(), |sum| sum.add(&row));
         let row = self.with_shared_terms(row);
-        self.link(&row);
+        self.index(&row);
         self.insert(row);
     }
 
@@ -120,7 +130,7 @@ impl Tables {
     pub(crate) fn erase(&mut self, key: &RowKey) {
         if let Some(former) = self.row(key) {
             self.sum(key.table(), |sum| sum.subtract(&former));
-            self.unlink(&former);
+            self.unindex(&former);
             self.remove(key);
         }
     }
@@ -141,7 +151,7 @@ impl Tables {
             RowKey::Suspension(subject) => self
                 .suspensions
                 .get(subject)
-                .map(|record| Row::Suspension(subject.clone(), *record)),
+                .map(|record| Row::Suspension(subject.clone(), record.clone())),
             RowKey::Watermark(subject) => self
                 .watermarks
                 .get(subject)
@@ -161,6 +171,10 @@ impl Tables {
             RowKey::IssuingCa(node) => self.issuing_cas.get(node).cloned().map(Row::IssuingCa),
             RowKey::Finding(number) => self.findings.get(number).cloned().map(Row::Finding),
             RowKey::Pending(number) => self.pending.get(number).cloned().map(Row::Pending),
+            RowKey::Link(link) => (self.links.get(link)).map(|ends| Row::Link(link.clone(), *ends)),
+            RowKey::FormerPlatform(at) => {
+                (self.former_platforms.get(at).cloned()).map(Row::FormerPlatform)
+            }
             RowKey::WorkloadRoot => self.workload_root.clone().map(Row::WorkloadRoot),
             RowKey::PublicKey(key) => self.public_keys.get(key).cloned().map(Row::PublicKey),
             RowKey::TrustDomain(name) => {
@@ -189,7 +203,7 @@ impl Tables {
             .chain(self.nodes.values().cloned().map(Row::Node))
             .chain(self.issuers.values().cloned().map(Row::Issuer));
         let suspensions = (self.suspensions.iter())
-            .map(|(subject, record)| Row::Suspension(subject.clone(), *record));
+            .map(|(subject, record)| Row::Suspension(subject.clone(), record.clone()));
         let watermarks = (self.watermarks.iter())
             .map(|(subject, revision)| Row::Watermark(subject.clone(), *revision));
         let revoked = (self.revoked.values().flatten()).map(|token| Row::RevokedToken(*token));
@@ -214,6 +228,8 @@ impl Tables {
             .chain(self.trust_domains.values().cloned().map(Row::TrustDomain))
             .chain(self.findings.values().cloned().map(Row::Finding))
             .chain(self.pending.values().cloned().map(Row::Pending))
+            .chain((self.links.iter()).map(|(link, ends)| Row::Link(Box::new(link.clone()), *ends)))
+            .chain((self.former_platforms.values().cloned()).map(Row::FormerPlatform))
     }
 
     pub(crate) fn row_count(&self) -> usize {
@@ -249,6 +265,8 @@ impl Tables {
             + self.trust_domains.len()
             + self.findings.len()
             + self.pending.len()
+            + self.links.len()
+            + self.former_platforms.len()
     }
 
     pub(crate) fn is_revoked(&self, token: &TokenId) -> bool {
@@ -376,6 +394,12 @@ impl Tables {
             Row::Pending(record) => {
                 self.pending.insert(record.number, record);
             }
+            Row::Link(link, ends_ms) => {
+                self.links.insert(*link, ends_ms);
+            }
+            Row::FormerPlatform(record) => {
+                self.former_platforms.insert(record.changed_at, record);
+            }
         }
     }
 
@@ -412,14 +436,7 @@ impl Tables {
             RowKey::Watermark(subject) => {
                 self.watermarks.remove(subject);
             }
-            RowKey::RevokedToken(token) => {
-                if let Some(tokens) = self.revoked.get_mut(&token.issuer()) {
-                    tokens.remove(token);
-                    if tokens.is_empty() {
-                        self.revoked.remove(&token.issuer());
-                    }
-                }
-            }
+            RowKey::RevokedToken(token) => remove_from(&mut self.revoked, &token.issuer(), token),
             RowKey::Request(key) => {
                 self.requests.remove(key);
             }
@@ -456,12 +473,22 @@ impl Tables {
             RowKey::Pending(number) => {
                 self.pending.remove(number);
             }
+            RowKey::Link(link) => {
+                self.links.remove(link);
+            }
+            RowKey::FormerPlatform(at) => {
+                self.former_platforms.remove(at);
+            }
         }
     }
 
-    fn link(&mut self, row: &Row) {
+    fn index(&mut self, row: &Row) {
         if let Row::Watermark(subject, revision) = row {
-            self.watermark_at.insert(*revision, subject.clone());
+            (self.watermark_at.entry(*revision).or_default()).insert(subject.clone());
+        }
+        if let Row::Link(link, _) = row {
+            let subjects = self.link_subjects.entry(link.to.clone()).or_default();
+            subjects.insert(link.subject.clone());
         }
         self.ends.extend(end_of(row));
         self.log_time_ends.extend(log_time_end_of(row));
@@ -473,10 +500,16 @@ impl Tables {
             for set in &agent.terms.grant_sets {
                 increment(&mut self.agents_under, set);
             }
+            for template in &agent.templates {
+                increment(&mut self.derived_from, template);
+            }
         }
         if let Row::Instance(instance) = row {
             let entry = (instance.agent.clone(), instance.number);
             self.agent_instances.insert(entry);
+            if let Some(workload) = instance.workload.as_deref() {
+                (self.workload_instances.entry(*workload).or_default()).insert(instance.number);
+            }
         }
         if let Row::Enrolment(enrolment) = row {
             let entry = (enrolment.agent.clone(), enrolment.secret);
@@ -484,9 +517,12 @@ impl Tables {
         }
     }
 
-    fn unlink(&mut self, row: &Row) {
-        if let Row::Watermark(_, revision) = row {
-            self.watermark_at.remove(revision);
+    fn unindex(&mut self, row: &Row) {
+        if let Row::Watermark(subject, revision) = row {
+            remove_from(&mut self.watermark_at, revision, subject);
+        }
+        if let Row::Link(link, _) = row {
+            remove_from(&mut self.link_subjects, &link.to, &link.subject);
         }
         if let Some(end) = end_of(row) {
             self.ends.remove(&end);
@@ -502,10 +538,16 @@ impl Tables {
             for set in &agent.terms.grant_sets {
                 decrement(&mut self.agents_under, set);
             }
+            for template in &agent.templates {
+                decrement(&mut self.derived_from, template);
+            }
         }
         if let Row::Instance(instance) = row {
             let entry = (instance.agent.clone(), instance.number);
             self.agent_instances.remove(&entry);
+            if let Some(workload) = instance.workload.as_deref() {
+                remove_from(&mut self.workload_instances, workload, &instance.number);
+            }
         }
         if let Row::Enrolment(enrolment) = row {
             let entry = (enrolment.agent.clone(), enrolment.secret);
@@ -540,12 +582,13 @@ fn end_of(row: &Row) -> Option<(u64, Holder)> {
     (at != 0).then_some((at, holder))
 }
 
-/// The log time at which an instance, an enrolment secret or a platform's token ends, and its key.
+/// The log time at which an instance, an enrolment secret, a platform's token or a link ends.
 fn log_time_end_of(row: &Row) -> Option<(u64, RowKey)> {
     match row {
         Row::Instance(instance) => Some((instance.ends_ms, row.key())),
         Row::Enrolment(enrolment) => Some((enrolment.ends_ms, row.key())),
         Row::PlatformToken(token) => Some((token.ends_ms, row.key())),
+        Row::Link(_, ends_ms) if *ends_ms != 0 => Some((*ends_ms, row.key())),
         _ => None,
     }
 }
@@ -576,6 +619,15 @@ fn decrement<K: Ord>(index: &mut BTreeMap<K, u64>, key: &K) {
     if let Some(count) = index.get_mut(key) {
         *count = count.saturating_sub(1);
         if *count == 0 {
+            index.remove(key);
+        }
+    }
+}
+
+fn remove_from<K: Ord, V: Ord>(index: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: &V) {
+    if let Some(values) = index.get_mut(key) {
+        values.remove(value);
+        if values.is_empty() {
             index.remove(key);
         }
     }

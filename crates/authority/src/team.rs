@@ -1,38 +1,90 @@
 //! Operators who are limited to owners: a team that manages its own agents. The limit binds what they do as
 //! registrars and responders; they read what others read.
 
-use chancery_credential::{KeyThumbprint, OwnerName, SpiffeId, Subject};
+use std::collections::BTreeSet;
 
-use crate::access::Who;
-use crate::agent::{AgentSpec, covers};
+use chancery_credential::{GrantSetName, KeyThumbprint, OwnerName, SpiffeId, Subject};
+
+use crate::access::{Operation, Who};
+use crate::agent::AgentSpec;
+use crate::bounds::EFFECTS_SINCE;
 use crate::command::Command;
+use crate::gains::{Effect, Gain};
 use crate::operator::OperatorRecord;
 use crate::record::{Holder, sorted};
 use crate::rejection::{Reason, Rejection};
-use crate::role::Role;
+use crate::role::{Role, Roles};
 use crate::stamped::Actor;
 use crate::state::State;
 
-/// A team, as one of its operators sends a command.
+/// A team, as one of its operators sends a command in one role.
 struct Team<'a> {
     state: &'a State,
-    operator: &'a OperatorRecord,
+    role: Role,
+    owners: Vec<OwnerName>,
 }
 
 impl State {
-    /// Checks that an operator who is limited to owners changes only what is theirs.
-    pub(crate) fn check_team(&self, actor: &Actor, command: &Command) -> Result<(), Rejection> {
-        let operator = match actor {
-            Actor::Operator(name) => self.operator(name),
-            _ => None,
-        };
-        match operator.filter(|operator| !operator.owners.is_empty()) {
-            Some(operator) => {
-                let state = self;
-                Team { state, operator }.check(command)
-            }
-            None => Ok(()),
+    /// The only owners whose agents an operator manages in a role; empty: all. For an operator who
+    /// signed in, each role is limited as the matching rules with that role say, from cluster
+    /// version 12 on.
+    #[must_use]
+    pub fn owner_limit(&self, operator: &OperatorRecord, role: Role) -> Vec<OwnerName> {
+        match self.version() >= EFFECTS_SINCE {
+            true => self.owner_limit_by_rules(operator, role),
+            false => operator.owners.clone(),
         }
+    }
+
+    pub(crate) fn owner_limit_by_rules(
+        &self,
+        operator: &OperatorRecord,
+        role: Role,
+    ) -> Vec<OwnerName> {
+        let Some(signed_in) = &operator.signed_in else {
+            return operator.owners.clone();
+        };
+        let platform = self.platform(&signed_in.platform);
+        let rules = platform.into_iter().flat_map(|it| &it.spec.rules);
+        let matching = rules.filter(|rule| rule.mismatch(&signed_in.claims).is_none());
+        let mut owners = BTreeSet::new();
+        for given in matching.filter_map(|rule| rule.operators.as_deref()) {
+            match (given.roles.contains(role), given.owners.is_empty()) {
+                (true, true) => return Vec::new(),
+                (true, false) => owners.extend(&given.owners),
+                (false, _) => {}
+            }
+        }
+        owners.into_iter().cloned().collect()
+    }
+
+    /// Checks that an operator has a role for the operation whose limit allows the command.
+    pub(crate) fn check_team(
+        &self,
+        actor: &Actor,
+        operation: Operation,
+        command: &Command,
+        limit: fn(&Self, &OperatorRecord, Role) -> Vec<OwnerName>,
+    ) -> Result<(), Rejection> {
+        let Some(operator) = self.operator_of(actor) else {
+            return Ok(());
+        };
+        let is_permitted =
+            |role: &Role| operation.rule().who.has(Who::of_roles(Roles::of(&[*role])));
+        let check = |role| {
+            let (state, owners) = (self, limit(self, operator, role));
+            match owners.is_empty() {
+                true => Ok(()),
+                false => Team {
+                    state,
+                    role,
+                    owners,
+                }
+                .check(command),
+            }
+        };
+        let outcomes = operator.roles.iter().filter(is_permitted).map(check);
+        outcomes.reduce(Result::or).unwrap_or(Ok(()))
     }
 }
 
@@ -96,7 +148,7 @@ impl Team<'_> {
     }
 
     fn has(&self, owner: &OwnerName) -> bool {
-        self.operator.owners.contains(owner)
+        self.owners.contains(owner)
     }
 
     fn has_all(&self, owners: &[OwnerName]) -> bool {
@@ -123,7 +175,7 @@ impl Team<'_> {
 
     /// What registrars may do, too.
     fn check_stop(&self, id: &SpiffeId) -> Result<(), Rejection> {
-        match self.operator.roles.contains(Role::Responder) {
+        match self.role == Role::Responder {
             true => self.check_shared(id),
             false => self.check_whole(id),
         }
@@ -156,26 +208,30 @@ impl Team<'_> {
         }
         // What an agent has was given to its owners. Others get nothing of it.
         let kept = former.filter(|former| former.terms.owners == sorted(&spec.terms.owners));
-        let (grants, sets) = kept.map_or((&[][..], &[][..]), |kept| {
-            (&*kept.terms.grants, &*kept.terms.grant_sets)
-        });
-        if !covers(grants, &spec.terms.grants) {
-            return Err(Rejection::new(Reason::GrantNotShared, "of its own"));
-        }
-        let is_given = |name: &&chancery_credential::GrantSetName| {
+        let is_shared = |name: &GrantSetName| {
             let set = self.state.grant_set(name);
-            let is_shared = set.is_some_and(|set| {
-                let mut owners = set.shared_with.iter();
-                owners.any(|owner| spec.terms.owners.contains(owner))
-            });
-            is_shared || sets.contains(name)
+            set.is_some_and(|set| (set.shared_with.iter()).any(|it| spec.terms.owners.contains(it)))
         };
-        match spec.terms.grant_sets.iter().find(|name| !is_given(name)) {
-            Some(name) => Err(Rejection::new(
-                Reason::GrantNotShared,
-                format_args!("by grant set {name}"),
-            )),
-            None => Ok(()),
-        }
+        let refuse = |what: &str| Err(Rejection::new(Reason::GrantNotShared, what));
+        let effect = Effect::on_agent(kept.map(|kept| &kept.spec), spec);
+        effect.gains.iter().try_for_each(|gain| match gain {
+            Gain::Grant(_) => refuse("of its own"),
+            Gain::GrantSet(name) if !is_shared(name) => refuse(&format!("by grant set {name}")),
+            // A team decides who acts as its agents, how fast and for how long.
+            Gain::GrantSet(_)
+            | Gain::Registration
+            | Gain::Key(_)
+            | Gain::EnrolmentSecret
+            | Gain::Rate(_)
+            | Gain::Expiry(_)
+            | Gain::Owner(_)
+            | Gain::LeavesOwner(_)
+            | Gain::LeavesGrantSet(_) => Ok(()),
+            Gain::Role(_)
+            | Gain::AllOwners
+            | Gain::Audience(_)
+            | Gain::Rule(_)
+            | Gain::Setting { .. } => Err(self.outside(&effect.grantee)),
+        })
     }
 }

@@ -65,7 +65,7 @@ impl State {
         for audience in tables.audiences.values() {
             audience.validate(self)?;
         }
-        for platform in tables.platforms.values() {
+        for platform in (tables.platforms.values()).chain(tables.former_platforms.values()) {
             platform.validate(self)?;
         }
         for token in tables.platform_tokens.values() {
@@ -86,6 +86,7 @@ impl State {
         for pending in tables.pending.values() {
             pending.validate(self)?;
         }
+        self.validate_links()?;
         self.validate_principals()?;
         self.validate_keys()?;
         self.validate_sets_in_use()?;
@@ -232,8 +233,12 @@ impl State {
             "the index of registrations that end differs from them",
         )?;
         let tables = &self.tables;
+        let links = tables.links.values().filter(|ends| **ends != 0).count();
         let indexed = tables.log_time_ends.len()
-            == tables.instances.len() + tables.enrolments.len() + tables.platform_tokens.len()
+            == tables.instances.len()
+                + tables.enrolments.len()
+                + tables.platform_tokens.len()
+                + links
             && tables.agent_instances.len() == tables.instances.len()
             && tables.agent_enrolments.len() == tables.enrolments.len();
         ensure(indexed, "the index of instances differs from them")
@@ -368,10 +373,11 @@ impl State {
         let tables = &self.tables;
         for (subject, revision) in &tables.watermarks {
             let sound = *revision <= meta.view_revision
-                && tables.watermark_at.get(revision) == Some(subject);
+                && (tables.watermark_at.get(revision)).is_some_and(|it| it.contains(subject));
             ensure(sound, format!("the watermark of {subject} is invalid"))?;
         }
-        let counts = tables.watermark_at.len() == tables.watermarks.len();
+        let indexed: usize = tables.watermark_at.values().map(BTreeSet::len).sum();
+        let counts = indexed == tables.watermarks.len();
         ensure(counts, "the index of watermarks differs from them")?;
         for (issuer, tokens) in &tables.revoked {
             let sound = issuer.0 < meta.next_issuer

@@ -9,7 +9,7 @@ use std::{
 use chancery_consensus::{
     DirectoryIdentity, FirstNode, Inheritance, Restoration, Restored, Survivor,
 };
-use chancery_credential::Lineage;
+use chancery_credential::{KeyThumbprint, Lineage};
 use chancery_wire::v1::BackupHead;
 
 use crate::{
@@ -101,7 +101,7 @@ fn not_a_state(error: io::Error) -> BackupError {
 }
 
 /// Makes the data directory `data` of the first node of a new lineage from a backup. If that fails,
-/// nothing is left of it.
+/// nothing is left of it. For `restorer`, see [`Restoration::finish`].
 ///
 /// # Errors
 /// [`BackupError`].
@@ -111,6 +111,7 @@ pub fn restore<R: Read>(
     identity: DirectoryIdentity,
     first: &FirstNode,
     reason: &str,
+    restorer: Option<KeyThumbprint>,
     mut tell: impl FnMut(Progress),
 ) -> Result<Restored, BackupError> {
     if data.symlink_metadata().is_ok() {
@@ -118,7 +119,7 @@ pub fn restore<R: Read>(
     }
     let of = archive.head().rows;
     let mut rows = 0;
-    let made = make(data, identity, first, reason, |restoration| {
+    let made = make(data, identity, first, reason, restorer, |restoration| {
         while let Some(next) = archive.next_rows()? {
             rows += next.len() as u64;
             restoration.add(next).map_err(not_a_state)?;
@@ -140,6 +141,7 @@ pub fn recover(
     data: &Path,
     lineage: Lineage,
     reason: &str,
+    restorer: Option<KeyThumbprint>,
 ) -> Result<(Restored, PathBuf), BackupError> {
     let former = survivor.identity();
     let identity = DirectoryIdentity { lineage, ..former };
@@ -148,6 +150,7 @@ pub fn recover(
         identity,
         &FirstNode::Survivor,
         reason,
+        restorer,
         |restoration| survivor.hand_over(restoration).map_err(not_a_state),
     )?;
     // The former directory is closed before it is moved.
@@ -195,13 +198,18 @@ fn make(
     identity: DirectoryIdentity,
     first: &FirstNode,
     reason: &str,
+    restorer: Option<KeyThumbprint>,
     fill: impl FnOnce(&mut Restoration) -> Result<(), BackupError>,
 ) -> Result<Made, BackupError> {
     let path = beside(data, UNFINISHED);
     remove(&path)?;
     let mut restoration = Restoration::begin(&path, identity)?;
     let filled = fill(&mut restoration);
-    let restored = filled.and_then(|()| restoration.finish(first, reason).map_err(not_a_state));
+    let restored = filled.and_then(|()| {
+        restoration
+            .finish(first, reason, restorer)
+            .map_err(not_a_state)
+    });
     match restored {
         Ok(restored) => Ok(Made { path, restored }),
         Err(error) => {

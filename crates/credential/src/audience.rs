@@ -71,6 +71,39 @@ impl AudiencePattern {
     pub fn covers(&self, other: &Self) -> bool {
         self.0.covers(&other.0)
     }
+
+    /// Whether the two patterns may name the same service. This is the comparison for guards, where
+    /// a miss is unsafe: unlike a grant, it ignores case, a default port and trailing separators, so
+    /// `https://pay.example/*` overlaps `HTTPS://pay.example:443`.
+    #[must_use]
+    pub fn may_overlap(&self, other: &Self) -> bool {
+        let ((one, one_is_prefix), (other, other_is_prefix)) = (self.base(), other.base());
+        let is_under = |text: &str, base: &str| {
+            let rest = text.strip_prefix(base);
+            base.is_empty() || rest.is_some_and(|rest| rest.starts_with(['/', ':', '?', '#']))
+        };
+        one == other
+            || one_is_prefix && is_under(&other, &one)
+            || other_is_prefix && is_under(&one, &other)
+    }
+
+    /// The normalized text, and whether the pattern covers what is under it.
+    fn base(&self) -> (String, bool) {
+        let (text, is_prefix) = match &self.0 {
+            Pattern::Exact(text) => (&**text, false),
+            Pattern::Under(prefix) => (&**prefix, true),
+            Pattern::Any => ("", true),
+        };
+        let mut text = text.to_ascii_lowercase();
+        if let Some((scheme, rest)) = text.split_once("://") {
+            let host_end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
+            let (host, path) = rest.split_at(host_end);
+            let default_port = if scheme == "http" { ":80" } else { ":443" };
+            let host = host.strip_suffix(default_port).unwrap_or(host);
+            text = format!("{scheme}://{}{path}", host.trim_end_matches('.'));
+        }
+        (text.trim_end_matches(['/', ':']).to_owned(), is_prefix)
+    }
 }
 
 impl FromStr for AudiencePattern {
@@ -90,5 +123,30 @@ impl From<Audience> for AudiencePattern {
 impl fmt::Display for AudiencePattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.0, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_overlap_however_the_same_service_is_spelt() {
+        let pattern = |text: &str| text.parse::<AudiencePattern>().unwrap();
+        let pay = pattern("https://pay.example/*");
+        for (other, expected) in [
+            ("https://pay.example", true),
+            ("https://PAY.example.:443/v1", true),
+            ("https://pay.example/v1/*", true),
+            ("*", true),
+            ("https://pay.example.org", false),
+            ("https://payroll.example/*", false),
+        ] {
+            let both = (
+                pay.may_overlap(&pattern(other)),
+                pattern(other).may_overlap(&pay),
+            );
+            assert_eq!(both, (expected, expected), "{other}");
+        }
     }
 }

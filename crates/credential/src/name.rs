@@ -3,6 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::spiffe::SpiffeId;
+use crate::thumbprint::KeyThumbprint;
+
 /// Longest name, in bytes.
 const MAX_NAME_BYTES: usize = 128;
 
@@ -108,9 +111,24 @@ checked_text! {
 impl GrantSetName {
     /// What the names that stand for an instance begin with.
     pub(crate) const INSTANCE: &str = "instance@";
+    const TEMPLATE: &str = "template@";
 
     pub(crate) fn of_instance(number: u64) -> Self {
         Self(arcstr::format!("{}{number}", Self::INSTANCE))
+    }
+
+    /// The name that the tokens of agents created from a template list among their grant sets, so that
+    /// verifiers of any release revoke them with the template.
+    #[must_use]
+    pub fn of_template(template: &SpiffeId) -> Self {
+        let hash = KeyThumbprint::of_spki(template.as_str().as_bytes()).to_string();
+        Self(arcstr::format!("{}{hash:.32}", Self::TEMPLATE))
+    }
+
+    /// Whether the name has the form that [`of_template`](Self::of_template) gives.
+    #[must_use]
+    pub fn is_of_template(&self) -> bool {
+        (self.0.strip_prefix(Self::TEMPLATE)).is_some_and(|hash| hash.len() == 32)
     }
 
     /// Whether the name stands for an instance of an agent or is reserved for one.

@@ -255,9 +255,12 @@ impl Reason {
     }
 }
 
-/// The subject as people know it: an instance of an agent is no grant set to them.
+/// The subject as people know it: an agent's instance or template is no grant set to them.
 fn named(subject: &Subject) -> String {
     let instance = match subject {
+        Subject::GrantSet(name) if name.is_of_template() => {
+            return "the agent's template".to_owned();
+        }
         Subject::GrantSet(name) => InstanceNumber::from_set_name(name),
         _ => None,
     };

@@ -88,6 +88,7 @@ pub fn agent_spec(input: &[u8]) -> bool {
         spec: spec.clone(),
         registered_at: at,
         changed_at: at,
+        templates: Box::default(),
     };
     let shown = agent_messages::agent(&record, &[]);
     let again = agent_messages::spec("agent", shown.spec).unwrap();

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use chancery_authority::{Actor, Answer, Command, Evidence, Kind, Reason, Rejection, RequestId};
+use chancery_authority::{
+    Actor, Answer, Command, Evidence, Kind, Reason, Rejection, RequestId, State,
+};
 use chancery_consensus::{Enforcement, Outcome, Proposal, ProposeError, Wait};
 use chancery_credential::Revision;
 use chancery_machine::SystemClock;
@@ -64,6 +66,8 @@ impl Replica {
             None => self.new_request()?,
         };
         let (reason, reason_cut) = reason::recorded(meta.reason, &command)?;
+        let check = |state: &State| state.check_before_upgrade(&actor, &command);
+        (self.consensus.read_state(check)).map_err(|rejection| rejected(&rejection))?;
         let proposal = Proposal {
             command,
             actor,
@@ -103,9 +107,7 @@ impl Replica {
 
     /// The later of the calendar and this node's clock: either may be behind.
     fn latest_time_ms(&self) -> u64 {
-        let calendar_ms = self
-            .consensus
-            .read_state(chancery_authority::State::calendar_ms);
+        let calendar_ms = self.consensus.read_state(State::calendar_ms);
         calendar_ms.max(SystemClock::wall_ms())
     }
 

@@ -102,6 +102,17 @@ async fn two_operators_decide_who_may_do_what_and_who_may_pay() {
         "anna",
         &["allow", "billing", "https://pay.example/eu payments:send"],
     );
+    let gains = &json(&home, &by("ben", &["approve"]))[0]["gains"];
+    assert_eq!(gains.as_array().unwrap().len(), 1, "{gains}");
+    assert_eq!(gains[0]["subject"], format!("agent:{}", billing.id));
+    assert_eq!(gains[0]["kind"], "grant");
+    assert_eq!(gains[0]["sensitive"], true);
+    assert_eq!(gains[0]["grants"][0]["audience"], "https://pay.example/eu");
+    let table = String::from_utf8(run(&home, &by("ben", &["approve"])).stdout).unwrap();
+    assert!(
+        table.contains("https://pay.example/eu payments:send"),
+        "{table}"
+    );
     succeed(&home, &by("ben", &["approve", &number]));
     let secret = ["agent", "secret", "billing", "--out", "secret"];
     let secret = run(&home, &by("anna", &secret));

@@ -404,3 +404,42 @@ async fn an_interrupted_suspension_reports_how_to_send_it_again() {
     let suspended = json(&home, &as_root(&again));
     assert_eq!(suspended["committed"]["state"], "enforced");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_suspension_ends_unnoticed() {
+    let cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    Agent::register(&cluster, "billing").await;
+    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
+    for line in [
+        "operator key bob --profile profile",
+        "operator add bob --role responder --public-key bob/identity.pub --profile profile",
+        "suspend agent billing --reason stolen --profile bob",
+        "suspend agent billing --reason maintenance --profile profile",
+    ] {
+        succeed(&home, &words(line));
+    }
+    let resume = as_root(&words("resume agent billing --reason done"));
+    let refused = refusal(&home, &resume);
+    assert_eq!(refused["reason"], "SUSPENDED_BY_OTHERS");
+    assert!(
+        refused["message"].as_str().unwrap().contains("stolen"),
+        "{refused}"
+    );
+    let resumed = json(&home, &[&resume[..], &["--all"]].concat());
+    assert_eq!(resumed["lifted"][0]["actor"], "operator:bob");
+
+    // Moving an agent away from a suspended owner is a resumption in the audit log.
+    for line in [
+        "owner add support",
+        "suspend owner payments --reason audit",
+        "agent update billing --owner support --reason moved",
+    ] {
+        succeed(&home, &as_root(&words(line)));
+    }
+    let resumptions = json(&home, &as_root(&words("history --command RESUME"))).to_string();
+    assert!(
+        resumptions.contains("RESUME owner:payments"),
+        "{resumptions}"
+    );
+}

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chancery_credential::{KeyThumbprint, OwnerName, Revision, SpiffeId, Subject};
+use chancery_credential::{OwnerName, Revision, SpiffeId, Subject};
 
 use super::{TargetState, Transition};
 use crate::agent::{AgentRecord, AgentSpec};
 use crate::bounds::MAX_AGENTS_AT_ONCE;
 use crate::event::{Answer, Event};
+use crate::link::Linked;
 use crate::record::{Holder, SuspensionRecord};
 use crate::rejection::{Reason, Rejection};
 use crate::role::Role;
@@ -20,7 +21,7 @@ impl Transition<'_> {
     /// revoked, and its suspension, if there is one, still applies.
     pub(super) fn register_agent(&mut self, spec: &AgentSpec) -> Result<Answer, Rejection> {
         self.check_registration(spec)?;
-        self.put_registration(spec);
+        self.put_registration(spec, Box::default());
         Ok(Answer::Agent(spec.id.clone()))
     }
 
@@ -47,7 +48,7 @@ impl Transition<'_> {
         // A dry run has its answer by now.
         if matches!(self.state, TargetState::Live(_)) {
             for spec in specs {
-                self.put_registration(spec);
+                self.put_registration(spec, Box::default());
             }
         }
         Ok(Answer::Nothing)
@@ -61,9 +62,17 @@ impl Transition<'_> {
         self.check_agent(spec)
     }
 
-    pub(super) fn put_registration(&mut self, spec: &AgentSpec) {
+    pub(super) fn put_registration(&mut self, spec: &AgentSpec, templates: Box<[SpiffeId]>) {
         self.expire(&Holder::Agent(spec.id.clone()));
-        let record = registration(spec, self.revision, self.revision);
+        if self.state.is_removed(&spec.id) {
+            self.unlink(Subject::Agent(spec.id.clone()), Linked::Removal);
+        }
+        let record = AgentRecord {
+            spec: spec.in_order(),
+            registered_at: self.revision,
+            changed_at: self.revision,
+            templates,
+        };
         self.keys_changed(&record.keys);
         self.put_agent(record);
     }
@@ -79,17 +88,34 @@ impl Transition<'_> {
             return Err(Rejection::new(Reason::AgentChanged, &spec.id));
         }
         self.check_agent(spec)?;
-        let next = registration(spec, former.registered_at, self.revision);
+        let next = AgentRecord {
+            spec: spec.in_order(),
+            registered_at: former.registered_at,
+            changed_at: self.revision,
+            templates: former.templates.clone(),
+        };
         let narrowed = next.tightens(&former);
-        let differing: Vec<KeyThumbprint> = (former.keys.iter())
-            .filter(|key| !next.keys.contains(key))
-            .chain(next.keys.iter().filter(|key| !former.keys.contains(key)))
-            .copied()
-            .collect();
-        self.keys_changed(&differing);
+        let (lost, gained) = (
+            missing(&former.keys, &next.keys),
+            missing(&next.keys, &former.keys),
+        );
+        self.keys_changed(&lost);
+        self.keys_changed(&gained);
+        self.link_keys(&spec.id, &lost);
+        self.note_removed_keys(&spec.id, &lost);
         let suspended = self.inherit_suspension(&former, &next.terms.owners);
+        let joined = missing(&next.terms.owners, &former.terms.owners);
+        let left = missing(&former.terms.owners, &next.terms.owners);
         self.put_agent(next);
-        let revokes = suspended || narrowed && !keep_tokens;
+
+        let is_suspended = |it: &OwnerName| self.state.is_suspended(&Subject::Owner(it.clone()));
+        if self.has_effects() && joined.iter().chain(&left).any(is_suspended) {
+            self.drop_enrolments_of(&spec.id);
+        }
+        // Kept tokens do not name the new owners.
+        let revokes = suspended
+            || narrowed && !keep_tokens
+            || !(joined.into_iter()).all(|it| self.link_tokens(Subject::Owner(it), &spec.id));
         if revokes {
             self.revoke_tokens_of(Subject::Agent(spec.id.clone()));
         }
@@ -102,31 +128,48 @@ impl Transition<'_> {
     pub(super) fn remove_agent(&mut self, id: &SpiffeId) -> Result<Answer, Rejection> {
         let former = self.known_agent(id)?;
         self.inherit_suspension(&former, &[]);
-        self.erase(RowKey::Agent(id.clone()));
-        self.emit(Event::AgentChanged(id.clone()));
-        self.keys_changed(&former.keys);
+        self.note_removed_keys(id, &former.keys);
+        self.drop_agent(&former, true);
         self.revoke_tokens_of(Subject::Agent(id.clone()));
         self.emit(Event::StandingLost);
         Ok(Answer::Nothing)
     }
 
-    /// Suspends an agent that loses a suspended owner, unless a responder makes the change: a
-    /// registrar must not undo a suspension. Returns whether it did; the agent's tokens have to be
-    /// revoked then. Does nothing in cluster version 1.
+    /// Drops a registration. If `is_final`, no template registers the agent again.
+    pub(super) fn drop_agent(&mut self, agent: &AgentRecord, is_final: bool) {
+        let id = &agent.id;
+        self.link_agent(id, &agent.keys);
+        if is_final && (!agent.templates.is_empty() || self.state.templates_for(id).count() > 0) {
+            self.link(Subject::Agent(id.clone()), Linked::Removal);
+        }
+        self.erase(RowKey::Agent(id.clone()));
+        self.emit(Event::AgentChanged(id.clone()));
+        self.keys_changed(&agent.keys);
+    }
+
+    fn drop_enrolments_of(&mut self, agent: &SpiffeId) {
+        for secret in self.state.tables.enrolments_of(agent).collect::<Vec<_>>() {
+            self.erase(RowKey::Enrolment(secret));
+        }
+    }
+
+    /// The rule of cluster versions 2 to 11, which `escape` replaces: suspends an agent that loses a
+    /// suspended owner, unless a responder makes the change. Returns whether it did; the agent's
+    /// tokens have to be revoked then.
     fn inherit_suspension(&mut self, agent: &AgentRecord, owners: &[OwnerName]) -> bool {
         let by_responder = match self.actor {
             Actor::Operator(name) => (self.state.operator(name))
                 .is_some_and(|operator| operator.roles.contains(Role::Responder)),
             _ => false,
         };
-        if self.state.version() < 2 || by_responder {
+        if self.state.version() < 2 || self.has_effects() || by_responder {
             return false;
         }
         let left = (agent.terms.owners.iter()).filter(|owner| !owners.contains(owner));
         let suspension = left
             .filter_map(|owner| self.state.suspension(&Subject::Owner(owner.clone())))
             .max_by_key(|record| record.asked_ms)
-            .copied();
+            .cloned();
         let subject = Subject::Agent(agent.id.clone());
         let Some(record) = suspension.filter(|_| !self.state.is_suspended(&subject)) else {
             return false;
@@ -144,17 +187,16 @@ impl Transition<'_> {
         record.ok_or_else(|| Rejection::new(Reason::AgentUnknown, id))
     }
 
-    fn put_agent(&mut self, record: AgentRecord) {
+    pub(super) fn put_agent(&mut self, record: AgentRecord) {
         let id = record.id.clone();
+        self.forget_removed_keys(&record.keys);
         self.put(Row::Agent(Arc::new(record)));
         self.emit(Event::AgentChanged(id));
     }
 }
 
-fn registration(spec: &AgentSpec, registered_at: Revision, changed_at: Revision) -> AgentRecord {
-    AgentRecord {
-        spec: spec.in_order(),
-        registered_at,
-        changed_at,
-    }
+/// The items of `list` that `other` lacks.
+fn missing<T: Clone + PartialEq>(list: &[T], other: &[T]) -> Vec<T> {
+    let missing = list.iter().filter(|item| !other.contains(item));
+    missing.cloned().collect()
 }

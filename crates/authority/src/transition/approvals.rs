@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chancery_credential::Revision;
 
 use super::Transition;
-use crate::approval::{MAX_PENDING, MAX_PENDING_BYTES, PendingRecord};
+use crate::approval::{MAX_PENDING, MAX_PENDING_BYTES, PendingRecord, RESERVED_REMOVALS};
 use crate::event::Answer;
 use crate::rejection::{Reason, Rejection};
 use crate::row::{Row, RowKey};
@@ -15,7 +15,7 @@ impl Transition<'_> {
     /// Keeps a command until another operator approves it. What could only be rejected does not wait.
     pub(crate) fn keep_pending(&mut self, stamped: &Stamped) -> Result<Answer, Rejection> {
         Transition::for_dry_run(&self.state, self.revision, stamped).carry_out(&stamped.command)?;
-        let bytes = stamped.command.details().len();
+        let bytes = stamped.command.details_bytes();
         if bytes > MAX_PENDING_BYTES {
             return Err(Rejection::new(Reason::PendingTooLarge, bytes));
         }
@@ -30,7 +30,8 @@ impl Transition<'_> {
         }
         let ended = self.state.all_pending().filter(|it| it.has_ended(now_ms));
         let ended: Vec<Revision> = ended.map(|it| it.number).collect();
-        if self.state.all_pending().count() - ended.len() >= MAX_PENDING {
+        let is_full = self.state.all_pending().count() - ended.len() >= MAX_PENDING;
+        if is_full && !self.has_reserved_slot(stamped) {
             return Err(Rejection::new(Reason::PendingFull, MAX_PENDING));
         }
         for number in ended {
@@ -43,6 +44,20 @@ impl Transition<'_> {
             asked_ms: now_ms,
         })));
         Ok(Answer::Pending(self.revision))
+    }
+
+    /// Whether a command is a removal that may wait although the queue is full, so that its target
+    /// cannot crowd it out.
+    fn has_reserved_slot(&self, stamped: &Stamped) -> bool {
+        let actor = &stamped.meta.actor;
+        let own = self.state.all_pending().filter(|it| {
+            it.meta.actor == *actor
+                && !it.has_ended(self.now.calendar_ms())
+                && self.state.is_removal(actor, &it.command)
+        });
+        self.has_effects()
+            && self.state.is_removal(actor, &stamped.command)
+            && own.count() < RESERVED_REMOVALS
     }
 
     /// Drops a command that waits.

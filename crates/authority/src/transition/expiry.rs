@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::Transition;
-use crate::bounds::EXPIRED_REGISTRATIONS;
+use crate::agent::AgentRecord;
+use crate::bounds::{EXPIRED_REGISTRATIONS, SWEPT_ROWS};
 use crate::event::{Answer, Event};
 use crate::record::Holder;
 use crate::row::RowKey;
@@ -15,13 +16,28 @@ impl Transition<'_> {
     pub(super) fn expire_registrations(&mut self) -> Answer {
         let ended = self.state.ended().take(EXPIRED_REGISTRATIONS);
         let ended: Vec<_> = ended.cloned().collect();
+        let most_links = self.state.tables.links.len().saturating_add(SWEPT_ROWS);
+        let mut count = 0_u32;
         for holder in &ended {
+            if self.state.tables.links.len() >= most_links {
+                break;
+            }
             self.expire(holder);
+            count += 1;
         }
-        if !ended.is_empty() {
+        if count > 0 {
             self.emit(Event::StandingLost);
         }
-        Answer::Expired(u32::try_from(ended.len()).unwrap_or(u32::MAX))
+        Answer::Expired(count)
+    }
+
+    /// Whether a template may register an agent again after it has expired. It may not if that would
+    /// undo what an operator decided about the agent.
+    fn is_renewable(&self, agent: &AgentRecord) -> bool {
+        let templates = self.state.templates_for(&agent.id);
+        let mut templates = templates.filter_map(|id| self.state.agent(id));
+        agent.changed_at == agent.registered_at
+            && (!agent.templates.is_empty() || templates.any(|it| agent.is_copy_of(it)))
     }
 
     /// Drops a registration, if it is there.
@@ -29,9 +45,7 @@ impl Transition<'_> {
         match holder {
             Holder::Agent(id) => {
                 if let Some(agent) = self.state.agent(id).map(Arc::clone) {
-                    self.erase(RowKey::Agent(id.clone()));
-                    self.emit(Event::AgentChanged(id.clone()));
-                    self.keys_changed(&agent.keys);
+                    self.drop_agent(&agent, !self.is_renewable(&agent));
                 }
             }
             Holder::Operator(name) => {

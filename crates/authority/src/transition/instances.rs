@@ -10,6 +10,7 @@ use crate::bounds::{EXPIRED_REGISTRATIONS, MAX_RENEWED_AT_ONCE};
 use crate::event::{Answer, Event};
 use crate::evidence::Evidence;
 use crate::instance::{EnrolmentRecord, EnrolmentSpec, INSTANCES_SINCE, InstanceRecord, Run};
+use crate::link::Linked;
 use crate::record::Holder;
 use crate::rejection::{Reason, Rejection};
 use crate::row::{Row, RowKey};
@@ -58,6 +59,7 @@ impl Transition<'_> {
             lifetime_ms: enrolment.lifetime_ms,
             ends_ms: self.now.log_ms.saturating_add(enrolment.lifetime_ms),
             platform_token: None,
+            workload: None,
             run: None,
         });
         Ok(Answer::Instance(number))
@@ -139,10 +141,18 @@ impl Transition<'_> {
         if !matches!(self.actor, Actor::Agent(_)) {
             self.bar_token_of(&instance);
         }
-        self.drop_instance(&instance);
-        self.revoke_tokens_of(number.subject());
-        self.emit(Event::StandingLost);
+        if self.state.is_agent_suspended(&instance.agent) {
+            self.link_keys(&instance.agent, &[instance.key]);
+        }
+        self.remove_instance(&instance);
         Ok(Answer::Nothing)
+    }
+
+    /// Drops an instance and revokes its tokens.
+    pub(super) fn remove_instance(&mut self, instance: &InstanceRecord) {
+        self.drop_instance(instance);
+        self.revoke_tokens_of(instance.number.subject());
+        self.emit(Event::StandingLost);
     }
 
     /// Drops instances and enrolment secrets that have ended by log time, the earliest first. It
@@ -192,14 +202,21 @@ impl Transition<'_> {
         }
     }
 
-    pub(super) fn drop_instance(&mut self, instance: &InstanceRecord) {
-        if self.state.is_suspended(&instance.number.subject()) {
-            // Its process would be back, without the suspension.
+    /// From cluster version 12 on, the instance's suspension stays, and keeps its key and its pod or
+    /// job from enrolling again until it is resumed.
+    fn drop_instance(&mut self, instance: &InstanceRecord) {
+        let subject = instance.number.subject();
+        if self.state.is_suspended(&subject) {
             self.bar_token_of(instance);
+            self.link(subject.clone(), Linked::Key(instance.key));
+            if let Some(workload) = instance.workload.as_deref() {
+                self.link(subject.clone(), Linked::Workload(*workload));
+            }
         }
         self.erase(RowKey::Instance(instance.number));
-        // Nobody can resume it any more, and its number is not used again.
-        self.erase(RowKey::Suspension(instance.number.subject()));
+        if !self.has_effects() {
+            self.erase(RowKey::Suspension(subject));
+        }
         self.instance_changed(instance.key, &instance.agent);
     }
 

@@ -12,8 +12,10 @@ mod findings;
 mod floor;
 mod instances;
 mod issuers;
+mod links;
 mod nodes;
 mod open_issuer;
+mod platform_enrolment;
 mod platforms;
 mod principals;
 mod public_keys;
@@ -30,9 +32,10 @@ use std::{fmt, ops::Deref};
 use chancery_credential::{KeyThumbprint, Revision, Subject};
 use chancery_revocation::Change;
 
-use crate::bounds::ASKED_BEHIND_MS;
+use crate::bounds::{ASKED_BEHIND_MS, EFFECTS_SINCE};
 use crate::calendar::Now;
 use crate::command::Command;
+use crate::escape::Escape;
 use crate::event::{Answer, Event};
 use crate::evidence::Evidence;
 use crate::instance::Run;
@@ -51,6 +54,7 @@ pub(crate) struct Transition<'a> {
     revision: Revision,
     actor: &'a Actor,
     evidence: &'a Evidence,
+    reason: &'a str,
     /// When the client made the request, by its clock, as log time, milliseconds. Never later than
     /// it was.
     asked_ms: u64,
@@ -104,6 +108,7 @@ impl<'a> Transition<'a> {
             revision,
             actor: &stamped.meta.actor,
             evidence: &stamped.meta.evidence,
+            reason: &stamped.meta.reason,
             asked_ms,
             now,
             stamped_ms: stamped.stamp.time_ms,
@@ -116,6 +121,37 @@ impl<'a> Transition<'a> {
         if self.state.version() < needed {
             return Err(Rejection::new(Reason::VersionTooLow, needed));
         }
+        let escapes = self.allowed_escapes(command)?;
+        let answer = self.dispatch(command)?;
+        for escape in escapes {
+            self.release(escape);
+        }
+        Ok(answer)
+    }
+
+    /// Whether the cluster version is 12 or later.
+    fn has_effects(&self) -> bool {
+        self.state.version() >= EFFECTS_SINCE
+    }
+
+    /// The suspensions that a command lifts for an agent. That counts as a resumption: the actor must
+    /// be allowed to resume them, and a delayed request does not undo a later suspension.
+    fn allowed_escapes(&self, command: &Command) -> Result<Vec<Escape>, Rejection> {
+        if !self.has_effects() {
+            return Ok(Vec::new());
+        }
+        let escapes = self.state.check_escapes(self.actor, command)?;
+        for Escape { suspension, .. } in &escapes {
+            let asked_ms = self
+                .state
+                .suspension(suspension)
+                .map_or(0, |it| it.asked_ms);
+            self.check_not_outdated(asked_ms, suspension)?;
+        }
+        Ok(escapes)
+    }
+
+    fn dispatch(&mut self, command: &Command) -> Result<Answer, Rejection> {
         match command {
             Command::Bootstrap(bootstrap) => self.bootstrap(bootstrap),
             Command::Tick => Ok(Answer::Nothing),

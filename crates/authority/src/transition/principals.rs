@@ -8,6 +8,7 @@ use super::Transition;
 use super::checks::{check_description, check_grants};
 use crate::agent::covers;
 use crate::bounds::MAX_OPERATORS;
+use crate::command::Command;
 use crate::event::{Answer, Event};
 use crate::instance::INSTANCES_SINCE;
 use crate::operator::{OperatorChange, OperatorRecord, OperatorSpec};
@@ -53,6 +54,7 @@ impl Transition<'_> {
             self.check_not_outdated(former.asked_ms, format_args!("grant set {name}"))?;
             asked_ms = asked_ms.max(former.asked_ms);
         }
+        self.link_audiences(name, grants);
         let narrowed = (former.as_ref()).is_some_and(|former| !covers(grants, &former.grants));
         self.put(Row::GrantSet(Arc::new(GrantSetRecord {
             name: name.clone(),
@@ -78,6 +80,7 @@ impl Transition<'_> {
         if self.state.agents_under(name) > 0 {
             return Err(Rejection::new(Reason::GrantSetInUse, name));
         }
+        self.link_audiences(name, &[]);
         self.erase(RowKey::GrantSet(name.clone()));
         self.emit(Event::GrantSetChanged(name.clone()));
         self.revoke_tokens_of(Subject::GrantSet(name.clone()));
@@ -125,7 +128,13 @@ impl Transition<'_> {
         let name = &change.name;
         let unknown = || Rejection::new(Reason::OperatorUnknown, name);
         let former = self.state.operator(name).cloned().ok_or_else(unknown)?;
-        self.check_not_outdated(former.asked_ms, format_args!("operator {name}"))?;
+        // The operator could otherwise fend off its own restriction with requests dated ahead.
+        let is_protected = self.has_effects()
+            && self.state.has_two_person_approval()
+            && (self.state).is_removal(self.actor, &Command::UpdateOperator(change.clone()));
+        if !is_protected {
+            self.check_not_outdated(former.asked_ms, format_args!("operator {name}"))?;
+        }
         if former.signed_in.is_some() {
             return Err(Rejection::new(Reason::OperatorSignedIn, name));
         }
@@ -144,8 +153,7 @@ impl Transition<'_> {
     /// Checks that another admin is left whose registration has no end. Without one, nobody could
     /// add admins once the others have expired. Where commands wait for a second operator, two have to be left.
     fn must_leave_an_admin(&self, without: &PrincipalName) -> Result<(), Rejection> {
-        let settings = self.state.settings();
-        let (least, reason) = match settings.is_some_and(|it| it.second_person) {
+        let (least, reason) = match self.state.has_two_person_approval() {
             true => (2, Reason::LastApprovers),
             false => (1, Reason::LastKeeper),
         };

@@ -13,7 +13,7 @@ use crate::platform::{PlatformSpec, PlatformTokenRecord};
 use crate::record::{GrantSetRecord, Holder, sorted};
 use crate::rejection::{Reason, Rejection};
 use crate::row::{Row, RowKey};
-use crate::sign_in::{SignIn, SignedIn};
+use crate::sign_in::{SignIn, SignedIn, may_be_one_account};
 use crate::stamped::Actor;
 
 impl Transition<'_> {
@@ -46,7 +46,10 @@ impl Transition<'_> {
         let own = Holder::Operator(name.clone());
         let former = self.state.operator(name).cloned();
         if let Some(former) = &former {
-            let is_same = (former.signed_in.as_ref()).is_some_and(|it| it.platform == *platform);
+            let is_same = former.signed_in.as_ref().is_some_and(|it| {
+                it.platform == *platform
+                    && (!self.has_effects() || may_be_one_account(&it.claims, &sign_in.claims))
+            });
             if !is_same && !self.is_replaceable(&own) {
                 return Err(Rejection::new(Reason::SignInNameTaken, name));
             }
@@ -100,15 +103,8 @@ impl Transition<'_> {
 
     /// Ends the sign-ins at a platform that its rules do not lead to any more; all of them without rules.
     pub(super) fn end_sign_ins(&mut self, platform: &PrincipalName, rules: Option<&PlatformSpec>) {
-        let is_over = |operator: &&Arc<OperatorRecord>| {
-            let signed_in = operator.signed_in.as_ref();
-            signed_in.is_some_and(|it| {
-                let stands = rules.is_some_and(|rules| it.stands_by(rules, operator));
-                it.platform == *platform && !stands
-            })
-        };
-        let over: Vec<_> = self.state.operators().filter(is_over).cloned().collect();
-        for operator in over {
+        let over = self.state.signed_out_by(platform, rules);
+        for operator in over.into_iter().cloned().collect::<Vec<_>>() {
             self.end_operator(&operator);
         }
     }

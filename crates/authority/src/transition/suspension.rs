@@ -1,12 +1,13 @@
 //! Suspending and resuming subjects, and revoking their tokens.
 
-use chancery_credential::{InstanceNumber, Revision, SpiffeId, Subject};
+use chancery_credential::{GrantSetName, Revision, Subject};
 
 use super::Transition;
-use crate::bounds::SUSPENSIONS_DROP_SINCE;
+use crate::bounds::{MAX_SUSPENDED_BY, SUSPENSIONS_DROP_SINCE};
 use crate::event::{Answer, Event};
 use crate::instance::INSTANCES_SINCE;
-use crate::record::SuspensionRecord;
+use crate::link::Linked;
+use crate::record::{SuspendedBy, SuspensionRecord};
 use crate::rejection::{Reason, Rejection};
 use crate::row::{Row, RowKey};
 
@@ -22,7 +23,7 @@ impl Transition<'_> {
             _ if self.state.version() > 1 => {}
             _ => self.check_subject(subject)?,
         }
-        if let Some(number) = self.instance_of(subject)
+        if let Some(number) = self.state.instance_of(subject)
             && self.state.instance(number).is_none()
             && !self.is_older_grant_set(subject)
         {
@@ -35,38 +36,95 @@ impl Transition<'_> {
             self.bar_token_of_former(number);
             return Ok(Answer::Nothing);
         }
-        let former = self.state.suspension(subject).copied();
-        let mut record = SuspensionRecord {
-            since: self.revision,
-            asked_ms: self.asked_ms_to_record(),
-        };
-        if let Some(former) = former {
-            record.since = former.since;
-            record.asked_ms = record.asked_ms.max(former.asked_ms);
-        }
-        self.put(Row::Suspension(subject.clone(), record));
-        if former.is_none() {
-            self.subject_changed(subject);
-        }
-        self.revoke_tokens_of(subject.clone());
-        if let (Subject::Agent(id), Some(former)) = (subject, former) {
-            self.drop_enrolments_of(id, |made_at| made_at > former.since);
+        for subject in self.with_siblings(subject) {
+            self.put_suspension(&subject);
         }
         self.emit(Event::StandingLost);
         Ok(Answer::Nothing)
     }
 
-    /// Whoever has copied a secret could otherwise use it once the agent is resumed. The secrets from
-    /// before a suspension stay until then, so that their processes are told of the suspension.
-    fn drop_enrolments_of(&mut self, agent: &SpiffeId, is_void: impl Fn(Revision) -> bool) {
-        if self.state.version() < SUSPENSIONS_DROP_SINCE {
-            return;
+    fn put_suspension(&mut self, subject: &Subject) {
+        let former = self.state.suspension(subject).cloned();
+        let former_since = former.as_ref().map(|former| former.since);
+        let mut record = former.unwrap_or(SuspensionRecord {
+            since: self.revision,
+            asked_ms: 0,
+            by: Vec::new(),
+        });
+        record.asked_ms = record.asked_ms.max(self.asked_ms_to_record());
+        if self.has_effects() {
+            record.by.retain(|by| by.actor != *self.actor);
+            record.by.push(SuspendedBy {
+                actor: self.actor.clone(),
+                reason: self.reason.to_owned(),
+            });
+            record
+                .by
+                .drain(..record.by.len().saturating_sub(MAX_SUSPENDED_BY));
         }
-        let tables = &self.state.tables;
-        let secrets: Vec<_> = (tables.enrolments_of(agent))
-            .filter(|secret| (tables.enrolments.get(secret)).is_some_and(|it| is_void(it.made_at)))
-            .collect();
-        for secret in secrets {
+        self.put(Row::Suspension(subject.clone(), record));
+        if former_since.is_none() {
+            self.subject_changed(subject);
+        }
+        self.revoke_all_under(subject);
+        if let Some(since) = former_since {
+            self.drop_enrolments(subject, |made_at| made_at > since);
+        }
+    }
+
+    /// The subject and, if it is an instance, its agent's other instances in the same pod or job.
+    fn with_siblings(&self, subject: &Subject) -> Vec<Subject> {
+        let state = &*self.state;
+        let instance = (state.instance_of(subject)).and_then(|number| state.instance(number));
+        let siblings = instance.into_iter().flat_map(|own| {
+            let all = own.workload.iter().flat_map(|it| state.instances_in(it));
+            all.filter(|other| other.agent == own.agent && other.number != own.number)
+        });
+        let siblings = siblings.map(|instance| instance.number.subject());
+        std::iter::once(subject.clone()).chain(siblings).collect()
+    }
+
+    /// Revokes the tokens that name the subject, those of agents created from it, and those that
+    /// agents kept when they came under it.
+    fn revoke_all_under(&mut self, subject: &Subject) {
+        self.revoke_tokens_of(subject.clone());
+        if let Subject::Agent(id) = subject
+            && self.state.derived_from(id) > 0
+        {
+            self.revoke_tokens_of(Subject::GrantSet(GrantSetName::of_template(id)));
+        }
+        let kept = self.state.links_from(subject).filter_map(|to| match to {
+            Linked::Tokens(agent) => Some(agent.clone()),
+            _ => None,
+        });
+        for agent in kept.collect::<Vec<_>>() {
+            self.revoke_tokens_of(Subject::Agent(agent.clone()));
+            self.unlink(subject.clone(), Linked::Tokens(agent));
+        }
+    }
+
+    /// Drops enrolment secrets of the agents that a subject covers: whoever has copied one could
+    /// otherwise use it after the resumption. The secrets from before a suspension stay until then,
+    /// so that their processes are told of the suspension. In cluster version 11 only the suspension
+    /// of the agent itself does this.
+    fn drop_enrolments(&mut self, subject: &Subject, is_void: impl Fn(Revision) -> bool) {
+        let (state, tables) = (&*self.state, &self.state.tables);
+        let covered: Vec<_> = match subject {
+            _ if state.version() < SUSPENSIONS_DROP_SINCE => return,
+            Subject::Agent(id) if state.derived_from(id) == 0 => {
+                let own = tables.enrolments_of(id);
+                own.filter_map(|secret| state.enrolment(&secret)).collect()
+            }
+            Subject::GrantSet(_) => return,
+            _ if !self.has_effects() => return,
+            _ => (tables
+                .enrolments
+                .values()
+                .filter(|it| state.stops(subject, &it.agent)))
+            .collect(),
+        };
+        let void = covered.into_iter().filter(|it| is_void(it.made_at));
+        for secret in void.map(|it| it.secret).collect::<Vec<_>>() {
             self.erase(RowKey::Enrolment(secret));
         }
     }
@@ -74,20 +132,28 @@ impl Transition<'_> {
     /// Revoked tokens stay revoked, because the watermark stays. A removed agent can be resumed,
     /// because its suspension outlives it.
     pub(super) fn resume(&mut self, subject: &Subject) -> Result<Answer, Rejection> {
-        if let Subject::Agent(id) = subject {
+        let mut suspended = self.with_siblings(subject);
+        suspended.retain(|subject| self.state.is_suspended(subject));
+        let suspension = |subject| self.state.suspension(subject).map(|it| it.asked_ms);
+        let checked = match suspended.iter().filter_map(suspension).max() {
+            Some(asked_ms) => self.check_not_outdated(asked_ms, subject),
+            None => self.check_subject(subject),
+        };
+        // Before cluster version 12, even a rejected resumption ends a throttle.
+        if let Subject::Agent(id) = subject
+            && (checked.is_ok() || !self.has_effects())
+        {
             self.end_slowing(id);
             self.end_idleness(id);
         }
-        if let Some(record) = self.state.suspension(subject).copied() {
-            self.check_not_outdated(record.asked_ms, subject)?;
-            if let Subject::Agent(id) = subject {
-                self.drop_enrolments_of(id, |made_at| made_at < record.since);
-            }
+        checked?;
+        for subject in &suspended {
+            let since = self.state.suspended_since(subject).unwrap_or_default();
+            self.drop_enrolments(subject, |made_at| made_at < since);
+            self.unlink_suspension(subject);
             self.erase(RowKey::Suspension(subject.clone()));
             self.subject_changed(subject);
             self.forget_run(subject);
-        } else {
-            self.check_subject(subject)?;
         }
         Ok(Answer::MayMintAnew(self.may_mint(subject)))
     }
@@ -95,7 +161,7 @@ impl Transition<'_> {
     /// The next run of an instance that is resumed is believed: it may be suspended because of the
     /// last one. A run that alone may use its key still may.
     fn forget_run(&mut self, subject: &Subject) {
-        let number = self.instance_of(subject);
+        let number = self.state.instance_of(subject);
         let instance = number.and_then(|number| self.state.present_instance(number).cloned());
         if let Some(instance) =
             instance.filter(|it| (it.run.as_ref()).is_some_and(|run| run.exclusive.is_none()))
@@ -106,7 +172,7 @@ impl Transition<'_> {
 
     pub(super) fn revoke_tokens(&mut self, subject: &Subject) -> Result<Answer, Rejection> {
         self.check_subject(subject)?;
-        self.revoke_tokens_of(subject.clone());
+        self.revoke_all_under(subject);
         Ok(Answer::MayMintAnew(self.may_mint(subject)))
     }
 
@@ -117,7 +183,7 @@ impl Transition<'_> {
                 Reason::AgentUnknown,
             ),
             Subject::Owner(name) => (self.state.owner(name).is_some(), Reason::OwnerUnknown),
-            Subject::GrantSet(name) => match self.instance_of(subject) {
+            Subject::GrantSet(name) => match self.state.instance_of(subject) {
                 Some(number) => (
                     self.state.present_instance(number).is_some(),
                     Reason::InstanceUnknown,
@@ -144,22 +210,12 @@ impl Transition<'_> {
         self.state.version() > INSTANCES_SINCE && self.state.grant_set(name).is_some()
     }
 
-    /// The instance that the subject stands for.
-    fn instance_of(&self, subject: &Subject) -> Option<InstanceNumber> {
-        match subject {
-            Subject::GrantSet(name) if self.state.version() >= INSTANCES_SINCE => {
-                InstanceNumber::from_set_name(name)
-            }
-            _ => None,
-        }
-    }
-
     /// Whether neither the subject nor anything that covers it is suspended.
     fn may_mint(&self, subject: &Subject) -> bool {
         let suspended = match subject {
             Subject::Agent(id) => self.state.is_agent_suspended(id),
             other => {
-                let instance = self.instance_of(other);
+                let instance = self.state.instance_of(other);
                 let instance = instance.and_then(|number| self.state.present_instance(number));
                 self.state.is_suspended(other)
                     || instance.is_some_and(|it| self.state.is_agent_suspended(&it.agent))

@@ -117,7 +117,7 @@ fn what_was_declined_or_waited_too_long_or_whose_sender_has_left_is_not_carried_
     remove_anna(&mut world);
     assert_eq!(
         world.refused("ben", Command::Approve(again)),
-        Reason::ActorUnknown
+        Reason::PendingUnknown
     );
     assert!(world.state.operator(&principal("eve")).is_none());
 }

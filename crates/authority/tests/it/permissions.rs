@@ -60,7 +60,7 @@ fn readmit(number: u64) -> Command {
 }
 
 /// One of each command, and which of [`ACTORS`] may send it.
-fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
+pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
     let admins: &[&str] = &["root"];
     let registrars: &[&str] = &["rita"];
     let responders: &[&str] = &["rob"];

@@ -150,7 +150,10 @@ fn a_template_registers_an_agent_for_each_value_of_a_claim() {
         trusting.show("t3", &of("44"), "p3"),
         Err(Reason::ActorSuspended)
     );
-    trusting.show("t4", &of("42"), "p4").unwrap();
+    assert_eq!(
+        trusting.show("t4", &of("42"), "p4"),
+        Err(Reason::ActorSuspended)
+    );
 }
 
 #[test]

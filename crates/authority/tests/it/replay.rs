@@ -86,6 +86,9 @@ fn world_with_all_tables() -> World {
     world.must("rita", Command::PutPlatform(platform()));
     let claims = [("owner_id", "7"), ("repository_id", "42")];
     world.show_token("a token", &claims, "job").unwrap();
+    world.must("rob", Command::Suspend(agent("repo-42")));
+    world.must("rita", Command::RemoveAgent(agent_id("repo-42")));
+    world.must("rita", Command::RemovePlatform(platform().name));
     world.must("rita", Command::KeepPublicKey(b"b"[..].into()));
     let audience = "files".parse().unwrap();
     let algorithm = Some(Algorithm::Es256);

@@ -4,27 +4,31 @@ use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
+use super::{agent::GrantView, platform::rule};
 use crate::{
     cluster::ClusterArgs,
     failure::Failure,
     order::OrderArgs,
-    output::{Column, Output},
-    span::Moment,
+    output::{Column, Output, print},
+    span::{Moment, instant},
 };
+
+/// The cluster's reason when a command waits for a second operator.
+pub const SECOND_PERSON_NEEDED: &str = "SECOND_PERSON_NEEDED";
 
 /// Arguments of `approve`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-With `chancery settings set --second-person true`, changes of operators, platforms and settings wait here until
-another operator who could have sent them has approved them, and so do grants for sensitive audiences. What only
-takes something away never waits.
+With two-person approval (`chancery settings set --second-person true`), changes to operators, nodes, identity
+providers and settings wait here for a second operator, as does any gain of access to a sensitive audience. Without a
+number, this lists the pending changes and who would gain what by each.
 
 Examples:
   chancery approve
   chancery approve 4711 --reason 'seen with anna'
   chancery approve 4711 --decline --reason 'eve has left'")]
 pub struct ApproveArgs {
-    /// What to carry out, as its sender sent it
+    /// The pending change to approve
     number: Option<u64>,
     /// Drop it instead
     #[arg(long, requires = "number")]
@@ -44,7 +48,39 @@ struct PendingView {
     about: Vec<String>,
     details: String,
     reason: String,
+    gains: Vec<GainView>,
+    /// How many gains the list lacks because of its size.
+    gains_omitted: u32,
 }
+
+/// One way in which a change widens access.
+#[derive(Serialize)]
+struct GainView {
+    subject: String,
+    kind: String,
+    value: String,
+    /// The grants that the gain gives access to.
+    grants: Vec<GrantView>,
+    sensitive: bool,
+    /// The members of a grant set, or the agents created from a template.
+    agents: u64,
+}
+
+/// A gain as a row of a table.
+#[derive(Serialize)]
+struct GainRow {
+    subject: String,
+    gain: String,
+    sensitive: bool,
+    grant: String,
+}
+
+const GAIN_COLUMNS: [Column; 4] = [
+    ("who", "/subject"),
+    ("gains", "/gain"),
+    ("sensitive", "/sensitive"),
+    ("access to", "/grant"),
+];
 
 const COLUMNS: [Column; 7] = [
     ("number", "/number"),
@@ -82,7 +118,25 @@ async fn list(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
         .list_pending(v1::ListPendingRequest::default())
         .await?;
     let views: Vec<_> = listed.commands.into_iter().map(PendingView::of).collect();
-    output.list(&views, &COLUMNS)?;
+    if output.is_json() {
+        return output.list(&views, &COLUMNS);
+    }
+    for view in &views {
+        output.record(view, &COLUMNS)?;
+        print("")?;
+        let rows: Vec<_> = view.gains.iter().flat_map(GainView::rows).collect();
+        match rows.is_empty() {
+            true => print("Nobody gains access by it.")?,
+            false => output.list(&rows, &GAIN_COLUMNS)?,
+        }
+        if view.gains_omitted > 0 {
+            let omitted = view.gains_omitted;
+            print(&format!(
+                "and {omitted} more gains; `details` has the whole change"
+            ))?;
+        }
+        print("")?;
+    }
     if views.is_empty() {
         output.note("nothing waits");
     }
@@ -99,6 +153,42 @@ impl PendingView {
             about: pending.about,
             details: pending.details,
             reason: pending.reason,
+            gains: pending.gains.into_iter().map(GainView::of).collect(),
+            gains_omitted: pending.gains_omitted,
         }
+    }
+}
+
+impl GainView {
+    fn of(gain: v1::Gain) -> Self {
+        Self {
+            subject: gain.subject,
+            kind: gain.kind,
+            value: gain.rule.as_ref().map_or(gain.value, rule::text),
+            grants: gain.grants.into_iter().map(GrantView::from).collect(),
+            sensitive: gain.sensitive,
+            agents: gain.agents,
+        }
+    }
+
+    /// A row for each grant that it gives access to, or one row without a grant.
+    fn rows(&self) -> Vec<GainRow> {
+        let value = match (&*self.kind, self.value.parse::<u64>()) {
+            ("rate", Ok(0)) => "unlimited".to_owned(),
+            ("expiry", Ok(at)) => instant(at).unwrap_or_else(|| "never".to_owned()),
+            _ => self.value.clone(),
+        };
+        let row = |grant: String| GainRow {
+            subject: match self.agents {
+                0 => self.subject.clone(),
+                agents => format!("{} (agents: {agents})", self.subject),
+            },
+            gain: format!("{} {value}", self.kind).trim_end().to_owned(),
+            sensitive: self.sensitive,
+            grant,
+        };
+        let grants = self.grants.iter().map(ToString::to_string);
+        let none = self.grants.is_empty().then(String::new);
+        grants.chain(none).map(row).collect()
     }
 }

@@ -152,7 +152,7 @@ pub enum Command {
     /// Revoke a subject's tokens, and refuse new ones until it is resumed
     Suspend(verb::VerbArgs),
     /// Let a subject mint again; its revoked tokens stay revoked
-    Resume(verb::VerbArgs),
+    Resume(verb::ResumeArgs),
     /// Revoke a subject's tokens; it can mint new ones at once
     Revoke(verb::VerbArgs),
     /// Signing keys: show, rotate, revoke

@@ -7,7 +7,7 @@ use chancery_client::{
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::review::of_owner;
+use super::{approve::SECOND_PERSON_NEEDED, review::of_owner};
 use crate::{
     cluster::ClusterArgs,
     failure::Failure,
@@ -25,8 +25,9 @@ pub enum OwnerCommand {
     List(ListArgs),
     /// Give all agents of an owner who leaves to a successor
     ///
-    /// Their tokens stay valid. The same command continues where it was interrupted. The owner stays
-    /// registered, without agents.
+    /// Their tokens stay valid, for up to 1,024 agents at a time, and suspending the successor revokes
+    /// them. The same command continues where it was interrupted. The owner stays registered, without
+    /// agents.
     Leave(LeaveArgs),
 }
 
@@ -183,16 +184,16 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
         ))
         .next("suspend the agents that should stay so, and then `chancery resume owner NAME`"));
     }
-    let mut passed = Vec::new();
+    let (mut passed, mut pending) = (Vec::new(), None);
     for agent in agents {
         let mut spec = (agent.spec).ok_or_else(|| Failure::unexpected("registration"))?;
         spec.owners
             .retain(|owner| *owner != args.name && *owner != args.to);
         spec.owners.push(args.to.clone());
-        passed.push(PassedView {
+        let view = PassedView {
             agent: spec.id.clone(),
             owners: spec.owners.clone(),
-        });
+        };
         let order = args.reason.order()?;
         let request = v1::UpdateRequest {
             meta: order.meta(),
@@ -200,7 +201,11 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
             keep_held: true,
             changed_at: agent.changed_at,
         };
-        order.send(client.update_agent(request)).await?;
+        match order.send(client.update_agent(request)).await {
+            Ok(_) => passed.push(view),
+            Err(waits) if waits.reason == SECOND_PERSON_NEEDED => pending = Some(waits),
+            Err(failure) => return Err(failure),
+        }
     }
     output.list(&passed, &PASSED_COLUMNS)?;
     output.note(&format!(
@@ -209,5 +214,7 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
         passed.len(),
         args.to
     ));
-    Ok(())
+    let next = "agents with access to a sensitive audience change their owner when a second \
+                operator approves; `chancery approve` lists them";
+    pending.map_or(Ok(()), |waits| Err(waits.next(next)))
 }

@@ -15,7 +15,7 @@ use super::{
     init::next_lineage,
     node::request::CONFIG_FILE,
     profile::Successor,
-    restore::{BegunView, COLUMNS, NEXT},
+    restore::{BegunView, COLUMNS, NEXT, restorer},
 };
 use crate::{failure::Failure, output::Output, profile, shell::shell_word, span::Moment};
 
@@ -43,8 +43,8 @@ pub struct RecoverArgs {
     /// Do it; without this the command only says what the node has
     #[arg(long)]
     yes: bool,
-    /// An operator's profile of the former cluster; if none of its nodes answers, it is pointed at the
-    /// new cluster
+    /// An operator's profile of the former cluster: only that operator can resume the new cluster. If none
+    /// of the profile's nodes answers, it is pointed at the new cluster
     #[arg(long, env = "CHANCERY_PROFILE", value_name = "DIR")]
     profile: Option<PathBuf>,
 }
@@ -92,7 +92,8 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         previous: others.filter(|it| *it != admission.api_address).collect(),
     };
     let previous_id = ClusterId(survivor.identity().lineage);
-    let (restored, former) = recover(survivor, &data, lineage, &reason)?;
+    let restorer = restorer(args.profile.as_deref());
+    let (restored, former) = recover(survivor, &data, lineage, &reason, restorer)?;
     let admission = admission.begin_lineage(&args.dir, lineage)?;
     let mut begun = BegunView::new(&admission, &restored, time);
     if let Some(profile) = &args.profile
@@ -102,10 +103,11 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     }
     output.record(&begun, &COLUMNS)?;
     output.note(&format!(
-        "\nThe former data is in `{}`.\nnext: chancery serve --config {}\n{}\n{NEXT}",
+        "\nThe former data is in `{}`.\nnext: chancery serve --config {}\n{}\n{}\n{NEXT}",
         former.display(),
         shell_word(&args.dir.join(CONFIG_FILE)),
-        successor.advice()
+        successor.advice(),
+        begun.who_resumes()
     ));
     Ok(())
 }

@@ -10,7 +10,7 @@ use chancery_admission::{
 };
 use chancery_backup::{Archive, FirstNode, Place, Restored, first_node_after, restore};
 use chancery_client::{ClusterId, Profile};
-use chancery_credential::Revision;
+use chancery_credential::{KeyThumbprint, Revision};
 use clap::Args;
 use serde::Serialize;
 use tokio::runtime::Handle;
@@ -56,8 +56,8 @@ pub struct RestoreArgs {
     /// Directory with the private key of the former cluster's root, which `chancery init` made
     #[arg(long, value_name = "DIR", default_value = "chancery-ca")]
     ca: PathBuf,
-    /// An operator's profile of the former cluster; if none of its nodes answers, it is pointed at the
-    /// new cluster
+    /// An operator's profile of the former cluster: only that operator can resume the new cluster. If none
+    /// of the profile's nodes answers, it is pointed at the new cluster
     #[arg(long, env = "CHANCERY_PROFILE", value_name = "DIR")]
     profile: Option<PathBuf>,
 }
@@ -71,6 +71,8 @@ pub struct BegunView {
     agents: usize,
     as_of_revision: u64,
     as_of: String,
+    /// The only operator who may resume the cluster.
+    resumed_by: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub profile: Option<ProfileOutcome>,
 }
@@ -94,9 +96,28 @@ impl BegunView {
             agents: restored.agents,
             as_of_revision: restored.former.0,
             as_of,
+            resumed_by: restored.resumed_by.as_ref().map(ToString::to_string),
             profile: None,
         }
     }
+
+    /// Who can end the suspension with which the cluster begins.
+    pub fn who_resumes(&self) -> String {
+        match &self.resumed_by {
+            Some(name) => format!("Only operator {name} can resume the cluster or grant anything until then."),
+            None => "warning: every responder in the restored data can resume the cluster, even one who was \
+                     removed since. Keep the node from their reach until you have removed them again. At \
+                     cluster version 12, --profile reserves resumption for that profile's operator, if it is a \
+                     responder without owners or an expiry date."
+                .to_owned(),
+        }
+    }
+}
+
+/// The key of a profile. Without one the command still works, and warns.
+pub fn restorer(profile: Option<&Path>) -> Option<KeyThumbprint> {
+    let key = Profile::load(profile?).ok()?.identity?;
+    Some(crate::profile::read_identity(&key).ok()?.key_thumbprint())
 }
 
 pub async fn run(args: &RestoreArgs, output: Output) -> Result<(), Failure> {
@@ -109,9 +130,10 @@ pub async fn run(args: &RestoreArgs, output: Output) -> Result<(), Failure> {
     }
     output.record(&begun, &COLUMNS)?;
     output.note(&format!(
-        "\nnext: chancery serve --config {}\n{}\n{NEXT}",
+        "\nnext: chancery serve --config {}\n{}\n{}\n{NEXT}",
         shell_word(&args.request.dir.join(CONFIG_FILE)),
-        successor.advice()
+        successor.advice(),
+        begun.who_resumes()
     ));
     Ok(())
 }
@@ -158,6 +180,7 @@ impl RestoreArgs {
             admission.identity(),
             &FirstNode::New(admission.node_spec()),
             &reason,
+            restorer(self.profile.as_deref()),
             |progress| line.show(progress),
         )?;
         admission.install(directory, &NodeKeys::load(directory)?, now)?;

@@ -32,6 +32,23 @@ pub struct VerbArgs {
     cluster: ClusterArgs,
 }
 
+/// Arguments of `resume`.
+#[derive(Debug, Args)]
+pub struct ResumeArgs {
+    #[command(flatten)]
+    verb: VerbArgs,
+    /// Resume even if somebody else has suspended the subject as well as you
+    #[arg(long)]
+    all: bool,
+}
+
+/// Who had suspended a subject, and why.
+#[derive(Serialize)]
+struct LiftedView {
+    actor: String,
+    reason: String,
+}
+
 #[derive(Serialize)]
 struct VerbView {
     /// Why the command may have missed its target.
@@ -49,6 +66,12 @@ struct VerbView {
     /// Nodes of other clusters that serve clients, and that the command did not reach.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     other_clusters: Vec<ProbedNode>,
+    /// How many agents were created from the subject as a template, and are suspended with it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    derived_agents: Option<u64>,
+    /// The suspensions that a resumption ended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lifted: Vec<LiftedView>,
     /// Whether the subject can mint new tokens now.
     may_mint_anew: bool,
     /// Where it is an agent, too.
@@ -56,10 +79,11 @@ struct VerbView {
     committed: CommittedView,
 }
 
-const COLUMNS: [Column; 8] = [
+const COLUMNS: [Column; 9] = [
     ("warning", "/warning"),
     ("subject", "/subject"),
     ("its tokens", "/held"),
+    ("agents created from it", "/derived_agents"),
     ("can mint again", "/may_mint_anew"),
     ("state", "/committed/reached"),
     ("also stopped in", "/elsewhere/stopped"),
@@ -154,6 +178,7 @@ pub async fn suspend_subject(
         tokio::join!(elsewhere, unregistered, serving_others(cluster, &committed));
     let mut view = VerbView::new(name, SUSPENDED, false, committed, output);
     view.elsewhere = elsewhere;
+    view.derived_agents = Some(answer.derived_agents).filter(|count| *count > 0);
     let missed = unregistered.and_then(|found| view.note_unregistered(found, output).err());
     let bypassed = view.note_other_clusters(others).err();
     view.show(output)?;
@@ -174,7 +199,10 @@ async fn serving_others(
     Ok(others)
 }
 
-pub async fn resume(args: &VerbArgs, output: Output) -> Result<(), Failure> {
+pub async fn resume(
+    ResumeArgs { verb: args, all }: &ResumeArgs,
+    output: Output,
+) -> Result<(), Failure> {
     let order = args.order.order()?;
     let client = args.cluster.client()?;
     let mut subject = args.subject.subject()?;
@@ -195,6 +223,7 @@ pub async fn resume(args: &VerbArgs, output: Output) -> Result<(), Failure> {
     let request = v1::ResumeRequest {
         meta: order.meta(),
         subject: Some(subject),
+        unless_shared: !all,
     };
     let answer = order.send(client.resume(request)).await?;
     let committed = order.committed(answer.committed).await?;
@@ -204,7 +233,21 @@ pub async fn resume(args: &VerbArgs, output: Output) -> Result<(), Failure> {
     };
     let still_stopped = elsewhere.stopped.join(", ");
     let name = args.subject.to_string();
-    VerbView::new(name, RESUMED, answer.may_mint_anew, committed, output).show(output)?;
+    let mut view = VerbView::new(name, RESUMED, answer.may_mint_anew, committed, output);
+    let lifted = answer.lifted.into_iter();
+    view.lifted =
+        (lifted.map(|v1::SuspendedBy { actor, reason }| LiftedView { actor, reason })).collect();
+    view.show(output)?;
+    if view.lifted.len() > 1 {
+        let each = view
+            .lifted
+            .iter()
+            .map(|it| format!("{} ({:?})", it.actor, it.reason));
+        output.note(&format!(
+            "\nthis ended the suspensions by {}.",
+            each.collect::<Vec<_>>().join(" and ")
+        ));
+    }
     if let Some(agent) = agent.filter(|_| answer.may_mint_anew) {
         note_instances(&client, &agent, output).await;
     }
@@ -288,6 +331,8 @@ impl VerbView {
             unknown: false,
             similar_names: Vec::new(),
             other_clusters: Vec::new(),
+            derived_agents: None,
+            lifted: Vec::new(),
             may_mint_anew,
             elsewhere: Elsewhere::default(),
             committed,

@@ -35,14 +35,24 @@ struct WhoAmIView {
     grants: Vec<GrantView>,
     /// The only owners whose agents an operator manages; empty: all.
     owners: Vec<String>,
+    /// For an operator who signed in: the owners of each role that is limited to some.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    role_limits: Option<Vec<RoleLimitView>>,
     /// When an operator's registration or sign-in ends.
     expires_at: Option<String>,
 }
 
-const COLUMNS: [Column; 7] = [
+#[derive(Serialize)]
+struct RoleLimitView {
+    role: &'static str,
+    owners: Vec<String>,
+}
+
+const COLUMNS: [Column; 8] = [
     ("principal", "/principal"),
     ("roles", "/role_names"),
     ("owners", "/owners"),
+    ("limited roles", "/role_limits"),
     ("expires", "/expires_at"),
     ("instance", "/instance"),
     ("grants", "/grants"),
@@ -63,6 +73,10 @@ pub async fn run(args: &WhoAmIArgs, output: Output) -> Result<(), Failure> {
         who => who?,
     };
     let operator = who.operator.unwrap_or_default();
+    let limits = operator.role_limits.into_iter().map(|limit| RoleLimitView {
+        role: role_name(limit.role),
+        owners: limit.owners,
+    });
     output.record(
         &WhoAmIView {
             principal: who.principal,
@@ -71,6 +85,7 @@ pub async fn run(args: &WhoAmIArgs, output: Output) -> Result<(), Failure> {
             key_thumbprint: who.key_thumbprint,
             instance: Some(who.instance).filter(|number| *number != 0),
             owners: operator.owners,
+            role_limits: Some(limits.collect::<Vec<_>>()).filter(|all| !all.is_empty()),
             expires_at: instant(operator.expires_at),
             grants: who.grants.into_iter().map(GrantView::from).collect(),
         },

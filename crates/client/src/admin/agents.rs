@@ -17,6 +17,10 @@ methods! {
     /// Checks whether an agent could mint a token, and by which grant.
     fn can_mint(CanRequest) -> Call<CanResponse> = "AgentService/Can";
 
+    /// Finds which of up to 1,000 keys were taken from an agent during a suspension.
+    fn find_removed_keys(FindRemovedKeysRequest) -> Call<FindRemovedKeysResponse>
+        = "AgentService/FindRemovedKeys";
+
     /// Replaces a registration. If that takes anything away, the agent's tokens are revoked unless
     /// `keep_held` is set.
     fn update_agent(UpdateRequest) -> Command<UpdateResponse> = "AgentService/Update";

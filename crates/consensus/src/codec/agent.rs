@@ -88,10 +88,12 @@ pub(super) fn agent(record: &AgentRecord) -> Bytes {
         spec,
         registered_at,
         changed_at,
+        templates,
     } = record;
     let row = pb::AgentRow {
         registered_at: registered_at.0,
         changed_at: changed_at.0,
+        templates: texts(templates),
     };
     join(&agent_spec(spec), &row)
 }
@@ -102,6 +104,7 @@ pub(super) fn read_agent(row: Bytes) -> Result<AgentRecord, Undecodable> {
         spec: read_agent_spec(&spec)?,
         registered_at: Revision(row.registered_at),
         changed_at: Revision(row.changed_at),
+        templates: parse_all("a template's id", &row.templates)?.into(),
     })
 }
 
@@ -146,12 +149,12 @@ pub(super) mod samples {
     }
 
     pub(in crate::codec) fn agent_record() -> impl Strategy<Value = AgentRecord> {
-        (agent_spec(), revision(), revision()).prop_map(|(spec, registered_at, changed_at)| {
-            AgentRecord {
-                spec,
-                registered_at,
-                changed_at,
-            }
+        let parts = (agent_spec(), revision(), revision(), vec(agent_id(), 0..3));
+        parts.prop_map(|(spec, registered_at, changed_at, templates)| AgentRecord {
+            spec,
+            registered_at,
+            changed_at,
+            templates: templates.into(),
         })
     }
 }

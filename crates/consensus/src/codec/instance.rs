@@ -22,6 +22,7 @@ pub(super) fn instance(record: &InstanceRecord) -> pb::Instance {
         lifetime_ms,
         ends_ms,
         platform_token,
+        workload,
         run,
     } = record;
     pb::Instance {
@@ -32,6 +33,7 @@ pub(super) fn instance(record: &InstanceRecord) -> pb::Instance {
         lifetime_ms: *lifetime_ms,
         ends_ms: *ends_ms,
         platform_token: platform_token.as_ref().map(|it| bytes(it.as_bytes())),
+        workload: workload.as_ref().map(|it| bytes(it.as_bytes())),
         run: run.as_ref().map(|run| pb::Run {
             number: run.number,
             from: text(&run.from),
@@ -42,6 +44,7 @@ pub(super) fn instance(record: &InstanceRecord) -> pb::Instance {
 }
 
 pub(super) fn read_instance(row: &pb::Instance) -> Result<InstanceRecord, Undecodable> {
+    let hash = |it: Option<&[u8]>| it.map(|it| read_secret_hash(it).map(Box::new)).transpose();
     Ok(InstanceRecord {
         number: InstanceNumber(row.number),
         agent: parse("an agent's id", &row.agent)?,
@@ -49,10 +52,8 @@ pub(super) fn read_instance(row: &pb::Instance) -> Result<InstanceRecord, Undeco
         description: row.description.as_str().into(),
         lifetime_ms: row.lifetime_ms,
         ends_ms: row.ends_ms,
-        platform_token: match &row.platform_token {
-            Some(token) => Some(Box::new(read_secret_hash(token)?)),
-            None => None,
-        },
+        platform_token: hash(row.platform_token.as_deref())?,
+        workload: hash(row.workload.as_deref())?,
         run: row.run.as_ref().map(read_run).transpose()?.map(Box::new),
     })
 }
@@ -144,10 +145,17 @@ pub(crate) mod samples {
             any::<u64>(),
             any::<u64>(),
             option::of(secret()),
+            option::of(secret()),
             option::of(run),
         );
         (any::<u64>(), agent_id(), thumbprint(), any_text(), rest).prop_map(
-            |(number, agent, key, description, (lifetime_ms, ends_ms, platform_token, run))| {
+            |(
+                number,
+                agent,
+                key,
+                description,
+                (lifetime_ms, ends_ms, platform_token, workload, run),
+            )| {
                 InstanceRecord {
                     number: InstanceNumber(number),
                     agent,
@@ -156,6 +164,7 @@ pub(crate) mod samples {
                     lifetime_ms,
                     ends_ms,
                     platform_token: platform_token.map(Box::new),
+                    workload: workload.map(Box::new),
                     run: run.map(Box::new),
                 }
             },

@@ -31,6 +31,7 @@ pub(crate) mod samples;
 mod scalar;
 mod settings;
 mod spec;
+mod suspension;
 mod trust_domain;
 mod workload_ca;
 

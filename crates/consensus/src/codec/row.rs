@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chancery_authority::{ClockRecord, PublicKeyRecord, Row, RowKey, SuspensionRecord};
+use chancery_authority::{ClockRecord, PublicKeyRecord, Row, RowKey};
 use chancery_credential::{KeyThumbprint, Revision};
 use chancery_wire::log as pb;
 use prost::Message;
@@ -16,7 +16,7 @@ use super::{
     record,
     scalar::{bytes, read_token_id},
     settings::{read_settings, settings},
-    trust_domain, workload_ca,
+    suspension, trust_domain, workload_ca,
 };
 
 /// The key of a row within its table. Numbers are big-endian and requests begin
@@ -42,7 +42,10 @@ pub(crate) fn encode_key(key: &RowKey) -> Bytes {
         RowKey::Audience(audience) => bytes(audience.as_str().as_bytes()),
         RowKey::Platform(name) => bytes(name.as_str().as_bytes()),
         RowKey::TrustDomain(name) => bytes(name.as_str().as_bytes()),
-        RowKey::Finding(number) | RowKey::Pending(number) => bytes(&number.0.to_be_bytes()),
+        RowKey::Finding(number) | RowKey::Pending(number) | RowKey::FormerPlatform(number) => {
+            bytes(&number.0.to_be_bytes())
+        }
+        RowKey::Link(link) => format!("{} {}", link.subject, link.to).into(),
         RowKey::Suspension(subject) | RowKey::Watermark(subject) => subject.to_string().into(),
         RowKey::RevokedToken(token) => bytes(token.as_bytes()),
         RowKey::Request(request) => {
@@ -76,11 +79,7 @@ pub(crate) fn encode_row(row: &Row) -> Bytes {
         Row::Service(it) => Kind::Service(principal::service(it)),
         Row::Node(it) => Kind::Node(record::node(it)),
         Row::Issuer(it) => Kind::Issuer(record::issuer(it)),
-        Row::Suspension(whose, it) => Kind::Suspension(pb::Suspension {
-            subject: Some(subject(whose)),
-            since: it.since.0,
-            asked_ms: it.asked_ms,
-        }),
+        Row::Suspension(whose, it) => Kind::Suspension(suspension::suspension(whose, it)),
         Row::Watermark(whose, revision) => Kind::Watermark(pb::SubjectRevision {
             subject: Some(subject(whose)),
             revision: revision.0,
@@ -100,6 +99,8 @@ pub(crate) fn encode_row(row: &Row) -> Bytes {
         Row::TrustDomain(it) => Kind::TrustDomain(trust_domain::trust_domain(it)),
         Row::Finding(it) => Kind::Finding(finding::finding(it)),
         Row::Pending(it) => Kind::Pending(pending::pending(it)),
+        Row::Link(it, ends_ms) => Kind::Link(suspension::link(it, *ends_ms)),
+        Row::FormerPlatform(it) => Kind::FormerPlatform(platform::platform(it)),
     };
     pb::Row {
         version: VERSION,
@@ -130,13 +131,7 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
             Kind::Service(it) => Row::Service(Arc::new(principal::read_service(it)?)),
             Kind::Node(it) => Row::Node(Arc::new(record::read_node(&it)?)),
             Kind::Issuer(it) => Row::Issuer(Arc::new(record::read_issuer(&it)?)),
-            Kind::Suspension(it) => Row::Suspension(
-                read_subject(required(it.subject.as_ref(), "suspension.subject")?)?,
-                SuspensionRecord {
-                    since: Revision(it.since),
-                    asked_ms: it.asked_ms,
-                },
-            ),
+            Kind::Suspension(it) => suspension::read_suspension(&it)?,
             Kind::Watermark(it) => Row::Watermark(
                 read_subject(required(it.subject.as_ref(), "watermark.subject")?)?,
                 Revision(it.revision),
@@ -165,6 +160,10 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
             }
             Kind::Finding(it) => Row::Finding(Arc::new(finding::read_finding(&it)?)),
             Kind::Pending(it) => Row::Pending(Arc::new(pending::read_pending(&it)?)),
+            Kind::Link(it) => suspension::read_link(&it)?,
+            Kind::FormerPlatform(it) => {
+                Row::FormerPlatform(Arc::new(platform::read_platform(&it)?))
+            }
             Kind::PlatformToken(it) => {
                 Row::PlatformToken(Arc::new(platform::read_platform_token(&it)?))
             }

@@ -98,7 +98,7 @@ pub(super) fn text() -> impl Strategy<Value = String> {
     "\\PC{0,24}"
 }
 
-fn subject() -> impl Strategy<Value = Subject> {
+pub(super) fn subject() -> impl Strategy<Value = Subject> {
     prop_oneof![
         agent_id().prop_map(Subject::Agent),
         owner_name().prop_map(Subject::Owner),
@@ -347,7 +347,7 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
     Union::new(commands())
 }
 
-fn actor() -> impl Strategy<Value = Actor> {
+pub(super) fn actor() -> impl Strategy<Value = Actor> {
     prop_oneof![
         principal_name().prop_map(Actor::Operator),
         principal_name().prop_map(Actor::Service),

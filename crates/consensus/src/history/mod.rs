@@ -48,7 +48,8 @@ pub struct HistoryEntry {
     /// The command that was requested.
     pub command: Command,
     /// The names, at that time, of the node that the command identifies by its number alone:
-    /// `node:<name>`, `key:<thumbprint>`.
+    /// `node:<name>`, `key:<thumbprint>`. Also `RESUME <subject>` for each suspension that the command
+    /// lifts for an agent.
     pub named: Vec<String>,
     /// Its actor, the node that it came through, its reason and its request id.
     pub meta: Meta,

@@ -1,11 +1,30 @@
-//! The name of a node that a command identifies by its number alone. The number says little to an
-//! operator who reads the history years later, when the node's record no longer exists.
+//! What an entry of the audit log needs from the state: the names behind the numbers in a command,
+//! which say little years later, and the suspensions that the command lifts.
 
-use chancery_authority::{Command, State};
+use std::collections::BTreeSet;
 
-/// The name and the peer key of the node that a command is about, as they are before the command is
-/// applied.
-pub(crate) fn named(state: &State, command: &Command) -> Vec<String> {
+use chancery_authority::{Command, Stamped, State};
+
+/// Precedes a subject whose suspension a command other than `RESUME` lifts for an agent.
+pub(super) const RESUMES: &str = "RESUME ";
+
+/// The further subjects of a command, as they are before the command is applied.
+pub(crate) fn named(state: &State, stamped: &Stamped) -> Vec<String> {
+    let approved = match stamped.command {
+        Command::Approve(number) => state.pending(number),
+        _ => None,
+    };
+    let escapes = match approved {
+        Some(pending) => state.escapes(&pending.meta.actor, &pending.command),
+        None => state.escapes(&stamped.meta.actor, &stamped.command),
+    };
+    let resumed: BTreeSet<_> = escapes.into_iter().map(|it| it.suspension).collect();
+    let mut named = names_for_numbers(state, &stamped.command);
+    named.extend(resumed.iter().map(|subject| format!("{RESUMES}{subject}")));
+    named
+}
+
+fn names_for_numbers(state: &State, command: &Command) -> Vec<String> {
     if let Command::CloseFinding { number, .. } = command {
         let agent = state.finding(*number).and_then(|known| known.agent.clone());
         return agent.iter().map(|agent| format!("agent:{agent}")).collect();

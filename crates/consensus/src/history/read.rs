@@ -6,7 +6,7 @@ use bytes::Bytes;
 use chancery_credential::{NodeNumber, Revision};
 use chancery_storage::{Row, StateStore};
 
-use super::{HistoryEntry, TABLE, part::Part};
+use super::{HistoryEntry, TABLE, named::RESUMES, part::Part};
 use crate::codec::decode_history_entry;
 
 /// Entries of a part that are read at once.
@@ -35,7 +35,8 @@ pub struct HistoryQuery {
     /// The node that authenticated the actor.
     pub via: Option<NodeNumber>,
     /// The name of the command, as in [`Command::name`](chancery_authority::Command::name). The heads of
-    /// records, which come every minute, match only `NOTE_RECORDS`.
+    /// records, which come every minute, match only `NOTE_RECORDS`. `RESUME` also matches other commands
+    /// that lift a suspension.
     pub command: Option<String>,
     /// The earliest time of an entry, as in [`HistoryEntry::time_ms`].
     pub since_ms: u64,
@@ -114,14 +115,18 @@ impl HistoryQuery {
         let is = |wanted: &Option<String>, found: &dyn Fn(&str) -> bool| {
             wanted.as_deref().is_none_or(found)
         };
+        let resumed = || (entry.named.iter()).filter_map(|named| named.strip_prefix(RESUMES));
         entry.time_ms() >= self.since_ms
             && self.until_ms.is_none_or(|until| entry.time_ms() <= until)
             && self.via.is_none_or(|via| entry.meta.via == via)
             && is(&self.actor, &|actor| entry.meta.actor.to_string() == actor)
-            && is(&self.command, &|name| entry.command.name() == name)
+            && is(&self.command, &|name| {
+                entry.command.name() == name || name == RESUMES.trim() && resumed().count() > 0
+            })
             && is(&self.about, &|about| {
                 let mut named = entry.named.iter();
                 named.any(|named| named == about)
+                    || resumed().any(|subject| subject == about)
                     || entry.command.about().iter().any(|named| named == about)
             })
     }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use chancery_authority::{Actor, Answer, Command, Evidence, Meta, NodeSpec, RequestId, State};
-use chancery_credential::{NodeNumber, Revision, Subject};
+use chancery_credential::{KeyThumbprint, NodeNumber, PrincipalName, Revision, Subject};
 use chancery_storage::{DataDirectory, Row, StagedState, StateStore};
 use openraft::vote::RaftLeaderId as _;
 
@@ -58,6 +58,8 @@ pub struct Restored {
     pub revision: Revision,
     /// How many agents are registered.
     pub agents: usize,
+    /// The only operator who may resume the cluster; `None` if every responder may.
+    pub resumed_by: Option<PrincipalName>,
 }
 
 impl Restoration {
@@ -87,11 +89,17 @@ impl Restoration {
     }
 
     /// Begins the lineage with all that was added, and makes it durable. `reason` says in the history
-    /// where it comes from.
+    /// where it comes from. Only the operator with the key `restorer` may then resume the cluster, if
+    /// there is such an operator ([`chancery_authority::State::reserve_resumption`]).
     ///
     /// # Errors
     /// The disk's, or rows that are no state.
-    pub fn finish(mut self, first: &FirstNode, reason: &str) -> io::Result<Restored> {
+    pub fn finish(
+        mut self,
+        first: &FirstNode,
+        reason: &str,
+        restorer: Option<KeyThumbprint>,
+    ) -> io::Result<Restored> {
         let DirectoryIdentity { lineage, node, .. } = self.identity;
         let former = self.inherited.state.revision();
         let survivor = matches!(first, FirstNode::Survivor).then_some(node);
@@ -109,6 +117,7 @@ impl Restoration {
                 )));
             }
         }
+        let resumed_by = restorer.and_then(|key| state.reserve_resumption(&key));
 
         let revision = state.revision();
         let rows: Vec<_> = state.rows().collect();
@@ -141,6 +150,7 @@ impl Restoration {
             former,
             revision,
             agents: state.agent_count(),
+            resumed_by,
         })
     }
 }

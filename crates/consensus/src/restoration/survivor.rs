@@ -125,7 +125,7 @@ impl Restoration {
             return Ok(());
         };
         let stamped: Stamped = decode_stamped(command.0)?;
-        let named = history::named(&inherited.state, &stamped.command);
+        let named = history::named(&inherited.state, &stamped);
         let applied = inherited.state.apply(revision, &stamped);
         let entry = history_entry(&inherited.state, revision, stamped, named, &applied);
         inherited.entries.extend(entry);

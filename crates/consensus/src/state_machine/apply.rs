@@ -127,7 +127,7 @@ impl StateMachine {
         applied: &mut Vec<HistoryEntry>,
     ) -> io::Result<Reply> {
         let previous = state.view_revision();
-        let named = named(state, &stamped.command);
+        let named = named(state, &stamped);
         let applied_events = state.apply(revision, &stamped);
         check_lineage(state, self.lineage)?;
         let outcome = outcome_of(revision, &applied_events);

@@ -103,7 +103,7 @@ impl World {
         };
         let next = Revision(self.state.revision().0 + 1);
         self.state.take_changed_rows();
-        let named = named(&self.state, &stamped.command);
+        let named = named(&self.state, &stamped);
         let events = self.state.apply(next, &stamped).unwrap();
         let Some(Event::Answer { revision, answer }) = events.last() else {
             panic!("{events:?}");

@@ -41,6 +41,7 @@ fn agent(number: usize) -> AgentRecord {
         spec,
         registered_at: Revision(1),
         changed_at: Revision(1),
+        templates: Box::default(),
     }
 }
 

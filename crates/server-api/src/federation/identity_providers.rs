@@ -191,7 +191,7 @@ fn platform_message(spec: &PlatformSpec) -> v1::Platform {
     }
 }
 
-fn rule_message(rule: &PlatformRule) -> v1::PlatformRule {
+pub(crate) fn rule_message(rule: &PlatformRule) -> v1::PlatformRule {
     let claim = |claim: &PlatformClaim| (claim.name.clone(), claim.value.clone());
     v1::PlatformRule {
         claims: rule.claims.iter().map(claim).collect(),

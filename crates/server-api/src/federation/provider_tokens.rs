@@ -206,7 +206,8 @@ impl ProviderTokens {
             .now()
             .wall
             .max(self.replica.consensus.view().time());
-        check(token, &platform.spec, &keys, now_s).map_err(|error| match error {
+        let further = (self.replica.consensus).read_state(|state| state.further_claims(platform));
+        check(token, &platform.spec, &further, &keys, now_s).map_err(|error| match error {
             TokenError::UnknownKey(_) if matches!(platform.spec.keys, PlatformKeys::Given(_)) => {
                 refuse(
                     Code::PermissionDenied,
@@ -242,6 +243,9 @@ impl ProviderTokens {
                     Reason::ActorSuspended,
                     format_args!("agent:{agent}"),
                 ));
+            }
+            if rule.like.is_some() && state.is_removed(&agent) {
+                return Some(Rejection::new(Reason::AgentRemoved, &agent));
             }
             let is_unknown = state.agent(&agent).is_none() && rule.like.is_none();
             is_unknown.then(|| Rejection::new(Reason::AgentUnknown, &agent))

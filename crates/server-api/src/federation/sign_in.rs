@@ -81,7 +81,7 @@ impl ProviderTokens {
                 Some(done.await?)
             }
         };
-        let operator = |state: &State| state.operator(&terms.name).cloned();
+        let operator = |state: &State| Some(operator_message(state, state.operator(&terms.name)?));
         let (operator, revision) = self.replica.find_in_state(operator).await?;
         let committed = match &done {
             Some(done) => self.replica.committed(done),
@@ -93,7 +93,7 @@ impl ProviderTokens {
         };
         Ok(v1::SignInResponse {
             committed: Some(committed),
-            operator: operator.map(|record| operator_message(&record)),
+            operator,
         })
     }
 }

@@ -116,25 +116,6 @@ fn conditions(at: &str, message: &v1::Grant) -> Result<Conditions, Status> {
     })
 }
 
-/// The subjects that an agent depends on and that `is_suspended` reports as suspended.
-pub(crate) fn suspensions(
-    record: &AgentRecord,
-    is_suspended: impl Fn(&Subject) -> bool,
-) -> Vec<Subject> {
-    let itself = std::iter::once(Subject::Agent(record.id.clone()));
-    let owners = record.terms.owners.iter().cloned().map(Subject::Owner);
-    let sets = record
-        .terms
-        .grant_sets
-        .iter()
-        .cloned()
-        .map(Subject::GrantSet);
-    let all = itself.chain(owners).chain(sets);
-    all.chain([Subject::Everything])
-        .filter(is_suspended)
-        .collect()
-}
-
 pub(crate) fn agent(record: &AgentRecord, suspensions: &[Subject]) -> v1::Agent {
     let spec = spec_message(&record.spec);
     v1::Agent {
@@ -142,7 +123,8 @@ pub(crate) fn agent(record: &AgentRecord, suspensions: &[Subject]) -> v1::Agent 
         spec: Some(spec),
         suspended: suspensions
             .iter()
-            .any(|subject| matches!(subject, Subject::Agent(_))),
+            .any(|subject| matches!(subject, Subject::Agent(id) if *id == record.id)),
+        templates: texts(&record.templates),
         suspensions: suspensions.iter().map(wire_subject).collect(),
         registered_at: record.registered_at.0,
         changed_at: record.changed_at.0,

@@ -2,8 +2,12 @@
 
 use std::sync::Arc;
 
-use chancery_authority::{AgentEntry, AgentRecord, Answer, Command, Principal, State};
-use chancery_credential::{GrantSetName, InstanceNumber, OwnerName, Revision, SpiffeId, Subject};
+use chancery_authority::{
+    Actor, AgentEntry, AgentRecord, Answer, Command, Principal, State, SuspendedBy,
+};
+use chancery_credential::{
+    GrantSetName, InstanceNumber, KeyThumbprint, OwnerName, Revision, SpiffeId, Subject,
+};
 use chancery_machine::SystemClock;
 use chancery_revocation::Clock;
 use chancery_server_listener::{
@@ -18,10 +22,7 @@ use chancery_wire::{
 };
 use tonic::{Code, Request, Response, Status};
 
-use super::{
-    agent_messages,
-    suspension_guard::{check_removed_subjects, suspended_among},
-};
+use super::agent_messages;
 use crate::{
     oauth,
     page::{self, PAGE_BYTES},
@@ -29,6 +30,8 @@ use crate::{
     stream_refusal::refusal,
     tokens::{mint_refusal::mint_refusal, parse_request},
 };
+
+const MAX_KEYS_TO_FIND: usize = 1_000;
 
 /// The `AgentService` of a node.
 pub(crate) struct Agents {
@@ -158,6 +161,32 @@ impl AgentService for Agents {
         Ok(Response::new(answer))
     }
 
+    async fn find_removed_keys(
+        &self,
+        request: Request<v1::FindRemovedKeysRequest>,
+    ) -> Result<Response<v1::FindRemovedKeysResponse>, Status> {
+        let wanted = request.into_inner().key_thumbprints;
+        if wanted.len() > MAX_KEYS_TO_FIND {
+            let why = format_args!("it has more than {MAX_KEYS_TO_FIND} entries");
+            return Err(parse::invalid("key_thumbprints", why));
+        }
+        let wanted = wanted
+            .iter()
+            .map(|key| parse::field("key_thumbprints", key));
+        let wanted: Vec<KeyThumbprint> = wanted.collect::<Result<_, _>>()?;
+        let find = |state: &State| {
+            let removed = |key| {
+                Some(v1::RemovedKey {
+                    agent: state.removed_key_of(key)?.to_string(),
+                    key_thumbprint: key.to_string(),
+                })
+            };
+            wanted.iter().filter_map(removed).collect()
+        };
+        let (keys, _) = self.replica.read_state(find).await?;
+        Ok(Response::new(v1::FindRemovedKeysResponse { keys }))
+    }
+
     async fn list(
         &self,
         request: Request<v1::ListRequest>,
@@ -213,13 +242,22 @@ impl AgentService for Agents {
         let spec = agent_messages::spec("agent", message.agent.take())?;
         let id = spec.id.clone();
         let changed_at = Some(Revision(message.changed_at)).filter(|at| at.0 > 0);
-        let removed = check_removed_subjects(&self.replica, &caller, &spec, changed_at).await?;
+        let consensus = &self.replica.consensus;
+        let former = consensus.read_state(|state| state.agent(&id).cloned());
+        let is_kept = |subject: &Subject| match subject {
+            Subject::Owner(owner) => spec.terms.owners.contains(owner),
+            Subject::GrantSet(set) => spec.terms.grant_sets.contains(set),
+            Subject::Agent(_) | Subject::Everything => true,
+        };
+        let subjects = former.iter().flat_map(|former| former.subjects());
+        let mut left: Vec<_> = subjects.filter(|subject| !is_kept(subject)).collect();
         let command = Command::UpdateAgent {
             spec,
             keep_tokens: message.keep_held,
             changed_at,
         };
         let done = self.replica.command(&caller, meta, command).await?;
+        consensus.read_state(|state| left.retain(|subject| state.is_suspended(subject)));
         Ok(Response::new(v1::UpdateResponse {
             committed: Some(self.replica.committed(&done)),
             agent: self
@@ -227,7 +265,7 @@ impl AgentService for Agents {
                 .consensus
                 .read_state(|state| agent_message(state, &id)),
             held_killed: matches!(done.answer, Answer::TokensRevoked(true)),
-            no_longer_suspended_by: suspended_among(&self.replica, &removed),
+            no_longer_suspended_by: left.iter().map(wire_subject).collect(),
         }))
     }
 
@@ -250,7 +288,14 @@ impl AgentService for Agents {
             }
             Subject::Everything => true,
         });
+        let derived_agents = match &subject {
+            Subject::Agent(id) => {
+                (self.replica.consensus).read_state(|state| state.derived_from(id))
+            }
+            _ => 0,
+        };
         Ok(Response::new(v1::SuspendResponse {
+            derived_agents,
             unknown: !is_known,
             committed: Some(self.replica.committed(&done)),
         }))
@@ -263,11 +308,21 @@ impl AgentService for Agents {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let subject = parse::subject(message.subject.clone())?;
+        let by = |state: &State| state.suspension(&subject).map(|record| record.by.clone());
+        let lifted = self.replica.consensus.read_state(by).unwrap_or_default();
+        if message.unless_shared {
+            check_not_shared(&caller.actor()?, &lifted)?;
+        }
         let done = self
             .replica
             .command(&caller, meta, Command::Resume(subject))
             .await?;
+        let lifted = lifted.into_iter().map(|by| v1::SuspendedBy {
+            actor: by.actor.to_string(),
+            reason: by.reason,
+        });
         Ok(Response::new(v1::ResumeResponse {
+            lifted: lifted.collect(),
             committed: Some(self.replica.committed(&done)),
             may_mint_anew: matches!(done.answer, Answer::MayMintAnew(true)),
         }))
@@ -284,16 +339,37 @@ impl AgentService for Agents {
         let former = consensus.read_state(|state| state.agent(&id).cloned());
         let done = self
             .replica
-            .command(&caller, meta, Command::RemoveAgent(id))
+            .command(&caller, meta, Command::RemoveAgent(id.clone()))
             .await?;
         let suspensions = former.map_or_else(Vec::new, |former| {
             consensus.read_state(|state| AgentStatus::of(state, former).suspensions)
         });
+        let may_return =
+            |state: &State| !state.is_removed(&id) && state.templates_for(&id).count() > 0;
         Ok(Response::new(v1::RemoveResponse {
+            may_return: consensus.read_state(may_return),
             committed: Some(self.replica.committed(&done)),
             suspensions: suspensions.iter().map(wire_subject).collect(),
         }))
     }
+}
+
+/// Refuses to lift a suspension that both the caller and somebody else have ordered.
+fn check_not_shared(caller: &Actor, by: &[SuspendedBy]) -> Result<(), Status> {
+    let (own, others): (Vec<_>, Vec<_>) = by.iter().partition(|by| by.actor == *caller);
+    if own.is_empty() || others.is_empty() {
+        return Ok(());
+    }
+    let others = others
+        .iter()
+        .map(|by| format!("{} ({:?})", by.actor, by.reason));
+    let others = others.collect::<Vec<_>>().join(", ");
+    Err(refuse(
+        Code::FailedPrecondition,
+        "SUSPENDED_BY_OTHERS",
+        format!("resuming would lift not only your suspension, but also that of {others}"),
+        "ask them, and then resume with --all (`unless_shared` unset)",
+    ))
 }
 
 fn not_registered(id: &SpiffeId) -> Status {
@@ -318,8 +394,8 @@ struct AgentStatus {
 
 impl AgentStatus {
     fn of(state: &State, record: Arc<AgentRecord>) -> Self {
-        let suspensions =
-            agent_messages::suspensions(&record, |subject| state.is_suspended(subject));
+        let subjects = record.subjects().chain([Subject::Everything]);
+        let suspensions = subjects.filter(|it| state.is_suspended(it)).collect();
         Self {
             record,
             suspensions,

@@ -1,11 +1,12 @@
 //! `ApprovalService`: commands that wait for a second operator.
 
-use chancery_authority::{Command, PendingRecord, State};
+use chancery_authority::{Command, PendingRecord, Sensitivity, State};
 use chancery_credential::Revision;
 use chancery_server_replica::Replica;
 use chancery_wire::v1::{self, approval_service_server::ApprovalService};
 use tonic::{Request, Response, Status};
 
+use super::gain_messages::gain_messages;
 use crate::split;
 
 /// The `ApprovalService` of a node.
@@ -26,12 +27,13 @@ impl ApprovalService for Approvals {
         let list = |state: &State| {
             let now_ms = state.calendar_ms();
             let waiting = state.all_pending().filter(|it| !it.has_ended(now_ms));
-            waiting.cloned().collect::<Vec<_>>()
+            let sensitivity = state.sensitivity(now_ms);
+            (waiting.map(|pending| entry(state, &sensitivity, pending))).collect()
         };
-        let (pending, revision) = self.replica.read_state(list).await?;
+        let (commands, revision) = self.replica.read_state(list).await?;
         Ok(Response::new(v1::ListPendingResponse {
             consistency_token: self.replica.token_for(revision),
-            commands: pending.iter().map(|pending| entry(pending)).collect(),
+            commands,
         }))
     }
 
@@ -62,8 +64,16 @@ impl ApprovalService for Approvals {
     }
 }
 
-fn entry(pending: &PendingRecord) -> v1::PendingCommand {
+fn entry(
+    state: &State,
+    sensitivity: &Sensitivity<'_>,
+    pending: &PendingRecord,
+) -> v1::PendingCommand {
+    let effects = state.gains(&pending.meta.actor, &pending.command);
+    let (gains, gains_omitted) = gain_messages(state, sensitivity, &effects);
     v1::PendingCommand {
+        gains,
+        gains_omitted,
         number: pending.number.0,
         actor: pending.meta.actor.to_string(),
         reason: pending.meta.reason.clone(),

@@ -1,4 +1,4 @@
-//! Keeps an operator who can suspend and revoke, unless an admin explicitly gives that up.
+//! Keeps an operator who can suspend everything, unless an admin explicitly gives that up.
 
 use chancery_authority::{Command, OperatorRecord, Role, Roles, State};
 use chancery_machine::SystemClock;
@@ -6,7 +6,7 @@ use chancery_server_listener::caller::refuse;
 use chancery_server_replica::Replica;
 use tonic::{Code, Status};
 
-/// Which operators can suspend and revoke, from the worst case to the best.
+/// Which operators can suspend everything, from the worst case to the best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Responders {
     Missing,
@@ -35,7 +35,9 @@ impl Responders {
 pub(super) async fn require_responder(replica: &Replica, command: &Command) -> Result<(), Status> {
     let takes_away = match command {
         Command::RemoveOperator(_) => true,
-        Command::UpdateOperator(change) => change.roles.is_some() || change.expires_at.is_some(),
+        Command::UpdateOperator(change) => {
+            change.roles.is_some() || change.expires_at.is_some() || change.owners.is_some()
+        }
         _ => false,
     };
     if !takes_away {
@@ -56,13 +58,25 @@ pub(super) async fn require_responder(replica: &Replica, command: &Command) -> R
 /// when no permanent admin would be left: the command is rejected for that reason, which is the
 /// better one.
 fn worse_responders(state: &State, command: &Command, now: u64) -> Option<(String, Responders)> {
+    // A responder who is limited to owners cannot suspend everything.
+    let effective = |roles: Roles, is_limited: bool| -> Roles {
+        let roles = roles.iter();
+        roles
+            .filter(|role| !(is_limited && *role == Role::Responder))
+            .collect()
+    };
+    let is_limited = |it: &OperatorRecord| !state.owner_limit(it, Role::Responder).is_empty();
+    let present = |it: &OperatorRecord| (effective(it.roles, is_limited(it)), it.expires_at);
     let after = |record: &OperatorRecord| match command {
         Command::RemoveOperator(name) if *name == record.name => None,
         Command::UpdateOperator(change) if change.name == record.name => Some((
-            change.roles.unwrap_or(record.roles),
+            effective(
+                change.roles.unwrap_or(record.roles),
+                (change.owners.as_ref()).map_or(is_limited(record), |owners| !owners.is_empty()),
+            ),
             change.expires_at.unwrap_or(record.expires_at),
         )),
-        _ => Some((record.roles, record.expires_at)),
+        _ => Some(present(record)),
     };
     let operators = || state.operators().map(|record| &**record);
     let is_permanent_admin =
@@ -70,7 +84,7 @@ fn worse_responders(state: &State, command: &Command, now: u64) -> Option<(Strin
     if !operators().filter_map(after).any(is_permanent_admin) {
         return None;
     }
-    let before = Responders::of(operators().map(|it| (it.roles, it.expires_at)), now);
+    let before = Responders::of(operators().map(present), now);
     let left = Responders::of(operators().filter_map(after), now);
     let name = match command {
         Command::RemoveOperator(name) => name.to_string(),
@@ -82,15 +96,15 @@ fn worse_responders(state: &State, command: &Command, now: u64) -> Option<(Strin
 
 fn last_responder(name: &str, left: Responders) -> Status {
     let consequence = match left {
-        Responders::Missing => "no operator could suspend or revoke any more",
+        Responders::Missing => "no operator could suspend everything any more",
         Responders::Expiring | Responders::Permanent => {
-            "only operators whose registration expires could suspend and revoke"
+            "only operators whose registration expires could suspend everything"
         }
     };
     refuse(
         Code::FailedPrecondition,
         "LAST_RESPONDER",
-        format!("without operator {name} as a responder, {consequence}"),
+        format!("without operator {name} as a responder for all owners, {consequence}"),
         "add another first, with `chancery operator add NAME --role responder`; or \
          confirm the change with --leave-no-responder (`leave_no_responder`)",
     )

@@ -1,12 +1,12 @@
 //! `PrincipalService`: operators, services and owners.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use chancery_authority::{
     Command, IssuerStanding, KeyChange, OperatorChange, OperatorRecord, OperatorSpec, OwnerRecord,
     Role, Roles, ServiceChange, ServiceRecord, ServiceSpec, State,
 };
-use chancery_credential::{InstanceNumber, OwnerName, PrincipalName, Subject};
+use chancery_credential::{GrantSetName, InstanceNumber, OwnerName, PrincipalName, Subject};
 use chancery_server_listener::{
     caller::{Caller, Identity, QuotaKey},
     scheduler::FairScheduler,
@@ -129,8 +129,12 @@ impl PrincipalService for Principals {
             |state: &State| page::find(after.records(state), size, |_| true, PrincipalRecord::name);
         let (found, revision) = self.replica.read_state(find).await?;
         let _turn = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
-        let (principals, next_page_token) =
-            found.page(PAGE_BYTES, PrincipalRecord::name, PrincipalRecord::message);
+        let message = |record: &PrincipalRecord| {
+            self.replica
+                .consensus
+                .read_state(|state| record.message(state))
+        };
+        let (principals, next_page_token) = found.page(PAGE_BYTES, PrincipalRecord::name, message);
         Ok(Response::new(v1::ListPrincipalsResponse {
             consistency_token: self.replica.token_for(revision),
             principals,
@@ -276,8 +280,9 @@ impl Principals {
             return 0;
         };
         let watermarks = |state: &State| {
-            let terms = state.agent(id).map(|agent| agent.terms.clone());
-            let terms = terms.unwrap_or_default();
+            let agent = state.agent(id);
+            let terms = agent.map(|agent| agent.terms.clone()).unwrap_or_default();
+            let templates = agent.into_iter().flat_map(|agent| &agent.templates);
             let revoked_issuers = state.issuers().filter_map(|issuer| match issuer.standing {
                 IssuerStanding::Revoked(at) => Some(at),
                 IssuerStanding::Open | IssuerStanding::Retired(_) => None,
@@ -287,6 +292,11 @@ impl Principals {
                 .chain(terms.owners.iter().cloned().map(Subject::Owner))
                 .chain(terms.grant_sets.iter().cloned().map(Subject::GrantSet))
                 .chain(instance.map(InstanceNumber::subject))
+                .chain(
+                    templates
+                        .map(GrantSetName::of_template)
+                        .map(Subject::GrantSet),
+                )
                 .filter_map(|subject| state.watermark(&subject))
                 .chain(revoked_issuers)
                 .max()
@@ -309,7 +319,7 @@ impl Principals {
         let directory = self.replica.consensus.directory();
         match directory.principal(caller.evidence.key()?) {
             Some(chancery_authority::Principal::Operator(record)) => {
-                Some(operator_message(&record))
+                Some((self.replica.consensus).read_state(|state| operator_message(state, &record)))
             }
             _ => None,
         }
@@ -400,9 +410,9 @@ impl PrincipalRecord {
         }
     }
 
-    fn message(&self) -> v1::Principal {
+    fn message(&self, state: &State) -> v1::Principal {
         match self {
-            Self::Operator(record) => operator(record),
+            Self::Operator(record) => operator(state, record),
             Self::Service(record) => service(record),
         }
     }
@@ -416,15 +426,28 @@ fn owner((record, suspended): &(Arc<OwnerRecord>, bool)) -> v1::Owner {
     }
 }
 
-fn operator(record: &OperatorRecord) -> v1::Principal {
+fn operator(state: &State, record: &OperatorRecord) -> v1::Principal {
     v1::Principal {
-        kind: Some(v1::principal::Kind::Operator(operator_message(record))),
+        kind: Some(v1::principal::Kind::Operator(operator_message(
+            state, record,
+        ))),
         key_thumbprints: record.keys.iter().map(ToString::to_string).collect(),
     }
 }
 
-pub(crate) fn operator_message(record: &OperatorRecord) -> v1::Operator {
+pub(crate) fn operator_message(state: &State, record: &OperatorRecord) -> v1::Operator {
     let signed_in = record.signed_in.as_ref();
+    let limit = |role| v1::RoleLimit {
+        role: wire_role(role).into(),
+        owners: (state
+            .owner_limit(record, role)
+            .iter()
+            .map(ToString::to_string))
+        .collect(),
+    };
+    let mut role_limits: Vec<_> = record.roles.iter().map(limit).collect();
+    role_limits.retain(|limit| !limit.owners.is_empty());
+    let owners: BTreeSet<_> = role_limits.iter().flat_map(|it| &it.owners).collect();
     v1::Operator {
         name: record.name.to_string(),
         roles: record
@@ -433,8 +456,9 @@ pub(crate) fn operator_message(record: &OperatorRecord) -> v1::Operator {
             .map(|role| wire_role(role).into())
             .collect(),
         expires_at: record.expires_at,
-        owners: record.owners.iter().map(ToString::to_string).collect(),
+        owners: owners.into_iter().cloned().collect(),
         platform: signed_in.map_or_else(String::new, |it| it.platform.to_string()),
+        role_limits: signed_in.map_or_else(Vec::new, |_| role_limits),
     }
 }
 

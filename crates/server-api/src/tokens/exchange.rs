@@ -2,13 +2,11 @@
 //! them.
 
 use chancery_authority::{People, PlatformClaim, PlatformRecord, PlatformSpec, State};
-use chancery_credential::{
-    Audience, Claims, GrantSetName, Scopes, SpiffeId, Subject, UnverifiedToken,
-};
+use chancery_credential::{Audience, Claims, GrantSetName, Scopes, SpiffeId, UnverifiedToken};
 use chancery_server_federation::identity_providers::{MAY_ACT, ProviderToken};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_minting::tokens::{Delegator, SignedIn, TokenRequest};
-use chancery_server_replica::{Replica, command::rejected, parse};
+use chancery_server_replica::{command::rejected, parse};
 use chancery_wire::v1;
 use tonic::{Code, Status};
 
@@ -78,16 +76,21 @@ impl Tokens {
             let (platform, shown) = self.0.provider_tokens.shown(token, is_for_people).await?;
             let id_jag = id_jag_for(&self.0.replica, requester.agent, token)?;
             let (id, grant_set) = person(&platform, &shown, requester.agent)?;
-            let is_barred = || is_barred(&self.0.replica, &id, &platform);
+            let former = id_jag.as_ref().map(IdJag::former);
+            let wanted = wanted(former.unwrap_or_default())?;
+            id_jag.map_or(Ok(()), |id_jag| id_jag.check(&wanted))?;
+            let is_barred = || {
+                let check = |state: &State| {
+                    state.is_person_barred(&id, &platform, &shown.claims, &wanted.audience)
+                };
+                self.0.replica.consensus.read_state(check)
+            };
             let person = SignedIn {
                 id: id.clone(),
                 grant_set,
                 expires_at: shown.expires_at,
                 is_barred: &is_barred,
             };
-            let former = id_jag.as_ref().map(IdJag::former);
-            let wanted = wanted(former.unwrap_or_default())?;
-            id_jag.map_or(Ok(()), |id_jag| id_jag.check(&wanted))?;
             let delegator = Some(Delegator::Person(&person));
             return (self.mint_in_turn(caller, requester, &wanted, delegator)).await;
         };
@@ -155,14 +158,4 @@ fn person(
     let id = rule.agent_of(&shown.claims);
     let id = id.map_err(|rejection| rejected(&rejection))?;
     Ok((id, grant_set.clone()))
-}
-
-/// Whether nobody may act for a person now, or `platform` was changed.
-fn is_barred(replica: &Replica, person: &SpiffeId, platform: &PlatformRecord) -> bool {
-    replica.consensus.read_state(|state: &State| {
-        let now = state.platform(&platform.spec.name);
-        now.is_none_or(|now| now.changed_at != platform.changed_at)
-            || state.is_suspended(&Subject::Agent(person.clone()))
-            || state.agent(person).is_some()
-    })
 }

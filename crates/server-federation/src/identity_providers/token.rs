@@ -4,7 +4,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use chancery_authority::{
-    LONGEST_ENROLMENT_MS, MAX_PLATFORM_CLAIMS, NONCE, PlatformClaim, PlatformSpec,
+    LONGEST_ENROLMENT_MS, MAX_CLAIM_BYTES, MAX_PLATFORM_CLAIMS, NONCE, PlatformClaim, PlatformRule,
+    PlatformSpec,
 };
 use chancery_credential::SecretHash;
 use jsonwebtoken::{TokenData, Validation, decode, decode_header, errors::ErrorKind};
@@ -71,10 +72,12 @@ pub fn issuer_of(token: &str) -> Result<String, TokenError> {
         .ok_or_else(|| TokenError::Malformed("it names no issuer".to_owned()))
 }
 
-/// Checks a token of a platform. `now_s`: seconds since the Unix epoch.
+/// Checks a token of a platform. `further`: claims to return besides those that its rules name.
+/// `now_s`: seconds since the Unix epoch.
 pub fn check(
     token: &str,
     platform: &PlatformSpec,
+    further: &BTreeSet<String>,
     keys: &ProviderJwks,
     now_s: u64,
 ) -> Result<ProviderToken, TokenError> {
@@ -83,7 +86,13 @@ pub fn check(
     }
     let signed = signed_claims(token, keys)?;
     let expires_at = signed.claims.get("exp").and_then(Value::as_f64);
-    let (claims, valid_ms) = check_claims(&signed.claims, platform, now_s)?;
+    let (mut claims, valid_ms) = check_claims(&signed.claims, platform, now_s)?;
+    let further = further
+        .iter()
+        .filter_map(|name| claim(&signed.claims, name));
+    claims.extend(further.filter(|claim| claim.value.len() <= MAX_CLAIM_BYTES));
+    claims.sort();
+    claims.dedup();
     Ok(ProviderToken {
         hash: signed_hash(token),
         claims,
@@ -128,6 +137,14 @@ pub(super) fn check_claims(
 ) -> Result<(Vec<PlatformClaim>, u64), TokenError> {
     check_addressed(claims, platform)?;
     let valid_ms = check_times(claims, now_s)?;
+    let is_named_by_email = |rule: &PlatformRule| rule.agent.contains("{email}");
+    if is_email_unverified(claims) && platform.rules.iter().any(is_named_by_email) {
+        return Err(TokenError::Claim {
+            claim: "email_verified",
+            came: shown(claims.get("email_verified")),
+            expected: "`true`, because the address becomes a name".to_owned(),
+        });
+    }
     Ok((named_claims(claims, platform), valid_ms))
 }
 
@@ -201,24 +218,9 @@ fn named_claims(claims: &Value, platform: &PlatformSpec) -> Vec<PlatformClaim> {
                 .chain(more.chain(rule.operators.as_ref().map(|_| NONCE)))
         })
         .collect();
-    let value = |name: &str| match name.starts_with('/') {
-        true => claims.pointer(name),
-        false => claims.get(name),
-    };
-    let claim = |name: &str| {
-        let value = value(name);
-        Some(PlatformClaim {
-            name: name.to_owned(),
-            value: match value? {
-                Value::String(text) => text.clone(),
-                value @ (Value::Number(_) | Value::Bool(_)) => value.to_string(),
-                _ => return None,
-            },
-        })
-    };
-    let single = names.into_iter().filter_map(claim);
+    let single = names.into_iter().filter_map(|name| claim(claims, name));
     // Of many values, such as a person's groups, those count that a rule asks for.
-    let is_listed = |expected: &&PlatformClaim| match value(&expected.name) {
+    let is_listed = |expected: &&PlatformClaim| match value(claims, &expected.name) {
         Some(Value::Array(values)) => values.iter().any(|it| it.as_str() == Some(&expected.value)),
         _ => false,
     };
@@ -227,9 +229,38 @@ fn named_claims(claims: &Value, platform: &PlatformSpec) -> Vec<PlatformClaim> {
         .flat_map(|rule| &rule.claims)
         .filter(is_listed);
     let listed: BTreeSet<_> = listed.cloned().collect();
-    let mut named: Vec<_> = single.chain(listed).take(MAX_PLATFORM_CLAIMS).collect();
+    // A sign-in also has the claim `sub`.
+    let most = MAX_PLATFORM_CLAIMS - usize::from(platform.has_operators());
+    let mut named: Vec<_> = single.chain(listed).take(most).collect();
     named.sort();
     named
+}
+
+/// A claim by its name or by a JSON pointer. An e-mail address that the provider marks as unverified
+/// counts as missing: the account's holder may have typed somebody else's.
+fn value<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+    match name {
+        "email" | "/email" if is_email_unverified(claims) => None,
+        _ if name.starts_with('/') => claims.pointer(name),
+        _ => claims.get(name),
+    }
+}
+
+/// Some providers write the value as a string, and some omit the claim.
+fn is_email_unverified(claims: &Value) -> bool {
+    (claims.get("email_verified")).is_some_and(|it| *it == false || it == "false")
+}
+
+/// A claim that has a single value.
+fn claim(claims: &Value, name: &str) -> Option<PlatformClaim> {
+    Some(PlatformClaim {
+        name: name.to_owned(),
+        value: match value(claims, name)? {
+            Value::String(text) => text.clone(),
+            value @ (Value::Number(_) | Value::Bool(_)) => value.to_string(),
+            _ => return None,
+        },
+    })
 }
 
 /// A value for a message: escaped, and not longer than a line.
@@ -257,6 +288,21 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_unverified_address_is_no_claim() {
+        for (verified, counts) in [
+            (json!(true), true),
+            (Value::Null, true),
+            (json!(false), false),
+            (json!("false"), false),
+        ] {
+            let claims = json!({ "email": "ann@example.org", "email_verified": verified });
+            for name in ["email", "/email"] {
+                assert_eq!(claim(&claims, name).is_some(), counts, "{verified}");
+            }
+        }
+    }
 
     #[test]
     fn a_clock_that_is_ahead_makes_no_token_expire_early() {

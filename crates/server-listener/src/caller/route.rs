@@ -160,6 +160,11 @@ pub const ROUTES: &[Route] = &[
         Unary,
     ),
     route("/chancery.v1.AgentService/Can", &[ReadRegistry], Unary),
+    route(
+        "/chancery.v1.AgentService/FindRemovedKeys",
+        &[ReadRegistry],
+        Unary,
+    ),
     route("/chancery.v1.AgentService/Get", &[ReadRegistry], Unary),
     route(
         "/chancery.v1.AgentService/KeepPublicKey",

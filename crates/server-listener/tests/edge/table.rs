@@ -111,6 +111,7 @@ fn an_auditor_changes_nothing_and_an_agent_asks_for_itself() {
         [
             "ActivityService/List",
             "AgentService/Can",
+            "AgentService/FindRemovedKeys",
             "AgentService/Get",
             "AgentService/List",
             "ApprovalService/List",

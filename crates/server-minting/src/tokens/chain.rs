@@ -97,7 +97,11 @@ pub fn check_length(claims: &Claims) -> Result<(), NotDelegated> {
         ("agents", claims.act.len(), MAX_ACTORS),
         ("tokens", claims.anc.len(), MAX_ANCESTORS),
         ("owners", claims.own.len(), MAX_OWNERS),
-        ("grant sets and instances", claims.set.len(), MAX_GRANT_SETS),
+        (
+            "grant sets, instances and templates",
+            claims.set.len(),
+            MAX_GRANT_SETS,
+        ),
     ] {
         if count > most {
             return Err(NotDelegated::TooMany(what));

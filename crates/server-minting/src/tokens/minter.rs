@@ -191,8 +191,7 @@ impl IssuingState {
         mut sets: Vec<GrantSetName>,
         cnf: Option<CertificateThumbprint>,
     ) -> Result<Claims, MintError> {
-        let instance = self.agent.instance.as_ref();
-        sets.extend(instance.map(|it| it.record.number.set_name()));
+        sets.extend(self.agent.revocation_names());
         Ok(Claims {
             iss: self.settings.issuer_url.clone(),
             sub: requester.agent.clone(),

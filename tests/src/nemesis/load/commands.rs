@@ -244,6 +244,7 @@ impl Load {
             let request = v1::ResumeRequest {
                 meta: meta(v1::Wait::Committed),
                 subject: wire(&subject),
+                unless_shared: false,
             };
             let tried = session
                 .call(|channel| {

@@ -66,12 +66,10 @@ impl Consumers {
         let directory = &self.directory;
         let principal = directory.standing(&key, now_s);
         let principal = principal.map_err(|refusal: NoStanding| refusal.code().to_owned())?;
-        let Principal::Agent(AgentEntry {
-            record, instance, ..
-        }) = principal
-        else {
+        let Principal::Agent(entry) = principal else {
             return Err("NO_AGENT".to_owned());
         };
+        let AgentEntry { record, .. } = &entry;
         if directory.everything_suspended() {
             return Err("EVERYTHING_SUSPENDED".to_owned());
         }
@@ -90,10 +88,7 @@ impl Consumers {
         if set.is_empty() && record.terms.grants.is_empty() {
             return Err("NOTHING_GRANTED".to_owned());
         }
-        let set = set
-            .into_iter()
-            .chain(instance.map(|instance| instance.record.number.set_name()))
-            .collect();
+        let set = set.into_iter().chain(entry.revocation_names()).collect();
         self.minted.set(self.minted.get() + 1);
         let mut random = [0; 12];
         random[..8].copy_from_slice(&self.minted.get().to_be_bytes());

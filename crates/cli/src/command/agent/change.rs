@@ -156,14 +156,15 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
             id: id.clone(),
         };
         let removed = order.send(client.remove_agent(request)).await?;
-        Ok::<_, Failure>((removed.committed, removed.suspensions))
+        Ok::<_, Failure>((removed.committed, (removed.suspensions, removed.may_return)))
     };
     let is_gone = async || match read::agent(&client, &id, String::new()).await {
         Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(true),
         found => found.map(|_| false),
     };
-    let (committed, suspensions) = stop::remove(&client, begin, send, is_gone).await?;
-    let suspensions = names(suspensions.unwrap_or_default());
+    let (committed, answer) = stop::remove(&client, begin, send, is_gone).await?;
+    let (suspensions, may_return) = answer.unwrap_or_default();
+    let suspensions = names(suspensions);
     let view = ChangeView {
         agent: None,
         held_killed: Some(true),
@@ -171,11 +172,14 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         committed,
     };
     output.record(&view, &COMMITTED)?;
-    if !(suspensions.is_empty() || suspensions.contains(&id)) {
+    if may_return {
+        output.note_always(
+            "a rule of an identity provider (`like=`) registers this agent again with its next \
+             token: suspend it to prevent that, or run `chancery cluster upgrade` and remove it again",
+        );
+    } else if !suspensions.is_empty() {
         output.note(&format!(
-            "\nit was suspended through {}. That does not cover it if it is registered again with\n\
-             other owners and grant sets. To prevent that, suspend the agent itself before you\n\
-             remove it",
+            "\nit was suspended through {}, and that suspension stays until it is resumed.",
             suspensions.join(", ")
         ));
     }

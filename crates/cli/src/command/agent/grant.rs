@@ -136,7 +136,12 @@ impl fmt::Display for GrantView {
             depth,
             tools,
         } = self;
-        write!(f, "{audience} {}", scopes.join(" "))?;
+        f.write_str(audience)?;
+        for scope in scopes {
+            // Without the prefix it would read as an option.
+            let is_ambiguous = scope.contains('=') || is_misspelt_bearer(scope);
+            write!(f, " {}{scope}", if is_ambiguous { "scope=" } else { "" })?;
+        }
         if *max_ttl_seconds > 0 {
             write!(f, " ttl={max_ttl_seconds}s")?;
         }

@@ -17,6 +17,7 @@ use tonic::Code;
 use crate::{
     caller::agent_id,
     cluster::ClusterArgs,
+    command::approve::SECOND_PERSON_NEEDED,
     failure::Failure,
     new_file::check_is_new,
     order::{ReasonArgs, StopOrderArgs},
@@ -24,9 +25,6 @@ use crate::{
     profile::{self, IDENTITY_FILE, read_identity, write_identity},
     span::Span,
 };
-
-/// The cluster's reason when a command waits for a second operator.
-const SECOND_PERSON_NEEDED: &str = "SECOND_PERSON_NEEDED";
 
 /// Arguments of `agent secret`.
 #[derive(Debug, Args)]

@@ -144,8 +144,11 @@ pub struct AgentView {
     owners: Vec<String>,
     /// Whether the agent itself is suspended.
     suspended: bool,
-    /// The suspensions that affect the agent: its own, and those of its owners and grant sets.
+    /// The suspensions that affect the agent: its own, and those of its templates, owners and grant sets.
     kept_down_by: Vec<String>,
+    /// The templates that it was created from, the nearest first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    templates: Option<Vec<String>>,
     grants: Vec<GrantView>,
     grant_sets: Vec<String>,
     rate: u32,
@@ -159,8 +162,9 @@ pub struct AgentView {
 }
 
 /// The columns for a single agent.
-pub const COLUMNS: [Column; 12] = [
+pub const COLUMNS: [Column; 13] = [
     ("id", "/id"),
+    ("template", "/templates"),
     ("owners", "/owners"),
     ("suspended", "/suspended"),
     ("suspended by", "/kept_down_by"),
@@ -199,9 +203,7 @@ impl From<v1::Agent> for AgentView {
             description,
         } = agent.spec.unwrap_or_default();
         let rate = limits.map_or(0, |limits| limits.rate);
-        let is_itself = |subject: &v1::Subject| {
-            matches!(&subject.subject, Some(v1::subject::Subject::Agent(_)))
-        };
+        let is_itself = |subject: &v1::Subject| matches!(&subject.subject, Some(v1::subject::Subject::Agent(other)) if *other == id);
         let kept_down_by = agent.suspensions.into_iter().map(|subject| {
             if is_itself(&subject) {
                 "itself".to_owned()
@@ -210,10 +212,11 @@ impl From<v1::Agent> for AgentView {
             }
         });
         Self {
+            kept_down_by: kept_down_by.collect(),
+            templates: (!agent.templates.is_empty()).then_some(agent.templates),
             id,
             owners,
             suspended: agent.suspended,
-            kept_down_by: kept_down_by.collect(),
             grants: grants.into_iter().map(GrantView::from).collect(),
             grant_sets,
             rate,

@@ -6,7 +6,7 @@ use chancery_authority::{
     AudienceRecord, CLUSTER_VERSION, CalendarRecord, ClockRecord, EpochRecord, FormerCalendar,
     GrantSetRecord, IssuerRecord, IssuerStanding, MetaRecord, NodeRecord, OperatorRecord,
     OwnerRecord, PendingRecord, PublicKeyRecord, RequestKey, RequestRecord, Row, ServiceRecord,
-    SignedIn, SuspensionRecord, VersionRecord,
+    SignedIn, VersionRecord,
 };
 use chancery_credential::{IssuerKeys, KeyThumbprint};
 use proptest::{collection::vec, option, prelude::*, strategy::Union};
@@ -16,6 +16,7 @@ use crate::codec::{
     finding::samples::finding,
     instance::samples::{enrolment_record, instance_record},
     platform::samples::{claims, platform_record, platform_token_record},
+    suspension::samples::{link_row, suspension_row},
     trust_domain::samples::trust_domain_record,
     workload_ca::samples::{issuing_ca, workload_root},
 };
@@ -219,11 +220,7 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
         issuer_record()
             .prop_map(|record| Row::Issuer(Arc::new(record)))
             .boxed(),
-        (subject(), revision(), any::<u64>())
-            .prop_map(|(whose, since, asked_ms)| {
-                Row::Suspension(whose, SuspensionRecord { since, asked_ms })
-            })
-            .boxed(),
+        suspension_row().boxed(),
         (subject(), revision())
             .prop_map(|(whose, at)| Row::Watermark(whose, at))
             .boxed(),
@@ -302,6 +299,10 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
                     asked_ms,
                 }))
             })
+            .boxed(),
+        link_row().boxed(),
+        platform_record()
+            .prop_map(|record| Row::FormerPlatform(Arc::new(record)))
             .boxed(),
     ]);
     rows

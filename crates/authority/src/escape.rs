@@ -1,0 +1,223 @@
+//! Which suspensions cover an agent, and which of them a command's gains would escape. Only an
+//! operator who may resume a suspension may send a command that escapes it.
+
+use std::collections::BTreeSet;
+
+use chancery_credential::{
+    AudiencePattern, Grant, GrantSetName, InstanceNumber, KeyThumbprint, SpiffeId, Subject,
+};
+
+use crate::agent::AgentTerms;
+use crate::command::Command;
+use crate::gains::{Effect, Gain, Grantee};
+use crate::instance::INSTANCES_SINCE;
+use crate::link::Linked;
+use crate::record::Holder;
+use crate::rejection::{Reason, Rejection};
+use crate::stamped::Actor;
+use crate::state::State;
+
+/// A grant, and the grant set through which an agent has it.
+type HeldGrant<'a> = (Option<&'a GrantSetName>, &'a Grant);
+
+/// A command would give an agent, or one of its keys, something that a suspension took.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Escape {
+    /// The suspended subject.
+    pub suspension: Subject,
+    /// The agent that would have the access.
+    pub agent: SpiffeId,
+}
+
+impl State {
+    /// The suspensions that a command would lift, at least for one agent.
+    #[must_use]
+    pub fn escapes(&self, actor: &Actor, command: &Command) -> Vec<Escape> {
+        if self.tables.suspensions.is_empty() {
+            return Vec::new();
+        }
+        let effects = self.gains(actor, command);
+        (effects.iter().flat_map(|it| self.escapes_of(actor, it))).collect()
+    }
+
+    /// The escapes of a command, if its actor may resume all of those suspensions.
+    pub(crate) fn check_escapes(
+        &self,
+        actor: &Actor,
+        command: &Command,
+    ) -> Result<Vec<Escape>, Rejection> {
+        let escapes = self.escapes(actor, command);
+        let Some(escape) = (escapes.iter()).find(|it| !self.may_resume(actor, &it.suspension))
+        else {
+            return Ok(escapes);
+        };
+        let rejection = Rejection::new(Reason::AgentHeldDown, self.in_words(&escape.suspension));
+        Err(match command {
+            Command::RegisterAgents(_) => rejection.of_agent(&escape.agent),
+            _ => rejection,
+        })
+    }
+
+    fn escapes_of(&self, actor: &Actor, Effect { grantee, gains }: &Effect) -> Vec<Escape> {
+        // Widening a grant set that is not suspended is an ordinary change, and the effect of a
+        // provider's rules is checked when a token is presented (`former_rules`).
+        let Grantee::Agent { id, before, after } = grantee else {
+            return Vec::new();
+        };
+        let record = self.agent(id).filter(|_| before.is_some());
+        let mut escaped = BTreeSet::new();
+        // The suspensions that come with the agent's id or with a new key.
+        let mut inherited = BTreeSet::new();
+        let mut gained = Vec::new();
+        for gain in gains {
+            match gain {
+                Gain::Registration => {
+                    inherited.extend(self.suspensions_of_agent(id));
+                    // An operator's registration takes the place of the template's.
+                    if matches!(actor, Actor::Operator(_)) {
+                        let templates = self.templates_for(id);
+                        inherited.extend(templates.flat_map(|it| self.suspensions_of_agent(it)));
+                        inherited.extend(self.suspensions_of_former_templates(id));
+                    }
+                }
+                Gain::Key(key) => inherited.extend(self.suspensions_of_key(key)),
+                Gain::LeavesOwner(owner) => escaped.extend([Subject::Owner(owner.clone())]),
+                Gain::LeavesGrantSet(set) => escaped.extend([Subject::GrantSet(set.clone())]),
+                Gain::Grant(grant) => gained.push((None, grant)),
+                Gain::GrantSet(set) => gained.extend(self.grants_through(set)),
+                // These have no effect on a suspended agent, or on a suspended set's grants.
+                Gain::Rate(_) | Gain::Expiry(_) | Gain::EnrolmentSecret | Gain::Owner(_) => {}
+                // No agent gains these.
+                Gain::Role(_)
+                | Gain::AllOwners
+                | Gain::Audience(_)
+                | Gain::Rule(_)
+                | Gain::Setting { .. } => {}
+            }
+        }
+        escaped.retain(|subject| self.is_suspended(subject));
+        escaped.extend(inherited.into_iter().filter(|subject| match subject {
+            Subject::Agent(other) => {
+                other != id && !record.is_some_and(|it| it.templates.contains(other))
+            }
+            Subject::Owner(owner) => !after.owners.contains(owner),
+            Subject::GrantSet(set) if self.instance_of(subject).is_none() => {
+                self.terms_bypass(set, after)
+            }
+            Subject::GrantSet(_) | Subject::Everything => true,
+        }));
+        if let Some(record) = record.filter(|_| !gained.is_empty()) {
+            let keys = record.keys.iter().copied().map(Linked::Key);
+            let of_keys = keys.flat_map(|key| self.links_to(&key)).cloned();
+            let covering = self.suspensions_of_agent(id).into_iter().chain(of_keys);
+            escaped.extend(covering.filter(|subject| match subject {
+                Subject::GrantSet(set) => self.bypasses(set, gained.iter().copied()),
+                _ => false,
+            }));
+        }
+        let escape = |suspension| Escape {
+            suspension,
+            agent: id.clone(),
+        };
+        escaped.into_iter().map(escape).collect()
+    }
+
+    /// The suspensions that cover an agent, or that covered it when it was removed. The suspension
+    /// of everything is not among them: nothing escapes it.
+    pub(crate) fn suspensions_of_agent(&self, id: &SpiffeId) -> BTreeSet<Subject> {
+        let registered = self.agent(id).into_iter().flat_map(|it| it.subjects());
+        let linked = self.links_to(&Linked::Agent(id.clone())).cloned();
+        let all = registered.chain(linked).chain([Subject::Agent(id.clone())]);
+        all.filter(|subject| self.is_suspended(subject)).collect()
+    }
+
+    /// The suspensions that covered a key when it was freed, or that cover the expired registration
+    /// or the stale instance that still has it.
+    fn suspensions_of_key(&self, key: &KeyThumbprint) -> BTreeSet<Subject> {
+        let mut all: BTreeSet<_> = self.links_to(&Linked::Key(*key)).cloned().collect();
+        match (self.holder(key)).filter(|it| self.is_replaceable(it, self.calendar_ms())) {
+            Some(Holder::Agent(id)) => all.extend(self.suspensions_of_agent(&id)),
+            Some(Holder::Instance(number)) => {
+                let agents = self.instance(number).into_iter().map(|it| &it.agent);
+                all.extend(agents.flat_map(|id| self.suspensions_of_agent(id)));
+                all.extend(Some(number.subject()).filter(|it| self.is_suspended(it)));
+            }
+            _ => {}
+        }
+        all
+    }
+
+    /// Whether one of the grants reaches an audience of a suspended grant set without going through
+    /// that set.
+    fn bypasses<'a>(
+        &self,
+        set: &GrantSetName,
+        mut grants: impl Iterator<Item = HeldGrant<'a>>,
+    ) -> bool {
+        grants.any(|(through, grant)| through != Some(set) && self.took(set, &grant.audience))
+    }
+
+    /// The same for all grants of an agent.
+    pub(crate) fn terms_bypass(&self, set: &GrantSetName, terms: &AgentTerms) -> bool {
+        let own = terms.grants.iter().map(|grant| (None, grant));
+        let of_sets = (terms.grant_sets.iter()).flat_map(|set| self.grants_through(set));
+        self.bypasses(set, own.chain(of_sets))
+    }
+
+    /// Whether a grant set has a grant for the audience, or had one at any time during its
+    /// suspension. Scopes are not compared, because any grant allows a token without scopes.
+    pub(crate) fn took(&self, set: &GrantSetName, audience: &AudiencePattern) -> bool {
+        let subject = Subject::GrantSet(set.clone());
+        let present = self.grant_set(set).into_iter().flat_map(|it| &it.grants);
+        let former = self.links_from(&subject).filter_map(|to| match to {
+            Linked::Audience(audience) => Some(audience),
+            _ => None,
+        });
+        let mut taken = present.map(|grant| &grant.audience).chain(former);
+        taken.any(|taken| taken.may_overlap(audience))
+    }
+
+    fn grants_through<'a>(&'a self, set: &'a GrantSetName) -> impl Iterator<Item = HeldGrant<'a>> {
+        let grants = self.grant_set(set).into_iter().flat_map(|it| &it.grants);
+        grants.map(move |grant| (Some(set), grant))
+    }
+
+    /// Whether suspending a subject stops an agent altogether, not only under one grant set.
+    pub(crate) fn stops(&self, subject: &Subject, id: &SpiffeId) -> bool {
+        match subject {
+            Subject::Agent(other) => {
+                other == id
+                    || self
+                        .agent(id)
+                        .is_some_and(|it| it.templates.contains(other))
+            }
+            Subject::Owner(owner) => self
+                .agent(id)
+                .is_some_and(|it| it.terms.owners.contains(owner)),
+            Subject::GrantSet(_) => false,
+            Subject::Everything => true,
+        }
+    }
+
+    /// The instance that a subject stands for.
+    pub(crate) fn instance_of(&self, subject: &Subject) -> Option<InstanceNumber> {
+        match subject {
+            Subject::GrantSet(name) if self.version() >= INSTANCES_SINCE => {
+                InstanceNumber::from_set_name(name)
+            }
+            _ => None,
+        }
+    }
+
+    /// A subject as messages name it: `owner payments`, `instance 7`.
+    #[must_use]
+    pub fn in_words(&self, subject: &Subject) -> String {
+        match (subject, self.instance_of(subject)) {
+            (_, Some(number)) => format!("instance {number}"),
+            (Subject::Agent(id), _) => format!("agent {id}"),
+            (Subject::Owner(name), _) => format!("owner {name}"),
+            (Subject::GrantSet(name), _) => format!("grant set {name}"),
+            (Subject::Everything, _) => "everything".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Keeps a suspension attached to what is taken out of the registry while it lasts. Nothing here has
+//! an effect before cluster version 12.
+
+use std::sync::Arc;
+
+use chancery_credential::{Grant, GrantSetName, KeyThumbprint, SpiffeId, Subject};
+
+use super::Transition;
+use crate::bounds::MAX_KEPT_TOKEN_LINKS;
+use crate::escape::Escape;
+use crate::link::{Link, Linked};
+use crate::platform::{PlatformKeys, PlatformRecord, PlatformSpec};
+use crate::row::{Row, RowKey};
+
+impl Transition<'_> {
+    pub(super) fn link(&mut self, subject: Subject, to: Linked) {
+        if self.has_effects() {
+            self.put(Row::Link(Box::new(Link { subject, to }), 0));
+        }
+    }
+
+    pub(super) fn unlink(&mut self, subject: Subject, to: Linked) {
+        let link = Link { subject, to };
+        if self.state.tables.links.contains_key(&link) {
+            self.erase(RowKey::Link(Box::new(link)));
+        }
+    }
+
+    /// Links keys that an agent loses to the suspensions that cover the agent.
+    pub(super) fn link_keys(&mut self, agent: &SpiffeId, keys: &[KeyThumbprint]) {
+        for subject in self.state.suspensions_of_agent(agent) {
+            for key in keys {
+                self.link(subject.clone(), Linked::Key(*key));
+            }
+        }
+    }
+
+    /// Remembers the keys that an operator takes from a suspended agent.
+    pub(super) fn note_removed_keys(&mut self, agent: &SpiffeId, keys: &[KeyThumbprint]) {
+        if self.state.is_suspended(&Subject::Everything)
+            || !self.state.suspensions_of_agent(agent).is_empty()
+        {
+            for key in keys {
+                self.link(Subject::Agent(agent.clone()), Linked::RemovedKey(*key));
+            }
+        }
+    }
+
+    /// Forgets that keys were removed, because an agent gets them.
+    pub(super) fn forget_removed_keys(&mut self, keys: &[KeyThumbprint]) {
+        for key in keys {
+            if let Some(agent) = self.state.removed_key_of(key).cloned() {
+                self.unlink(Subject::Agent(agent), Linked::RemovedKey(*key));
+            }
+        }
+    }
+
+    /// Links an agent that is about to be removed, and its keys, to the suspensions that cover it.
+    pub(super) fn link_agent(&mut self, agent: &SpiffeId, keys: &[KeyThumbprint]) {
+        self.link_keys(agent, keys);
+        let mut suspensions = self.state.suspensions_of_agent(agent);
+        // That one applies to the id anyway.
+        suspensions.remove(&Subject::Agent(agent.clone()));
+        for subject in suspensions {
+            self.link(subject, Linked::Agent(agent.clone()));
+        }
+    }
+
+    /// Links the audiences that a suspended grant set loses when its grants become `next`.
+    pub(super) fn link_audiences(&mut self, name: &GrantSetName, next: &[Grant]) {
+        let subject = Subject::GrantSet(name.clone());
+        let set = self.state.grant_set(name).cloned();
+        let set = set.filter(|_| self.state.is_suspended(&subject));
+        for Grant { audience, .. } in set.iter().flat_map(|set| &set.grants) {
+            if !next.iter().any(|grant| grant.audience == *audience) {
+                self.link(subject.clone(), Linked::Audience(audience.clone()));
+            }
+        }
+    }
+
+    /// Makes a later suspension of `subject` revoke the tokens that an agent has now. Returns
+    /// `false` if that is not possible, and the tokens have to be revoked at once.
+    pub(super) fn link_tokens(&mut self, subject: Subject, agent: &SpiffeId) -> bool {
+        if !self.has_effects() {
+            return true;
+        }
+        let is_full = self.state.links_from(&subject).count() >= MAX_KEPT_TOKEN_LINKS;
+        if is_full || self.state.is_suspended(&subject) {
+            return false;
+        }
+        let ends_ms = (self.now.log_ms).saturating_add(self.state.longest_expiry_ms());
+        let to = Linked::Tokens(agent.clone());
+        self.put(Row::Link(Box::new(Link { subject, to }), ends_ms));
+        true
+    }
+
+    /// Removes the links of a subject that is resumed.
+    pub(super) fn unlink_suspension(&mut self, subject: &Subject) {
+        let links = self.state.links_from(subject);
+        let links = links.filter(|to| to.ends_with_suspension());
+        for to in links.cloned().collect::<Vec<_>>() {
+            self.unlink(subject.clone(), to);
+        }
+    }
+
+    /// Releases an agent and its keys from a suspension, as an operator who may resume it decided.
+    pub(super) fn release(&mut self, Escape { suspension, agent }: Escape) {
+        let keys = self.state.agent(&agent).map(|record| record.keys.clone());
+        for key in keys.unwrap_or_default() {
+            self.unlink(suspension.clone(), Linked::Key(key));
+        }
+        self.unlink(suspension, Linked::Agent(agent));
+    }
+
+    /// Keeps a provider's rules that are replaced by `next` or removed, if a suspension depends on
+    /// the names that they give. Drops the former rules on which none depends any more.
+    pub(super) fn keep_rules(&mut self, before: &PlatformSpec, next: Option<&PlatformSpec>) {
+        if !self.has_effects() || next.is_some_and(|next| next.extends(before)) {
+            return;
+        }
+        let state = &*self.state;
+        let (needed, obsolete): (Vec<_>, Vec<_>) = (state.tables.former_platforms.values())
+            .partition(|former| {
+                (state.suspensions_named_by(&former.spec))
+                    .any(|(_, since)| since < former.changed_at)
+            });
+        // The first rules that were replaced during a suspension are those under which it began.
+        let is_needed = state.suspensions_named_by(before).any(|(subject, since)| {
+            !needed.iter().any(|former| {
+                former.spec.name == before.name
+                    && former.spec.issuer == before.issuer
+                    && since < former.changed_at
+                    && state.may_lead_to(&former.spec, subject)
+            })
+        });
+        for revision in obsolete.iter().map(|it| it.changed_at).collect::<Vec<_>>() {
+            self.erase(RowKey::FormerPlatform(revision));
+        }
+        if is_needed {
+            let (url, roots) = Default::default();
+            self.put(Row::FormerPlatform(Arc::new(PlatformRecord {
+                spec: PlatformSpec {
+                    keys: PlatformKeys::Fetched { url, roots },
+                    ..before.clone()
+                },
+                changed_at: self.revision,
+                asked_ms: 0,
+            })));
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The gains of a pending command, as an approver sees them.
+
+use chancery_authority::{Effect, Gain, Grantee, Roles, Sensitivity, State};
+use chancery_wire::v1;
+use prost::Message;
+
+use super::agent_messages::grant_message;
+use crate::federation::identity_providers::rule_message;
+
+/// The size after which further gains of a command are only counted, so that a full queue fits into
+/// one response.
+const MAX_BYTES: usize = 32 * 1024;
+
+/// The gains, sensitive ones first, and how many are left out.
+pub(super) fn gain_messages(
+    state: &State,
+    sensitivity: &Sensitivity<'_>,
+    effects: &[Effect],
+) -> (Vec<v1::Gain>, u32) {
+    let all = effects.iter().flat_map(|Effect { grantee, gains }| {
+        (gains.iter()).map(move |gain| (sensitivity.is_sensitive(grantee, gain), grantee, gain))
+    });
+    let mut all: Vec<_> = all.collect();
+    all.sort_by_key(|(sensitive, ..)| !sensitive);
+    let (mut messages, mut bytes) = (Vec::new(), 0);
+    for &(sensitive, grantee, gain) in &all {
+        if bytes > MAX_BYTES {
+            break;
+        }
+        let (kind, value) = kind_and_value(gain);
+        let message = v1::Gain {
+            subject: grantee.to_string(),
+            kind: kind.to_owned(),
+            value,
+            grants: (sensitivity
+                .reach(grantee, gain)
+                .into_iter()
+                .map(grant_message))
+            .collect(),
+            rule: match gain {
+                Gain::Rule(rule) => Some(rule_message(rule)),
+                _ => None,
+            },
+            sensitive,
+            agents: match grantee {
+                Grantee::GrantSet(name) => state.agents_under(name),
+                Grantee::Agent { id, .. } => state.derived_from(id),
+                _ => 0,
+            },
+        };
+        bytes += message.encoded_len();
+        messages.push(message);
+    }
+    let omitted = u32::try_from(all.len() - messages.len()).unwrap_or(u32::MAX);
+    (messages, omitted)
+}
+
+fn kind_and_value(gain: &Gain) -> (&'static str, String) {
+    match gain {
+        Gain::Registration => ("registration", String::new()),
+        Gain::Grant(_) => ("grant", String::new()),
+        Gain::GrantSet(name) => ("grant-set", name.to_string()),
+        Gain::Rate(rate) => ("rate", rate.to_string()),
+        Gain::Expiry(at) => ("expiry", at.to_string()),
+        Gain::Key(key) => ("key", key.to_string()),
+        Gain::EnrolmentSecret => ("enrolment-secret", String::new()),
+        Gain::Owner(name) => ("owner", name.to_string()),
+        Gain::LeavesOwner(name) => ("leaves-owner", name.to_string()),
+        Gain::LeavesGrantSet(name) => ("leaves-grant-set", name.to_string()),
+        Gain::Role(role) => ("role", Roles::of(&[*role]).as_typed()),
+        Gain::AllOwners => ("all-owners", String::new()),
+        Gain::Audience(audience) => ("audience", audience.to_string()),
+        Gain::Rule(_) => ("rule", String::new()),
+        Gain::Setting { name, value } => ("setting", format!("{name}={value}")),
+    }
+}
