@@ -202,15 +202,17 @@ async fn a_key_that_was_removed_during_a_suspension_returns_only_on_confirmation
         (&old, &new)
     );
     let old = old.as_str().unwrap();
-    // The pipeline cannot read the audit log.
-    for (profile, why) in [("profile", "was removed from"), ("pipeline", "auditor")] {
+    for profile in ["profile", "pipeline"] {
         let refused = run(
             &home,
             &["apply", "-f", "registry.toml", "--profile", profile],
         );
         assert_eq!(refused.status.code(), Some(3));
         let shown = String::from_utf8(refused.stdout).unwrap();
-        assert!(shown.contains(old) && shown.contains(why), "{shown}");
+        assert!(
+            shown.contains(old) && shown.contains("was removed from"),
+            "{shown}"
+        );
     }
     succeed(
         &home,

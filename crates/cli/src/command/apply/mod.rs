@@ -56,9 +56,7 @@ const HELP: &str = r#"The files are in TOML, and as many as you like:
 
 An owner's description stays as it was first given. Without [complete] nothing is ever removed. Nothing is suspended or resumed.
 
-A key that was removed from an agent during a suspension may be stolen, and returns only with --allow-key. That is
-looked up in the audit log, which needs the role auditor. Without that role, every key that is added to an agent that
-has been changed since its registration needs --allow-key."#;
+A key that was removed from an agent during a suspension may be stolen, and returns only with --allow-key."#;
 
 /// Arguments of `diff`.
 #[derive(Debug, Args)]
@@ -183,7 +181,7 @@ impl DiffArgs {
         };
         let is_emptied = wanted.complete.agents_of.iter().any(has_none);
         let mut planned = plan(&wanted, &found);
-        removed_keys::mark(client, &found, &mut planned).await?;
+        removed_keys::mark(client, &mut planned).await?;
         if planned.iter().any(Planned::removes) {
             let siblings = Siblings::of(&self.path, &wanted);
             for Planned { view, .. } in planned.iter_mut().filter(|it| it.removes()) {
