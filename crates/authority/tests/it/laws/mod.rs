@@ -1,0 +1,103 @@
+//! The laws of suspension and two-person approval (`docs/guarantees.md`), checked after every step of
+//! random histories. `commands` draws the steps, `access` finds out who can obtain what, and `model`
+//! states the laws in terms of that alone.
+//!
+//! `CHANCERY_HISTORIES=20000` searches longer.
+
+mod access;
+mod cluster;
+mod commands;
+mod model;
+
+use std::{cell::RefCell, collections::BTreeSet};
+
+use proptest::{
+    collection::vec,
+    prelude::*,
+    test_runner::{RngAlgorithm, TestRng, TestRunner},
+};
+
+use crate::support::histories::config;
+use cluster::Cluster;
+use commands::{Generator, Step};
+use model::Model;
+
+/// Runs one history, and adds the names of the commands that were carried out to `accepted`.
+fn run(
+    start: &Cluster,
+    seeds: &[u64],
+    accepted: &mut BTreeSet<&'static str>,
+) -> Result<(), String> {
+    let mut cluster = start.clone();
+    let mut model = Model::default();
+    let mut backup = (cluster.clone(), model.clone());
+    let mut trace = Vec::new();
+    for seed in seeds {
+        for step in Generator::new(*seed, &cluster).steps() {
+            match step {
+                Step::Pass(ms) => {
+                    trace.push(format!("{ms} ms pass"));
+                    cluster.now_ms += ms;
+                }
+                Step::BackUp => {
+                    trace.push("back up".to_owned());
+                    backup = (cluster.clone(), model.clone());
+                }
+                Step::Restore(operator) => {
+                    trace.push(format!("{operator} restores"));
+                    (cluster, model) = backup.clone();
+                    cluster.restore(operator);
+                    model.restored(&cluster, operator);
+                }
+                Step::Send(request) => {
+                    let before = cluster.clone();
+                    let outcome = cluster.send_checked(&request);
+                    if outcome.is_ok() {
+                        accepted.insert(request.command.name());
+                    }
+                    trace.push(format!(
+                        "{}: {request} -> {outcome:?}",
+                        cluster.state.revision()
+                    ));
+                    let checked = model.check(&before, &request, &outcome, &cluster);
+                    checked.map_err(|law| format!("{}\n{law}", trace.join("\n")))?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn search(start: &Cluster, histories: u32) {
+    let longer = std::env::var("CHANCERY_HISTORIES").map(|it| it.parse().unwrap());
+    let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
+    let mut runner = TestRunner::new_with_rng(config(longer.unwrap_or(histories)), rng);
+    let accepted = RefCell::new(BTreeSet::new());
+    let outcome = runner.run(&vec(any::<u64>().no_shrink(), 0..100), |seeds| {
+        run(start, &seeds, &mut accepted.borrow_mut()).map_err(TestCaseError::fail)
+    });
+    if let Err(failure) = outcome {
+        panic!("{failure}");
+    }
+    let drawn = start.samples.iter().map(|sample| &sample.command);
+    let drawn = drawn.filter(|command| commands::has_generator(command));
+    let mut missing: Vec<_> = drawn.map(|command| command.name()).collect();
+    missing.retain(|name| !accepted.borrow().contains(name));
+    if !start.state.settings().unwrap().second_person {
+        missing.retain(|name| !["APPROVE", "DECLINE"].contains(name));
+    }
+    assert!(missing.is_empty(), "never carried out: {missing:?}");
+}
+
+#[test]
+fn no_sequence_of_commands_gets_around_a_suspension() {
+    search(
+        &Cluster::new(chancery_authority::CLUSTER_VERSION, false),
+        150,
+    );
+}
+
+#[test]
+fn no_sequence_of_commands_gets_around_two_person_approval() {
+    search(&Cluster::new(chancery_authority::CLUSTER_VERSION, true), 60);
+}

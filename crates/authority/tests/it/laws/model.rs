@@ -1,0 +1,622 @@
+//! The laws, in terms of who can obtain what before and after a request.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chancery_authority::{
+    Actor, AgentRecord, Answer, Command, Directory, Evidence, OperatorRecord, PendingRecord,
+    Reason, Role, Row, State,
+};
+use chancery_credential::{Grant, InstanceNumber, Revision, SecretHash, SpiffeId, Subject};
+
+use super::{
+    access::{AUDIENCES, Holder, Path, paths, reaches, standing},
+    cluster::{Cluster, Request},
+    commands::{ACCOUNTS, GROUPS},
+};
+use crate::support::{key, principal};
+
+type Verdict = Result<(), String>;
+
+fn require(holds: bool, violation: impl FnOnce() -> String) -> Verdict {
+    holds.then_some(()).ok_or_else(violation)
+}
+
+/// What the registry does not show.
+#[derive(Clone, Default)]
+pub struct Model {
+    /// What each active suspension took.
+    taken: BTreeMap<Subject, Vec<Taken>>,
+    /// The templates of each agent that a rule created.
+    templates: BTreeMap<SpiffeId, Vec<SpiffeId>>,
+    /// Secrets that were open when a suspension covered their agent.
+    void_secrets: BTreeMap<SecretHash, SpiffeId>,
+    tokens: Vec<Token>,
+    restorer: Option<Actor>,
+}
+
+#[derive(Clone, Debug)]
+struct Taken {
+    path: Path,
+    audience: &'static str,
+}
+
+#[derive(Clone, Debug)]
+struct Token {
+    agent: SpiffeId,
+    registered_at: Revision,
+    instance: Option<InstanceNumber>,
+    /// The subjects that a verifier looks up.
+    names: Vec<Subject>,
+    rev: Revision,
+    expires_ms: u64,
+}
+
+impl Model {
+    pub fn check(
+        &mut self,
+        before: &Cluster,
+        request: &Request,
+        outcome: &Result<Answer, Reason>,
+        after: &Cluster,
+    ) -> Verdict {
+        check_removals(before, request, outcome, after)?;
+        if outcome.as_ref().map_or(true, |it| it.pending().is_some()) {
+            return Ok(());
+        }
+        // An approved command is carried out in its sender's name.
+        let (sender, command) = match &request.command {
+            Command::Approve(number) => {
+                let pending = before.state.pending(*number).unwrap();
+                require(
+                    person(&pending.meta.actor) != person(&request.actor),
+                    || "L3: one person sent and approved a change".to_owned(),
+                )?;
+                (&pending.meta.actor, &pending.command)
+            }
+            command => (&request.actor, command),
+        };
+        self.note_templates(before, request, after);
+        self.follow_suspensions(before, sender, command, after)?;
+        self.check_taken(after)?;
+        self.check_credentials(request, after)?;
+        check_one_operator(before, request, after)
+    }
+
+    pub fn restored(&mut self, cluster: &Cluster, operator: &str) {
+        let actor = Actor::Operator(principal(operator));
+        self.restorer = None;
+        let is_permanent = record(&cluster.state, &actor).is_some_and(|it| it.expires_at == 0);
+        let may_resume = self.may_resume(&cluster.state, &actor, &Subject::Everything);
+        self.restorer = (is_permanent && may_resume).then_some(actor);
+        self.taken.entry(Subject::Everything).or_default();
+        self.tokens.clear();
+    }
+
+    fn note_templates(&mut self, before: &Cluster, request: &Request, after: &Cluster) {
+        let is_same = |id: &SpiffeId| {
+            let since = |it: &Cluster| it.state.agent(id).map(|agent| agent.registered_at);
+            since(before) == since(after)
+        };
+        self.templates.retain(|id, _| is_same(id));
+        if let (Actor::Platform(name), Command::EnrolByPlatform(it)) =
+            (&request.actor, &request.command)
+        {
+            let platform = before.state.platform(name).unwrap();
+            let rule = platform.spec.rule_for(&it.claims).unwrap();
+            let id = rule.agent_of(&it.claims).unwrap();
+            if !is_same(&id) {
+                let templates = self.lineage(rule.like.as_ref().unwrap());
+                self.templates.insert(id, templates);
+            }
+        }
+    }
+
+    /// An agent and the templates that it was created from.
+    fn lineage(&self, id: &SpiffeId) -> Vec<SpiffeId> {
+        let templates = self.templates.get(id).into_iter().flatten();
+        std::iter::once(id).chain(templates).cloned().collect()
+    }
+
+    /// Whether a suspension leaves an agent nothing.
+    fn stops(&self, subject: &Subject, agent: &AgentRecord) -> bool {
+        match subject {
+            Subject::Agent(id) => self.lineage(&agent.id).contains(id),
+            Subject::Owner(owner) => agent.terms.owners.contains(owner),
+            Subject::GrantSet(_) => false,
+            Subject::Everything => true,
+        }
+    }
+
+    fn may_resume(&self, state: &State, actor: &Actor, subject: &Subject) -> bool {
+        let Some(operator) = record(state, actor) else {
+            return false;
+        };
+        let restorer = self.restorer.as_ref().and_then(|it| record(state, it));
+        if restorer.is_some_and(|it| it.name != operator.name && may_resume_all(it)) {
+            return false;
+        }
+        let mut limits = Vec::new();
+        match &operator.signed_in {
+            None if operator.roles.contains(Role::Responder) => {
+                limits.push(operator.owners.iter().map(|it| it.as_str()).collect());
+            }
+            None => {}
+            Some(signed_in) => {
+                for (group, roles, owners) in GROUPS {
+                    let is_member = signed_in.claims.iter().any(|claim| claim.value == group);
+                    if is_member && roles.contains(&Role::Responder) {
+                        limits.push(owners.to_vec());
+                    }
+                }
+            }
+        }
+        let agent = match subject {
+            Subject::Agent(id) => state.agent(id),
+            other => instance(state, other).and_then(|it| state.agent(&it.agent)),
+        };
+        let owners = match subject {
+            Subject::Owner(owner) => std::slice::from_ref(owner),
+            _ => agent.map_or(&[][..], |agent| &agent.terms.owners),
+        };
+        let is_within = |limit: &Vec<&str>| owners.iter().any(|it| limit.contains(&it.as_str()));
+        limits.iter().any(|it| it.is_empty() || is_within(it))
+    }
+
+    /// L1: only somebody who may resume a subject ends its suspension, and the audit log says so.
+    fn follow_suspensions(
+        &mut self,
+        before: &Cluster,
+        sender: &Actor,
+        command: &Command,
+        after: &Cluster,
+    ) -> Verdict {
+        let state = &before.state;
+        let may_resume = |model: &Self, subject: &Subject| {
+            require(model.may_resume(state, sender, subject), || {
+                format!("L1: {sender} may not resume {subject}")
+            })
+        };
+        match command {
+            Command::Suspend(subject) if after.state.is_suspended(subject) => {
+                for subject in with_same_workload(state, subject) {
+                    self.suspend(before, subject);
+                }
+            }
+            Command::Resume(subject) => {
+                may_resume(self, subject)?;
+                for subject in with_same_workload(state, subject) {
+                    self.taken.remove(&subject);
+                }
+                self.restorer.take_if(|_| *subject == Subject::Everything);
+            }
+            // Widening another grant set is outside the law.
+            Command::PutGrantSet { name, .. } => {
+                let widened = Subject::GrantSet(name.clone());
+                let others = self
+                    .taken
+                    .keys()
+                    .filter(|it| matches!(it, Subject::GrantSet(_)) && **it != widened);
+                for subject in others.cloned().collect::<Vec<_>>() {
+                    self.release(&subject, after, |_| false);
+                }
+            }
+            // The key of an instance that has expired is free.
+            Command::ExpireInstances => {
+                let is_gone = |it: &Taken| {
+                    it.path
+                        .instance
+                        .is_some_and(|it| after.state.instance(it).is_none())
+                };
+                for (subject, taken) in &mut self.taken {
+                    taken.retain(|it| !is_gone(it) || matches!(subject, Subject::GrantSet(_)));
+                }
+            }
+            _ => {}
+        }
+        // An agent that an operator registers is unrelated to a template's grant sets.
+        if matches!(sender, Actor::Operator(_)) {
+            let is_new = |it: &Path| {
+                state.agent(&it.name).is_none() && after.state.agent(&it.name).is_some()
+            };
+            for (subject, taken) in &mut self.taken {
+                let is_set = matches!(subject, Subject::GrantSet(_));
+                taken.retain(|it| !(is_set && it.path.template.is_some() && is_new(&it.path)));
+            }
+        }
+        // What the audit log shows as a resumption.
+        for escape in state.escapes(sender, command) {
+            may_resume(self, &escape.suspension)?;
+            let agent = Some(&escape.agent);
+            self.release(&escape.suspension, after, |path| {
+                Some(&path.name) == agent || path.template.as_ref() == agent
+            });
+        }
+        Ok(())
+    }
+
+    /// Forgets what a suspension took as far as it is back, or `is_released`.
+    fn release(&mut self, subject: &Subject, after: &Cluster, is_released: impl Fn(&Path) -> bool) {
+        let open = paths(&after.only_suspended(Some(subject)));
+        let taken = self.taken.get_mut(subject).unwrap();
+        taken.retain(|it| !is_released(&it.path) && !open.iter().any(|path| it.is_back_by(path)));
+    }
+
+    fn suspend(&mut self, before: &Cluster, subject: Subject) {
+        let state = &before.state;
+        for row in state.rows() {
+            if let Row::Enrolment(secret) = row
+                && state
+                    .agent(&secret.agent)
+                    .is_some_and(|it| self.stops(&subject, it))
+            {
+                self.void_secrets
+                    .insert(secret.secret, secret.agent.clone());
+            }
+        }
+        if self.taken.contains_key(&subject) {
+            return;
+        }
+        let all = paths(&before.only_suspended(None));
+        let suspended = instance(state, &subject);
+        let is_stopped = |path: &Path| match (&path.holder, suspended) {
+            (Holder::Workload(claims), Some(it)) => it.description == claims[0].1,
+            (_, Some(it)) => path.instance == Some(it.number),
+            (Holder::Person, None) => subject == Subject::Agent(path.name.clone()),
+            (_, None) => {
+                let templates = path.template.iter().flat_map(|it| self.lineage(it));
+                templates.map(Subject::Agent).any(|it| it == subject)
+                    || self.stops(&subject, path.agent.as_ref().unwrap())
+            }
+        };
+        let mut taken = Vec::new();
+        for (path, audience) in all.iter().flat_map(|path| AUDIENCES.map(|it| (path, it))) {
+            let mut own = all.iter().filter(|other| other.holder == path.holder);
+            let sets = |path: &Path| {
+                let grants = path
+                    .grants
+                    .iter()
+                    .filter(|(_, grant)| reaches(grant, audience));
+                grants
+                    .map(|(set, _)| set.clone().map(Subject::GrantSet))
+                    .collect::<Vec<_>>()
+            };
+            let is_under_set = |path: &Path| {
+                let sets = sets(path);
+                !sets.is_empty() && sets.iter().all(|set| set.as_ref() == Some(&subject))
+            };
+            // An instance's grants are its agent's, and a holder with another way in lost nothing.
+            if own.all(|it| is_stopped(it) || it.instance.is_none() && is_under_set(it)) {
+                let path = path.clone();
+                taken.push(Taken { path, audience });
+            }
+        }
+        self.taken.insert(subject, taken);
+    }
+
+    /// L1 and L2: nothing that a suspension took can be obtained, whatever else is resumed.
+    fn check_taken(&self, cluster: &Cluster) -> Verdict {
+        for (subject, taken) in &self.taken {
+            require(cluster.state.is_suspended(subject), || {
+                format!("L1: the suspension of {subject} ended without a resumption")
+            })?;
+            if taken.is_empty() {
+                continue;
+            }
+            for path in paths(&cluster.only_suspended(Some(subject))) {
+                let Some(back) = taken.iter().find(|it| it.is_back_by(&path)) else {
+                    continue;
+                };
+                let (holder, name, audience) = (&path.holder, &path.name, back.audience);
+                return Err(format!(
+                    "L1: despite the suspension of {subject}, {holder:?} reaches {audience} as {name}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// L2: a suspension covers the tokens and the secrets of its agents, whenever they got them.
+    fn check_credentials(&mut self, request: &Request, cluster: &Cluster) -> Verdict {
+        let state = &cluster.state;
+        let is_revoked = |token: &Token| {
+            let is_above = |name| state.watermark(name).is_some_and(|at| at > token.rev);
+            state.floor() > token.rev || token.names.iter().any(is_above)
+        };
+        self.tokens
+            .retain(|it| it.expires_ms > cluster.now_ms && !is_revoked(it));
+        for token in &self.tokens {
+            let agent = state
+                .agent(&token.agent)
+                .filter(|it| it.registered_at == token.registered_at);
+            let covers = |subject: &&Subject| {
+                agent.is_some_and(|agent| self.stops(subject, agent))
+                    || token.instance.is_some_and(|it| it.subject() == **subject)
+            };
+            if let Some(subject) = self.taken.keys().find(covers) {
+                return Err(format!("L2: the suspension of {subject} misses {token:?}"));
+            }
+        }
+        if matches!(
+            request.command,
+            Command::Resume(_) | Command::UpdateAgent { .. }
+        ) {
+            for (secret, agent) in &self.void_secrets {
+                let (key, description) = (key("a new key"), "".into());
+                let (actor, secret) = (
+                    Actor::Agent(agent.clone()),
+                    Evidence::EnrolmentSecret(*secret),
+                );
+                let enrolment = Request::of(actor, secret, Command::Enrol { key, description });
+                require(cluster.after(&enrolment).is_none(), || {
+                    format!("L2: a secret of {agent} from before a suspension enrols")
+                })?;
+            }
+        }
+        let directory = Directory::new();
+        directory.replace(state);
+        for (_, agent) in standing(state, &directory, cluster.now_ms / 1_000) {
+            let owners = agent.terms.owners.iter().cloned().map(Subject::Owner);
+            let names = agent
+                .revocation_names()
+                .map(Subject::GrantSet)
+                .chain(owners);
+            self.tokens.push(Token {
+                agent: agent.id.clone(),
+                registered_at: agent.registered_at,
+                instance: agent.instance.as_ref().map(|it| it.record.number),
+                names: names
+                    .chain([Subject::Agent(agent.id.clone()), Subject::Everything])
+                    .collect(),
+                rev: state.view_revision(),
+                expires_ms: cluster.now_ms + 900_000,
+            });
+        }
+        Ok(())
+    }
+}
+
+impl Taken {
+    fn is_back_by(&self, path: &Path) -> bool {
+        path.holder == self.path.holder
+            && path.grants.iter().any(|(_, it)| reaches(it, self.audience))
+    }
+}
+
+fn record<'a>(state: &'a State, actor: &Actor) -> Option<&'a OperatorRecord> {
+    match actor {
+        Actor::Operator(name) => state.operator(name).map(|it| &**it),
+        _ => None,
+    }
+}
+
+fn may_resume_all(operator: &OperatorRecord) -> bool {
+    operator.roles.contains(Role::Responder)
+        && operator.owners.is_empty()
+        && operator.expires_at == 0
+}
+
+/// The account of an operator who signs in, or else the actor's name.
+fn person(actor: &Actor) -> String {
+    let is_named = |(name, _): &(&str, _)| *actor == Actor::Operator(principal(name));
+    let account = ACCOUNTS.into_iter().find(is_named);
+    account.map_or_else(|| actor.to_string(), |(_, account)| account.to_owned())
+}
+
+fn instance<'a>(
+    state: &'a State,
+    subject: &Subject,
+) -> Option<&'a chancery_authority::InstanceRecord> {
+    let mut instances = state.instances().map(|it| &**it);
+    instances.find(|it| it.number.subject() == *subject)
+}
+
+/// A subject and, for an instance, the others of its agent that the same workload enrolled.
+fn with_same_workload(state: &State, subject: &Subject) -> Vec<Subject> {
+    let Some(own) = instance(state, subject).filter(|it| !it.description.is_empty()) else {
+        return vec![subject.clone()];
+    };
+    let same = (state.instances())
+        .filter(|it| (&it.agent, &it.description) == (&own.agent, &own.description));
+    same.map(|it| it.number.subject()).collect()
+}
+
+/// Everything that anybody can do at a sensitive audience, in the smallest parts: more access is
+/// always a larger set.
+fn sensitive_access(cluster: &Cluster) -> BTreeSet<String> {
+    let state = &cluster.state;
+    let patterns = state
+        .settings()
+        .unwrap()
+        .sensitive
+        .iter()
+        .map(ToString::to_string);
+    let patterns: Vec<_> = patterns.collect();
+    let is_sensitive = |audience: &&str| {
+        audience.contains("pay.example") || patterns.iter().any(|it| it == audience)
+    };
+    let audiences: Vec<_> = AUDIENCES.into_iter().filter(is_sensitive).collect();
+    let parts = |grant: &Grant| {
+        let Grant {
+            audience: _,
+            scopes,
+            max_ttl_seconds,
+            bearer,
+            limited,
+        } = grant;
+        let widths = [
+            ("any scope", scopes[0].to_string() == "*"),
+            ("long", *max_ttl_seconds == 0),
+            ("bearer", *bearer),
+            ("delegable", limited.is_none()),
+            ("", true),
+        ];
+        let reached = audiences.iter().filter(|it| reaches(grant, it));
+        let all = reached.flat_map(|audience| widths.map(|width| (audience, width)));
+        all.filter(|(_, (_, has))| *has)
+            .map(|(audience, (width, _))| format!("{audience} {width}"))
+            .collect::<Vec<_>>()
+    };
+    let mut access = BTreeSet::new();
+    for path in paths(&cluster.only_suspended(None)) {
+        let mut ways = vec![format!("{:?}", path.holder)];
+        if let (Holder::Name(id), Some(agent)) = (&path.holder, &path.agent) {
+            ways.extend(agent.terms.owners.iter().map(|it| format!("owner {it}")));
+            let rate = agent.terms.limits.rate;
+            ways.extend(
+                [5, 50, u32::MAX]
+                    .iter()
+                    .filter(|it| rate == 0 || **it <= rate)
+                    .map(|it| format!("rate {it}")),
+            );
+            let times = [60, 3_600]
+                .map(|it| cluster.now_ms / 1_000 + it)
+                .into_iter()
+                .chain([u64::MAX]);
+            let times = times.filter(|it| agent.expires_at == 0 || *it <= agent.expires_at);
+            ways.extend(times.map(|it| format!("until {it}")));
+            ways.extend(state.rows().filter_map(|row| match row {
+                Row::Enrolment(it) if state.enrolling_agent(&it.secret) == Some(id) => {
+                    Some(format!("secret {:?}", it.secret.as_bytes()))
+                }
+                _ => None,
+            }));
+        }
+        // Whether a workload's agent exists yet, or has expired, changes nothing that was approved.
+        for (set, grant) in path
+            .grants
+            .iter()
+            .filter(|_| !matches!(path.holder, Holder::Workload(_)) || path.template.is_some())
+        {
+            for part in parts(grant) {
+                access.extend(
+                    ways.iter()
+                        .map(|way| format!("{} by {way}: {part}", path.name)),
+                );
+                access.insert(format!("{} through {set:?}: {part}", path.name));
+            }
+        }
+    }
+    for set in state.grant_sets() {
+        for part in set.grants.iter().flat_map(parts) {
+            access.extend(
+                set.shared_with
+                    .iter()
+                    .map(|it| format!("{} for {it}: {part}", set.name)),
+            );
+        }
+    }
+    for service in state.services() {
+        for audience in service
+            .audiences
+            .iter()
+            .filter(|it| is_sensitive(&it.as_str()))
+        {
+            access.extend(
+                service
+                    .keys
+                    .iter()
+                    .map(|it| format!("service {it}: {audience}")),
+            );
+        }
+    }
+    access
+}
+
+/// The state in which a pending change is approved, if it can be.
+fn approved(cluster: &Cluster, pending: &PendingRecord) -> Option<Cluster> {
+    let (actor, evidence) = (pending.meta.actor.clone(), pending.meta.evidence);
+    let mut request = Request::of(actor, evidence, pending.command.clone());
+    request.ahead_ms = 30_000;
+    cluster.only_suspended(None).after(&request)
+}
+
+/// L3: one operator widens no access to a sensitive audience, now or through a pending change.
+fn check_one_operator(before: &Cluster, request: &Request, after: &Cluster) -> Verdict {
+    let is_exempt = matches!(request.command, Command::Approve(_))
+        || !matches!(request.actor, Actor::Operator(_))
+        || !before.state.settings().unwrap().second_person;
+    if is_exempt {
+        return Ok(());
+    }
+    let compare = |before: &Cluster, after: &Cluster, when: &str| {
+        let (before, after) = (sensitive_access(before), sensitive_access(after));
+        let gained = after.difference(&before).next();
+        gained.map_or(Ok(()), |it| {
+            Err(format!("L3: one operator gained {it} {when}"))
+        })
+    };
+    compare(before, after, "at once")?;
+    // A flood consists of changes that give nothing.
+    let is_flood = |it: &PendingRecord| matches!(&it.command, Command::SetSettings(it) if it.sensitive.is_none());
+    // The approver of a rule approves its template for every name that is free by then.
+    let frees_name = |it: &PendingRecord| {
+        matches!(
+            (&request.command, &it.command),
+            (Command::RemoveAgent(_), Command::PutPlatform(_))
+        )
+    };
+    for pending in after
+        .state
+        .all_pending()
+        .filter(|it| !is_flood(it) && !frees_name(it))
+    {
+        if let (Some(before), Some(after)) = (approved(before, pending), approved(after, pending)) {
+            compare(&before, &after, &format!("with change {}", pending.number))?;
+        }
+    }
+    Ok(())
+}
+
+/// L4: nothing that the target of a removal sends keeps two other admins from removing it.
+fn check_removals(
+    before: &Cluster,
+    request: &Request,
+    outcome: &Result<Answer, Reason>,
+    after: &Cluster,
+) -> Verdict {
+    if let Command::RemoveOperator(_) = request.command {
+        let own = before
+            .state
+            .all_pending()
+            .filter(|it| it.meta.actor == request.actor);
+        require(
+            *outcome != Err(Reason::PendingFull) || own.count() >= 8,
+            || "L4: a removal was crowded out".to_owned(),
+        )?;
+    }
+    let Some(target) = record(&after.state, &request.actor).filter(|_| outcome.is_ok()) else {
+        return Ok(());
+    };
+    for pending in before
+        .state
+        .all_pending()
+        .filter(|it| it.meta.actor != request.actor)
+    {
+        let is_removal = match &pending.command {
+            Command::RemoveOperator(name) => *name == target.name,
+            Command::UpdateOperator(change) => {
+                let drops = |role| change.roles.is_some_and(|roles| !roles.contains(role));
+                change.name == target.name
+                    && (!change.keys.removed.is_empty() || target.roles.iter().any(drops))
+            }
+            _ => false,
+        };
+        let can_approve = |cluster: &Cluster| {
+            let others = ["root", "anna", "ben"]
+                .into_iter()
+                .filter(|it| *it != target.name.as_str());
+            others
+                .map(|it| Request::by(it, Command::Approve(pending.number)))
+                .any(|it| cluster.after(&it).is_some())
+        };
+        // By approving, the target acts together with a second admin.
+        let is_joint = matches!(request.command, Command::Approve(number)
+            if number == pending.number || after.state.pending(pending.number).is_some()
+                || record(&after.state, &pending.meta.actor).is_none());
+        require(
+            !is_removal || is_joint || !can_approve(before) || can_approve(after),
+            || format!("L4: the target of change {} obstructed it", pending.number),
+        )?;
+    }
+    Ok(())
+}

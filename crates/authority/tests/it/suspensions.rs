@@ -1,0 +1,184 @@
+//! Examples of the laws that `laws` checks at random: the rejections that operators see, what stays
+//! allowed, and clusters before version 12.
+
+use chancery_authority::{Actor, AgentSpec, CLUSTER_VERSION, Command, Reason, Role};
+use chancery_credential::{Lineage, NodeNumber, Revision, Subject};
+
+use crate::support::{
+    World, agent, agent_id, agent_spec, grant, key, operator_spec, owner, platform::platform,
+    principal, set,
+};
+
+const JOB: [(&str, &str); 2] = [("owner_id", "7"), ("repository_id", "1")];
+
+/// The agents `a` and `template`, a provider, and Anna, who has all roles.
+fn world(version: u32) -> World {
+    let mut world = World::with_owners_and_set();
+    world.must("root", Command::RaiseVersion(version));
+    world.must(
+        "root",
+        Command::AddOperator(operator_spec("anna", &Role::ALL)),
+    );
+    let mut template = agent_spec("template");
+    template.keys = [].into();
+    for spec in [agent_spec("a"), template] {
+        world.must("rita", Command::RegisterAgent(spec));
+    }
+    world.must("rita", Command::PutPlatform(platform()));
+    world
+}
+
+fn update(spec: AgentSpec) -> Command {
+    Command::UpdateAgent {
+        spec,
+        keep_tokens: false,
+        changed_at: None,
+    }
+}
+
+fn of_bob(name: &str) -> AgentSpec {
+    let mut spec = agent_spec(name);
+    spec.terms_mut().owners = [owner("bob")].into();
+    spec
+}
+
+fn enrol_job(world: &mut World, token: &str) -> Result<(), Reason> {
+    let enrolled = world.show_token(token, &JOB, token);
+    enrolled.map(drop).map_err(|rejection| rejection.reason())
+}
+
+#[test]
+fn a_registrar_repairs_a_suspended_agent_and_only_a_responder_moves_it_out() {
+    let mut world = world(CLUSTER_VERSION);
+    world.must("rob", Command::Suspend(Subject::Owner(owner("alice"))));
+    let mut repaired = agent_spec("a");
+    repaired.keys = [key("new")].into();
+    world.must("rita", update(repaired));
+    assert_eq!(world.state.removed_key_of(&key("a")), Some(&agent_id("a")));
+
+    // Neither the id nor a key comes back under another owner.
+    world.must("rita", Command::RemoveAgent(agent_id("a")));
+    let with_old_key = AgentSpec {
+        keys: [key("a")].into(),
+        ..of_bob("b")
+    };
+    let with_old_id = AgentSpec {
+        keys: [key("b")].into(),
+        ..of_bob("a")
+    };
+    for spec in [with_old_key, with_old_id] {
+        let register = Command::RegisterAgent(spec);
+        assert_eq!(
+            world.refused("rita", register.clone()),
+            Reason::AgentHeldDown
+        );
+        world.must("anna", register);
+    }
+    assert_eq!(world.state.removed_key_of(&key("a")), None);
+}
+
+#[test]
+fn before_version_12_the_node_refuses_what_the_state_machine_still_accepts() {
+    let mut world = world(11);
+    world.must("rob", Command::Suspend(Subject::Owner(owner("alice"))));
+    let check = |name| {
+        let checked = world
+            .state
+            .check_before_upgrade(&Actor::Operator(principal(name)), &update(of_bob("a")));
+        checked.map_err(|rejection| rejection.reason())
+    };
+    assert_eq!(
+        (check("rita"), check("anna")),
+        (Err(Reason::AgentHeldDown), Ok(()))
+    );
+    world.must("rita", update(of_bob("a")));
+}
+
+#[test]
+fn a_registration_does_not_replace_a_suspended_template_while_its_rule_is_gone() {
+    let mut world = world(CLUSTER_VERSION);
+    world.must("rob", Command::Suspend(agent("template")));
+    world.must("rita", Command::RemovePlatform(principal("ci")));
+    let register = Command::RegisterAgent(agent_spec("repo-1"));
+    assert_eq!(
+        world.refused("rita", register.clone()),
+        Reason::AgentHeldDown
+    );
+    world.must("rob", Command::Resume(agent("template")));
+    world.must("rita", register);
+}
+
+#[test]
+fn a_template_renews_an_expired_agent_unless_an_operator_had_narrowed_it() {
+    for (is_narrowed, expected) in [(false, Ok(())), (true, Err(Reason::AgentRemoved))] {
+        let mut world = world(CLUSTER_VERSION);
+        let mut spec = world
+            .state
+            .agent(&agent_id("template"))
+            .unwrap()
+            .spec
+            .clone();
+        let lasting = spec.clone();
+        spec.expires_at = world.now_ms / 1_000 + 60;
+        world.must("rita", update(spec.clone()));
+        enrol_job(&mut world, "t1").unwrap();
+        world.must("rita", update(lasting));
+        if is_narrowed {
+            spec.id = agent_id("repo-1");
+            spec.terms_mut().grants = [].into();
+            world.must("rita", update(spec));
+        }
+        world.pass_ms(30 * 24 * 3_600_000);
+        world.must("node:1", Command::ExpireRegistrations);
+        assert_eq!(enrol_job(&mut world, "t2"), expected);
+    }
+}
+
+#[test]
+fn after_a_restore_others_may_only_take_access_away() {
+    let mut world = world(CLUSTER_VERSION);
+    let lineage = Lineage {
+        generation: 2,
+        random: 9,
+    };
+    world.state.succeed(lineage, Some(NodeNumber(1))).unwrap();
+    assert_eq!(world.state.reserve_resumption(&key("rita")), None);
+    assert_eq!(
+        world.state.reserve_resumption(&key("anna")),
+        Some(principal("anna"))
+    );
+    let mut check = |name, command| {
+        let mut state = world.state.clone();
+        let (actor, key) = World::actor(name);
+        let mut stamped = world.stamped(actor, key, command);
+        stamped.meta.authorised_at = state.revision();
+        stamped.meta.request.time_ms += 1_000;
+        let revision = Revision(state.revision().0 + 1);
+        state
+            .apply(revision, &stamped)
+            .map(drop)
+            .map_err(|it| it.reason())
+    };
+    let reserved = Err(Reason::RestoreNotResumed);
+    assert_eq!(check("rob", Command::Resume(Subject::Everything)), reserved);
+    assert_eq!(
+        check("root", Command::RemoveOperator(principal("anna"))),
+        reserved
+    );
+    assert_eq!(
+        check("rita", Command::RegisterAgent(agent_spec("b"))),
+        reserved
+    );
+    assert_eq!(check("rob", Command::Suspend(agent("a"))), Ok(()));
+    assert_eq!(check("anna", Command::Resume(Subject::Everything)), Ok(()));
+}
+
+#[test]
+fn a_scope_cannot_pass_for_a_limit_in_what_an_approver_reads() {
+    let put = Command::PutGrantSet {
+        name: set("base"),
+        grants: vec![grant("files:read]+1s+tool=x[")],
+        keep_tokens: false,
+    };
+    assert_eq!(put.details(), r#"grant=files["read]+1s+tool=x["]+60s"#);
+}
