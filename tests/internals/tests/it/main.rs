@@ -10,3 +10,4 @@ mod memory_search;
 mod released_tables;
 mod secrets;
 mod seeds;
+mod suspensions;
