@@ -169,7 +169,12 @@ impl State {
         }
         // The target of a removal could otherwise void it by revoking the node that it came through.
         if !(has_effects && self.is_removal(&pending.meta.actor, &pending.command)) {
-            self.check_entry_node(&pending.meta)?;
+            self.check_entry_node(&pending.meta).map_err(|rejection| {
+                match has_effects && rejection.reason() == Reason::ViaUnknown {
+                    true => Rejection::new(Reason::PendingNodeGone, number),
+                    false => rejection,
+                }
+            })?;
         }
         let approved = Stamped {
             command: pending.command.clone(),

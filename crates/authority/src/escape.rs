@@ -2,9 +2,11 @@
 //! operator who may resume a suspension may send a command that escapes it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use chancery_credential::{
-    AudiencePattern, Grant, GrantSetName, InstanceNumber, KeyThumbprint, SpiffeId, Subject,
+    AudiencePattern, Grant, GrantSetName, InstanceNumber, KeyThumbprint, OwnerName, SpiffeId,
+    Subject,
 };
 
 use crate::agent::AgentTerms;
@@ -12,8 +14,11 @@ use crate::command::Command;
 use crate::gains::{Effect, Gain, Grantee};
 use crate::instance::INSTANCES_SINCE;
 use crate::link::Linked;
+use crate::operator::OperatorRecord;
+use crate::platform_rule::PlatformRule;
 use crate::record::Holder;
 use crate::rejection::{Reason, Rejection};
+use crate::role::Role;
 use crate::stamped::Actor;
 use crate::state::State;
 
@@ -37,7 +42,79 @@ impl State {
             return Vec::new();
         }
         let effects = self.gains(actor, command);
-        (effects.iter().flat_map(|it| self.escapes_of(actor, it))).collect()
+        (effects
+            .iter()
+            .flat_map(|it| self.escapes_of(actor, command, it)))
+        .collect()
+    }
+
+    /// The suspended grant sets that come to an agent with its id or a key, although it is not in
+    /// those sets. Linking them keeps a later command from giving it their audiences.
+    pub(crate) fn inherited_sets(&self, actor: &Actor, command: &Command) -> Vec<Escape> {
+        let mut all = Vec::new();
+        if self.tables.suspensions.is_empty() {
+            return all;
+        }
+        for Effect { grantee, gains } in self.gains(actor, command) {
+            let Grantee::Agent { id, after, .. } = grantee else {
+                continue;
+            };
+            for suspension in self.inherited(actor, command, &id, &gains) {
+                if matches!(&suspension, Subject::GrantSet(set) if !after.grant_sets.contains(set))
+                {
+                    let agent = id.clone();
+                    all.push(Escape { suspension, agent });
+                }
+            }
+        }
+        all
+    }
+
+    /// The suspensions that come with a new agent's id, or with a new key.
+    fn inherited(
+        &self,
+        actor: &Actor,
+        command: &Command,
+        id: &SpiffeId,
+        gains: &[Gain],
+    ) -> BTreeSet<Subject> {
+        let mut all = BTreeSet::new();
+        for gain in gains {
+            if let Gain::Key(key) = gain {
+                all.extend(self.suspensions_of_key(key));
+            }
+        }
+        if gains.contains(&Gain::Registration) {
+            all.extend(self.suspensions_of_agent(id));
+            // The registration takes the place of those that any other template would make.
+            let own = self
+                .rule_of(actor, command)
+                .and_then(|rule| rule.like.as_ref());
+            let others = self.templates_for(id).filter(|it| Some(*it) != own);
+            all.extend(others.flat_map(|it| self.suspensions_of_agent(it)));
+            all.extend(self.suspensions_of_former_templates(id, own));
+        }
+        all
+    }
+
+    /// The provider rule by which a command enrols.
+    fn rule_of(&self, actor: &Actor, command: &Command) -> Option<&PlatformRule> {
+        match (actor, command) {
+            (Actor::Platform(name), Command::EnrolByPlatform(enrolment)) => {
+                self.platform(name)?.spec.rule_for(&enrolment.claims)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether a new owner would let the actor resume an agent that somebody else suspended.
+    fn opens_resumption(&self, actor: &Actor, id: &SpiffeId, owner: &OwnerName) -> bool {
+        let subject = Subject::Agent(id.clone());
+        let is_responder = |it: &&Arc<OperatorRecord>| it.roles.contains(Role::Responder);
+        let responder = self.operator_of(actor).filter(is_responder);
+        (self.suspension(&subject)).is_some_and(|it| it.by.iter().any(|by| by.actor != *actor))
+            && responder.is_some_and(|it| self.owner_limit(it, Role::Responder).contains(owner))
+            && !self.may_resume(actor, &subject)
     }
 
     /// The escapes of a command, if its actor may resume all of those suspensions.
@@ -58,7 +135,12 @@ impl State {
         })
     }
 
-    fn escapes_of(&self, actor: &Actor, Effect { grantee, gains }: &Effect) -> Vec<Escape> {
+    fn escapes_of(
+        &self,
+        actor: &Actor,
+        command: &Command,
+        Effect { grantee, gains }: &Effect,
+    ) -> Vec<Escape> {
         // Widening a grant set that is not suspended is an ordinary change, and the effect of a
         // provider's rules is checked when a token is presented (`former_rules`).
         let Grantee::Agent { id, before, after } = grantee else {
@@ -66,27 +148,21 @@ impl State {
         };
         let record = self.agent(id).filter(|_| before.is_some());
         let mut escaped = BTreeSet::new();
-        // The suspensions that come with the agent's id or with a new key.
-        let mut inherited = BTreeSet::new();
         let mut gained = Vec::new();
         for gain in gains {
             match gain {
-                Gain::Registration => {
-                    inherited.extend(self.suspensions_of_agent(id));
-                    // An operator's registration takes the place of the template's.
-                    if matches!(actor, Actor::Operator(_)) {
-                        let templates = self.templates_for(id);
-                        inherited.extend(templates.flat_map(|it| self.suspensions_of_agent(it)));
-                        inherited.extend(self.suspensions_of_former_templates(id));
-                    }
+                // See `inherited`.
+                Gain::Registration | Gain::Key(_) => {}
+                Gain::Owner(owner) => {
+                    let opens = self.opens_resumption(actor, id, owner);
+                    escaped.extend(opens.then(|| Subject::Agent(id.clone())));
                 }
-                Gain::Key(key) => inherited.extend(self.suspensions_of_key(key)),
                 Gain::LeavesOwner(owner) => escaped.extend([Subject::Owner(owner.clone())]),
                 Gain::LeavesGrantSet(set) => escaped.extend([Subject::GrantSet(set.clone())]),
                 Gain::Grant(grant) => gained.push((None, grant)),
                 Gain::GrantSet(set) => gained.extend(self.grants_through(set)),
                 // These have no effect on a suspended agent, or on a suspended set's grants.
-                Gain::Rate(_) | Gain::Expiry(_) | Gain::EnrolmentSecret | Gain::Owner(_) => {}
+                Gain::Rate(_) | Gain::Expiry(_) | Gain::EnrolmentSecret => {}
                 // No agent gains these.
                 Gain::Role(_)
                 | Gain::AllOwners
@@ -96,6 +172,7 @@ impl State {
             }
         }
         escaped.retain(|subject| self.is_suspended(subject));
+        let inherited = self.inherited(actor, command, id, gains);
         escaped.extend(inherited.into_iter().filter(|subject| match subject {
             Subject::Agent(other) => {
                 other != id && !record.is_some_and(|it| it.templates.contains(other))
@@ -106,10 +183,8 @@ impl State {
             }
             Subject::GrantSet(_) | Subject::Everything => true,
         }));
-        if let Some(record) = record.filter(|_| !gained.is_empty()) {
-            let keys = record.keys.iter().copied().map(Linked::Key);
-            let of_keys = keys.flat_map(|key| self.links_to(&key)).cloned();
-            let covering = self.suspensions_of_agent(id).into_iter().chain(of_keys);
+        if record.is_some() && !gained.is_empty() {
+            let covering = self.suspensions_of_agent(id).into_iter();
             escaped.extend(covering.filter(|subject| match subject {
                 Subject::GrantSet(set) => self.bypasses(set, gained.iter().copied()),
                 _ => false,

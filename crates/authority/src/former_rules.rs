@@ -54,17 +54,30 @@ impl State {
         source: Option<&SpiffeId>,
         is_taken: impl Fn(&GrantSetName) -> bool,
     ) -> Option<Subject> {
-        if self.tables.suspensions.is_empty() || self.version() < EFFECTS_SINCE {
-            return None;
-        }
-        let applies = |subject: &Subject| match subject {
+        let mut all = self
+            .suspensions_under_former_rules(platform, claims, source)
+            .into_iter();
+        all.find(|subject| match subject {
             Subject::GrantSet(set) => is_taken(set),
             _ => true,
-        };
-        self.other_rules(platform).find_map(|(spec, until)| {
-            let mut subjects = self.subjects_by_rules(spec, claims, source).into_iter();
-            subjects.find(|it| self.suspended_since(it).is_some_and(|at| at < until) && applies(it))
         })
+    }
+
+    /// All such suspensions, whatever the holder would get.
+    pub(crate) fn suspensions_under_former_rules(
+        &self,
+        platform: &PlatformRecord,
+        claims: &[PlatformClaim],
+        source: Option<&SpiffeId>,
+    ) -> Vec<Subject> {
+        if self.tables.suspensions.is_empty() || self.version() < EFFECTS_SINCE {
+            return Vec::new();
+        }
+        let of_rules = |(spec, until)| {
+            let subjects = self.subjects_by_rules(spec, claims, source).into_iter();
+            subjects.filter(move |it| self.suspended_since(it).is_some_and(|at| at < until))
+        };
+        self.other_rules(platform).flat_map(of_rules).collect()
     }
 
     /// All present and former rules for the same issuer, each with the revision before which a
@@ -107,12 +120,18 @@ impl State {
         subjects
     }
 
-    /// The suspensions of the templates from which former rules would have registered an agent.
-    pub(crate) fn suspensions_of_former_templates(&self, id: &SpiffeId) -> Vec<Subject> {
+    /// The suspensions of the templates, other than `own`, from which former rules would have
+    /// registered an agent.
+    pub(crate) fn suspensions_of_former_templates(
+        &self,
+        id: &SpiffeId,
+        own: Option<&SpiffeId>,
+    ) -> Vec<Subject> {
         let mut all = Vec::new();
         for former in self.tables.former_platforms.values() {
             let rules = former.spec.rules.iter().filter(|rule| rule.may_name(id));
-            let templates = rules.filter_map(|rule| rule.like.as_ref());
+            let templates =
+                rules.filter_map(|rule| rule.like.as_ref().filter(|it| Some(*it) != own));
             let subjects = templates.flat_map(|template| self.suspensions_of_agent(template));
             let is_older = |it: &Subject| self.suspended_since(it) < Some(former.changed_at);
             all.extend(subjects.filter(is_older));

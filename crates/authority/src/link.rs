@@ -26,12 +26,15 @@ pub enum Linked {
     /// The subject is a removed agent that a template would register again. The link lasts until an
     /// operator registers that id.
     Removal,
-    /// An agent that was removed while the suspension covered it.
+    /// An agent that was removed while the suspension covered it, or that took the place, a key or a
+    /// workload of an agent of the suspended grant set.
     Agent(SpiffeId),
     /// A key that was taken from an agent or an instance while the suspension covered it.
     Key(KeyThumbprint),
     /// The pod or job of a suspended instance that was removed.
     Workload(SecretHash),
+    /// The agent of a suspended instance that was removed. Its team may resume the instance.
+    InstanceOf(SpiffeId),
     /// The audience of a grant that was taken out of a suspended grant set.
     Audience(AudiencePattern),
     /// The operator who restored the cluster, and who alone may resume it.
@@ -65,6 +68,7 @@ impl fmt::Display for Linked {
                     KeyThumbprint::from_bytes(*hash.as_bytes())
                 )
             }
+            Self::InstanceOf(id) => write!(f, "instance-of:{id}"),
             Self::Audience(audience) => write!(f, "audience:{audience}"),
             Self::Restorer(name) => write!(f, "restorer:{name}"),
             Self::Tokens(id) => write!(f, "tokens:{id}"),

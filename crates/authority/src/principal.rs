@@ -186,7 +186,7 @@ impl NoStanding {
             }
             Self::InstanceSuspended => {
                 "ask a responder: `chancery history` says why. If its key was copied, the instance has \
-                 to be ended, and the program enrols anew; otherwise it can be resumed"
+                 to be ended and then resumed, and the program enrols anew; otherwise it can be resumed"
             }
             Self::Suspended | Self::TemplateSuspended(_) | Self::OwnerSuspended(_) => {
                 "ask a responder to resume it; tokens that were minted before stay revoked"

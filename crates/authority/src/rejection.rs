@@ -198,7 +198,7 @@ reasons! {
         "ask a registrar or a responder"
     InstanceUnknown "INSTANCE_UNKNOWN" NotFound
         "there is no instance {}, or it has ended"
-        "check the number, `chancery agent instances AGENT` shows those that there are; to revoke what one minted just before it ended, suspend it all the same"
+        "check the number, `chancery agent instances AGENT` shows those that there are; an instance that has ended can still be suspended, which revokes its last tokens"
     InstancesCount "INSTANCES_COUNT" InvalidArgument
         "one command renews 1 to 4096 instances, not {}"
         "divide them among several commands"
@@ -206,7 +206,7 @@ reasons! {
         "an instance lasts 5 minutes to 90 days after it was last heard of, not {} ms"
         "choose a time between the two"
     EnrolmentUnknown "ENROLMENT_UNKNOWN" PermissionDenied
-        "the enrolment secret for {} was used already, has ended, was made before a suspension that covered the agent, or was never made"
+        "the enrolment secret for {} was used already, has ended, was made before a suspension that covered the agent, waits for approval, or was never made"
         "ask a registrar for another one, with `chancery agent secret`; each can be used once"
     EnrolmentExists "ENROLMENT_EXISTS" AlreadyExists
         "the same enrolment secret was made for {} before"
@@ -269,10 +269,10 @@ reasons! {
         "an operator or a grant set names at most 64 owners, not {}"
         "name fewer, or set no limit"
     OutsideTeam "OUTSIDE_TEAM" PermissionDenied
-        "you manage the agents of some owners only, and {} concerns others, too"
+        "you manage the agents of some owners only, and this change to {} is outside that limit"
         "ask a registrar or a responder who is not limited; `chancery whoami` shows your owners"
     GrantNotShared "GRANT_NOT_SHARED" PermissionDenied
-        "a team gives its agents only grant sets that are shared with it, and no grants {}"
+        "a team gives its agents only grant sets that are shared with it, so it cannot give grants {}"
         "use one of those, `chancery grant-set list` shows them, or ask a registrar for `chancery grant-set share`"
     CertificationInvalid "CERTIFICATION_INVALID" InvalidArgument
         "the certificates cannot be published, because {}"
@@ -431,12 +431,15 @@ reasons! {
         "see which do, with `chancery approve`; after a week, and when somebody else has changed the same, or has suspended what it would take an agent out of, it has to be sent again"
     PendingOwn "PENDING_OWN" PermissionDenied
         "you sent command {} yourself, or your account did under another name"
-        "ask another operator who could have sent it"
+        "ask another operator who could have sent it; two people who signed in before the nodes were upgraded have to sign in again"
+    PendingNodeGone "PENDING_NODE_GONE" FailedPrecondition
+        "pending change {} was sent through a node that has been removed since, or before a restore"
+        "decline it, and have it sent again"
     PendingRemoval "PENDING_REMOVAL" PermissionDenied
         "pending change {} removes or restricts the operator who sent or approved this command, which would cancel that change"
         "ask another admin to approve or decline it"
     RestoreNotResumed "RESTORE_NOT_RESUMED" FailedPrecondition
-        "operator {} restored this cluster and has not resumed it, so other operators can only take access away"
+        "operator {} restored this cluster and has not resumed it, so no other operator can resume anything or grant access"
         "ask that operator to make this change, or to run `chancery resume everything`"
     PendingFull "PENDING_FULL" ResourceExhausted
         "{} commands wait for approval, and no more can"

@@ -3,14 +3,16 @@
 
 use std::sync::Arc;
 
-use chancery_credential::PrincipalName;
+use chancery_credential::{PrincipalName, Revision};
 
 use crate::agent::unlimited_last;
 use crate::approval::PendingRecord;
 use crate::bounds::EFFECTS_SINCE;
 use crate::command::Command;
+use crate::gains::Gain;
 use crate::operator::{OperatorChange, OperatorRecord};
 use crate::rejection::{Reason, Rejection};
+use crate::role::Roles;
 use crate::stamped::{Actor, Stamped};
 use crate::state::State;
 
@@ -38,10 +40,19 @@ impl State {
 
     /// [`check_no_obstruction`](Self::check_no_obstruction) for a command that needs no approval.
     pub(crate) fn check_unobstructive(&self, stamped: &Stamped) -> Result<(), Rejection> {
-        match self.version() >= EFFECTS_SINCE {
-            true => self.check_no_obstruction(&[&stamped.meta.actor], &stamped.command),
-            false => Ok(()),
+        let (actor, command) = (&stamped.meta.actor, &stamped.command);
+        if self.version() < EFFECTS_SINCE {
+            return Ok(());
         }
+        // Only somebody who could approve a removal may decline it.
+        if let Command::Decline(number) = command
+            && let Some(pending) = self.pending(*number)
+            && self.is_removal(&pending.meta.actor, &pending.command)
+        {
+            let roles = self.operator_of(actor).map_or(Roles::NONE, |it| it.roles);
+            self.check_may_send(&pending.command, actor, roles)?;
+        }
+        self.check_no_obstruction(&[actor], command)
     }
 
     /// Rejects a command that declines or overtakes the pending removal of one of `operators`: its
@@ -53,9 +64,13 @@ impl State {
     ) -> Result<(), Rejection> {
         let dropped = match command {
             Command::Decline(number) => vec![*number],
-            // The pending removal has nothing left to do.
+            // Otherwise a stolen key could disable every approver, by asking for their removal.
             Command::RemoveOperator(_) | Command::RemovePlatform(_) => return Ok(()),
-            _ => self.overtaken_by(command),
+            _ => [
+                self.overtaken_by(command),
+                self.losing_a_key_to(operators, command),
+            ]
+            .concat(),
         };
         let is_obstructed = |pending: &&Arc<PendingRecord>| {
             let targets = self.targets(&pending.meta.actor, &pending.command);
@@ -67,6 +82,20 @@ impl State {
             Some(pending) => Err(Rejection::new(Reason::PendingRemoval, pending.number)),
             None => Ok(()),
         }
+    }
+
+    /// The pending changes that give an operator a key which this command would take first.
+    fn losing_a_key_to(&self, operators: &[&Actor], command: &Command) -> Vec<Revision> {
+        let sender = operators.last().filter(|_| !self.tables.pending.is_empty());
+        let effects = sender.into_iter().flat_map(|it| self.gains(it, command));
+        let gains: Vec<_> = effects.flat_map(|effect| effect.gains).collect();
+        let losing = self.all_pending().filter(|pending| match &pending.command {
+            Command::UpdateOperator(change) => {
+                (change.keys.added.iter()).any(|key| gains.contains(&Gain::Key(*key)))
+            }
+            _ => false,
+        });
+        losing.map(|pending| pending.number).collect()
     }
 }
 

@@ -10,6 +10,7 @@ use crate::agent::AgentSpec;
 use crate::bounds::EFFECTS_SINCE;
 use crate::command::Command;
 use crate::gains::{Effect, Gain};
+use crate::link::Linked;
 use crate::operator::OperatorRecord;
 use crate::record::{Holder, sorted};
 use crate::rejection::{Reason, Rejection};
@@ -188,8 +189,13 @@ impl Team<'_> {
             Subject::GrantSet(name) => {
                 let number = chancery_credential::InstanceNumber::from_set_name(name);
                 let instance = number.and_then(|number| self.state.instance(number));
-                match instance.filter(|_| self.state.grant_set(name).is_none()) {
-                    Some(instance) => self.check_shared(&instance.agent),
+                let former = self.state.links_from(subject).find_map(|to| match to {
+                    Linked::InstanceOf(agent) => Some(agent),
+                    _ => None,
+                });
+                let agent = instance.map(|it| &it.agent).or(former);
+                match agent.filter(|_| self.state.grant_set(name).is_none()) {
+                    Some(agent) => self.check_shared(agent),
                     None => Err(self.outside(subject)),
                 }
             }

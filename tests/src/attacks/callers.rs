@@ -69,7 +69,7 @@ async fn as_agent(scene: &Scene, report: &mut Report, alice: &Client) {
     let request = v1::ResumeRequest {
         meta: meta(),
         subject: Some(mallory),
-        unless_shared: false,
+        guarded: false,
     };
     let answer = alice.resume(request).await;
     report.refused("an agent resumes another", NOT_PERMITTED, &answer);

@@ -154,7 +154,7 @@ async fn a_token_source_reports_a_suspension_and_recovers_after_it() {
         .resume(v1::ResumeRequest {
             meta: meta("tried").unwrap(),
             subject: subject(&agent),
-            unless_shared: false,
+            guarded: false,
         })
         .await
         .unwrap();

@@ -131,6 +131,33 @@ async fn two_operators_decide_who_may_do_what_and_who_may_pay() {
 
     // Stopping it takes one.
     succeed(&home, &by("profile", &["stop", "billing"]));
+
+    // It is not resumed by accident while its stolen key is still registered.
+    succeed(&home, &by("anna", &["agent", "key", "new"]));
+    let replace = [
+        "agent",
+        "update",
+        "billing",
+        "--public-key",
+        "new/identity.pub",
+    ];
+    let number = waits(&home, "anna", &replace);
+    let resume = by(
+        "profile",
+        &["resume", "agent", "billing", "--reason", "replaced"],
+    );
+    assert!(String::from_utf8_lossy(&run(&home, &resume).stderr).contains("KEY_REMOVAL_PENDING"));
+    succeed(&home, &by("ben", &["approve", &number]));
+    succeed(&home, &resume);
+
+    waits(
+        &home,
+        "anna",
+        &["settings", "set", "--sensitive", "https://other.example"],
+    );
+    let gain = &json(&home, &by("ben", &["approve"]))[0]["gains"][0];
+    assert_eq!(gain["unprotected"][0], "https://pay.example/*");
+    assert_eq!(gain["sensitive"], true);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

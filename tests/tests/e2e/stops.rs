@@ -426,8 +426,10 @@ async fn no_suspension_ends_unnoticed() {
         refused["message"].as_str().unwrap().contains("stolen"),
         "{refused}"
     );
-    let resumed = json(&home, &[&resume[..], &["--all"]].concat());
+    let resumed = json(&home, &[&resume[..], &["--force"]].concat());
     assert_eq!(resumed["lifted"][0]["actor"], "operator:bob");
+
+    assert!(json(&home, &resume)["warning"].is_string());
 
     // Moving an agent away from a suspended owner is a resumption in the audit log.
     for line in [

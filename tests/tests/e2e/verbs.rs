@@ -124,7 +124,7 @@ impl World {
         let request = v1::ResumeRequest {
             meta: meta("cleared").unwrap(),
             subject: Some(subject),
-            unless_shared: false,
+            guarded: false,
         };
         let response = self.cluster.operator().resume(request).await;
         committed(response.unwrap().committed)

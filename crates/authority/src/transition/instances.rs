@@ -140,8 +140,6 @@ impl Transition<'_> {
         let instance = known.ok_or_else(|| Rejection::new(Reason::InstanceUnknown, number))?;
         if !matches!(self.actor, Actor::Agent(_)) {
             self.bar_token_of(&instance);
-        }
-        if self.state.is_agent_suspended(&instance.agent) {
             self.link_keys(&instance.agent, &[instance.key]);
         }
         self.remove_instance(&instance);
@@ -198,6 +196,7 @@ impl Transition<'_> {
         if let Holder::Instance(number) = holder
             && let Some(instance) = self.state.instance(*number).cloned()
         {
+            self.link_keys(&instance.agent, &[instance.key]);
             self.drop_instance(&instance);
         }
     }
@@ -209,6 +208,7 @@ impl Transition<'_> {
         if self.state.is_suspended(&subject) {
             self.bar_token_of(instance);
             self.link(subject.clone(), Linked::Key(instance.key));
+            self.link(subject.clone(), Linked::InstanceOf(instance.agent.clone()));
             if let Some(workload) = instance.workload.as_deref() {
                 self.link(subject.clone(), Linked::Workload(*workload));
             }

@@ -39,6 +39,7 @@ use crate::escape::Escape;
 use crate::event::{Answer, Event};
 use crate::evidence::Evidence;
 use crate::instance::Run;
+use crate::link::Linked;
 use crate::record::MetaRecord;
 use crate::rejection::{Reason, Rejection};
 use crate::row::{Row, RowKey};
@@ -122,7 +123,11 @@ impl<'a> Transition<'a> {
             return Err(Rejection::new(Reason::VersionTooLow, needed));
         }
         let escapes = self.allowed_escapes(command)?;
+        let inherited = self.state.inherited_sets(self.actor, command);
         let answer = self.dispatch(command)?;
+        for Escape { suspension, agent } in inherited {
+            self.link(suspension, Linked::Agent(agent));
+        }
         for escape in escapes {
             self.release(escape);
         }

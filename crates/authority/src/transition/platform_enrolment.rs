@@ -55,7 +55,17 @@ impl Transition<'_> {
         let workload = workload.filter(|_| self.has_effects());
         let source = (self.state.agent(&agent)).or_else(|| self.state.agent(rule.like.as_ref()?));
         self.check_not_suspended(&platform, &enrolment.claims, workload, source)?;
-        // Nothing is rejected from here on.
+        // Nothing is rejected from here on. What remains of the former suspensions are grant sets.
+        let former_sets = source.into_iter().flat_map(|source| {
+            let claims = &enrolment.claims;
+            let mut sets =
+                (self.state).suspensions_under_former_rules(&platform, claims, Some(&source.id));
+            sets.retain(|set| !source.subjects().any(|own| own == *set));
+            sets
+        });
+        for set in former_sets.collect::<Vec<_>>() {
+            self.link(set, Linked::Agent(agent.clone()));
+        }
         match registration {
             Some(spec) => self.put_registration(&spec, templates),
             None => self.adopt(&agent, templates),
@@ -198,7 +208,15 @@ impl Transition<'_> {
     ) -> Result<Option<AgentSpec>, Rejection> {
         let suspended = |id: &SpiffeId| {
             let suspended = self.state.is_enrolling_suspended(id);
-            suspended.then(|| Rejection::new(Reason::ActorSuspended, format_args!("agent:{id}")))
+            let templates = self
+                .state
+                .agent(id)
+                .into_iter()
+                .flat_map(|it| &it.templates);
+            let mut subjects = templates.chain([id]).cloned().map(Subject::Agent);
+            let cause = subjects.find(|it| self.state.is_suspended(it));
+            let cause = || cause.unwrap_or_else(|| Subject::Agent(id.clone()));
+            suspended.then(|| Rejection::new(Reason::ActorSuspended, cause()))
         };
         let ended = |spec: &AgentSpec| {
             let ended = has_ended(spec.expires_at, self.now.calendar_ms() / 1_000);

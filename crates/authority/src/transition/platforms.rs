@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use chancery_credential::PrincipalName;
+use chancery_credential::{PrincipalName, Subject};
 
 use super::Transition;
 use crate::bounds::MAX_PLATFORMS;
 use crate::event::Answer;
 use crate::platform::{PlatformRecord, PlatformSpec};
-use crate::platform_rule::{People, PlatformRule};
+use crate::platform_rule::{People, PlatformClaim, PlatformRule};
 use crate::rejection::{Reason, Rejection};
 use crate::row::{Row, RowKey};
 
@@ -61,6 +61,7 @@ impl Transition<'_> {
             }
             self.end_sign_ins(name, Some(spec));
             self.keep_rules(&former.spec, Some(spec));
+            self.revoke_renamed_people(&former.spec, Some(spec));
         } else if self.state.platforms().count() >= MAX_PLATFORMS {
             return Err(Rejection::new(Reason::PlatformsFull, MAX_PLATFORMS));
         }
@@ -70,6 +71,26 @@ impl Transition<'_> {
             asked_ms,
         })));
         Ok(Answer::Nothing)
+    }
+
+    /// Revokes the tokens for people whose names may change, since suspending a person's next name
+    /// would miss them. Those tokens are found by their rule's grant set.
+    fn revoke_renamed_people(&mut self, before: &PlatformSpec, next: Option<&PlatformSpec>) {
+        fn of_people(spec: &PlatformSpec) -> Vec<(&[PlatformClaim], &str)> {
+            let rules = spec.rules.iter().filter(|rule| rule.people.is_some());
+            rules.map(|rule| (&*rule.claims, &*rule.agent)).collect()
+        }
+        let next = next.filter(|next| next.issuer == before.issuer);
+        let next = next.map(of_people).unwrap_or_default();
+        if !self.has_effects() || next.starts_with(&of_people(before)) {
+            return;
+        }
+        for rule in &before.rules {
+            let keeps_names = !next.is_empty() && next.iter().all(|(_, name)| *name == rule.agent);
+            if let Some(people) = rule.people.as_ref().filter(|_| !keeps_names) {
+                self.revoke_tokens_of(Subject::GrantSet(people.grant_set.clone()));
+            }
+        }
     }
 
     /// Two people must not have one name: whoever is suspended, and what was done, would be unclear.
@@ -105,6 +126,7 @@ impl Transition<'_> {
             return Err(Rejection::new(Reason::PlatformUnknown, name));
         };
         self.keep_rules(&former.spec, None);
+        self.revoke_renamed_people(&former.spec, None);
         self.erase(RowKey::Platform(name.clone()));
         self.end_sign_ins(name, None);
         Ok(Answer::Nothing)

@@ -1,7 +1,10 @@
 //! Examples of the laws that `laws` checks at random: the rejections that operators see, what stays
 //! allowed, and clusters before version 12.
 
-use chancery_authority::{Actor, AgentSpec, CLUSTER_VERSION, Command, Reason, Role};
+use chancery_authority::{
+    Actor, AgentSpec, CLUSTER_VERSION, Command, KeyChange, OperatorChange, People, Reason, Role,
+    SettingsChange,
+};
 use chancery_credential::{Lineage, NodeNumber, Revision, Subject};
 
 use crate::support::{
@@ -181,4 +184,114 @@ fn a_scope_cannot_pass_for_a_limit_in_what_an_approver_reads() {
         keep_tokens: false,
     };
     assert_eq!(put.details(), r#"grant=files["read]+1s+tool=x["]+60s"#);
+}
+
+#[test]
+fn another_provider_does_not_take_the_place_of_a_suspended_template() {
+    let mut world = world(CLUSTER_VERSION);
+    let mut first = platform();
+    (first.name, first.issuer) = (principal("first"), "https://first.example".to_owned());
+    let mut second = platform();
+    second.rules[1].like = Some(agent_id("a"));
+    world.must("rita", Command::PutPlatform(first));
+    world.must("rita", Command::PutPlatform(second));
+    world.must("rob", Command::Suspend(agent("template")));
+    assert_eq!(enrol_job(&mut world, "t1"), Err(Reason::AgentHeldDown));
+}
+
+#[test]
+fn a_workload_does_not_get_a_suspended_audience_through_an_agent_that_was_empty() {
+    let mut world = world(CLUSTER_VERSION);
+    let mut member = agent_spec("a");
+    member.terms_mut().grant_sets = [set("base")].into();
+    world.must("rita", update(member));
+    world.must("rob", Command::Suspend(Subject::GrantSet(set("base"))));
+    let mut other = agent_spec("other");
+    other.terms_mut().grants = [].into();
+    world.must("rita", Command::RegisterAgent(other.clone()));
+    let mut rules = platform();
+    rules.rules[0].agent = other.id.to_string();
+    world.must("rita", Command::PutPlatform(rules));
+    world
+        .show_token("t1", &[("/kubernetes.io/namespace", "prod")], "pod")
+        .unwrap();
+    other.terms_mut().grants = world
+        .state
+        .grant_set(&set("base"))
+        .unwrap()
+        .grants
+        .to_vec()
+        .into();
+    assert_eq!(world.refused("rita", update(other)), Reason::AgentHeldDown);
+}
+
+#[test]
+fn a_team_does_not_adopt_a_suspended_agent_to_resume_it() {
+    let mut world = world(CLUSTER_VERSION);
+    let mut team = operator_spec("tina", &[Role::Registrar, Role::Responder]);
+    team.owners = vec![owner("bob")];
+    world.must("root", Command::AddOperator(team));
+    world.must("rob", Command::Suspend(agent("a")));
+    world.must("rita", Command::RemoveAgent(agent_id("a")));
+    let mut adopted = of_bob("a");
+    adopted.terms_mut().grants = [].into();
+    assert_eq!(
+        world.refused("tina", Command::RegisterAgent(adopted)),
+        Reason::AgentHeldDown
+    );
+}
+
+#[test]
+fn renaming_people_revokes_the_tokens_that_have_their_former_names() {
+    let mut world = world(CLUSTER_VERSION);
+    let mut revokes = |name: &str, namespace: &str| {
+        let mut spec = platform();
+        let rule = &mut spec.rules[0];
+        rule.agent = format!("spiffe://example.org/{name}/{{sub}}");
+        rule.claims[0].value = namespace.to_owned();
+        rule.people = Some(Box::new(People {
+            grant_set: set("base"),
+            agents: Vec::new(),
+        }));
+        world.must("rita", Command::PutPlatform(spec));
+        world
+            .state
+            .watermark(&Subject::GrantSet(set("base")))
+            .is_some()
+    };
+    assert!(!revokes("staff", "prod") && !revokes("staff", "test"));
+    assert!(revokes("people", "test"));
+}
+
+#[test]
+fn the_replacement_of_an_admins_key_is_not_blocked_by_that_key_or_by_a_registrar() {
+    let mut world = world(CLUSTER_VERSION);
+    world.must(
+        "root",
+        Command::AddOperator(operator_spec("ben", &[Role::Admin])),
+    );
+    let settings = SettingsChange {
+        second_person: Some(true),
+        ..SettingsChange::default()
+    };
+    world.must("root", Command::SetSettings(settings));
+    let replace = Command::UpdateOperator(OperatorChange {
+        name: principal("anna"),
+        keys: KeyChange {
+            added: vec![key("new")],
+            removed: vec![key("anna")],
+        },
+        roles: None,
+        expires_at: None,
+        owners: None,
+    });
+    world.must("root", replace);
+    let number = world.state.all_pending().next().unwrap().number;
+    let squat = Command::RegisterAgent(agent_spec("new"));
+    assert_eq!(world.refused("anna", squat), Reason::PendingRemoval);
+    assert_eq!(
+        world.refused("rita", Command::Decline(number)),
+        Reason::RoleMissing
+    );
+    world.must("ben", Command::Approve(number));
 }

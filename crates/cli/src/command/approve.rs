@@ -62,8 +62,11 @@ struct GainView {
     /// The grants that the gain gives access to.
     grants: Vec<GrantView>,
     sensitive: bool,
-    /// The members of a grant set, or the agents created from a template.
+    /// The members of a grant set.
     agents: u64,
+    /// The audiences that would no longer be sensitive.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unprotected: Vec<String>,
 }
 
 /// A gain as a row of a table.
@@ -168,6 +171,7 @@ impl GainView {
             grants: gain.grants.into_iter().map(GrantView::from).collect(),
             sensitive: gain.sensitive,
             agents: gain.agents,
+            unprotected: gain.unprotected,
         }
     }
 
@@ -176,7 +180,8 @@ impl GainView {
         let value = match (&*self.kind, self.value.parse::<u64>()) {
             ("rate", Ok(0)) => "unlimited".to_owned(),
             ("expiry", Ok(at)) => instant(at).unwrap_or_else(|| "never".to_owned()),
-            _ => self.value.clone(),
+            _ if self.unprotected.is_empty() => self.value.clone(),
+            _ => format!("{} (drops {})", self.value, self.unprotected.join(" ")),
         };
         let row = |grant: String| GainRow {
             subject: match self.agents {

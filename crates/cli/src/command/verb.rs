@@ -37,9 +37,10 @@ pub struct VerbArgs {
 pub struct ResumeArgs {
     #[command(flatten)]
     verb: VerbArgs,
-    /// Resume even if somebody else has suspended the subject as well as you
+    /// Resume even if both you and somebody else have suspended the subject, or if the removal of one
+    /// of its keys is pending
     #[arg(long)]
-    all: bool,
+    force: bool,
 }
 
 /// Who had suspended a subject, and why.
@@ -200,7 +201,7 @@ async fn serving_others(
 }
 
 pub async fn resume(
-    ResumeArgs { verb: args, all }: &ResumeArgs,
+    ResumeArgs { verb: args, force }: &ResumeArgs,
     output: Output,
 ) -> Result<(), Failure> {
     let order = args.order.order()?;
@@ -223,7 +224,7 @@ pub async fn resume(
     let request = v1::ResumeRequest {
         meta: order.meta(),
         subject: Some(subject),
-        unless_shared: !all,
+        guarded: !force,
     };
     let answer = order.send(client.resume(request)).await?;
     let committed = order.committed(answer.committed).await?;
@@ -232,19 +233,25 @@ pub async fn resume(
         None => Elsewhere::default(),
     };
     let still_stopped = elsewhere.stopped.join(", ");
-    let name = args.subject.to_string();
+    let name = match &agent {
+        Some(id) if args.subject.is_person() => format!("person {id}"),
+        _ => args.subject.to_string(),
+    };
     let mut view = VerbView::new(name, RESUMED, answer.may_mint_anew, committed, output);
+    if answer.was_not_suspended {
+        view.warn("it was not suspended under this name; `chancery history --command SUSPEND` lists suspensions");
+    }
     let lifted = answer.lifted.into_iter();
     view.lifted =
         (lifted.map(|v1::SuspendedBy { actor, reason }| LiftedView { actor, reason })).collect();
     view.show(output)?;
-    if view.lifted.len() > 1 {
+    if !view.lifted.is_empty() {
         let each = view
             .lifted
             .iter()
             .map(|it| format!("{} ({:?})", it.actor, it.reason));
         output.note(&format!(
-            "\nthis ended the suspensions by {}.",
+            "\nit had been suspended by {}.",
             each.collect::<Vec<_>>().join(" and ")
         ));
     }
@@ -409,8 +416,8 @@ impl VerbView {
         let mut failure = Failure::unwell(text);
         "OTHER_CLUSTER_SERVES".clone_into(&mut failure.reason);
         Err(failure.next(
-            "shut down the nodes of the cluster that is not in use; `chancery doctor` lists them. If \
-             that is this one, run `chancery profile pin --endpoint HOST:PORT`, and repeat the command",
+            "in a restore drill this is expected. Otherwise shut down the nodes of the cluster that is \
+             not in use; `chancery doctor` lists them. If that is this one, run `chancery profile pin --endpoint HOST:PORT`, and repeat the command",
         ))
     }
 

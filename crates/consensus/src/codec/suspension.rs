@@ -53,6 +53,7 @@ pub(super) fn link(link: &Link, ends_ms: u64) -> pb::Link {
         Linked::Agent(id) => To::Agent(text(id)),
         Linked::Key(key) => To::Key(bytes(key.as_bytes())),
         Linked::Workload(hash) => To::Workload(bytes(hash.as_bytes())),
+        Linked::InstanceOf(id) => To::InstanceOf(text(id)),
         Linked::Audience(pattern) => To::Audience(text(pattern)),
         Linked::Restorer(name) => To::Restorer(text(name)),
         Linked::Tokens(id) => To::Tokens(text(id)),
@@ -71,6 +72,7 @@ pub(super) fn read_link(row: &pb::Link) -> Result<Row, Undecodable> {
         To::Agent(id) => Linked::Agent(parse("an agent's id", id)?),
         To::Key(key) => Linked::Key(read_thumbprint(key)?),
         To::Workload(hash) => Linked::Workload(read_secret_hash(hash)?),
+        To::InstanceOf(id) => Linked::InstanceOf(parse("an agent's id", id)?),
         To::Audience(pattern) => Linked::Audience(parse("an audience", pattern)?),
         To::Restorer(name) => Linked::Restorer(parse("an operator's name", name)?),
         To::Tokens(id) => Linked::Tokens(parse("an agent's id", id)?),
@@ -116,6 +118,7 @@ pub(super) mod samples {
             grant().prop_map(|grant| Linked::Audience(grant.audience)),
             principal_name().prop_map(Linked::Restorer),
             agent_id().prop_map(Linked::Tokens),
+            agent_id().prop_map(Linked::InstanceOf),
             thumbprint().prop_map(Linked::RemovedKey),
         ];
         (subject(), to, any::<u64>())

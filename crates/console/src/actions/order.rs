@@ -174,7 +174,7 @@ impl Order {
                 let request = v1::ResumeRequest {
                     meta,
                     subject: subject(agent),
-                    unless_shared: false,
+                    guarded: false,
                 };
                 let resumed = client.resume(request).until_answered(waits);
                 Ok(match resumed.await?.may_mint_anew {

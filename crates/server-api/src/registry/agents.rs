@@ -309,9 +309,11 @@ impl AgentService for Agents {
         let meta = message.meta.take();
         let subject = parse::subject(message.subject.clone())?;
         let by = |state: &State| state.suspension(&subject).map(|record| record.by.clone());
-        let lifted = self.replica.consensus.read_state(by).unwrap_or_default();
-        if message.unless_shared {
+        let lifted = self.replica.consensus.read_state(by);
+        let (was_not_suspended, lifted) = (lifted.is_none(), lifted.unwrap_or_default());
+        if message.guarded {
             check_not_shared(&caller.actor()?, &lifted)?;
+            (self.replica.consensus).read_state(|state| check_keys_are_final(state, &subject))?;
         }
         let done = self
             .replica
@@ -323,6 +325,7 @@ impl AgentService for Agents {
         });
         Ok(Response::new(v1::ResumeResponse {
             lifted: lifted.collect(),
+            was_not_suspended,
             committed: Some(self.replica.committed(&done)),
             may_mint_anew: matches!(done.answer, Answer::MayMintAnew(true)),
         }))
@@ -368,8 +371,37 @@ fn check_not_shared(caller: &Actor, by: &[SuspendedBy]) -> Result<(), Status> {
         Code::FailedPrecondition,
         "SUSPENDED_BY_OTHERS",
         format!("resuming would lift not only your suspension, but also that of {others}"),
-        "ask them, and then resume with --all (`unless_shared` unset)",
+        "ask them, and then run `chancery resume` with --force",
     ))
+}
+
+/// Refuses to resume an agent while the removal of one of its keys, which may be stolen, is pending.
+fn check_keys_are_final(state: &State, subject: &Subject) -> Result<(), Status> {
+    let removes_key = |command: &Command| match command {
+        Command::UpdateAgent { spec, .. } => state.agent(&spec.id).is_some_and(|agent| {
+            (*subject == Subject::Everything || agent.subjects().any(|it| it == *subject))
+                && agent.keys.iter().any(|key| !spec.keys.contains(key))
+        }),
+        _ => false,
+    };
+    let mut pending = state
+        .all_pending()
+        .filter(|it| !it.has_ended(state.calendar_ms()));
+    match pending
+        .find(|it| removes_key(&it.command))
+        .filter(|_| state.is_suspended(subject))
+    {
+        Some(pending) => Err(refuse(
+            Code::FailedPrecondition,
+            "KEY_REMOVAL_PENDING",
+            format!(
+                "pending change {} removes a key that could mint again after a resumption",
+                pending.number
+            ),
+            "have it approved or declined first, or run `chancery resume` with --force",
+        )),
+        None => Ok(()),
+    }
 }
 
 fn not_registered(id: &SpiffeId) -> Status {

@@ -1,5 +1,7 @@
 //! The gains of a pending command, as an approver sees them.
 
+use std::collections::HashSet;
+
 use chancery_authority::{Effect, Gain, Grantee, Roles, Sensitivity, State};
 use chancery_wire::v1;
 use prost::Message;
@@ -18,7 +20,7 @@ pub(super) fn gain_messages(
     effects: &[Effect],
 ) -> (Vec<v1::Gain>, u32) {
     let all = effects.iter().flat_map(|Effect { grantee, gains }| {
-        (gains.iter()).map(move |gain| (sensitivity.is_sensitive(grantee, gain), grantee, gain))
+        (gains.iter()).map(move |gain| (is_sensitive(sensitivity, grantee, gain), grantee, gain))
     });
     let mut all: Vec<_> = all.collect();
     all.sort_by_key(|(sensitive, ..)| !sensitive);
@@ -28,15 +30,16 @@ pub(super) fn gain_messages(
             break;
         }
         let (kind, value) = kind_and_value(gain);
+        let reach = sensitivity.reach(grantee, gain);
+        let mut seen = HashSet::new();
+        let grants = reach.into_iter().map(grant_message);
+        let grants = grants.filter(|grant| seen.insert(grant.encode_to_vec()));
         let message = v1::Gain {
             subject: grantee.to_string(),
             kind: kind.to_owned(),
             value,
-            grants: (sensitivity
-                .reach(grantee, gain)
-                .into_iter()
-                .map(grant_message))
-            .collect(),
+            grants: grants.collect(),
+            unprotected: unprotected(state, gain),
             rule: match gain {
                 Gain::Rule(rule) => Some(rule_message(rule)),
                 _ => None,
@@ -44,7 +47,6 @@ pub(super) fn gain_messages(
             sensitive,
             agents: match grantee {
                 Grantee::GrantSet(name) => state.agents_under(name),
-                Grantee::Agent { id, .. } => state.derived_from(id),
                 _ => 0,
             },
         };
@@ -53,6 +55,32 @@ pub(super) fn gain_messages(
     }
     let omitted = u32::try_from(all.len() - messages.len()).unwrap_or(u32::MAX);
     (messages, omitted)
+}
+
+/// A change of whom the cluster trusts can lead to any audience.
+fn is_sensitive(sensitivity: &Sensitivity<'_>, grantee: &Grantee, gain: &Gain) -> bool {
+    match (grantee, gain) {
+        (_, Gain::Rule(rule)) if rule.operators.is_some() => true,
+        (Grantee::Agent { .. } | Grantee::GrantSet(_) | Grantee::Service { .. }, _)
+        | (_, Gain::Rule(_)) => sensitivity.is_sensitive(grantee, gain),
+        _ => true,
+    }
+}
+
+/// The sensitive audiences that a new list of them lacks.
+fn unprotected(state: &State, gain: &Gain) -> Vec<String> {
+    let Gain::Setting {
+        name: "sensitive",
+        value,
+    } = gain
+    else {
+        return Vec::new();
+    };
+    let present = state.settings().into_iter().flat_map(|it| &it.sensitive);
+    let present = present.map(ToString::to_string);
+    present
+        .filter(|it| !value.split(' ').any(|kept| kept == it))
+        .collect()
 }
 
 fn kind_and_value(gain: &Gain) -> (&'static str, String) {

@@ -34,7 +34,9 @@ pub enum NotDelegated {
     InChain(SpiffeId),
     #[error("the chain has more {0} than a token can name")]
     TooMany(&'static str),
-    #[error("`{0}` is suspended, or is no person")]
+    #[error(
+        "`{0}` is suspended, or is no person; a suspension of the name or the grant set that earlier rules gave them also counts"
+    )]
     PersonBarred(SpiffeId),
     #[error("the person may not do that: {0}")]
     Person(Box<MintRefusal>),

@@ -238,7 +238,6 @@ impl World {
             "--jobs",
             jobs,
         ]);
-        trust_people(&cluster, &provider, "ci/0");
         until("the node certified agents", || async {
             let renew = [
                 "workload-root",
@@ -260,6 +259,7 @@ impl World {
             provider,
         };
         let job = world.new_job().await;
+        trust_people(&world.cluster, &world.provider, "ci/0");
         let client = world.client(&job.holder);
         until("the node had its issuing CA", || async {
             client.certify(&["localhost"]).await.ok()

@@ -244,7 +244,7 @@ impl Load {
             let request = v1::ResumeRequest {
                 meta: meta(v1::Wait::Committed),
                 subject: wire(&subject),
-                unless_shared: false,
+                guarded: false,
             };
             let tried = session
                 .call(|channel| {

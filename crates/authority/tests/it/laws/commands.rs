@@ -197,6 +197,11 @@ pub fn first_registry() -> Vec<Command> {
             grants: vec![grant("https://pay.example/v1")],
             keep_tokens: false,
         },
+        Command::PutGrantSet {
+            name: set("spare"),
+            grants: Vec::new(),
+            keep_tokens: false,
+        },
         register("a", &["k1"], "alice", &["base"]),
         register("b", &["k2"], "bob", &["pay"]),
         register("template", &[], "alice", &["pay"]),
@@ -372,7 +377,7 @@ impl<'a> Generator<'a> {
                 grants: self.some(2, Self::grant),
                 keep_tokens: self.one_in(2),
             },
-            33 => Command::RemoveGrantSet(set(self.pick(&SETS))),
+            33 => Command::RemoveGrantSet(set(self.pick(&["base", "pay", "spare", "spare"]))),
             34 => Command::ShareGrantSet {
                 name: set(self.pick(&SETS)),
                 owners: self.owners(),

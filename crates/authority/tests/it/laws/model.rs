@@ -13,7 +13,7 @@ use super::{
     cluster::{Cluster, Request},
     commands::{ACCOUNTS, GROUPS},
 };
-use crate::support::{key, principal};
+use crate::support::{key, platform::claims, principal};
 
 type Verdict = Result<(), String>;
 
@@ -30,6 +30,8 @@ pub struct Model {
     templates: BTreeMap<SpiffeId, Vec<SpiffeId>>,
     /// Secrets that were open when a suspension covered their agent.
     void_secrets: BTreeMap<SecretHash, SpiffeId>,
+    /// The agent of each instance that was suspended.
+    instances: BTreeMap<Subject, SpiffeId>,
     tokens: Vec<Token>,
     restorer: Option<Actor>,
 }
@@ -152,7 +154,12 @@ impl Model {
         }
         let agent = match subject {
             Subject::Agent(id) => state.agent(id),
-            other => instance(state, other).and_then(|it| state.agent(&it.agent)),
+            other => {
+                let present = instance(state, other).map(|it| &it.agent);
+                present
+                    .or(self.instances.get(other))
+                    .and_then(|id| state.agent(id))
+            }
         };
         let owners = match subject {
             Subject::Owner(owner) => std::slice::from_ref(owner),
@@ -200,27 +207,17 @@ impl Model {
                     self.release(&subject, after, |_| false);
                 }
             }
-            // The key of an instance that has expired is free.
-            Command::ExpireInstances => {
-                let is_gone = |it: &Taken| {
-                    it.path
-                        .instance
-                        .is_some_and(|it| after.state.instance(it).is_none())
-                };
-                for (subject, taken) in &mut self.taken {
-                    taken.retain(|it| !is_gone(it) || matches!(subject, Subject::GrantSet(_)));
-                }
-            }
             _ => {}
         }
-        // An agent that an operator registers is unrelated to a template's grant sets.
-        if matches!(sender, Actor::Operator(_)) {
-            let is_new = |it: &Path| {
-                state.agent(&it.name).is_none() && after.state.agent(&it.name).is_some()
+        // The key of an instance that has expired, ended itself or made room for another is free.
+        if !matches!(sender, Actor::Operator(_)) {
+            let is_gone = |it: &Taken| {
+                let is_in =
+                    |state: &State| it.path.instance.and_then(|it| state.instance(it)).is_some();
+                is_in(state) && !is_in(&after.state)
             };
             for (subject, taken) in &mut self.taken {
-                let is_set = matches!(subject, Subject::GrantSet(_));
-                taken.retain(|it| !(is_set && it.path.template.is_some() && is_new(&it.path)));
+                taken.retain(|it| !is_gone(it) || self.instances.contains_key(subject));
             }
         }
         // What the audit log shows as a resumption.
@@ -258,6 +255,7 @@ impl Model {
         }
         let all = paths(&before.only_suspended(None));
         let suspended = instance(state, &subject);
+        (self.instances).extend(suspended.map(|it| (subject.clone(), it.agent.clone())));
         let is_stopped = |path: &Path| match (&path.holder, suspended) {
             (Holder::Workload(claims), Some(it)) => it.description == claims[0].1,
             (_, Some(it)) => path.instance == Some(it.number),
@@ -284,8 +282,10 @@ impl Model {
                 let sets = sets(path);
                 !sets.is_empty() && sets.iter().all(|set| set.as_ref() == Some(&subject))
             };
-            // An instance's grants are its agent's, and a holder with another way in lost nothing.
-            if own.all(|it| is_stopped(it) || it.instance.is_none() && is_under_set(it)) {
+            // A holder with another way in lost nothing, even if that rule's agent is yet to come.
+            let has_idle_rule = matches!(path.holder, Holder::Workload(shown) if own.clone().count()
+                < state.platforms().filter_map(|it| it.spec.rule_for(&claims(shown))).count());
+            if !has_idle_rule && own.all(|it| is_stopped(it) || is_under_set(it)) {
                 let path = path.clone();
                 taken.push(Taken { path, audience });
             }

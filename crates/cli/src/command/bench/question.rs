@@ -376,7 +376,7 @@ async fn resume(client: &Client, agent: &str) -> Result<(), Error> {
     let request = v1::ResumeRequest {
         meta: None,
         subject: subject(agent),
-        unless_shared: false,
+        guarded: false,
     };
     let resume = client.resume(request).reason("chancery bench");
     resume.wait(v1::Wait::Committed).await.map(drop)

@@ -99,7 +99,7 @@ fn of_other_cluster(node: &ProbedNode) -> Finding {
             "the nodes are of different clusters: this one belongs to {}, and {effect}",
             node.cluster_id
         ),
-        "stop it permanently, and remove its address from all profiles; if its cluster has replaced \
-         the profile's, run `chancery profile pin --endpoint HOST:PORT`",
+        "in a restore drill this is expected; otherwise stop it permanently, and remove its address \
+         from all profiles; if its cluster has replaced the profile's, run `chancery profile pin --endpoint HOST:PORT`",
     )
 }

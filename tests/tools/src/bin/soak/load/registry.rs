@@ -97,7 +97,7 @@ async fn suspend(load: &Load<'_>, position: usize, fickle: &Arc<Caller>) -> Opti
     let resuming = v1::ResumeRequest {
         meta: meta("tried").unwrap(),
         subject,
-        unless_shared: false,
+        guarded: false,
     };
     let resuming = async { load.operator.resume(resuming).await };
     let resumed = load.ask("resume", resuming).await?;

@@ -60,7 +60,7 @@ async fn suspend_and_resume(operator: &Client, agent: &Agent) -> Result<(), Erro
         let resuming = v1::ResumeRequest {
             meta: meta("warm-up")?,
             subject: subject.clone(),
-            unless_shared: false,
+            guarded: false,
         };
         operator.resume(resuming).await?;
     }
