@@ -69,7 +69,7 @@ pub enum PlatformCommand {
     Access(AccessArgs),
     /// List the platforms, and whether the node that answers has their public keys
     List(ListArgs),
-    /// Trust a platform no more; instances that enrolled before stay until they end
+    /// Remove an identity provider; its instances stay, and the tokens of its people's grant sets are revoked
     Remove(RemoveArgs),
 }
 
