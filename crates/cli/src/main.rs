@@ -18,6 +18,7 @@ mod elsewhere;
 mod failure;
 #[cfg(test)]
 mod fuzz_targets;
+mod help;
 mod keeping;
 mod key_files;
 mod new_file;
@@ -32,6 +33,8 @@ mod processor;
 mod profile;
 mod read;
 mod redaction;
+#[cfg(test)]
+mod reference;
 mod secret_input;
 mod shell;
 mod similar_names;
@@ -58,10 +61,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A replicated credential authority for AI agents and other machines
 ///
-/// To try it, run `chancery dev ./cluster`: it starts a node on loopback and prints what to type
-/// next.
-/// Commands that call a cluster find it in a profile: `--profile DIR`, CHANCERY_PROFILE, or
-/// `~/chancery/profile`, which `chancery start` makes.
+/// To try it, run `chancery dev ./cluster`: it starts a local node and prints the next steps.
+///
+/// Commands find their cluster and their key in a profile: `--profile DIR`, CHANCERY_PROFILE, or
+/// `~/chancery/profile`, which `chancery start` creates.
 #[derive(Debug, Parser)]
 #[command(name = "chancery", version, after_help = EXIT_CODES, max_term_width = 100)]
 struct Chancery {
@@ -81,7 +84,7 @@ struct Chancery {
 }
 
 fn main() -> ExitCode {
-    let mut command = without_empty_variables(Chancery::command());
+    let mut command = help::grouped(without_empty_variables(Chancery::command()));
     let parsed = command
         .try_get_matches_from_mut(std::env::args_os())
         .and_then(|matches| Chancery::from_arg_matches(&matches));

@@ -10,41 +10,64 @@ use crate::failure::Failure;
 
 /// A kind of subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum SubjectKind {
-    /// One agent: `billing`, or its whole SPIFFE ID
+enum SubjectKind {
     Agent,
-    /// One person, by the name that the login service has: what agents hold for that person
     Person,
-    /// All agents of an owner
     Owner,
-    /// All tokens that were minted under a grant set
     GrantSet,
-    /// One instance of an agent, by its number (see `chancery agent instances`)
     Instance,
-    /// Every token of the cluster
     Everything,
 }
 
 /// The kind and the name of a subject, as arguments.
 #[derive(Debug, Clone, Args)]
 pub struct SubjectArgs {
-    /// Kind of subject
-    #[arg(value_enum)]
-    kind: SubjectKind,
-    /// Name of the agent, person, owner or grant set, or number of the instance; leave it out for
-    /// `everything`
+    /// `agent`, `instance`, `person`, `owner`, `grant-set` or `everything`; or just the name of an agent
+    kind: String,
+    /// An agent's name or SPIFFE ID; an instance's number (`chancery agent instances`); a person's name
+    /// at the identity provider; or the name of an owner or a grant set
     name: Option<String>,
 }
 
 impl SubjectArgs {
+    pub fn of_agent(name: &str) -> Self {
+        Self {
+            kind: "agent".to_owned(),
+            name: Some(name.to_owned()),
+        }
+    }
+
+    fn given_kind(&self) -> Option<SubjectKind> {
+        SubjectKind::from_str(&self.kind, false).ok()
+    }
+
+    /// Whether it is an agent's name without a kind.
+    pub fn is_bare_name(&self) -> bool {
+        self.given_kind().is_none()
+    }
+
+    fn kind_and_name(&self) -> (SubjectKind, Option<&String>) {
+        match self.given_kind() {
+            Some(kind) => (kind, self.name.as_ref()),
+            None => (SubjectKind::Agent, Some(&self.kind)),
+        }
+    }
+
     /// Whether it is a person, whose id is still to be found.
     pub fn is_person(&self) -> bool {
-        self.kind == SubjectKind::Person
+        self.given_kind() == Some(SubjectKind::Person)
     }
 
     pub fn subject(&self) -> Result<v1::Subject, Failure> {
         use v1::subject::Subject;
-        let subject = match (self.kind, self.name.clone()) {
+        if self.is_bare_name() && self.name.is_some() {
+            return Err(
+                Failure::usage(format_args!("`{}` is not a kind of subject", self.kind))
+                    .next("use agent, instance, person, owner or grant-set, and one name"),
+            );
+        }
+        let (kind, name) = self.kind_and_name();
+        let subject = match (kind, name.cloned()) {
             // `verb` finds the id of a person.
             (SubjectKind::Agent | SubjectKind::Person, Some(id)) => Subject::Agent(id),
             (SubjectKind::Owner, Some(name)) => Subject::Owner(name),
@@ -78,7 +101,8 @@ impl SubjectArgs {
 
 impl fmt::Display for SubjectArgs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self.kind {
+        let (kind, name) = self.kind_and_name();
+        f.write_str(match kind {
             SubjectKind::Agent => "agent",
             SubjectKind::Person => "person",
             SubjectKind::Owner => "owner",
@@ -86,7 +110,7 @@ impl fmt::Display for SubjectArgs {
             SubjectKind::Instance => "instance",
             SubjectKind::Everything => return f.write_str("everything"),
         })?;
-        match &self.name {
+        match name {
             Some(name) => write!(f, " {}", crate::plain::plain(name)),
             None => Ok(()),
         }

@@ -445,3 +445,47 @@ async fn no_suspension_ends_unnoticed() {
         "{resumptions}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_usual_spellings_work_and_a_misspelt_kind_suspends_nothing() {
+    let cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    let line = |line: &'static str| as_root(&line.split(' ').collect::<Vec<_>>());
+    // `agent resume everything` is about an agent of that name.
+    for name in ["billing", "everything"] {
+        Agent::register(&cluster, name).await;
+    }
+    for (command, shown, is_suspended) in [
+        ("suspend billing --reason x", "agent show billing", true),
+        ("resume billing --reason x", "agent show billing", false),
+        ("revoke billing --reason x", "agent show billing", false),
+        ("agent suspend everything", "agent get everything", true),
+        (
+            "agent resume everything --reason x",
+            "agent get everything",
+            false,
+        ),
+    ] {
+        succeed(&home, &line(command));
+        assert_eq!(
+            json(&home, &line(shown))["suspended"],
+            is_suspended,
+            "{command}"
+        );
+    }
+    let misspelt = refusal(&home, &line("suspend everthing --reason x"));
+    assert_eq!(misspelt["reason"], "AGENT_UNKNOWN");
+    assert_eq!(
+        run(&home, &line("suspend ownr payments --reason x"))
+            .status
+            .code(),
+        Some(2)
+    );
+    let suspensions = json(&home, &line("audit --command SUSPEND"));
+    assert_eq!(suspensions.as_array().unwrap().len(), 2, "{suspensions}");
+    assert_eq!(json(&home, &line("status"))[0]["node"], 1);
+    assert_eq!(
+        run(&home, &["version"]).stdout,
+        run(&home, &["--version"]).stdout
+    );
+}

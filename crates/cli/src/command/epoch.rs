@@ -16,6 +16,7 @@ use crate::{
 #[derive(Debug, Subcommand)]
 pub enum EpochCommand {
     /// List the issuers that have not expired, by epoch
+    #[command(visible_alias = "get")]
     Show(ShowArgs),
     /// Open a new epoch: every node gets a new signing key, and valid tokens stay valid
     Rotate(RotateArgs),

@@ -23,6 +23,7 @@ pub enum GrantSetCommand {
     /// Let teams give a grant set to their agents: operators who are limited to these owners
     Share(ShareArgs),
     /// Show one grant set
+    #[command(visible_alias = "show")]
     Get(GetArgs),
     /// List the grant sets
     List(ListArgs),

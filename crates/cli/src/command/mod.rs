@@ -53,144 +53,164 @@ mod workload_root;
 
 use clap::Subcommand;
 
-use crate::{failure::Failure, output::Output};
+use crate::{
+    failure::Failure,
+    output::{Output, print},
+};
 
 /// The command.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Try Chancery: run a node on loopback, and print what to type next
+    /// Run a local node to try Chancery, and print the next steps
     Dev(dev::DevArgs),
 
-    /// On a machine with the Debian package: start a node, and make you the operator of its cluster
+    /// Create a cluster on this machine, with you as its operator (Debian package)
     Start(start::StartArgs),
-    /// Let an agent mint tokens for an audience; it is registered if it is new
+    /// Grant an agent access to an audience, and register the agent if it is new
+    #[command(after_help = "Examples:
+  chancery allow billing 'https://ledger.example/v1 ledger:read'
+  chancery allow helper 'http://localhost:8000/mcp tools:call ttl=2m' --owner payments")]
     Allow(allow::AllowArgs),
-    /// Stop an agent everywhere: its tokens are revoked, and it gets no new ones until it is resumed
+    /// Suspend an agent: revoke its tokens, and refuse new ones until it is resumed
+    #[command(after_help = "Examples:
+  chancery stop billing --reason 'pays the same invoice twice'")]
     Stop(stop_agent::StopArgs),
 
-    /// On the operator's machine: create a cluster from the first node's request file
+    /// Create a cluster from the first node's join request
     Init(init::InitArgs),
-    /// On a node: install the admission file that the operator made
+    /// Install a node's join bundle (its admission file)
     Join(join::JoinArgs),
-    /// On a node: run it
+    /// Run a node
     ///
     /// The node answers plain HTTP on its `admin_listen` address, which is on loopback: `/livez`
     /// (the process runs), `/readyz` (the node serves; 503 and the reason while its state is not
     /// fresh, its key is not settled, or it drains) and `/metrics` (Prometheus).
     Serve(serve::ServeArgs),
 
-    /// Nodes: request, add, renew, promote, demote, transfer, remove, replace, readmit, status,
-    /// list
+    /// Add, list, promote, replace and remove nodes, and renew their certificates
     #[command(subcommand)]
     Node(node::NodeCommand),
-    /// The cluster as a whole: upgrade
+    /// Raise the cluster version after an upgrade
     #[command(subcommand)]
     Cluster(upgrade::ClusterCommand),
-    /// Say what is wrong with the cluster, or soon will be, and what to do
+    /// Find current and upcoming problems, and say how to fix them
     Doctor(doctor::DoctorArgs),
-    /// Watch the nodes work: rates, freshness, lag, records
+    /// Watch each node's request rates, replication lag and resource use
     Top(top::TopArgs),
-    /// Backups of the registry, the settings and the history: key, create, verify
+    /// Create and verify encrypted backups
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Make the first node of a cluster that begins with a backup
+    /// Create the first node of a new cluster from a backup
     Restore(restore::RestoreArgs),
-    /// On the only node that is left: go on without the others, whose disks are lost
+    /// Recover a cluster from its last surviving node
     Recover(recover::RecoverArgs),
-    /// The cluster that a profile belongs to: pin
+    /// Pin a profile to a cluster, for example after a restore
     #[command(subcommand)]
     Profile(profile::ProfileCommand),
-    /// Register owners, agents, grant sets and services as files say; remove others only with `[complete]`
+    /// Apply files that declare owners, agents, grant sets and services
+    ///
+    /// Nothing is removed unless a file has a `[complete]` section.
     Apply(apply::ApplyArgs),
     /// Show what `apply` would change
     Diff(apply::DiffArgs),
-    /// Sign in with your company's account, and be an operator for a working day
+    /// Sign in as an operator with single sign-on (SSO)
     Login(login::LoginArgs),
-    /// End your sign-in at once
+    /// End your SSO session
     Logout(login::LogoutArgs),
-    /// Operators, and their roles
+    /// Manage operators and their roles
     #[command(subcommand)]
     Operator(operator::OperatorCommand),
-    /// Services, and their audiences
+    /// Manage the services that verify tokens
     #[command(subcommand)]
     Service(service::ServiceCommand),
-    /// Audiences: the algorithm that signs their tokens
+    /// Choose an audience's signing algorithm and status lists
     #[command(subcommand)]
     Audience(audience::AudienceCommand),
-    /// Platforms whose tokens make processes instances of agents: Kubernetes, GitHub Actions, others
+    /// Manage identity providers: Kubernetes, GitHub Actions, other OIDC issuers
     #[command(subcommand)]
     Platform(platform::PlatformCommand),
-    /// Other trust domains, whose workloads the agents' programs can accept (SPIFFE Federation)
+    /// Manage federated trust domains (SPIFFE Federation)
     #[command(subcommand)]
     TrustDomain(trust_domain::TrustDomainCommand),
-    /// Owners, who are accountable for agents
+    /// Manage owners: the people and teams that are accountable for agents
     #[command(subcommand)]
     Owner(owner::OwnerCommand),
-    /// Agents, and what they may mint
+    /// Register, inspect, change and run agents
     #[command(subcommand)]
     Agent(agent::AgentCommand),
-    /// Grant sets: grants that many agents share
+    /// Manage grant sets: lists of grants that many agents share
     #[command(subcommand)]
     GrantSet(grant_set::GrantSetCommand),
-    /// Tokens: mint, verify, inspect, revoke
+    /// Mint, exchange, verify, inspect and revoke tokens
     #[command(subcommand)]
     Token(token::TokenCommand),
 
-    /// The root that certifies the nodes: replace, retire
+    /// Replace or retire the root CA that certifies the nodes
     #[command(subcommand)]
     Root(root::RootCommand),
-    /// Private keys of roots and nodes: protect
+    /// Protect the private key of a root CA or a node
     #[command(subcommand)]
     Key(key::KeyCommand),
-    /// Certificates of agents, for TLS with others
+    /// Issue X.509 certificates (SVIDs) to agents
     #[command(subcommand)]
     Certificate(certificate::CertificateCommand),
-    /// The root that certifies the nodes' issuing CAs: renew
+    /// Renew the nodes' CAs, which issue certificates to agents
     #[command(subcommand)]
     WorkloadRoot(workload_root::WorkloadRootCommand),
 
-    /// Revoke a subject's tokens, and refuse new ones until it is resumed
+    /// Suspend an agent, instance, person, owner, grant set or everything
+    #[command(after_help = "Examples:
+  chancery suspend billing --reason 'key leaked'
+  chancery suspend instance 4711 --reason 'pod compromised'
+  chancery suspend owner payments --reason incident
+  chancery suspend everything --reason incident")]
     Suspend(verb::VerbArgs),
-    /// Let a subject mint again; its revoked tokens stay revoked
+    /// End a suspension; revoked tokens stay revoked
+    #[command(after_help = "Examples:
+  chancery resume billing --reason 'key replaced'
+  chancery resume owner payments --reason resolved")]
     Resume(verb::ResumeArgs),
-    /// Revoke a subject's tokens; it can mint new ones at once
+    /// Revoke a subject's tokens; it can mint new ones immediately
+    #[command(after_help = "Examples:
+  chancery revoke billing --reason 'token logged'
+  chancery revoke grant-set staff --reason 'token logged'")]
     Revoke(verb::VerbArgs),
-    /// Signing keys: show, rotate, revoke
+    /// Show, rotate and revoke signing keys
     #[command(subcommand)]
     Epoch(epoch::EpochCommand),
-    /// The replicated settings: show, explain, set
+    /// Show, explain and change cluster-wide settings
     #[command(subcommand)]
     Settings(settings::SettingsCommand),
-    /// List past commands: who sent them, through which node, why, and with what outcome
+    /// Read the audit log: who sent each command, why, and its outcome
+    #[command(visible_alias = "audit")]
     History(history::HistoryArgs),
-    /// Show what agents never did before, as the nodes noticed it; close findings
+    /// List, follow and close the findings of anomaly detection
     Findings(findings::FindingsArgs),
-    /// Approve or decline what another operator sent and needs a second one; without a number, list it
+    /// List, approve or decline pending changes (two-person approval)
     Approve(approve::ApproveArgs),
-    /// Slow an agent for a time; its tokens stay valid
+    /// Throttle an agent for a time; its tokens stay valid
     Slow(findings::SlowArgs),
-    /// Show what agents did lately: when each last got a token, how many, and what it never used
+    /// Show agents' recent activity and unused grants
     Activity(activity::ActivityArgs),
-    /// Show what an owner's agents may do and never did, and take it from them
+    /// Review an owner's agents, and remove their unused grants
     Review(review::ReviewArgs),
-    /// Show findings, owners and agents in your browser, and act on them
+    /// Open the web console for findings, owners and agents
     Console(console::ConsoleArgs),
-    /// Records of minted tokens, read from a node's files: verify, find, sums, archive
+    /// Search, verify, summarize and archive a node's issuance log
     #[command(subcommand)]
     Records(records::RecordsCommand),
-    /// Prove that a token was minted, to somebody who trusts no single node; check such a proof offline
+    /// Create or verify a proof that a token was minted
     Prove(prove::ProveArgs),
-    /// What the nodes have signed of their log, for auditors: keys, follow
+    /// Follow the nodes' signed checkpoints, to detect a rewritten log
     #[command(subcommand)]
     Checkpoint(checkpoint::CheckpointCommand),
-    /// Follow every change of issuers and revocations, as it happens
+    /// Follow revocations and changes of signing keys as they happen
     Watch(watch::WatchArgs),
-    /// Show as which principal the cluster identifies you
+    /// Show your identity and roles
     Whoami(whoami::WhoAmIArgs),
-    /// On a machine with programs: give them tokens and certificates, and check the tokens of their callers,
-    /// over a socket
+    /// Run the workload agent (sidecar), which serves a machine's programs
     Workload(workload::WorkloadArgs),
-    /// Put load on a cluster, and measure its throughput, its delays and the cost for its nodes
+    /// Measure a cluster's throughput, latency and CPU cost under load
     ///
     /// Needs a profile with the role registrar, and for `suspend` also responder. It registers its
     /// own agents, whose registrations end ten minutes after the load.
@@ -198,6 +218,10 @@ pub enum Command {
     Bench(bench::BenchCommand),
     /// Print the completion script for a shell
     Completions(completions::CompletionsArgs),
+    /// Show the state of each node (the same as `node status`)
+    Status(node::status::StatusArgs),
+    /// Print the version
+    Version,
     /// Write the manual pages
     #[command(hide = true)]
     Manual(manual::ManualArgs),
@@ -263,7 +287,17 @@ impl Command {
             Self::Workload(args) => workload::run(args, output).await,
             Self::Bench(command) => command.run(output).await,
             Self::Completions(args) => completions::run(args),
+            Self::Status(args) => node::status::run(args, output).await,
+            Self::Version => version(output),
             Self::Manual(args) => manual::run(args),
         }
+    }
+}
+
+fn version(output: Output) -> Result<(), Failure> {
+    let version = env!("CARGO_PKG_VERSION");
+    match output.is_json() {
+        true => output.record(&serde_json::json!({ "version": version }), &[]),
+        false => print(&format!("chancery {version}")),
     }
 }

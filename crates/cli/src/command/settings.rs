@@ -21,6 +21,7 @@ use crate::{
 #[derive(Debug, Subcommand)]
 pub enum SettingsCommand {
     /// Show the settings, and the durations that follow from them
+    #[command(visible_alias = "get")]
     Show(ShowArgs),
     /// Show the rules that the settings have to satisfy, with their arithmetic; with options, as if
     /// those settings were changed

@@ -28,7 +28,11 @@ pub struct StopArgs {
 
 /// The SPIFFE ID of an agent. A name that nobody has is a typing error, and the agent that was meant
 /// would go on.
-async fn known_agent(client: &Client, order: &Stop, name: &str) -> Result<String, Failure> {
+pub(super) async fn known_agent(
+    client: &Client,
+    order: &Stop,
+    name: &str,
+) -> Result<String, Failure> {
     let id = agent_id_to_stop(client, order, name).await?;
     let found = read::agent(client, &id, String::new());
     match tokio::time::timeout(LOOK_UP, found).await {

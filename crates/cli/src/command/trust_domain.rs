@@ -27,6 +27,7 @@ pub enum TrustDomainCommand {
     /// List the other trust domains, and whether their bundles can be fetched
     List(ListArgs),
     /// Show one of them
+    #[command(visible_alias = "get")]
     Show(ShowArgs),
     /// Trust another trust domain no more; programs refuse its workloads within seconds
     Remove(RemoveArgs),

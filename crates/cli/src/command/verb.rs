@@ -7,6 +7,7 @@ use chancery_client::{
 use clap::Args;
 use serde::Serialize;
 
+use super::stop_agent::known_agent;
 use crate::{
     caller::{agent_id, agent_id_to_stop},
     cluster::ClusterArgs,
@@ -36,7 +37,26 @@ pub struct VerbArgs {
 #[derive(Debug, Args)]
 pub struct ResumeArgs {
     #[command(flatten)]
-    verb: VerbArgs,
+    subject: SubjectArgs,
+    #[command(flatten)]
+    options: ResumeOptions,
+}
+
+/// Arguments of `agent resume`.
+#[derive(Debug, Args)]
+pub struct ResumeAgentArgs {
+    /// Name of the agent: `billing`, or its whole SPIFFE ID
+    agent: String,
+    #[command(flatten)]
+    options: ResumeOptions,
+}
+
+#[derive(Debug, Args)]
+struct ResumeOptions {
+    #[command(flatten)]
+    order: StopOrderArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
     /// Resume even if both you and somebody else have suspended the subject, or if the removal of one
     /// of its keys is pending
     #[arg(long)]
@@ -131,6 +151,9 @@ async fn subject_to_stop(
                 .await?;
             *name = person_id(&platforms, name)?;
             shown = format!("person {name}");
+        } else if args.subject.is_bare_name() {
+            // It may be a misspelt kind, such as `everything`.
+            *name = known_agent(client, order, name).await?;
         } else {
             *name = agent_id_to_stop(client, order, name).await?;
         }
@@ -200,15 +223,24 @@ async fn serving_others(
     Ok(others)
 }
 
-pub async fn resume(
-    ResumeArgs { verb: args, force }: &ResumeArgs,
+pub async fn resume(args: &ResumeArgs, output: Output) -> Result<(), Failure> {
+    resume_subject(&args.subject, &args.options, output).await
+}
+
+pub async fn resume_agent(args: &ResumeAgentArgs, output: Output) -> Result<(), Failure> {
+    resume_subject(&SubjectArgs::of_agent(&args.agent), &args.options, output).await
+}
+
+async fn resume_subject(
+    named: &SubjectArgs,
+    args: &ResumeOptions,
     output: Output,
 ) -> Result<(), Failure> {
     let order = args.order.order()?;
     let client = args.cluster.client()?;
-    let mut subject = args.subject.subject()?;
+    let mut subject = named.subject()?;
     if let Some(Subject::Agent(name)) = &mut subject.subject {
-        *name = if args.subject.is_person() {
+        *name = if named.is_person() {
             let platforms = client
                 .list_platforms(v1::ListPlatformsRequest::default())
                 .await?;
@@ -224,7 +256,7 @@ pub async fn resume(
     let request = v1::ResumeRequest {
         meta: order.meta(),
         subject: Some(subject),
-        guarded: !force,
+        guarded: !args.force,
     };
     let answer = order.send(client.resume(request)).await?;
     let committed = order.committed(answer.committed).await?;
@@ -234,8 +266,8 @@ pub async fn resume(
     };
     let still_stopped = elsewhere.stopped.join(", ");
     let name = match &agent {
-        Some(id) if args.subject.is_person() => format!("person {id}"),
-        _ => args.subject.to_string(),
+        Some(id) if named.is_person() => format!("person {id}"),
+        _ => named.to_string(),
     };
     let mut view = VerbView::new(name, RESUMED, answer.may_mint_anew, committed, output);
     if answer.was_not_suspended {

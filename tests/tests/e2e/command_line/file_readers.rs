@@ -67,6 +67,10 @@ const ALIKE: [&str; 22] = [
 /// Options whose files are written, only named, or taken octet for octet.
 const NOT_READ: [&str; 4] = ["--admission", "--body", "--out", "--token-file"];
 
+fn is_heading(section: &str) -> bool {
+    section.ends_with(':') && !["Options:", "Exit codes:"].contains(&section)
+}
+
 /// Collects every option and argument whose value is a file, from the help texts of a command and
 /// its subcommands.
 fn find_readers(home: &Path, command: &[&str], found: &mut BTreeSet<String>) {
@@ -80,7 +84,8 @@ fn find_readers(home: &Path, command: &[&str], found: &mut BTreeSet<String>) {
         }
         let words: Vec<&str> = line.split_whitespace().collect();
         let Some(first) = words.first() else { continue };
-        if section == "Commands:" {
+        // The top-level help has its commands under several headings.
+        if section == "Commands:" || command.is_empty() && is_heading(section) {
             let is_command = line.starts_with("  ") && !line.starts_with("   ");
             if is_command && *first != "help" {
                 find_readers(home, &[command, &[*first]].concat(), found);

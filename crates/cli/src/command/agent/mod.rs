@@ -16,6 +16,7 @@ pub(super) use grant::{Grant, GrantView};
 
 use clap::Subcommand;
 
+use super::{stop_agent, verb};
 use crate::{
     failure::Failure,
     key_files::{self, KeyArgs},
@@ -40,6 +41,7 @@ pub enum AgentCommand {
     /// public half of the key
     PublicKey(public_key::PublicKeyArgs),
     /// Show one agent
+    #[command(visible_alias = "show")]
     Get(read::GetArgs),
     /// Ask whether a node would mint a token for an agent: by which grant, or what is missing
     Can(can::CanArgs),
@@ -76,6 +78,11 @@ pub enum AgentCommand {
     /// Over the socket that CHANCERY_SOCKET names it gets tokens for any of its grants (docs/workload.md).
     /// When the program ends, its identity ends too, unless --dir keeps it.
     Run(run::RunArgs),
+    /// Suspend an agent (the same as `chancery stop`)
+    #[command(visible_alias = "stop")]
+    Suspend(stop_agent::StopArgs),
+    /// End an agent's suspension (the same as `chancery resume agent`)
+    Resume(verb::ResumeAgentArgs),
     /// Remove an agent permanently, and revoke its tokens
     Remove(change::RemoveArgs),
 }
@@ -96,6 +103,8 @@ impl AgentCommand {
             Self::EndInstance(args) => instance::end(args, output).await,
             Self::Instances(args) => instance::list(args, output).await,
             Self::Run(args) => run::run(args, output).await,
+            Self::Suspend(args) => stop_agent::run(args, output).await,
+            Self::Resume(args) => verb::resume_agent(args, output).await,
             Self::Remove(args) => change::remove(args, output).await,
         }
     }

@@ -28,6 +28,9 @@ pub struct RegistrationArgs {
     /// after the other by its tokens; `tool=CALLS`, the only calls of tools that they allow, such as
     /// `tool=pay.send(amount<=100,currency=EUR|USD)`. `scope=WORD` is the scope WORD, even if that looks
     /// like an option.
+    ///
+    /// A service at an `http://` audience cannot check a key-bound token, so its grant needs `bearer`.
+    /// Only `chancery allow` adds that for you.
     #[arg(long = "grant", value_name = "GRANT")]
     grants: Vec<Grant>,
     /// Grant set under which it may mint (see `chancery grant-set`); repeat the option for more

@@ -11,7 +11,7 @@ mod remove;
 mod renew;
 mod replace;
 pub mod request;
-mod status;
+pub mod status;
 mod transfer;
 
 pub use admission::{check_root, load_root};
