@@ -45,10 +45,11 @@ async fn restore(cluster: &mut Cluster, backup: &str, position: usize) {
     let open = ["restore", backup, "--key", "backup.key", "--ca", "ca"];
     let node = ["--dir", name, "--name", name, "--san", &san];
     let addresses = ["--api", &api, "--peer", &peer];
-    succeed(
+    let restored = json(
         &cluster.path(),
         &[&open[..], &node, &addresses, &PROFILE].concat(),
     );
+    assert_eq!(restored["resumed_by"], "root");
     cluster.nodes[position].start();
     cluster.serving(position).await;
 }

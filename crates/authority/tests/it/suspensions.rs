@@ -8,8 +8,8 @@ use chancery_authority::{
 use chancery_credential::{Lineage, NodeNumber, Revision, Subject};
 
 use crate::support::{
-    World, agent, agent_id, agent_spec, grant, key, operator_spec, owner, platform::platform,
-    principal, set,
+    World, agent, agent_id, agent_spec, grant, key, node_spec, operator_spec, owner,
+    platform::platform, principal, service_spec, set,
 };
 
 const JOB: [(&str, &str); 2] = [("owner_id", "7"), ("repository_id", "1")];
@@ -294,4 +294,59 @@ fn the_replacement_of_an_admins_key_is_not_blocked_by_that_key_or_by_a_registrar
         Reason::RoleMissing
     );
     world.must("ben", Command::Approve(number));
+}
+
+#[test]
+fn a_team_resumes_its_instance_after_ending_it() {
+    let mut world = world(CLUSTER_VERSION);
+    let mut team = operator_spec("tina", &[Role::Responder]);
+    team.owners = vec![owner("alice")];
+    world.must("root", Command::AddOperator(team));
+    let instance = world.enrol("a", "copied");
+    world.must("tina", Command::Suspend(instance.subject()));
+    world.must("tina", Command::EndInstance(instance));
+    world.must("tina", Command::Resume(instance.subject()));
+    assert!(!world.state.is_suspended(&instance.subject()));
+}
+
+#[test]
+fn an_instance_key_stays_suspended_when_a_service_has_had_it() {
+    let mut world = world(CLUSTER_VERSION);
+    world.enrol("a", "s");
+    world.must("rob", Command::Suspend(agent("a")));
+    world.must("rita", Command::RemoveAgent(agent_id("a")));
+    world.must("rita", Command::AddService(service_spec("s")));
+    world.must("rita", Command::RemoveService(principal("s")));
+    let register = Command::RegisterAgent(agent_spec("s"));
+    assert_eq!(world.refused("rita", register), Reason::AgentHeldDown);
+}
+
+#[test]
+fn a_change_that_was_pending_in_a_backup_has_to_be_sent_again() {
+    let mut world = world(CLUSTER_VERSION);
+    world.must(
+        "root",
+        Command::AddOperator(operator_spec("ben", &[Role::Admin])),
+    );
+    let settings = SettingsChange {
+        second_person: Some(true),
+        ..SettingsChange::default()
+    };
+    world.must("root", Command::SetSettings(settings));
+    world.must(
+        "ben",
+        Command::AddOperator(operator_spec("eve", &[Role::Auditor])),
+    );
+    let number = world.state.all_pending().next().unwrap().number;
+    let lineage = Lineage {
+        generation: 2,
+        random: 9,
+    };
+    world.state.succeed(lineage, None).unwrap();
+    let node = world.state.admit_first(&node_spec(2)).unwrap();
+    let approve = world.through(node.0, "anna", Command::Approve(number));
+    let refused = world
+        .state
+        .apply(Revision(world.state.revision().0 + 1), &approve);
+    assert_eq!(refused.unwrap_err().reason(), Reason::PendingNodeGone);
 }
