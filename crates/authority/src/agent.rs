@@ -11,11 +11,11 @@ use chancery_credential::{
     Grant, GrantSetName, KeyThumbprint, OwnerName, Revision, SpiffeId, Subject,
 };
 
-use crate::about::Details;
 use crate::bounds::{
     MAX_AGENT_GRANT_SETS, MAX_AGENT_OWNERS, MAX_DESCRIPTION_BYTES, MAX_GRANTS, MAX_KEYS,
     MAX_TEMPLATES,
 };
+use crate::details::Details;
 use crate::encoding::Canonical;
 use crate::instance::INSTANCES_SINCE;
 use crate::record::{Holder, is_ordered, sorted};

@@ -166,6 +166,7 @@ impl State {
             self.check_other_person(&stamped.meta.actor, pending)?;
             let operators = [&stamped.meta.actor, &pending.meta.actor];
             self.check_no_obstruction(&operators, &pending.command)?;
+            (operators.iter()).try_for_each(|it| self.check_leaves_approvers(it, pending))?;
         }
         // The target of a removal could otherwise void it by revoking the node that it came through.
         if !(has_effects && self.is_removal(&pending.meta.actor, &pending.command)) {

@@ -13,9 +13,9 @@ use chancery_credential::{
     Audience, Grant, GrantSetName, KeyThumbprint, OwnerName, PrincipalName, SpiffeId, TrustDomain,
 };
 
-use crate::about::hash_of;
 use crate::agent::{AgentSpec, AgentTerms, Limits, unlimited_last};
 use crate::command::Command;
+use crate::details::hash_of;
 use crate::instance::EnrolmentSpec;
 use crate::keys::KeyChange;
 use crate::node::NodeSpec;

@@ -2,7 +2,7 @@
 
 use chancery_credential::KeyThumbprint;
 
-use crate::about::Details;
+use crate::details::Details;
 use crate::rejection::{Reason, Rejection};
 
 /// A change of a principal's keys; it has 1 to 8 afterwards.

@@ -33,6 +33,7 @@ mod authorization;
 mod bounds;
 mod calendar;
 mod command;
+mod details;
 mod digest;
 mod directory;
 mod encoding;

@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 
 use chancery_credential::{IssuerNumber, NodeNumber, PeerPublicKey, Revision};
 
-use crate::about::Details;
+use crate::details::Details;
 use crate::encoding::Canonical;
 
 /// What a node is admitted with.

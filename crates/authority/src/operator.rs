@@ -5,8 +5,8 @@ use std::ops::Deref;
 
 use chancery_credential::{KeyThumbprint, OwnerName, PrincipalName, Revision};
 
-use crate::about::Details;
 use crate::bounds::MAX_KEYS;
+use crate::details::Details;
 use crate::encoding::Canonical;
 use crate::keys::KeyChange;
 use crate::rejection::{Reason, Rejection};

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use chancery_credential::{InstanceNumber, PrincipalName, Revision, SecretHash, SpiffeId, Subject};
 
-use crate::about::{Details, hash_of};
 use crate::bounds::{
     LONGEST_ENROLMENT_MS, MAX_CLAIM_BYTES, MAX_PLATFORM_KEYS_BYTES, MAX_PLATFORM_RULES,
     MAX_PLATFORM_URL_BYTES,
 };
+use crate::details::{Details, hash_of};
 use crate::encoding::Canonical;
 use crate::platform_rule::{People, PlatformClaim, PlatformRule};
 use crate::record::is_ordered;

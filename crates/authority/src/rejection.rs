@@ -251,7 +251,7 @@ reasons! {
         "the ID token was not made for the key {}"
         "sign in with `chancery login`, which asks for a token with the key's thumbprint as `nonce`"
     SignInTokenUsed "SIGN_IN_TOKEN_USED" PermissionDenied
-        "somebody has signed in as {} with this ID token before, and each counts once"
+        "somebody has signed in as {} with this ID token before, and ID tokens are single-use"
         "sign in again with `chancery login`"
     SignInTooLong "SIGN_IN_TOO_LONG" InvalidArgument
         "operators stay signed in for 1 minute to 12 hours, not for {} s"
@@ -436,7 +436,7 @@ reasons! {
         "pending change {} was sent through a node that has been removed since, or before a restore"
         "decline it, and have it sent again"
     PendingRemoval "PENDING_REMOVAL" PermissionDenied
-        "pending change {} removes or restricts the operator who sent or approved this command, which would cancel that change"
+        "pending change {} removes or restricts the operator who sent or approved this command, which could cancel or block that change"
         "ask another admin to approve or decline it"
     RestoreNotResumed "RESTORE_NOT_RESUMED" FailedPrecondition
         "operator {} restored this cluster and has not resumed it, so no other operator can resume anything or grant access"
@@ -558,7 +558,7 @@ reasons! {
         "the floor is {} already, and it only rises"
         "choose a later revision"
     FloorNotAChange "FLOOR_NOT_A_CHANGE" FailedPrecondition
-        "revision {} is not known to have changed what is in force, so a floor there would invalidate good tokens"
+        "revision {} is not known to have changed the revocation state, so a garbage-collection horizon there would invalidate good tokens"
         "choose a revision that did"
     SettingsUnsound "SETTINGS_UNSOUND" InvalidArgument
         "the settings break a rule ({})"

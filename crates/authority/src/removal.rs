@@ -84,6 +84,33 @@ impl State {
         }
     }
 
+    /// Rejects the removal or restriction of a permanent admin by an operator whose own is pending:
+    /// it could leave too few admins for that one. The admin who asked for it is the exception, or
+    /// a stolen key could disable every approver by asking for their removal.
+    pub(crate) fn check_leaves_approvers(
+        &self,
+        operator: &Actor,
+        change: &PendingRecord,
+    ) -> Result<(), Rejection> {
+        let is_against = |pending: &&Arc<PendingRecord>| {
+            let targets = self.targets(&pending.meta.actor, &pending.command);
+            pending.number != change.number
+                && !pending.has_ended(self.calendar_ms())
+                && targets.iter().any(|it| self.is_same_person(operator, it))
+        };
+        let against: Vec<_> = self.all_pending().filter(is_against).collect();
+        let is_bystander = |admin: &&Arc<OperatorRecord>| {
+            admin.is_lasting_admin()
+                && !operator.is_operator(&admin.name)
+                && !(against.iter()).any(|it| it.meta.actor.is_operator(&admin.name))
+        };
+        let targets = self.targets(&change.meta.actor, &change.command);
+        match against.first().filter(|_| targets.iter().any(is_bystander)) {
+            Some(pending) => Err(Rejection::new(Reason::PendingRemoval, pending.number)),
+            None => Ok(()),
+        }
+    }
+
     /// The pending changes that give an operator a key which this command would take first.
     fn losing_a_key_to(&self, operators: &[&Actor], command: &Command) -> Vec<Revision> {
         let sender = operators.last().filter(|_| !self.tables.pending.is_empty());

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use chancery_credential::{KeyThumbprint, OwnerName, PrincipalName, Revision};
 
-use crate::about::Details;
 use crate::bounds::{LONGEST_ENROLMENT_MS, MAX_CLAIM_BYTES, MAX_PLATFORM_CLAIMS};
+use crate::details::Details;
 use crate::encoding::Canonical;
 use crate::operator::{OperatorRecord, check_limit};
 use crate::platform::PlatformSpec;

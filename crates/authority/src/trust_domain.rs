@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use chancery_credential::{NodeNumber, Revision, SpiffeId, TrustDomain};
 
-use crate::about::Details;
 use crate::bounds::{
     MAX_CA_CERTIFICATE_BYTES, MAX_PLATFORM_KEYS_BYTES, MAX_REFRESH_FAILURE_BYTES,
     MAX_TRUST_BUNDLE_BYTES,
 };
+use crate::details::Details;
 use crate::encoding::Canonical;
 use crate::platform::is_https;
 use crate::rejection::{Reason, Rejection};

@@ -31,6 +31,21 @@ fn world(version: u32) -> World {
     world
 }
 
+/// The same, with a third admin, Ben, and two-person approval.
+fn with_approval() -> World {
+    let mut world = world(CLUSTER_VERSION);
+    world.must(
+        "root",
+        Command::AddOperator(operator_spec("ben", &[Role::Admin])),
+    );
+    let settings = SettingsChange {
+        second_person: Some(true),
+        ..SettingsChange::default()
+    };
+    world.must("root", Command::SetSettings(settings));
+    world
+}
+
 fn update(spec: AgentSpec) -> Command {
     Command::UpdateAgent {
         spec,
@@ -265,16 +280,7 @@ fn renaming_people_revokes_the_tokens_that_have_their_former_names() {
 
 #[test]
 fn the_replacement_of_an_admins_key_is_not_blocked_by_that_key_or_by_a_registrar() {
-    let mut world = world(CLUSTER_VERSION);
-    world.must(
-        "root",
-        Command::AddOperator(operator_spec("ben", &[Role::Admin])),
-    );
-    let settings = SettingsChange {
-        second_person: Some(true),
-        ..SettingsChange::default()
-    };
-    world.must("root", Command::SetSettings(settings));
+    let mut world = with_approval();
     let replace = Command::UpdateOperator(OperatorChange {
         name: principal("anna"),
         keys: KeyChange {
@@ -323,16 +329,7 @@ fn an_instance_key_stays_suspended_when_a_service_has_had_it() {
 
 #[test]
 fn a_change_that_was_pending_in_a_backup_has_to_be_sent_again() {
-    let mut world = world(CLUSTER_VERSION);
-    world.must(
-        "root",
-        Command::AddOperator(operator_spec("ben", &[Role::Admin])),
-    );
-    let settings = SettingsChange {
-        second_person: Some(true),
-        ..SettingsChange::default()
-    };
-    world.must("root", Command::SetSettings(settings));
+    let mut world = with_approval();
     world.must(
         "ben",
         Command::AddOperator(operator_spec("eve", &[Role::Auditor])),
@@ -349,4 +346,26 @@ fn a_change_that_was_pending_in_a_backup_has_to_be_sent_again() {
         .state
         .apply(Revision(world.state.revision().0 + 1), &approve);
     assert_eq!(refused.unwrap_err().reason(), Reason::PendingNodeGone);
+}
+
+#[test]
+fn the_target_of_a_removal_does_not_use_up_the_admins_that_it_needs() {
+    let mut world = with_approval();
+    let send = |world: &mut World, name, command| {
+        world.must(name, command);
+        world.state.all_pending().last().unwrap().number
+    };
+    let remove = |name| Command::RemoveOperator(principal(name));
+    let removal = send(&mut world, "root", remove("anna"));
+    let other = send(&mut world, "root", remove("ben"));
+    assert_eq!(
+        world.refused("anna", Command::Approve(other)),
+        Reason::PendingRemoval
+    );
+
+    // Asking for the removal of both other admins does not keep them from acting.
+    for name in ["root", "ben"] {
+        send(&mut world, "anna", remove(name));
+    }
+    world.must("ben", Command::Approve(removal));
 }

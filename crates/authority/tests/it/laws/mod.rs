@@ -1,10 +1,11 @@
 //! The laws of suspension and two-person approval (`docs/guarantees.md`), checked after every step of
 //! random histories. `commands` draws the steps, `access` finds out who can obtain what, and `model`
-//! states the laws in terms of that alone.
+//! and `approvals` state the laws in terms of that alone.
 //!
 //! `CHANCERY_HISTORIES=20000` searches longer.
 
 mod access;
+mod approvals;
 mod cluster;
 mod commands;
 mod model;

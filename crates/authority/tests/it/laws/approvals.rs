@@ -1,0 +1,213 @@
+//! The laws of two-person approval, L3 and L4. They need no memory of earlier steps.
+
+use std::collections::BTreeSet;
+
+use chancery_authority::{Actor, Answer, Command, PendingRecord, Reason, Row};
+use chancery_credential::Grant;
+
+use super::{
+    access::{AUDIENCES, Holder, paths, reaches},
+    cluster::{Cluster, Request},
+    model::{Verdict, record, require},
+};
+
+/// Everything that anybody can do at a sensitive audience, in the smallest parts: more access is
+/// always a larger set.
+fn sensitive_access(cluster: &Cluster) -> BTreeSet<String> {
+    let state = &cluster.state;
+    let patterns = state
+        .settings()
+        .unwrap()
+        .sensitive
+        .iter()
+        .map(ToString::to_string);
+    let patterns: Vec<_> = patterns.collect();
+    let is_sensitive = |audience: &&str| {
+        audience.contains("pay.example") || patterns.iter().any(|it| it == audience)
+    };
+    let audiences: Vec<_> = AUDIENCES.into_iter().filter(is_sensitive).collect();
+    let parts = |grant: &Grant| {
+        let Grant {
+            audience: _,
+            scopes,
+            max_ttl_seconds,
+            bearer,
+            limited,
+        } = grant;
+        let widths = [
+            ("any scope", scopes[0].to_string() == "*"),
+            ("long", *max_ttl_seconds == 0),
+            ("bearer", *bearer),
+            ("delegable", limited.is_none()),
+            ("", true),
+        ];
+        let reached = audiences.iter().filter(|it| reaches(grant, it));
+        let all = reached.flat_map(|audience| widths.map(|width| (audience, width)));
+        all.filter(|(_, (_, has))| *has)
+            .map(|(audience, (width, _))| format!("{audience} {width}"))
+            .collect::<Vec<_>>()
+    };
+    let mut access = BTreeSet::new();
+    for path in paths(&cluster.only_suspended(None)) {
+        let mut ways = vec![format!("{:?}", path.holder)];
+        if let (Holder::Name(id), Some(agent)) = (&path.holder, &path.agent) {
+            ways.extend(agent.terms.owners.iter().map(|it| format!("owner {it}")));
+            let rate = agent.terms.limits.rate;
+            ways.extend(
+                [5, 50, u32::MAX]
+                    .iter()
+                    .filter(|it| rate == 0 || **it <= rate)
+                    .map(|it| format!("rate {it}")),
+            );
+            let times = [60, 3_600]
+                .map(|it| cluster.now_ms / 1_000 + it)
+                .into_iter()
+                .chain([u64::MAX]);
+            let times = times.filter(|it| agent.expires_at == 0 || *it <= agent.expires_at);
+            ways.extend(times.map(|it| format!("until {it}")));
+            ways.extend(state.rows().filter_map(|row| match row {
+                Row::Enrolment(it) if state.enrolling_agent(&it.secret) == Some(id) => {
+                    Some(format!("secret {:?}", it.secret.as_bytes()))
+                }
+                _ => None,
+            }));
+        }
+        // Whether a workload's agent exists yet, or has expired, changes nothing that was approved.
+        for (set, grant) in path
+            .grants
+            .iter()
+            .filter(|_| !matches!(path.holder, Holder::Workload(_)) || path.template.is_some())
+        {
+            for part in parts(grant) {
+                access.extend(
+                    ways.iter()
+                        .map(|way| format!("{} by {way}: {part}", path.name)),
+                );
+                access.insert(format!("{} through {set:?}: {part}", path.name));
+            }
+        }
+    }
+    for set in state.grant_sets() {
+        for part in set.grants.iter().flat_map(parts) {
+            access.extend(
+                set.shared_with
+                    .iter()
+                    .map(|it| format!("{} for {it}: {part}", set.name)),
+            );
+        }
+    }
+    for service in state.services() {
+        for audience in service
+            .audiences
+            .iter()
+            .filter(|it| is_sensitive(&it.as_str()))
+        {
+            access.extend(
+                service
+                    .keys
+                    .iter()
+                    .map(|it| format!("service {it}: {audience}")),
+            );
+        }
+    }
+    access
+}
+
+/// The state in which a pending change is approved, if it can be.
+fn approved(cluster: &Cluster, pending: &PendingRecord) -> Option<Cluster> {
+    let (actor, evidence) = (pending.meta.actor.clone(), pending.meta.evidence);
+    let mut request = Request::of(actor, evidence, pending.command.clone());
+    request.ahead_ms = 30_000;
+    cluster.only_suspended(None).after(&request)
+}
+
+/// L3: one operator widens no access to a sensitive audience, now or through a pending change.
+pub fn check_one_operator(before: &Cluster, request: &Request, after: &Cluster) -> Verdict {
+    let is_exempt = matches!(request.command, Command::Approve(_))
+        || !matches!(request.actor, Actor::Operator(_))
+        || !before.state.settings().unwrap().second_person;
+    if is_exempt {
+        return Ok(());
+    }
+    let compare = |before: &Cluster, after: &Cluster, when: &str| {
+        let (before, after) = (sensitive_access(before), sensitive_access(after));
+        let gained = after.difference(&before).next();
+        gained.map_or(Ok(()), |it| {
+            Err(format!("L3: one operator gained {it} {when}"))
+        })
+    };
+    compare(before, after, "at once")?;
+    // A flood consists of changes that give nothing.
+    let is_flood = |it: &PendingRecord| matches!(&it.command, Command::SetSettings(it) if it.sensitive.is_none());
+    // The approver of a rule approves its template for every name that is free by then.
+    let frees_name = |it: &PendingRecord| {
+        matches!(
+            (&request.command, &it.command),
+            (Command::RemoveAgent(_), Command::PutPlatform(_))
+        )
+    };
+    for pending in after
+        .state
+        .all_pending()
+        .filter(|it| !is_flood(it) && !frees_name(it))
+    {
+        if let (Some(before), Some(after)) = (approved(before, pending), approved(after, pending)) {
+            compare(&before, &after, &format!("with change {}", pending.number))?;
+        }
+    }
+    Ok(())
+}
+
+/// L4: nothing that the target of a removal sends keeps two other admins from removing it.
+pub fn check_removals(
+    before: &Cluster,
+    request: &Request,
+    outcome: &Result<Answer, Reason>,
+    after: &Cluster,
+) -> Verdict {
+    if let Command::RemoveOperator(_) = request.command {
+        let own = before
+            .state
+            .all_pending()
+            .filter(|it| it.meta.actor == request.actor);
+        require(
+            *outcome != Err(Reason::PendingFull) || own.count() >= 8,
+            || "L4: a removal was crowded out".to_owned(),
+        )?;
+    }
+    let Some(target) = record(&after.state, &request.actor).filter(|_| outcome.is_ok()) else {
+        return Ok(());
+    };
+    for pending in before
+        .state
+        .all_pending()
+        .filter(|it| it.meta.actor != request.actor)
+    {
+        let is_removal = match &pending.command {
+            Command::RemoveOperator(name) => *name == target.name,
+            Command::UpdateOperator(change) => {
+                let drops = |role| change.roles.is_some_and(|roles| !roles.contains(role));
+                change.name == target.name
+                    && (!change.keys.removed.is_empty() || target.roles.iter().any(drops))
+            }
+            _ => false,
+        };
+        let can_approve = |cluster: &Cluster| {
+            let others = ["root", "anna", "ben"]
+                .into_iter()
+                .filter(|it| *it != target.name.as_str());
+            others
+                .map(|it| Request::by(it, Command::Approve(pending.number)))
+                .any(|it| cluster.after(&it).is_some())
+        };
+        // By approving, the target acts together with a second admin.
+        let is_joint = matches!(request.command, Command::Approve(number)
+            if number == pending.number || after.state.pending(pending.number).is_some()
+                || record(&after.state, &pending.meta.actor).is_none());
+        require(
+            !is_removal || is_joint || !can_approve(before) || can_approve(after),
+            || format!("L4: the target of change {} obstructed it", pending.number),
+        )?;
+    }
+    Ok(())
+}
