@@ -26,7 +26,7 @@ pub struct WatchArgs {
     /// Max age of the view that you ask for [default: the cluster's]
     #[arg(long, value_name = "SPAN")]
     max_age: Option<Span>,
-    /// Do not show the issuers and revocations that are in force at the beginning
+    /// Do not show the signing keys and revocations that are active at the start
     #[arg(long)]
     changes_only: bool,
     #[command(flatten)]

@@ -62,7 +62,7 @@ pub enum AgentCommand {
     Enrol(instance::EnrolArgs),
     /// List the instances of an agent
     Instances(instance::InstancesArgs),
-    /// End one instance: its key counts no more, and its tokens are revoked
+    /// End one instance: its key is no longer valid, and its tokens are revoked
     EndInstance(instance::EndArgs),
     /// Run a program as an agent: with an identity and fresh tokens of its own
     ///

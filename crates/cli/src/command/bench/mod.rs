@@ -32,7 +32,7 @@ use self::{ground::LoadSetup, load::Plan, question::Workload};
 pub enum BenchCommand {
     /// Mint tokens
     Mint(MintArgs),
-    /// Check whether a token is in force; without `--new` it is the same token all the time, so the
+    /// Check whether a token is valid; without `--new` it is the same token all the time, so the
     /// load cannot last longer than a token may
     Check(CheckArgs),
     /// Send the bytes of `check --batch N --facts` over a stream and back: the cost of the

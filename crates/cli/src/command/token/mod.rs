@@ -28,9 +28,9 @@ pub enum TokenCommand {
     Exchange(exchange::ExchangeArgs),
     /// Make the header `DPoP` of a request, for a token that is bound to a key
     Proof(proof::ProofArgs),
-    /// Ask a node whether a token is in force
+    /// Ask a node whether a token is valid
     Verify(verify::VerifyArgs),
-    /// Ask whether a token is in force for the request that it came with; use it up if it counts once
+    /// Verify a token against the request that it came with, and consume it if it is single-use
     Redeem(redeem::RedeemArgs),
     /// Show the content of a token, without verifying any of it
     Inspect(inspect::InspectArgs),

@@ -31,7 +31,7 @@ pub struct WantedArgs {
     tools: Vec<ToolCalls>,
     #[command(flatten)]
     request: RequestArgs,
-    /// The token is to count once: the service has it redeemed
+    /// Make the token single-use: the service has to redeem it
     #[arg(long, requires = "request")]
     once: bool,
 }
