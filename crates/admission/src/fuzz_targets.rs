@@ -1,7 +1,7 @@
 //! Fuzz targets for the request file and the admission file (`chancery-fuzzing` defines what a
 //! target is).
 
-use super::{Admission, NodeRequest, SubjectName, host_of, spki_from_pem, spki_pem};
+use super::{Admission, JoinToken, NodeRequest, SubjectName, host_of, spki_from_pem, spki_pem};
 
 /// A request file. Only a file with valid proofs is accepted, so every field is as the node
 /// wrote it.
@@ -33,6 +33,18 @@ pub fn admission(input: &[u8]) -> bool {
     true
 }
 
+/// A join token.
+pub fn join_token(input: &[u8]) -> bool {
+    let Ok(text) = std::str::from_utf8(input) else {
+        return false;
+    };
+    let Ok(token) = JoinToken::parse(text) else {
+        return false;
+    };
+    assert_eq!(*token.text(), text);
+    true
+}
+
 /// A public key or a certificate, PEM.
 pub fn public_key_pem(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
@@ -59,5 +71,5 @@ pub fn address(input: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { node_request, admission, public_key_pem, address }
+    chancery_fuzzing::exercise! { node_request, admission, join_token, public_key_pem, address }
 }

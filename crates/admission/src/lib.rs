@@ -12,6 +12,8 @@
 //! request proves that its maker held the node's private keys, and only the node
 //! with those keys accepts an admission. The cluster serves registered nodes only:
 //! an admission file without its `AddNode` command gives no access.
+//!
+//! With a [`JoinToken`], the request and the bundle travel over the network instead.
 
 #![forbid(unsafe_code)]
 
@@ -34,6 +36,7 @@ mod former_root;
 pub mod fuzz_targets;
 mod installed;
 mod issuing_ca_key;
+mod join;
 mod node_keys;
 mod public_key;
 mod request;
@@ -55,6 +58,9 @@ pub use installed::{
     ADMISSION_FILE, Installation, InstalledNode, SERVER_CERTIFICATE_FILE, data_directory,
 };
 pub use issuing_ca_key::{ISSUING_CA_KEY_FILE, IssuingCaKey};
+pub use join::{
+    JOIN_TOKEN_PREFIX, JoinAnswer, JoinConnection, JoinToken, JoinTokenError, contact_joining_node,
+};
 pub use node_keys::{NodeKeys, PEER_KEY_FILE, SERVER_KEY_FILE};
 pub use public_key::{spki_from_pem, spki_pem};
 pub use request::NodeRequest;

@@ -3,9 +3,12 @@
 
 use std::{
     fs::File,
+    io::{BufRead as _, BufReader, IsTerminal as _, Read as _},
+    os::fd::AsFd as _,
     path::{Path, PathBuf},
 };
 
+use chancery_admission::JOIN_TOKEN_PREFIX;
 use chancery_credential::TokenId;
 use chancery_files::{FileError, read_text_from};
 use clap::Args;
@@ -25,14 +28,18 @@ pub struct TokenInput {
 }
 
 impl TokenInput {
+    pub const fn at(from: PathBuf) -> Self {
+        Self { from }
+    }
+
     /// Whether the user gave a token's id in place of the file.
     pub fn looks_like_an_id(&self) -> bool {
         let name = self.from.to_str();
         name.is_some_and(|name| name.parse::<TokenId>().is_ok())
     }
 
-    /// Reads the token.
-    pub fn read(&self) -> Result<Zeroizing<String>, Failure> {
+    /// The file, unless the user gave a token in its place.
+    pub fn path(&self) -> Result<&Path, Failure> {
         if looks_like_a_token(&self.from) {
             return Err(Failure::usage(
                 "do not pass a token as an argument: every user of this machine can read the \
@@ -42,17 +49,45 @@ impl TokenInput {
                 "pass the token in a file or on standard input; if it is a bearer token, revoke it",
             ));
         }
-        let text = if self.from.as_os_str() == "-" {
-            let stdin = std::io::stdin().lock();
-            read_text_from(stdin, Path::new("standard input"), MAX_INPUT_BYTES)
-        } else {
-            File::open(&self.from)
-                .map_err(|source| FileError::Read {
-                    path: self.from.clone(),
-                    source,
-                })
-                .and_then(|file| read_text_from(file, &self.from, MAX_INPUT_BYTES))
+        Ok(&self.from)
+    }
+
+    /// Reads the token.
+    pub fn read(&self) -> Result<Zeroizing<String>, Failure> {
+        self.read_until(None)
+    }
+
+    /// Reads the token. From a pipe or a terminal it reads only one line, because the program that
+    /// wrote the token may still be running.
+    pub fn read_line(&self, prompt: &str) -> Result<Zeroizing<String>, Failure> {
+        if self.from.as_os_str() == "-" && std::io::stdin().is_terminal() {
+            eprint!("{prompt}");
+        }
+        self.read_until(Some(b'\n'))
+    }
+
+    fn read_until(&self, end: Option<u8>) -> Result<Zeroizing<String>, Failure> {
+        let (file, name) = match self.path()? {
+            path if path.as_os_str() == "-" => {
+                let stdin = std::io::stdin().as_fd().try_clone_to_owned();
+                (stdin.map(File::from), Path::new("standard input"))
+            }
+            path => (File::open(path), path),
         };
+        let unreadable = |source| FileError::Read {
+            path: name.to_owned(),
+            source,
+        };
+        let text = file.map_err(unreadable).and_then(|file| {
+            let is_stream = file.metadata().is_ok_and(|it| !it.is_file());
+            let Some(end) = end.filter(|_| is_stream) else {
+                return read_text_from(file, name, MAX_INPUT_BYTES);
+            };
+            let mut line = Zeroizing::new(Vec::new());
+            let mut limited = BufReader::new(file).take(MAX_INPUT_BYTES as u64 + 1);
+            limited.read_until(end, &mut line).map_err(unreadable)?;
+            read_text_from(line.as_slice(), name, MAX_INPUT_BYTES)
+        });
         let text = text.map_err(|error| match error {
             FileError::TooLong { .. } => Failure::usage(format_args!(
                 "`{}` is too long to be a token",
@@ -92,7 +127,8 @@ fn bare(text: &str) -> Zeroizing<String> {
 /// Whether a path is really a token: a JWS in compact form begins with the base64url of `{"`.
 fn looks_like_a_token(path: &Path) -> bool {
     let text = path.to_string_lossy();
-    text.starts_with("eyJ") && text.matches('.').count() == 2
+    let is_join_token = text.starts_with(JOIN_TOKEN_PREFIX) && text.len() > 100;
+    is_join_token || (text.starts_with("eyJ") && text.matches('.').count() == 2)
 }
 
 #[cfg(test)]

@@ -16,8 +16,9 @@ use chancery_server_replica::{
     Replica,
     feed::{recent::Recent, subscriptions::Subscriptions},
 };
+use tokio::runtime::Handle;
 
-use crate::health::NodeStatus;
+use crate::{ForwardedRequests, health::NodeStatus};
 
 /// The parts of a node that the API is built from. No service holds all of them.
 pub struct Components {
@@ -40,4 +41,7 @@ pub struct Components {
     pub activity: Arc<AgentsActivity>,
     pub records_heads: Arc<LogHeads>,
     pub checkpoint_key: CheckpointKey,
+    pub forwarded: Arc<ForwardedRequests>,
+    /// The API's runtime, on which forwarded requests run too.
+    pub runtime: Handle,
 }

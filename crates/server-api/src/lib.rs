@@ -46,6 +46,7 @@ mod tokens;
 use chancery_server_listener::caller::Caller;
 use tonic::{Request, Status};
 
+pub use cluster::forwarding::ForwardedRequests;
 pub use components::Components;
 pub use dispatch::Dispatcher;
 pub use federation::bundle::routes as bundle_routes;

@@ -29,7 +29,7 @@ use crate::{
     audit::{activity::Activities, findings::Findings, history::Histories, proofs::Proofs},
     cluster::{
         Clusters, backups::Backups, jwks, keys::Keys, membership::Membership,
-        settings::SettingsHandler,
+        settings::SettingsHandler, this_node::ThisNode,
     },
     dispatch::{Dispatcher, GrpcServices},
     federation::{
@@ -89,7 +89,7 @@ pub fn router(
     let credentials = add_credentials(&mut grpc, &node, &provider_tokens);
     add_registry(&mut grpc, &node, &provider_tokens);
     add_federation(&mut grpc, &node);
-    add_cluster(&mut grpc, &node);
+    add_cluster(&mut grpc, &node, admin.clone());
     add_reflection(&mut grpc)?;
     let (reporter, health) = health::grpc::server();
     grpc.add_service(health);
@@ -224,8 +224,19 @@ fn add_federation(grpc: &mut GrpcServices, node: &Components) {
     );
 }
 
-fn add_cluster(grpc: &mut GrpcServices, node: &Components) {
+fn add_cluster(grpc: &mut GrpcServices, node: &Components, admin: Router) {
     let replica = &node.replica;
+    let this_node = Arc::new(ThisNode {
+        replica: replica.clone(),
+        status: node.status.clone(),
+        directory: node.directory.clone(),
+        platforms: Platforms {
+            replica: replica.clone(),
+            provider_keys: node.provider_keys.clone(),
+        },
+        admin,
+    });
+    node.forwarded.serve(&this_node, node.runtime.clone());
     add_services!(
         grpc,
         ClusterServiceServer(Clusters {
@@ -233,8 +244,7 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components) {
             membership: Membership {
                 replica: replica.clone()
             },
-            status: node.status.clone(),
-            directory: node.directory.clone()
+            this_node
         }),
         SettingsServiceServer(SettingsHandler {
             replica: replica.clone()

@@ -72,9 +72,16 @@ pub enum Command {
     /// Suspend an agent: revoke its tokens, and refuse new ones until it is resumed
     Stop(stop_agent::StopArgs),
 
-    /// Create a cluster from the first node's join request
+    /// Create a cluster: its root CA, its first operator and its first node
+    ///
+    /// With --name and --host, the command prints a join token and waits until the first node has
+    /// joined with `chancery join --token`. With --request, it works offline: it reads the node's
+    /// join request from a file, and writes the node's join bundle to another.
     Init(init::InitArgs),
-    /// Install a node's join bundle (its admission file)
+    /// On a new node: join a cluster with a join token or a join bundle
+    ///
+    /// With --token, the command creates the node's keys and configuration, and waits until the
+    /// operator's command has added the node. A bundle is installed without network access.
     Join(join::JoinArgs),
     /// Run a node
     ///
@@ -233,8 +240,8 @@ impl Command {
             Self::Start(args) => start::run(args),
             Self::Allow(args) => allow::run(args, output).await,
             Self::Stop(args) => stop_agent::run(args, output).await,
-            Self::Init(args) => init::run(args, output),
-            Self::Join(args) => join::run(args, output),
+            Self::Init(args) => init::run(args, output).await,
+            Self::Join(args) => join::run(args, output).await,
             Self::Serve(args) => serve::run(args).await,
             Self::Node(command) => command.run(output).await,
             Self::Cluster(command) => command.run(output).await,

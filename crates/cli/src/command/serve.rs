@@ -18,7 +18,7 @@ use crate::{
 /// Arguments of `serve`.
 #[derive(Debug, Clone, Args)]
 pub struct ServeArgs {
-    /// The node's configuration file (node.toml), created by `chancery node request`
+    /// The node's configuration file (node.toml), created by `chancery join` or `chancery node request`
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
     #[command(flatten)]
@@ -123,7 +123,7 @@ pub fn unusable(config: &Path, error: ConfigError) -> Failure {
                 .to_owned()
         }
         ConfigError::Read { .. } | ConfigError::Parse { .. } => {
-            "`chancery node request` creates an initial configuration file".to_owned()
+            "`chancery join --token` or `chancery node request` creates the initial configuration file".to_owned()
         }
         _ => format!("correct `{}`", config.display()),
     };

@@ -1,10 +1,10 @@
 //! `chancery start`: starts the Debian package's node, after creating it if necessary.
 
-use std::{os::unix::process::CommandExt, process::Command};
+use std::{os::unix::process::CommandExt, path::PathBuf, process::Command};
 
 use clap::Args;
 
-use crate::failure::Failure;
+use crate::{failure::Failure, secret_input::TokenInput};
 
 /// The program of the package that makes the first node of a cluster.
 const FOUND: &str = "/usr/sbin/chancery-found";
@@ -19,12 +19,21 @@ pub struct StartArgs {
     /// machine's hostname]
     #[arg(requires = "trust_domain")]
     host: Option<String>,
+    /// Join a cluster instead of creating one. The value is a file with the join token that
+    /// `chancery node invite` or `chancery init` printed, or `-` for standard input
+    #[arg(long, value_name = "FILE", conflicts_with = "trust_domain")]
+    join_token: Option<PathBuf>,
 }
 
 /// Replaces this process by the package's program.
 pub fn run(args: &StartArgs) -> Result<(), Failure> {
     let mut found = Command::new(FOUND);
-    found.arg("--start");
+    match &args.join_token {
+        Some(file) => found
+            .arg("--join")
+            .arg(TokenInput::at(file.clone()).path()?),
+        None => found.arg("--start"),
+    };
     found.args(args.trust_domain.iter().chain(&args.host));
     let error = found.exec();
     Err(Failure::local(format_args!("`{FOUND}`: {error}")).next(

@@ -13,7 +13,7 @@ use chancery_client::{Client, SystemClock, v1};
 use chancery_credential::{NodeNumber, PeerPublicKey, TrustDomain};
 use clap::{Args, Subcommand};
 
-use super::node::members;
+use super::{approve::SECOND_PERSON_NEEDED, node::members};
 use crate::{
     cluster::ClusterArgs,
     failure::Failure,
@@ -98,6 +98,21 @@ async fn renew(args: &RenewArgs, output: Output) -> Result<(), Failure> {
         ca.join(WORKLOAD_ROOT_CERTIFICATE_FILE).display()
     ));
     Ok(())
+}
+
+/// Lets a node that has just joined issue certificates to agents. The node is useful without that,
+/// so a failure is only reported.
+pub async fn certify_after_join(client: &Client, ca: &Path, order: &WriteRequest, output: Output) {
+    if let Err(failure) = certify_nodes(client, ca, false, order).await {
+        let next = match failure.reason == SECOND_PERSON_NEEDED {
+            true => &failure.next,
+            false => "to retry, run `chancery workload-root renew`",
+        };
+        output.note_always(&format!(
+            "the new node cannot issue certificates to agents yet: {}; {next}",
+            failure.message
+        ));
+    }
 }
 
 /// Certifies the issuing CAs of all nodes by the workload root in `ca`. Returns how many. Unless it

@@ -28,6 +28,17 @@ methods! {
     /// Raises the cluster version. Older builds cannot join afterwards.
     fn upgrade_cluster(UpgradeRequest) -> Command<UpgradeResponse> = "ClusterService/Upgrade";
 
+    /// Reads the status and metrics of any member, through the answering node.
+    fn inspect_node(InspectNodeRequest) -> Call<InspectNodeResponse>
+        = "ClusterService/InspectNode";
+
+    /// Relays a message from or to a node that waits to join with a join token.
+    fn relay_join(RelayJoinRequest) -> Call<RelayJoinResponse> = "ClusterService/RelayJoin";
+
+    /// Replaces the server certificate of any member, through the answering node.
+    fn renew_member_certificate(RenewMemberCertificateRequest)
+        -> Call<RenewMemberCertificateResponse> = "ClusterService/RenewMemberCertificate";
+
     /// Replaces the server certificate of the answering node. Use a client with only that endpoint.
     fn renew_certificate(RenewCertificateRequest) -> Call<RenewCertificateResponse>
         = "ClusterService/RenewCertificate";

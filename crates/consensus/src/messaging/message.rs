@@ -50,6 +50,7 @@ macro_rules! peer_messages {
 peer_messages! {
     exchange_sealing_keys(ExchangeSealingKeysRequest) -> ExchangeSealingKeysResponse;
     find_status_list(FindStatusListRequest) -> FindStatusListResponse;
+    forward(ForwardRequest) -> ForwardResponse;
     redeem(RedeemRequest) -> RedeemResponse;
     share_activity(ShareActivityRequest) -> ShareActivityResponse;
 }

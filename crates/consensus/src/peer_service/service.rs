@@ -466,6 +466,13 @@ impl PeerService for Peers {
         self.dispatch(request).await
     }
 
+    async fn forward(
+        &self,
+        request: Request<pb::ForwardRequest>,
+    ) -> Result<Response<pb::ForwardResponse>, Status> {
+        self.dispatch(request).await
+    }
+
     async fn exchange_sealing_keys(
         &self,
         request: Request<pb::ExchangeSealingKeysRequest>,

@@ -147,6 +147,7 @@ async fn every_call(client: &mut PeerClient, from: u64) -> Vec<(&'static str, St
             "ShareActivity",
             refusal::<pb::ShareActivityRequest>(client, from).await,
         ),
+        ("Forward", refusal::<pb::ForwardRequest>(client, from).await),
         (
             "ExchangeSealingKeys",
             refusal::<pb::ExchangeSealingKeysRequest>(client, from).await,

@@ -1,39 +1,37 @@
 //! `ClusterService`: the nodes of the cluster, their state and their membership.
 
 pub(crate) mod backups;
+pub(crate) mod forwarding;
+mod join_relay;
 pub(crate) mod jwks;
 pub(crate) mod keys;
 pub(crate) mod membership;
 pub(crate) mod settings;
+pub(crate) mod this_node;
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::sync::Arc;
 
-use chancery_admission::{Admission, AdmissionError, NodeKeys};
 use chancery_authority::{Answer, CLUSTER_VERSION, Command, NodeRecord, NodeSpec, Seat, State};
 use chancery_consensus::{
-    Departure, Enforcement, EnforcementState, MembershipChange, Progress, SnapshotProgress, Wait,
+    Departure, Enforcement, EnforcementState, MembershipChange, Progress, Wait,
 };
 use chancery_credential::{NodeNumber, PeerPublicKey, Revision};
-use chancery_machine::{cpu_time, resident_bytes};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::{Replica, command, enforcement, parse, reason};
 use chancery_wire::v1::{self, cluster_service_server::ClusterService};
 use tonic::{Code, Request, Response, Status};
 
-use self::membership::{Membership, MembershipRequest};
-use crate::{health::NodeStatus, split};
+use self::{
+    membership::{Membership, MembershipRequest},
+    this_node::ThisNode,
+};
+use crate::split;
 
 /// The `ClusterService` of a node.
 pub(crate) struct Clusters {
     pub replica: Replica,
     pub(crate) membership: Membership,
-    pub status: NodeStatus,
-    /// The node's directory, with its keys and its admission.
-    pub directory: PathBuf,
+    pub(crate) this_node: Arc<ThisNode>,
 }
 
 #[tonic::async_trait]
@@ -48,57 +46,18 @@ impl ClusterService for Clusters {
         self.replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
-        let raft = self.replica.consensus.status();
-        let health = self.status.health();
-        let settings = self.replica.consensus.directory().settings();
-        let state = self.replica.consensus.read_state(|state| {
-            let nodes = state.nodes().map(|record| node(record, &raft)).collect();
-            (
-                state.version(),
-                state.revision(),
-                state.registry_digest(),
-                state.agent_count(),
-                state.epoch(),
-                nodes,
-            )
-        });
-        let (cluster_version, revision, digest, agents, epoch, nodes) = state;
-        Ok(Response::new(v1::StatusResponse {
-            cluster_version,
-            consistency_token: self.replica.token_for(revision),
-            node: self.replica.consensus.node().0,
-            leader: raft.leader.map_or(0, |leader| leader.0),
-            term: raft.term,
-            revision: revision.0,
-            nodes,
-            age_ms: self.replica.age_ms(),
-            fresh: health.fresh,
-            issuer: health.issuer.map(|issuer| issuer.0),
-            settling: health.settling,
-            draining: health.draining,
-            epoch: epoch.map_or(0, |epoch| epoch.number.0),
-            trust_domain: settings
-                .map(|settings| settings.trust_domain.to_string())
-                .unwrap_or_default(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            state_digest: hex::encode(digest),
-            agents: agents as u64,
-            behind: raft.behind,
-            receiving: raft.receiving.map(progress),
-            records_behind: health.records_behind,
-            records_reach: (self.status.records.reach_ms())
-                .and_then(|reach| Duration::from_millis(reach).try_into().ok()),
-            open_alerts: self.replica.consensus.read_state(|state| {
-                let open = state
-                    .findings()
-                    .filter(|it| it.is_alert && it.closed.is_none());
-                u32::try_from(open.count()).unwrap_or(u32::MAX)
-            }),
-            records_keep: self.status.records_keep.try_into().ok(),
-            membership_changing: raft.joint,
-            cpu_time: cpu_time().try_into().ok(),
-            resident_bytes: resident_bytes().unwrap_or(0),
-        }))
+        Ok(Response::new(self.this_node.status()))
+    }
+
+    async fn inspect_node(
+        &self,
+        request: Request<v1::InspectNodeRequest>,
+    ) -> Result<Response<v1::InspectNodeResponse>, Status> {
+        let number = request.into_inner().number;
+        self.this_node
+            .inspect_member(number)
+            .await
+            .map(Response::new)
     }
 
     async fn renew_certificate(
@@ -106,24 +65,30 @@ impl ClusterService for Clusters {
         request: Request<v1::RenewCertificateRequest>,
     ) -> Result<Response<v1::RenewCertificateResponse>, Status> {
         let chain = request.into_inner().chain;
-        let directory = self.directory.clone();
-        let renewing = tokio::task::spawn_blocking(move || renew(&directory, chain));
-        let admission = renewing
+        self.this_node
+            .renew_certificate(chain)
             .await
-            .map_err(|error| Status::internal(error.to_string()))?
-            .map_err(|error| {
-                refuse(
-                    Code::InvalidArgument,
-                    "CERTIFICATE_UNUSABLE",
-                    format!("the new certificate cannot replace this node's certificate: {error}"),
-                    "issue a certificate from the cluster's root CA, for the same key and address",
-                )
-            })?;
-        Ok(Response::new(v1::RenewCertificateResponse {
-            chain: admission.server_certificate_chain,
-            name: admission.name.to_string(),
-            api_address: admission.api_address,
+            .map(Response::new)
+    }
+
+    async fn renew_member_certificate(
+        &self,
+        request: Request<v1::RenewMemberCertificateRequest>,
+    ) -> Result<Response<v1::RenewMemberCertificateResponse>, Status> {
+        let v1::RenewMemberCertificateRequest { number, chain } = request.into_inner();
+        let certificate = Some(self.this_node.renew_certificate_of(number, chain).await?);
+        Ok(Response::new(v1::RenewMemberCertificateResponse {
+            certificate,
         }))
+    }
+
+    async fn relay_join(
+        &self,
+        request: Request<v1::RelayJoinRequest>,
+    ) -> Result<Response<v1::RelayJoinResponse>, Status> {
+        join_relay::relay(request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     /// Takes two steps: a command assigns the number, then the node joins the membership as a
@@ -447,56 +412,4 @@ fn admitted_differently(node: &NodeRecord) -> Status {
         "send the same values as before; or remove the node with `chancery node remove`, and add \
          the machine again with new keys",
     )
-}
-
-/// Installs a certificate for the node in `directory`, unless `chain` is empty.
-fn renew(directory: &Path, chain: String) -> Result<Admission, AdmissionError> {
-    let present = Admission::load(directory)?;
-    if chain.is_empty() {
-        return Ok(present);
-    }
-    let now = SystemTime::now();
-    let renewed = present.with_chain(chain, now)?;
-    renewed.install(directory, &NodeKeys::load(directory)?, now)?;
-    Ok(renewed)
-}
-
-fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> v1::Node {
-    use v1::node::Standing;
-    let member = raft
-        .members
-        .iter()
-        .find(|member| member.number == record.number);
-    let standing = match member {
-        _ if record.removed_at.is_some() => Standing::Removed,
-        Some(member) if member.voter => Standing::Voter,
-        Some(_) => Standing::Learner,
-        None => Standing::Admitted,
-    };
-    let heard = member.and_then(|member| member.heard);
-    v1::Node {
-        number: record.number.0,
-        name: record.name.clone(),
-        api_address: record.api_address.clone(),
-        peer_address: record.peer_address.clone(),
-        standing: standing.into(),
-        peer_key_thumbprint: record.peer_key.thumbprint().to_string(),
-        barred: record.barred,
-        peer_public_key: record.peer_key.spki().to_vec(),
-        retiring: record.retiring,
-        check_only: record.check_only,
-        lag: member.and_then(|member| member.lag),
-        heard_ms: heard.map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
-        sending: member.and_then(|member| member.sending).map(progress),
-        knows_version: member.and_then(|member| member.knows_version),
-        clock_ahead_ms: member.and_then(|member| member.clock_ahead_ms),
-    }
-}
-
-fn progress(progress: SnapshotProgress) -> v1::SnapshotProgress {
-    v1::SnapshotProgress {
-        rows: progress.rows,
-        bytes: progress.bytes,
-        of_rows: progress.of_rows,
-    }
 }

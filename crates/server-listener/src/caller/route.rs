@@ -213,9 +213,19 @@ pub const ROUTES: &[Route] = &[
     route("/chancery.v1.CertificateService/Issue", &[Certify], Unary),
     route("/chancery.v1.ClusterService/AddNode", &[ManageNodes], Unary),
     route("/chancery.v1.ClusterService/Demote", &[ManageNodes], Unary),
+    route(
+        "/chancery.v1.ClusterService/InspectNode",
+        &[ReadRegistry],
+        Pages,
+    ),
     route("/chancery.v1.ClusterService/Promote", &[ManageNodes], Unary),
     route(
         "/chancery.v1.ClusterService/ReadmitNode",
+        &[ManageNodes],
+        Unary,
+    ),
+    route(
+        "/chancery.v1.ClusterService/RelayJoin",
         &[ManageNodes],
         Unary,
     ),
@@ -226,6 +236,11 @@ pub const ROUTES: &[Route] = &[
     ),
     route(
         "/chancery.v1.ClusterService/RenewCertificate",
+        &[ManageNodes],
+        Unary,
+    ),
+    route(
+        "/chancery.v1.ClusterService/RenewMemberCertificate",
         &[ManageNodes],
         Unary,
     ),

@@ -117,6 +117,7 @@ async fn run(
         subscriptions: Arc::default(),
         single_use: Arc::new(SingleUse::new(SystemClock)),
         escrow: Arc::new(Escrow::new(SystemClock)),
+        forwarded: Arc::default(),
     };
     let starting = start::consensus(config, &installed, process, &threads.raft, &followers);
     let consensus = starting.await?;

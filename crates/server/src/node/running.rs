@@ -92,6 +92,7 @@ impl Running {
             status_lists,
             activity,
             escrow,
+            forwarded,
         }: Followers,
         Threads { raft, api }: &Threads,
     ) -> Result<Self, ServeError> {
@@ -175,6 +176,8 @@ impl Running {
             activity,
             records_heads: running.records_heads.clone(),
             checkpoint_key: CheckpointKey::load(&config.data_dir)?,
+            forwarded,
+            runtime: api.handle().clone(),
         };
         let prometheus = metrics::install()?;
         running.spawn(api, metrics::run_upkeep(prometheus.clone()));

@@ -11,6 +11,7 @@ use chancery_consensus::{
 };
 use chancery_machine::SystemClock;
 use chancery_server_activity::AgentsActivity;
+use chancery_server_api::ForwardedRequests;
 use chancery_server_minting::{
     persistent_keys::Escrow, signing_keys::DrawSeed, status_lists::StatusLists, tokens::SingleUse,
 };
@@ -64,6 +65,7 @@ pub(crate) struct Followers {
     pub(crate) activity: Arc<AgentsActivity>,
     /// What its peers have left with it.
     pub(crate) escrow: Arc<Escrow<SystemClock>>,
+    pub(crate) forwarded: Arc<ForwardedRequests>,
 }
 
 /// Opens the node's databases and takes part in the cluster, on Raft's own
@@ -141,6 +143,7 @@ async fn options(
             .with(followers.single_use.clone())
             .with(followers.status_lists.clone())
             .with(followers.escrow.clone())
+            .with(followers.forwarded.clone())
             .with(followers.activity.clone()),
         consumers: vec![followers.recent.clone(), followers.subscriptions.clone()],
         timing: Timing::default(),

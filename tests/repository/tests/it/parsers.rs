@@ -359,6 +359,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ),
     ("admission/src/admitted.rs", "parse", By("admission")),
     ("admission/src/document.rs", "parse", By("admission")),
+    ("admission/src/join/token.rs", "parse", By("join_token")),
     ("admission/src/request.rs", "parse", By("node_request")),
     (
         "admission/src/server_names.rs",

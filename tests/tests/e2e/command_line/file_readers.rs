@@ -40,9 +40,10 @@ const READERS: [&str; 31] = [
     "whoami --root --identity",
 ];
 /// Options that read the same file as one of those, with the same code.
-const ALIKE: [&str; 23] = [
+const ALIKE: [&str; 25] = [
     "agent public-key FILE",
     "findings --webhook-roots",
+    "join --token",
     "login --client-secret-file",
     "node readmit --request",
     "node replace --request",
@@ -55,6 +56,7 @@ const ALIKE: [&str; 23] = [
     "platform people --key-set",
     "platform people --roots",
     "restore --key",
+    "start --join-token",
     "token exchange --dpop-key",
     "token exchange FILE",
     "token mint --dpop-key",

@@ -191,3 +191,34 @@ async fn certificates_that_end_soon_are_renewed_for_all_nodes_over_the_network()
         stderr(&refused)
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_expired_certificate_is_found_and_renewed_through_another_node() {
+    let mut cluster = Cluster::of(1).await;
+    cluster.join().await;
+    let home = cluster.path();
+    let mut place = Place::default();
+    let clock = WallClock::of(&mut place, &compile("clock", &home), &home.join("clock"));
+    clock.set(Duration::from_secs(100 * 86_400), false);
+    let san = cluster.nodes[1].address.to_string();
+    let in_the_past = Build::this().with_all(place.environment);
+    in_the_past.succeed(&home, &renew(&san, "n2.admission", "n2.old"));
+    in_the_past.succeed(&home, &["join", "--dir", "n2", "n2.old"]);
+    cluster.nodes[1].stop();
+    cluster.nodes[1].start();
+
+    let first = cluster.nodes[0].api();
+    let through_first = ["--profile", "profile", "--endpoint", &first];
+    until("doctor found the expired certificate", || async {
+        let found = run(&home, &[&["doctor"], &through_first[..]].concat());
+        let found = String::from_utf8(found.stdout).unwrap();
+        let is_expired = |line: &str| line.contains("n2") && line.contains("has expired");
+        (found.lines().any(is_expired) && found.contains("node renew --all")).then_some(())
+    })
+    .await;
+    let all = ["node", "renew", "--all", "--ca", "ca"];
+    let renewed = json(&home, &[&all[..], &through_first].concat());
+    assert_eq!(renewed[1]["name"], "n2");
+    assert_eq!(renewed[1]["state"], "renewed");
+    cluster.serving(1).await;
+}

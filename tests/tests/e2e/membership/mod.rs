@@ -4,5 +4,6 @@ mod admissions;
 mod copies;
 mod departures;
 mod growth;
+mod join_tokens;
 mod narrator;
 mod seats;

@@ -22,7 +22,7 @@ use self::{
 };
 use super::{
     init::{self, InitArgs, SettingsArgs},
-    join::{self, JoinArgs},
+    join,
     node::{
         self,
         request::{self, CONFIG_FILE, REQUEST_FILE, RequestArgs},
@@ -163,9 +163,11 @@ fn request_node(number: u16, ports: Ports, directory: &DevDirectory) -> Result<(
         name: name(&format!("node-{number}"))?,
         api: loopback(ports.api).to_string(),
         peer: loopback(ports.peer).to_string(),
-        api_listen: None,
-        peer_listen: None,
-        admin_listen: loopback(ports.admin),
+        listen: request::ListenArgs {
+            api_listen: None,
+            peer_listen: None,
+            admin_listen: loopback(ports.admin),
+        },
         keeping: KeyStorageArgs::default(),
     })?;
     Ok(())
@@ -173,11 +175,7 @@ fn request_node(number: u16, ports: Ports, directory: &DevDirectory) -> Result<(
 
 /// Installs a node's join bundle.
 fn install(node: &Path, bundle: &Path) -> Result<(), Failure> {
-    let args = JoinArgs {
-        dir: node.to_owned(),
-        admission: bundle.to_owned(),
-    };
-    join::join(&args, SystemTime::now())?;
+    join::install(node, bundle, SystemTime::now())?;
     Ok(())
 }
 
@@ -188,7 +186,8 @@ fn create_cluster(ports: Ports, directory: &DevDirectory) -> Result<(), Failure>
     let bundle = directory.join_bundle(1);
     init::create_cluster(
         &InitArgs {
-            request: directory.node(1).join(REQUEST_FILE),
+            request: Some(directory.node(1).join(REQUEST_FILE)),
+            node: super::node::invitation::InviteeArgs::default(),
             names: vec![host_of(&api)?, "localhost".parse()?],
             trust_domain: TRUST_DOMAIN.to_owned(),
             issuer_url: format!("https://{api}"),

@@ -9,7 +9,7 @@ use chancery_client::{Client, Error, Metrics, v1};
 use chancery_credential::ConsistencyToken;
 use v1::node::Standing;
 
-use super::finding::Finding;
+use super::{finding::Finding, providers};
 use crate::failure::Failure;
 
 /// Clocks further apart than this end a node's service at 2 s.
@@ -32,6 +32,7 @@ pub struct NodeReport {
     pub endpoint: String,
     pub status: Option<v1::StatusResponse>,
     pub metrics: Metrics,
+    pub providers: Vec<v1::PlatformStatus>,
     pub error: String,
     /// Why the node, which answers, refuses the operator.
     pub refused: Option<Failure>,
@@ -40,19 +41,36 @@ pub struct NodeReport {
 impl NodeReport {
     pub async fn ask(endpoint: &str, client: &Client) -> Self {
         let asked = client.status(v1::StatusRequest::default()).await;
-        let metrics = match &asked {
-            Ok(_) => client.metrics().await.unwrap_or_default(),
-            Err(_) => String::new(),
+        let status = match asked {
+            Ok(status) => status,
+            Err(error) => {
+                let report = Self::unreachable(endpoint, why(&error));
+                let refused = matches!(error, Error::Refused(_)).then(|| error.into());
+                return Self { refused, ..report };
+            }
         };
+        let mut providers = Vec::new();
+        if status.fresh {
+            // An older release has no identity providers.
+            let listed = client.list_platforms(v1::ListPlatformsRequest::default());
+            providers = listed.await.unwrap_or_default().platforms;
+        }
+        Self {
+            status: Some(status),
+            metrics: Metrics::parse(&client.metrics().await.unwrap_or_default()),
+            providers,
+            ..Self::unreachable(endpoint, String::new())
+        }
+    }
+
+    pub fn unreachable(endpoint: &str, error: String) -> Self {
         Self {
             endpoint: endpoint.to_owned(),
-            error: asked.as_ref().err().map(why).unwrap_or_default(),
-            refused: match &asked {
-                Err(Error::Refused(_)) => asked.as_ref().err().cloned().map(Failure::from),
-                _ => None,
-            },
-            status: asked.ok(),
-            metrics: Metrics::parse(&metrics),
+            status: None,
+            metrics: Metrics::parse(""),
+            providers: Vec::new(),
+            error,
+            refused: None,
         }
     }
 
@@ -96,6 +114,8 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
         by_status(node.name(), status, &mut findings);
         by_metrics(node.name(), &node.metrics, &mut findings);
         by_keepers(node, status, &mut findings);
+        let listed = node.providers.iter().cloned();
+        findings.extend(listed.filter_map(|it| providers::finding(node.name(), it)));
     }
     let answered = nodes.iter().filter_map(|node| node.status.as_ref());
     together(&answered.collect::<Vec<_>>(), &mut findings);
@@ -346,7 +366,7 @@ fn together(answers: &[&v1::StatusResponse], findings: &mut Vec<Finding>) {
         findings.push(Finding::warning(
             None,
             "the cluster has only two voters, so it stops if either one fails",
-            "add a third voter with `chancery node add` and `chancery node promote`",
+            "add a third voter with `chancery node invite`",
         ));
     }
 }

@@ -2,6 +2,7 @@
 
 mod examination;
 mod finding;
+mod members;
 mod providers;
 #[cfg(test)]
 mod tests;
@@ -28,8 +29,9 @@ const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(3));
 /// Arguments of `doctor`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Checks every node in the profile. Requires an operator's profile, with any role. After a restore
-or a recovery, it also checks the addresses of the previous cluster's nodes.
+Checks every member of the cluster. One reachable node is enough: it forwards the checks to the
+others. Requires an operator's profile, with any role. After a restore or a recovery, the command
+also checks the addresses of the previous cluster's nodes.
 
 For monitoring: the exit code is 0 if there are no problems, 6 if a problem needs attention, and
 4 if no node is reachable. With --output json, `severity` is `warning` for problems that can wait
@@ -66,9 +68,9 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     if let Some(refused) = nodes.iter_mut().find_map(|node| node.refused.take()) {
         return Err(refused);
     }
-    let mut findings = examine(&nodes);
+    let mut findings = members::complete(&mut nodes, &clients, output).await;
+    findings.extend(examine(&nodes));
     findings.extend(others.iter().map(of_other_cluster));
-    findings.extend(providers::examine(&clients, &nodes).await);
     let mut answers = nodes.iter().filter_map(|node| node.status.as_ref());
     if answers.clone().any(|it| it.fresh) && answers.all(|it| it.leader != it.node) {
         output.note_always(

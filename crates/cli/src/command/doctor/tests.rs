@@ -38,6 +38,7 @@ fn cluster() -> Vec<NodeReport> {
         endpoint: format!("n{number}.test.example:7411"),
         status: Some(status(number)),
         metrics: Metrics::parse(WELL),
+        providers: Vec::new(),
         error: String::new(),
         refused: None,
     };

@@ -66,16 +66,7 @@ pub async fn run(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let known = status(&client)
         .await
         .map_or_else(|_| Vec::new(), |it| it.nodes);
-    let of_same = known.iter().filter(|node| is_member(node));
-    let mut of_same = of_same.filter(|node| node.peer_address == request.peer_address());
-    if let Some(other) = of_same.next() {
-        output.note_always(&format!(
-            "node {} ({}) already has the same peer address as the new node, {}; unless the \
-             existing node is permanently lost, remove the new node and create a new join request \
-             with different addresses",
-            other.number, other.name, other.peer_address
-        ));
-    }
+    note_shared_address(&known, request.peer_address(), output);
     let added = admit(&client, &order, request, args.check_only).await?;
     let (number, committed) = (added.number, added.committed.clone());
     draft
@@ -110,6 +101,19 @@ pub async fn run(args: &AddArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Warns if a member already has the new node's peer address.
+pub(super) fn note_shared_address(nodes: &[v1::Node], peer_address: &str, output: Output) {
+    let mut members = nodes.iter().filter(|node| is_member(node));
+    if let Some(other) = members.find(|node| node.peer_address == peer_address) {
+        output.note_always(&format!(
+            "node {} ({}) already has the same peer address as the new node, {peer_address}; \
+             unless the existing node is permanently lost, remove the new node and add it again \
+             with different addresses",
+            other.number, other.name
+        ));
+    }
+}
+
 pub(super) async fn admit(
     client: &Client,
     order: &WriteRequest,
@@ -132,7 +136,7 @@ pub(super) async fn status(client: &Client) -> Result<v1::StatusResponse, chance
 }
 
 /// Whether others talk to the node.
-pub(super) fn is_member(node: &v1::Node) -> bool {
+pub fn is_member(node: &v1::Node) -> bool {
     use v1::node::Standing;
     matches!(node.standing(), Standing::Voter | Standing::Learner)
 }

@@ -140,32 +140,10 @@ impl Draft {
         {
             return Ok(());
         }
-        let names = addresses(client).await;
+        let (chain, root) = (self.chain.clone(), &self.root_certificate);
         let admission = Admission {
-            lineage: Lineage {
-                generation: added.lineage_generation,
-                random: added.lineage_random,
-            },
-            trust_domain: added
-                .trust_domain
-                .parse()
-                .map_err(|_| Failure::unexpected("trust domain"))?,
-            node: NodeNumber(added.number),
-            name: self.request.name().clone(),
-            api_address: self.request.api_address().to_owned(),
-            peer_address: self.request.peer_address().to_owned(),
-            peer_key: self.request.peer_key().clone(),
-            server_certificate_chain: self.chain.clone(),
-            root_certificate: self.root_certificate.clone(),
-            peers: peers(added.peers, &names)?,
-            as_of: as_of(
-                added
-                    .committed
-                    .as_ref()
-                    .map(|committed| &committed.consistency_token),
-            )?,
-            bootstrap: None,
             readmitted,
+            ..bundle(client, &self.request, chain, root, added).await?
         };
         Ok(admission.write_new(&self.path)?)
     }
@@ -179,6 +157,43 @@ impl Draft {
             self.path.display()
         )
     }
+}
+
+/// The join bundle of a new node that the cluster has added.
+pub(super) async fn bundle(
+    client: &Client,
+    request: &NodeRequest,
+    chain: String,
+    root_certificate: &str,
+    added: v1::AddNodeResponse,
+) -> Result<Admission, Failure> {
+    let names = addresses(client).await;
+    Ok(Admission {
+        lineage: Lineage {
+            generation: added.lineage_generation,
+            random: added.lineage_random,
+        },
+        trust_domain: added
+            .trust_domain
+            .parse()
+            .map_err(|_| Failure::unexpected("trust domain"))?,
+        node: NodeNumber(added.number),
+        name: request.name().clone(),
+        api_address: request.api_address().to_owned(),
+        peer_address: request.peer_address().to_owned(),
+        peer_key: request.peer_key().clone(),
+        server_certificate_chain: chain,
+        root_certificate: root_certificate.to_owned(),
+        peers: peers(added.peers, &names)?,
+        as_of: as_of(
+            added
+                .committed
+                .as_ref()
+                .map(|committed| &committed.consistency_token),
+        )?,
+        bootstrap: None,
+        readmitted: false,
+    })
 }
 
 /// The nodes by number, for their names and API addresses. These only make the admission

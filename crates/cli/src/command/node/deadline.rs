@@ -41,7 +41,8 @@ impl WaitArgs {
 }
 
 impl Deadline {
-    fn ending(wait: Option<DurationArg>, output: Output) -> Self {
+    /// Without `wait` there is no limit.
+    pub fn ending(wait: Option<DurationArg>, output: Output) -> Self {
         Self {
             ends: wait.map(|wait| Instant::now() + wait.0),
             reported: String::new(),

@@ -2,8 +2,10 @@
 
 mod add;
 mod admission;
-mod deadline;
+pub mod deadline;
 mod demote;
+pub mod invitation;
+mod invite;
 mod list;
 mod promote;
 mod readmit;
@@ -14,9 +16,12 @@ pub mod request;
 pub mod status;
 mod transfer;
 
+pub use add::is_member;
 pub use admission::{check_root, load_root};
 
-use chancery_client::{Client, v1};
+use std::time::Duration;
+
+use chancery_client::{Client, RetryPolicy, reasons, v1};
 use clap::Subcommand;
 
 use crate::{failure::Failure, output::Output};
@@ -28,12 +33,38 @@ pub(super) async fn members(client: &Client) -> Result<usize, chancery_client::E
     Ok(nodes.len() - nodes.iter().filter(removed).count())
 }
 
+/// A client for requests that a node forwards to another member, which take longer to fail.
+pub fn forwarder(client: &Client) -> Client {
+    client.with_retry(RetryPolicy {
+        try_timeout: Duration::from_secs(5),
+        deadline: Duration::from_secs(6),
+        ..RetryPolicy::default()
+    })
+}
+
+/// Whether a call failed because a node's release does not have the method.
+pub fn is_from_older_release(failure: &Failure) -> bool {
+    ["METHOD_NOT_IN_TABLE", reasons::FORWARDING_UNSUPPORTED].contains(&failure.reason.as_str())
+}
+
 /// Nodes.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
-    /// On a new node: generate its keys, and a join request to send to the operator
+    /// On the operator's machine: print a join token, and add the node that uses it
+    ///
+    /// The command waits until the new node runs `chancery join --token`. It then adds the node,
+    /// waits for a second operator's approval if the cluster requires one, and makes the node a
+    /// voter once it has caught up. Finally it lets the node issue certificates to agents.
+    ///
+    /// The token works once, only at the node's addresses, and only while this command is running.
+    /// Standard output contains only the token, so you can pipe it to the new node.
+    Invite(invite::InviteArgs),
+    /// On a new node: generate its keys, and a join request file for an offline root CA
     Request(request::RequestArgs),
-    /// On the operator's machine: add a node as a learner (non-voter), and create its join bundle
+    /// On the operator's machine: add a node from its join request file, and write its join bundle
+    ///
+    /// The node joins as a learner (non-voter). To add a node without copying files, use `chancery
+    /// node invite`.
     Add(add::AddArgs),
     /// On the operator's machine: renew nodes' server certificates for another 90 days
     Renew(renew::RenewArgs),
@@ -89,6 +120,7 @@ pub enum NodeCommand {
 impl NodeCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
+            Self::Invite(args) => invite::run(args, output).await,
             Self::Request(args) => request::run(args, output),
             Self::Add(args) => add::run(args, output).await,
             Self::Renew(args) => renew::run(args, output).await,

@@ -4,11 +4,14 @@ use chancery_client::{Client, reasons, v1};
 use clap::Args;
 use serde::Serialize;
 
-use super::deadline::{Deadline, RETRY_PAUSE, WaitArgs};
+use super::{
+    deadline::{Deadline, RETRY_PAUSE, WaitArgs},
+    forwarder,
+};
 use crate::{
     cluster::ClusterArgs,
     failure::Failure,
-    order::{COMMITTED, CommittedView, WriteArgs},
+    order::{COMMITTED, CommittedView, WriteArgs, WriteRequest},
     output::Output,
 };
 
@@ -53,14 +56,12 @@ pub(super) async fn promote(
     deadline: &mut Deadline,
 ) -> Result<CommittedView, Failure> {
     loop {
-        let failure = match once(client, order, node).await {
+        let failure = match once(client, &order.order()?, node).await {
             Ok(committed) => return Ok(committed),
             Err(failure) if failure.reason == reasons::CATCHING_UP => failure,
             Err(failure) => return Err(failure),
         };
-        // `the node was not promoted: node 4 is 1234 entries behind, …`
-        let what = failure.message.split_once(": ");
-        let what = what.map_or(&*failure.message, |(_, why)| why).to_owned();
+        let what = cause(&failure);
         let given_up = || {
             failure.next(
                 "check that the node is running with `chancery node status`; to keep waiting, \
@@ -71,8 +72,40 @@ pub(super) async fn promote(
     }
 }
 
-async fn once(client: &Client, order: &WriteArgs, number: u64) -> Result<CommittedView, Failure> {
-    let order = order.order()?;
+/// Tries once to promote a learner. Returns why that is not possible yet, if it is not.
+pub(super) async fn promotion_problem(
+    client: &Client,
+    order: &WriteRequest,
+    node: u64,
+) -> Result<Option<String>, Failure> {
+    match once(client, order, node).await {
+        Ok(_) => Ok(None),
+        Err(failure) if failure.reason == reasons::CATCHING_UP => Ok(Some(cause(&failure))),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Why a learner does not serve requests yet, if it does not.
+pub(super) async fn catch_up_problem(client: &Client, number: u64) -> Option<String> {
+    let inspected = forwarder(client).inspect_node(v1::InspectNodeRequest { number });
+    match inspected.await.map(|it| it.status.unwrap_or_default()) {
+        Ok(status) if status.fresh => None,
+        Ok(_) => Some(format!("node {number} is catching up")),
+        Err(_) => Some(format!("node {number} does not respond yet")),
+    }
+}
+
+/// The second part of `the node was not promoted: node 4 is 1234 entries behind, …`.
+fn cause(failure: &Failure) -> String {
+    let parts = failure.message.split_once(": ");
+    parts.map_or(&*failure.message, |(_, why)| why).to_owned()
+}
+
+async fn once(
+    client: &Client,
+    order: &WriteRequest,
+    number: u64,
+) -> Result<CommittedView, Failure> {
     let request = v1::PromoteRequest {
         meta: order.meta(),
         number,

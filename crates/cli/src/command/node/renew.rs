@@ -13,7 +13,7 @@ use chancery_credential::{NodeNumber, PeerPublicKey};
 use clap::Args;
 use serde::Serialize;
 
-use super::{add, admission::load_root};
+use super::{add, admission::load_root, forwarder, is_from_older_release};
 use crate::{
     cluster::ClusterArgs,
     failure::Failure,
@@ -28,7 +28,8 @@ Run this command on the machine that has the root CA's private key. --all also r
 admin's profile.
 
 --all renews only the certificates that expire within 60 days, and keeps the names in them, so it
-is safe to run at any time. The package's `chancery-renew.timer` runs it every week.
+is safe to run at any time. One reachable node is enough: it forwards the certificates to the other
+members. The package's `chancery-renew.timer` runs it every week.
 
 Without --all, the command writes a new join bundle for one node. Install the bundle on that node
 with `chancery join`.")]
@@ -96,45 +97,93 @@ pub async fn run(args: &RenewArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
+/// Renews the listed nodes directly, and the other members through a node that answered.
 async fn all(args: &RenewArgs, root: &Root, output: Output) -> Result<(), Failure> {
-    let mut views = Vec::new();
-    let mut failure = None;
+    let mut outcomes = Vec::new();
+    let mut answering = None;
     for (endpoint, client) in args.cluster.client_per_node(TIMEOUT)? {
-        let (name, state) = match renew(root, &client).await {
-            Ok(renewed) => renewed,
-            Err(error) => {
-                let why = error.message.clone();
-                failure = Some(error);
-                (String::new(), why)
+        let outcome = renew(root, &client, None).await;
+        if outcome.is_ok() {
+            answering = Some(client);
+        }
+        outcomes.push((endpoint, outcome));
+    }
+    if let Some(client) = answering {
+        let client = forwarder(&client);
+        let members = add::status(&client).await?.nodes;
+        for member in members.iter().filter(|node| add::is_member(node)) {
+            let done = outcomes
+                .iter()
+                .filter_map(|(_, outcome)| outcome.as_ref().ok());
+            if done.clone().any(|(name, _)| *name == member.name) {
+                continue;
             }
+            let outcome = renew(root, &client, Some(member.number)).await;
+            match outcomes
+                .iter_mut()
+                .find(|(it, _)| *it == member.api_address)
+            {
+                Some((_, listed)) if outcome.is_ok() => *listed = outcome,
+                Some(_) => {}
+                None if outcome.as_ref().is_err_and(is_from_older_release) => {
+                    output.note_always(&format!(
+                        "{} was skipped, because not all nodes are upgraded: add --endpoint {}",
+                        member.name, member.api_address
+                    ));
+                }
+                None => outcomes.push((member.api_address.clone(), outcome)),
+            }
+        }
+    }
+    let view = |(endpoint, outcome): &(String, Outcome)| {
+        let (name, state) = match outcome {
+            Ok((name, state)) => (name.clone(), (*state).to_owned()),
+            Err(failure) => (String::new(), failure.message.clone()),
         };
-        views.push(NodeView {
+        let endpoint = endpoint.clone();
+        NodeView {
             endpoint,
             name,
             state,
-        });
-    }
-    output.list(&views, &NODE_COLUMNS)?;
-    failure.map_or(Ok(()), Err)
+        }
+    };
+    output.list(
+        &outcomes.iter().map(view).collect::<Vec<_>>(),
+        &NODE_COLUMNS,
+    )?;
+    outcomes
+        .into_iter()
+        .try_for_each(|(_, outcome)| outcome.map(drop))
 }
 
-/// Renews the certificate of one node, if it ends soon. Returns the node's name and what was done.
-async fn renew(root: &Root, client: &Client) -> Result<(String, String), Failure> {
-    let present = send(client, String::new()).await?;
+/// The node's name, and what was done.
+type Outcome = Result<(String, &'static str), Failure>;
+
+/// Renews the certificate of `member`, or else of the node that answers, if it ends soon.
+async fn renew(root: &Root, client: &Client, member: Option<u64>) -> Outcome {
+    let present = send(client, member, String::new()).await?;
     let name = (present.name.parse()).map_err(|_| Failure::unexpected("usable name"))?;
     let address = &present.api_address;
     let renewed = root.renew_chain(&present.chain, &name, address, ENOUGH, SystemTime::now())?;
     let Some(chain) = renewed else {
-        return Ok((present.name, "valid".to_owned()));
+        return Ok((present.name, "valid"));
     };
-    send(client, chain).await?;
-    Ok((present.name, "renewed".to_owned()))
+    send(client, member, chain).await?;
+    Ok((present.name, "renewed"))
 }
 
-async fn send(client: &Client, chain: String) -> Result<v1::RenewCertificateResponse, Failure> {
-    Ok(client
-        .renew_certificate(v1::RenewCertificateRequest { chain })
-        .await?)
+async fn send(
+    client: &Client,
+    member: Option<u64>,
+    chain: String,
+) -> Result<v1::RenewCertificateResponse, Failure> {
+    let Some(number) = member else {
+        let request = v1::RenewCertificateRequest { chain };
+        return Ok(client.renew_certificate(request).await?);
+    };
+    let request = v1::RenewMemberCertificateRequest { number, chain };
+    let renewed = client.renew_member_certificate(request).await?;
+    (renewed.certificate).ok_or_else(|| Failure::unexpected("certificate"))
 }
 
 async fn file(

@@ -37,27 +37,34 @@ pub struct RequestArgs {
     /// Address that the other nodes use to reach this node, such as node-1.example.org:7412
     #[arg(long, value_name = "HOST:PORT")]
     pub peer: String,
-    /// Address to listen on for clients [default: the port of --api on all interfaces, or only on
-    /// loopback if --api is a loopback address]
+    #[command(flatten)]
+    pub listen: ListenArgs,
+    #[command(flatten)]
+    pub keeping: KeyStorageArgs,
+}
+
+/// The addresses on which a new node listens.
+#[derive(Debug, Clone, Args)]
+pub struct ListenArgs {
+    /// Address to listen on for clients [default: the port of the node's client address, on all
+    /// interfaces; only on loopback if the node's address is a loopback address]
     #[arg(long, value_name = "IP:PORT")]
     pub api_listen: Option<SocketAddr>,
-    /// Address to listen on for the other nodes [default: the port of --peer on all interfaces, or
-    /// only on loopback if --peer is a loopback address]
+    /// Address to listen on for the other nodes [default: the port of the node's peer address, on
+    /// all interfaces; only on loopback if the node's address is a loopback address]
     #[arg(long, value_name = "IP:PORT")]
     pub peer_listen: Option<SocketAddr>,
     /// Loopback address for the unauthenticated health and metrics endpoints
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7413")]
     pub admin_listen: SocketAddr,
-    #[command(flatten)]
-    pub keeping: KeyStorageArgs,
 }
 
 /// The content of `node.toml`: only the settings that are local to the node.
 #[derive(Serialize)]
-struct NodeConfig<'a> {
-    data_dir: &'a Path,
-    api_listen: SocketAddr,
-    peer_listen: SocketAddr,
+pub struct NodeConfig {
+    data_dir: PathBuf,
+    pub api_listen: SocketAddr,
+    pub peer_listen: SocketAddr,
     admin_listen: SocketAddr,
 }
 
@@ -102,56 +109,77 @@ pub fn run(args: &RequestArgs, output: Output) -> Result<(), Failure> {
 /// Makes keys, request and configuration in the node's directory. Keys of an earlier
 /// attempt are used again; a request is never overwritten.
 pub fn make(args: &RequestArgs) -> Result<NodeRequest, Failure> {
-    if !args.admin_listen.ip().is_loopback() {
-        return Err(Failure::usage(format_args!(
-            "--admin-listen must be a loopback address, not {}, because it has no authentication",
-            args.admin_listen
-        ))
-        .next(
-            "use an address such as 127.0.0.1:7413, and collect metrics locally or through a \
-             tunnel",
-        ));
-    }
-    let listen = |given: Option<SocketAddr>, address: &str| match given {
-        Some(given) => Ok(given),
-        None => listen_for(address),
-    };
-    let api_listen = listen(args.api_listen, &args.api)?;
-    let peer_listen = listen(args.peer_listen, &args.peer)?;
-    if api_listen == peer_listen || args.api == args.peer {
-        return Err(Failure::usage(format_args!(
-            "--api and --peer are both {}, but client traffic and peer traffic need separate ports",
-            args.peer
-        ))
-        .next("give --peer another port, such as 7412"));
-    }
-    let keys = if args.dir.join(PEER_KEY_FILE).exists() {
-        NodeKeys::load(&args.dir)?
-    } else {
-        NodeKeys::generate_kept(&args.dir, &args.keeping.keeping()?.role(args.name.as_str()))?
-    };
-    let request = NodeRequest::new(
-        args.name.clone(),
-        args.api.clone(),
-        args.peer.clone(),
-        &keys,
-    )?;
-    request.write_new(&args.dir.join(REQUEST_FILE))?;
+    let node = NewNode::prepare(args)?;
+    node.request.write_new(&args.dir.join(REQUEST_FILE))?;
+    node.write_config(&args.dir)?;
+    Ok(node.request)
+}
 
-    let config = args.dir.join(CONFIG_FILE);
-    if !config.exists() {
-        let data_dir = std::path::absolute(&args.dir).map_err(Failure::local)?;
-        let text = toml::to_string(&NodeConfig {
-            data_dir: &data_dir,
-            api_listen,
-            peer_listen,
-            admin_listen: args.admin_listen,
+/// A node that has keys, and has not joined yet.
+pub struct NewNode {
+    pub keys: NodeKeys,
+    pub request: NodeRequest,
+    pub config: NodeConfig,
+}
+
+impl NewNode {
+    /// Checks the addresses, and creates the keys unless they exist. It writes nothing else.
+    pub fn prepare(args: &RequestArgs) -> Result<Self, Failure> {
+        let admin_listen = args.listen.admin_listen;
+        if !admin_listen.ip().is_loopback() {
+            return Err(Failure::usage(format_args!(
+                "--admin-listen must be a loopback address, not {admin_listen}, because it has no \
+                 authentication"
+            ))
+            .next(
+                "use an address such as 127.0.0.1:7413, and collect metrics locally or through a \
+                 tunnel",
+            ));
+        }
+        let listen = |given: Option<SocketAddr>, address: &str| match given {
+            Some(given) => Ok(given),
+            None => listen_for(address),
+        };
+        let config = NodeConfig {
+            data_dir: std::path::absolute(&args.dir).map_err(Failure::local)?,
+            api_listen: listen(args.listen.api_listen, &args.api)?,
+            peer_listen: listen(args.listen.peer_listen, &args.peer)?,
+            admin_listen,
+        };
+        if config.api_listen == config.peer_listen || args.api == args.peer {
+            return Err(same_address(&args.peer));
+        }
+        let keys = if args.dir.join(PEER_KEY_FILE).exists() {
+            NodeKeys::load(&args.dir)?
+        } else {
+            NodeKeys::generate_kept(&args.dir, &args.keeping.keeping()?.role(args.name.as_str()))?
+        };
+        let (api, peer) = (args.api.clone(), args.peer.clone());
+        let request = NodeRequest::new(args.name.clone(), api, peer, &keys)?;
+        Ok(Self {
+            keys,
+            request,
+            config,
         })
-        .map_err(Failure::local)?;
-        let text = made_in(&data_dir) + &text;
-        write_new_public(&config, text.as_bytes())?;
     }
-    Ok(request)
+
+    /// Writes `node.toml`, unless it exists.
+    pub fn write_config(&self, dir: &Path) -> Result<(), Failure> {
+        let path = dir.join(CONFIG_FILE);
+        if !path.exists() {
+            let text = toml::to_string(&self.config).map_err(Failure::local)?;
+            write_new_public(&path, (made_in(&self.config.data_dir) + &text).as_bytes())?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn same_address(address: &str) -> Failure {
+    Failure::usage(format_args!(
+        "--api and --peer are both {address}, but client traffic and peer traffic need separate \
+         ports"
+    ))
+    .next("give --peer another port, such as 7412")
 }
 
 /// The address on which a node listens that others reach at `address`. That may not be an

@@ -1,5 +1,7 @@
-//! `chancery init`, on the operator's machine: creates a cluster from the first node's join
-//! request. It generates the root CA, the first operator's profile and the node's join bundle.
+//! `chancery init`, on the operator's machine: creates a cluster. It generates the root CA, the
+//! first operator's profile and the first node's join bundle.
+
+mod by_token;
 
 use std::{
     path::{Path, PathBuf},
@@ -14,6 +16,7 @@ use chancery_credential::{Lineage, NodeNumber, PrincipalName, Revision};
 use clap::Args;
 use serde::Serialize;
 
+use super::node::invitation::InviteeArgs;
 use crate::{
     failure::Failure,
     key_storage::KeyStorageArgs,
@@ -25,11 +28,14 @@ use crate::{
 /// Arguments of `init`.
 #[derive(Debug, Clone, Args)]
 pub struct InitArgs {
-    /// The first node's join request, created by `chancery node request`
-    #[arg(long, value_name = "FILE")]
-    pub request: PathBuf,
-    /// DNS name or IP address to include in the node's server certificate. Repeat for several names
-    #[arg(long = "san", value_name = "NAME", required = true)]
+    #[command(flatten)]
+    pub node: InviteeArgs,
+    /// Instead of a join token: the first node's join request, created by `chancery node request`
+    #[arg(long, value_name = "FILE", required_unless_present = "name", conflicts_with_all = ["name", "host", "api", "peer", "valid_for"], requires = "names")]
+    pub request: Option<PathBuf>,
+    /// DNS name or IP address to include in the node's server certificate. Repeat for several
+    /// names. With a join token, the node's own host is always included
+    #[arg(long = "san", value_name = "NAME")]
     pub names: Vec<SubjectName>,
     /// Trust domain in every agent's SPIFFE ID, such as example.org. It cannot be changed later
     #[arg(long, value_name = "DOMAIN")]
@@ -164,7 +170,10 @@ const COLUMNS: [Column; 10] = [
     ("operator", "/operator"),
 ];
 
-pub fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
+pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
+    if args.request.is_none() {
+        return by_token::run(args, output).await;
+    }
     let admission = create_cluster(args, SystemTime::now())?;
     output.record(
         &InitView {
@@ -195,19 +204,48 @@ pub fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Creates a cluster. Before the first file is written, all arguments are checked, and
-/// that no path exists already.
+/// Creates a cluster from the join request file in `args`.
 pub fn create_cluster(args: &InitArgs, now: SystemTime) -> Result<Admission, Failure> {
-    let settings = args
-        .settings
-        .settings(&args.trust_domain, &args.issuer_url)?;
-    let request = NodeRequest::read(&args.request)?;
-    let admission_path = admission_path(args, request.name());
-    for path in [&args.ca, &args.profile, &admission_path] {
+    let settings = args.checked_settings()?;
+    let request = NodeRequest::read(&args.request.clone().unwrap_or_default())?;
+    let new = generate_root(args, &settings, request.name(), now)?;
+    store_cluster(args, settings, &new, &request, &args.names, now)
+}
+
+impl InitArgs {
+    fn checked_settings(&self) -> Result<BootstrapSettings, Failure> {
+        self.settings.settings(&self.trust_domain, &self.issuer_url)
+    }
+}
+
+/// Checks that none of the cluster's paths exists yet, and generates the root CA in memory.
+fn generate_root(
+    args: &InitArgs,
+    settings: &BootstrapSettings,
+    node: &PrincipalName,
+    now: SystemTime,
+) -> Result<NewRoot, Failure> {
+    for path in [&args.ca, &args.profile, &admission_path(args, node)] {
         must_be_free(path)?;
     }
     let trust_domain = settings.checked()?.trust_domain;
-    let new = NewRoot::generate(&trust_domain, &args.keeping.keeping()?, now)?;
+    Ok(NewRoot::generate(
+        &trust_domain,
+        &args.keeping.keeping()?,
+        now,
+    )?)
+}
+
+/// Writes the root CA, the profile and the join bundle. Everything else that can fail comes first.
+fn store_cluster(
+    args: &InitArgs,
+    settings: BootstrapSettings,
+    new: &NewRoot,
+    request: &NodeRequest,
+    names: &[SubjectName],
+    now: SystemTime,
+) -> Result<Admission, Failure> {
+    let trust_domain = settings.checked()?.trust_domain;
     let root = &new.root;
     let operator = Identity::generate().map_err(Failure::local)?;
     let admission = Admission {
@@ -218,7 +256,7 @@ pub fn create_cluster(args: &InitArgs, now: SystemTime) -> Result<Admission, Fai
         api_address: request.api_address().to_owned(),
         peer_address: request.peer_address().to_owned(),
         peer_key: request.peer_key().clone(),
-        server_certificate_chain: root.sign(&request, &args.names, now)?,
+        server_certificate_chain: root.sign(request, names, now)?,
         root_certificate: root.certificate_pem().to_owned(),
         peers: Vec::new(),
         as_of: Revision(0),
@@ -237,7 +275,7 @@ pub fn create_cluster(args: &InitArgs, now: SystemTime) -> Result<Admission, Fai
     profile::create(&args.profile, &endpoints, root.certificate_pem())?;
     let pin = ClusterPin::new(ClusterId(admission.lineage));
     profile::write_pin(&args.profile, &pin)?;
-    admission.write_new(&admission_path)?;
+    admission.write_new(&admission_path(args, request.name()))?;
     Ok(admission)
 }
 

@@ -1,0 +1,145 @@
+//! `chancery join`, on the node: installs its join bundle, from a file or by means of a join token.
+
+mod token;
+
+use std::{
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use chancery_admission::{Admission, AdmissionError, Installation, NodeKeys};
+use clap::Args;
+use serde::Serialize;
+
+use super::{
+    node::request::{CONFIG_FILE, ListenArgs},
+    serve::{self, LogArgs, ServeArgs},
+};
+use crate::{
+    failure::Failure,
+    key_storage::KeyStorageArgs,
+    output::{Column, Output},
+    secret_input::TokenInput,
+    shell::shell_word,
+};
+
+/// The options that `chancery node request` has already taken for a node that joins with a bundle.
+const TOKEN_OPTIONS: [&str; 6] = [
+    "token",
+    "api_listen",
+    "peer_listen",
+    "admin_listen",
+    "key_passphrase",
+    "key_token",
+];
+
+/// Arguments of `join`.
+#[derive(Debug, Clone, Args)]
+pub struct JoinArgs {
+    /// Directory for the node's keys, configuration and data
+    #[arg(long, value_name = "DIR")]
+    dir: PathBuf,
+    /// The join bundle (NAME.admission.json) that the operator created from this node's `chancery
+    /// node request`
+    #[arg(value_name = "BUNDLE", required_unless_present = "token", conflicts_with_all = TOKEN_OPTIONS)]
+    admission: Option<PathBuf>,
+    /// File with the join token that `chancery node invite` or `chancery init` printed, or `-` for
+    /// standard input
+    #[arg(long, value_name = "FILE")]
+    token: Option<PathBuf>,
+    /// Run the node after it has joined, like `chancery serve`
+    #[arg(long)]
+    serve: bool,
+    #[command(flatten)]
+    listen: ListenArgs,
+    #[command(flatten)]
+    keeping: KeyStorageArgs,
+    #[command(flatten)]
+    log: LogArgs,
+}
+
+#[derive(Serialize)]
+struct JoinView {
+    installed: &'static str,
+    lineage: String,
+    trust_domain: String,
+    node: u64,
+    name: String,
+    peers: usize,
+}
+
+const COLUMNS: [Column; 6] = [
+    ("installed", "/installed"),
+    ("lineage", "/lineage"),
+    ("trust domain", "/trust_domain"),
+    ("node", "/node"),
+    ("name", "/name"),
+    ("peers", "/peers"),
+];
+
+pub async fn run(args: &JoinArgs, output: Output) -> Result<(), Failure> {
+    if args.serve {
+        serve::harden()?;
+    }
+    let joined = match (&args.admission, &args.token) {
+        (Some(bundle), _) => Some(install(&args.dir, bundle, SystemTime::now())?),
+        (None, token) => {
+            let input = TokenInput::at(token.clone().unwrap_or_default());
+            token::join(args, &input, output).await?
+        }
+    };
+    let config = args.dir.join(CONFIG_FILE);
+    if let Some((admission, installed)) = &joined {
+        print(admission, *installed, output)?;
+        if *installed == Installation::Joined && !args.serve {
+            let config = shell_word(&config);
+            output.note(&format!("\nnext: chancery serve --config {config}"));
+        }
+    }
+    if !args.serve {
+        return Ok(());
+    }
+    let log = args.log.clone();
+    serve::run(&ServeArgs { config, log }).await
+}
+
+fn print(admission: &Admission, installed: Installation, output: Output) -> Result<(), Failure> {
+    output.record(
+        &JoinView {
+            installed: match installed {
+                Installation::Joined => "a new node",
+                Installation::Renewed => "a fresh admission of this node",
+            },
+            lineage: admission.lineage.to_string(),
+            trust_domain: admission.trust_domain.to_string(),
+            node: admission.node.0,
+            name: admission.name.to_string(),
+            peers: admission.peers.len(),
+        },
+        &COLUMNS,
+    )
+}
+
+/// Installs the join bundle in the node's directory.
+pub fn install(
+    dir: &Path,
+    bundle: &Path,
+    now: SystemTime,
+) -> Result<(Admission, Installation), Failure> {
+    let keys = NodeKeys::load(dir)?;
+    let admission = Admission::read(bundle)?;
+    let installed = admission.install(dir, &keys, now).map_err(|error| {
+        let lacks_its_data =
+            admission.readmitted && matches!(error, AdmissionError::DataGone { .. });
+        let failure = Failure::from(error);
+        if lacks_its_data {
+            return failure.next(format_args!(
+                "stop the node's old process, move the `data` directory from the node's previous \
+                 directory to `{}`, and run the same command again",
+                dir.join("data").display()
+            ));
+        }
+        failure
+    })?;
+    Ok((admission, installed))
+}

@@ -1,0 +1,240 @@
+//! `chancery node invite`, on the operator's machine: adds a node that joins with a token, and
+//! makes it a voter.
+
+use std::{
+    path::PathBuf,
+    time::{Duration, SystemTime},
+};
+
+use chancery_admission::{JoinAnswer, NodeRequest, SubjectName};
+use chancery_client::{Client, v1};
+use clap::Args;
+use v1::node::Standing;
+
+use super::{
+    add::{admit, note_shared_address, status},
+    admission::{bundle, check_root, load_root},
+    deadline::{Deadline, RETRY_PAUSE},
+    invitation::{Invitation, Invitee, InviteeArgs},
+    promote::{catch_up_problem, promotion_problem},
+};
+use crate::{
+    cluster::ClusterArgs,
+    command::{approve::SECOND_PERSON_NEEDED, workload_root::certify_after_join},
+    failure::{Failure, Kind},
+    order::ReasonArgs,
+    output::Output,
+    profile,
+    span::DurationArg,
+};
+
+const APPROVAL_PAUSE: Duration = Duration::from_secs(1);
+
+/// Arguments of `node invite`.
+#[derive(Debug, Args)]
+pub struct InviteArgs {
+    #[command(flatten)]
+    node: InviteeArgs,
+    /// Another DNS name or IP address to include in the node's server certificate, such as that of
+    /// a load balancer. Repeat for several names
+    #[arg(long = "san", value_name = "NAME")]
+    names: Vec<SubjectName>,
+    /// Directory with the root CA's private key, created by `chancery init` [default: `chancery-ca`
+    /// if it exists, otherwise `ca` beside the profile's directory]
+    #[arg(long, value_name = "DIR")]
+    ca: Option<PathBuf>,
+    /// Leave the node a learner, which mints and checks tokens but does not vote
+    #[arg(long)]
+    learner: bool,
+    /// Add a check-only node, which checks tokens but never mints or votes
+    #[arg(long)]
+    check_only: bool,
+    /// How long to wait for the node to catch up after it was added
+    #[arg(long, value_name = "DURATION", default_value = "10m")]
+    wait: DurationArg,
+    #[command(flatten)]
+    reason: ReasonArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+pub async fn run(args: &InviteArgs, output: Output) -> Result<(), Failure> {
+    let invitee = args.node.checked(&args.names)?;
+    let ca = args.ca();
+    let root = load_root(&ca)?;
+    check_root(&root, &ca, &args.cluster.root_file()?)?;
+    let client = args.cluster.client()?;
+    check_is_new(&invitee, &status(&client).await?.nodes, output)?;
+
+    let invitation = Invitation::print(&invitee, &root, Some(&client), output).await?;
+    let request = invitation.request(output).await?;
+    let chain = root.sign(&request, &invitee.names, SystemTime::now())?;
+    let added = add(args, &client, &invitation, &request, output).await?;
+    let number = added.number;
+    if let Some(profile) = args.cluster.profile_of_endpoints() {
+        profile::add_endpoint(&profile, request.api_address())?;
+    }
+    let bundle = bundle(&client, &request, chain, root.certificate_pem(), added).await?;
+    let answer = invitation.sign(&request, &JoinAnswer::Admitted(Box::new(bundle)))?;
+    let started = start(args, &client, &invitation, &answer, number, output).await;
+    started.map_err(|failure| unfinished(failure, number))?;
+
+    if !args.check_only {
+        certify_after_join(&client, &ca, &args.reason.order()?, output).await;
+    }
+    let nodes = status(&client).await?.nodes;
+    let voters = nodes.iter().filter(|it| it.standing() == Standing::Voter);
+    let advice = match voters.count() {
+        2 => "\nThe cluster has two voters, so it stops if either one fails. Add a third.",
+        _ => "",
+    };
+    let role = match args.votes() {
+        true => "a voter",
+        false if args.check_only => "a check-only node",
+        false => "a learner",
+    };
+    let name = request.name();
+    output.note(&format!(
+        "{name} has joined as node {number}, and is {role}.{advice}"
+    ));
+    Ok(())
+}
+
+impl InviteArgs {
+    /// `chancery start` and `chancery dev` put the root CA beside the profile.
+    fn ca(&self) -> PathBuf {
+        let default = PathBuf::from("chancery-ca");
+        let beside = self.cluster.profile().map(|it| it.with_file_name("ca"));
+        let beside = beside.filter(|ca| ca.is_dir() && !default.exists());
+        self.ca.clone().or(beside).unwrap_or(default)
+    }
+
+    const fn votes(&self) -> bool {
+        !self.learner && !self.check_only
+    }
+}
+
+/// A learner with the same name may be left from an interrupted run, which this run can complete.
+fn check_is_new(invitee: &Invitee, nodes: &[v1::Node], output: Output) -> Result<(), Failure> {
+    let mut present = nodes.iter().filter(|it| it.standing() != Standing::Removed);
+    match present.find(|node| node.name == invitee.name.as_str()) {
+        Some(node) if node.standing() == Standing::Voter => Err(Failure::refused(format_args!(
+            "node {} already has the name {}",
+            node.number, node.name
+        ))
+        .next(format_args!(
+            "choose another name; if that node is permanently lost, first run `chancery node \
+             remove {} --lost`",
+            node.number
+        ))),
+        Some(v1::Node { number, name, .. }) => {
+            output.note_always(&format!(
+                "{name} was already added as node {number}, so this token works only in that \
+                 node's existing directory; if the node is running, run `chancery node promote \
+                 {number}` instead"
+            ));
+            Ok(())
+        }
+        None => {
+            note_shared_address(nodes, &invitee.peer, output);
+            Ok(())
+        }
+    }
+}
+
+/// Adds the node as a learner, after a second person's approval where that is required.
+async fn add(
+    args: &InviteArgs,
+    client: &Client,
+    invitation: &Invitation<'_>,
+    request: &NodeRequest,
+    output: Output,
+) -> Result<v1::AddNodeResponse, Failure> {
+    let pending = match admit(client, &args.reason.order()?, request, args.check_only).await {
+        Err(failure) if failure.reason == SECOND_PERSON_NEEDED => failure,
+        added => return added,
+    };
+    output.note_always(&format!(
+        "{}: {}. The node's peer key is {}",
+        pending.message,
+        pending.next,
+        request.peer_key().thumbprint()
+    ));
+    // This keeps the node waiting after its token has expired.
+    let answer = invitation.sign(request, &JoinAnswer::Pending)?;
+    let mut is_delivered = false;
+    loop {
+        is_delivered = is_delivered || invitation.deliver(&answer).await?;
+        match is_approved(client, request).await {
+            // For a node that was added before, the cluster repeats its first answer.
+            Ok(true) => {
+                return admit(client, &args.reason.order()?, request, args.check_only).await;
+            }
+            Err(failure) if failure.kind != Kind::Outage => return Err(failure),
+            _ => tokio::time::sleep(APPROVAL_PAUSE).await,
+        }
+    }
+}
+
+async fn is_approved(client: &Client, request: &NodeRequest) -> Result<bool, Failure> {
+    // Read first: an approval ends the pending change and adds the node in one step.
+    let listed = client
+        .list_pending(v1::ListPendingRequest::default())
+        .await?;
+    let nodes = status(client).await?.nodes;
+    let is_added = |node: &v1::Node| {
+        node.peer_public_key == request.peer_key().spki() && node.standing() != Standing::Removed
+    };
+    if nodes.iter().any(is_added) {
+        return Ok(true);
+    }
+    let about = format!("node:{}", request.name());
+    if listed.commands.iter().any(|it| it.about.contains(&about)) {
+        return Ok(false);
+    }
+    Err(Failure::refused(format_args!(
+        "the request to add {} was declined or dropped, so the node was not added",
+        request.name()
+    ))
+    .next("stop `chancery join` on that machine; `chancery history` shows what happened"))
+}
+
+/// Delivers the join bundle, and waits until the node has caught up and has its role.
+async fn start(
+    args: &InviteArgs,
+    client: &Client,
+    invitation: &Invitation<'_>,
+    answer: &str,
+    number: u64,
+    output: Output,
+) -> Result<(), Failure> {
+    let mut deadline = Deadline::ending(Some(args.wait), output);
+    let mut is_delivered = false;
+    loop {
+        is_delivered = is_delivered || invitation.deliver(answer).await?;
+        let problem = match args.votes() {
+            true => promotion_problem(client, &args.reason.order()?, number).await?,
+            false => catch_up_problem(client, number).await,
+        };
+        let Some(problem) = problem else {
+            return Ok(());
+        };
+        let given_up = || Failure::refused(&problem);
+        deadline.wait_for(&problem, RETRY_PAUSE, given_up).await?;
+    }
+}
+
+fn unfinished(failure: Failure, number: u64) -> Failure {
+    Failure {
+        message: format!(
+            "node {number} was added, but is not ready: {}",
+            failure.message
+        ),
+        ..failure
+    }
+    .next(format_args!(
+        "if the node has its join bundle, start it, and run `chancery node promote {number}` to \
+         make it a voter; otherwise run this command again, and join with the new token in the \
+         same directory"
+    ))
+}

@@ -1,0 +1,121 @@
+//! Forwards an operator's request to the member that it is about, over the peer connection. The
+//! forwarding node authorizes the operator. A member gains nothing by sending such a request
+//! itself: it already has the cluster's state, and only the root CA can sign a server certificate.
+
+use std::{
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
+
+use chancery_consensus::{PeerContext, PeerHandler, SendError};
+use chancery_credential::NodeNumber;
+use chancery_server_listener::caller::refuse;
+use chancery_wire::{
+    peer::{ForwardRequest, ForwardResponse, forward_request::Call},
+    reasons, v1,
+};
+use prost::Message;
+use tokio::runtime::Handle;
+use tonic::{Code, Status};
+
+use super::this_node::ThisNode;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Answers the requests that other members forward, once the API has started.
+#[derive(Default)]
+pub struct ForwardedRequests(OnceLock<(Weak<ThisNode>, Handle)>);
+
+impl ForwardedRequests {
+    /// The reference is weak because `node` holds the consensus layer, which holds this handler.
+    pub(crate) fn serve(&self, node: &Arc<ThisNode>, runtime: Handle) {
+        self.0.get_or_init(|| (Arc::downgrade(node), runtime));
+    }
+}
+
+#[tonic::async_trait]
+impl PeerHandler<ForwardRequest> for ForwardedRequests {
+    async fn handle(
+        &self,
+        _: PeerContext<'_>,
+        request: ForwardRequest,
+    ) -> Result<ForwardResponse, Status> {
+        let not_serving = || Status::unavailable("the node is starting or stopping");
+        let (node, runtime) = self.0.get().ok_or_else(not_serving)?;
+        let node = node.upgrade().ok_or_else(not_serving)?;
+        let call = request.call.ok_or_else(|| Status::unimplemented(""))?;
+        let answering = runtime.spawn(async move {
+            match call {
+                Call::Inspect(_) => node.inspect().await.map(|it| it.encode_to_vec()),
+                Call::RenewCertificate(chain) => {
+                    let renewed = node.renew_certificate(chain).await;
+                    renewed.map(|it| it.encode_to_vec())
+                }
+            }
+        });
+        let response = answering.await.map_err(|_| not_serving())??.into();
+        Ok(ForwardResponse { response })
+    }
+}
+
+impl ThisNode {
+    /// `InspectNode`.
+    pub(super) async fn inspect_member(
+        &self,
+        number: u64,
+    ) -> Result<v1::InspectNodeResponse, Status> {
+        match self.other_member(number) {
+            Some(node) => self.forward(node, Call::Inspect(true)).await,
+            None => self.inspect().await,
+        }
+    }
+
+    /// `RenewMemberCertificate`.
+    pub(super) async fn renew_certificate_of(
+        &self,
+        number: u64,
+        chain: String,
+    ) -> Result<v1::RenewCertificateResponse, Status> {
+        match self.other_member(number) {
+            Some(node) => self.forward(node, Call::RenewCertificate(chain)).await,
+            None => self.renew_certificate(chain).await,
+        }
+    }
+
+    fn other_member(&self, number: u64) -> Option<NodeNumber> {
+        (number != 0 && number != self.replica.consensus.node().0).then_some(NodeNumber(number))
+    }
+
+    async fn forward<T: Message + Default>(
+        &self,
+        node: NodeNumber,
+        call: Call,
+    ) -> Result<T, Status> {
+        let request = ForwardRequest {
+            from: 0,
+            call: Some(call),
+        };
+        let own = self.replica.consensus.node();
+        let (reason, why, remedy) = match self.replica.consensus.send(node, request, TIMEOUT).await
+        {
+            Ok(ForwardResponse { response }) => {
+                return T::decode(&*response).map_err(|error| Status::internal(error.to_string()));
+            }
+            Err(SendError::Status(status)) if status.code() == Code::InvalidArgument => {
+                return Err(status);
+            }
+            Err(SendError::Status(status)) if status.code() == Code::Unimplemented => (
+                reasons::FORWARDING_UNSUPPORTED,
+                "it runs an older release".to_owned(),
+                "upgrade that node, or call it directly with --endpoint",
+            ),
+            Err(error) => (
+                "MEMBER_UNREACHABLE",
+                error.to_string(),
+                "check that the node is running, and that its peer address is reachable",
+            ),
+        };
+        let message = format!("node {own} cannot forward the request to node {node}: {why}");
+        Err(refuse(Code::FailedPrecondition, reason, message, remedy))
+    }
+}
