@@ -5,9 +5,14 @@ use std::{fs, path::PathBuf};
 const BEGIN: &str = "<!-- Generated from the code by `make reference`. Do not edit. -->\n";
 const END: &str = "<!-- End of the generated section. -->\n";
 
-/// The absolute path of a file in the repository.
+/// The absolute path of a file in the checkout whose tests are running. It is found at run time,
+/// because Cargo reuses this crate's build between checkouts that share a target directory.
 pub fn repository_path(name: &str) -> PathBuf {
-    PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")).join(name)
+    let package = std::env::current_dir().unwrap();
+    let root = package
+        .ancestors()
+        .find(|it| it.join("Cargo.lock").exists());
+    root.expect("tests run inside the repository").join(name)
 }
 
 /// Fails unless the file has exactly this text. With `REWRITE=1`, writes the text instead.
