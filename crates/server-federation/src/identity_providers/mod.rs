@@ -1,6 +1,7 @@
 //! Tokens from trusted identity providers, with which processes enrol: fetches each provider's
 //! public keys, and validates its tokens.
 
+mod claims;
 #[cfg(any(test, fuzzing))]
 #[allow(
     missing_docs,
@@ -17,10 +18,11 @@ mod operator_name;
 mod review;
 mod token;
 
+pub use claims::MAY_ACT;
 pub use jwks::ProviderJwks;
 pub use keys::ProviderKeys;
 pub use kubernetes::KubernetesAccess;
 pub use operator_name::escape_address;
 pub use review::TokenReviewer;
-pub use token::{MAY_ACT, ProviderToken, Purpose, TokenError, check, issuer_of};
+pub use token::{ProviderToken, Purpose, TokenError, check, issuer_of};
 pub(crate) use token::{signed_claims, signed_hash};

@@ -3,27 +3,24 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use chancery_authority::{
-    LONGEST_ENROLMENT_MS, MAX_CLAIM_BYTES, MAX_PLATFORM_CLAIMS, NONCE, PlatformClaim, PlatformRule,
-    PlatformSpec,
-};
+use chancery_authority::{LONGEST_ENROLMENT_MS, PlatformClaim, PlatformRule, PlatformSpec};
 use chancery_credential::SecretHash;
 use jsonwebtoken::{TokenData, Validation, decode, decode_header, errors::ErrorKind};
 use serde_json::Value;
 use thiserror::Error;
 
 use super::{
+    claims::{
+        check_name_is_single, check_name_without_lists, escape_operator_name, further_claims,
+        is_email_unverified, named_claims,
+    },
     jwks::ProviderJwks,
-    operator_name::{escape_address, is_escaped_address},
 };
 
 /// The longest token that is read, bytes.
 const MAX_TOKEN: usize = 16 * 1024;
 /// How far the platform's clock and this node's may be apart.
 const LEEWAY: Duration = Duration::from_secs(60);
-
-/// Who may act for the person whose token it is (RFC 8693 §4.4).
-pub const MAY_ACT: &str = "/may_act/sub";
 
 /// What a token is presented for. Each rule of an identity provider serves one purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -287,144 +284,6 @@ fn check_times(claims: &Value, now_s: u64) -> Result<u64, TokenError> {
     Ok(valid_ms.max(whole_ms.min(LONGEST_ENROLMENT_MS)))
 }
 
-/// The claims that the rules name, in order of their names.
-fn named_claims(claims: &Value, platform: &PlatformSpec) -> Vec<PlatformClaim> {
-    let names: BTreeSet<&str> = platform
-        .rules
-        .iter()
-        .flat_map(|rule| {
-            let more = (rule.people.as_ref().map(|_| MAY_ACT)).into_iter();
-            rule.names()
-                .chain(more.chain(rule.operators.as_ref().map(|_| NONCE)))
-        })
-        .collect();
-    let single = names.into_iter().filter_map(|name| claim(claims, name));
-    // Of many values, such as a person's groups, those count that a rule asks for.
-    let is_listed = |expected: &&PlatformClaim| match value(claims, &expected.name) {
-        Some(Value::Array(values)) => values.iter().any(|it| it.as_str() == Some(&expected.value)),
-        _ => false,
-    };
-    // A workload's claims must match exactly.
-    let listed = (platform.rules.iter())
-        .filter(|rule| rule.people.is_some() || rule.operators.is_some())
-        .flat_map(|rule| &rule.claims)
-        .filter(is_listed);
-    let listed: BTreeSet<_> = listed.cloned().collect();
-    // A sign-in also has the claim `sub`.
-    let most = MAX_PLATFORM_CLAIMS - usize::from(platform.has_operators());
-    let mut named: Vec<_> = single.chain(listed).take(most).collect();
-    named.sort();
-    named
-}
-
-/// The claims with these names. Lists are returned whole, because the rules that were in place when
-/// a suspension began may have matched any of their values. That concerns only rules for people.
-fn further_claims(
-    claims: &Value,
-    names: &BTreeSet<String>,
-    purpose: Purpose,
-) -> Vec<PlatformClaim> {
-    let mut further = Vec::new();
-    for name in names {
-        further.extend(claim(claims, name));
-        let list = value(claims, name).and_then(Value::as_array);
-        let values = list
-            .filter(|_| purpose == Purpose::Delegation)
-            .into_iter()
-            .flatten();
-        further.extend(values.filter_map(Value::as_str).map(|value| PlatformClaim {
-            name: name.clone(),
-            value: value.to_owned(),
-        }));
-    }
-    further.retain(|claim| claim.value.len() <= MAX_CLAIM_BYTES);
-    further
-}
-
-/// Released nodes match no list claims. If a list led to another name than they give, a token could
-/// escape the suspension of either name by going to a node of the other release, or by an upgrade.
-fn check_name_without_lists(
-    signed: &Value,
-    claims: &[PlatformClaim],
-    platform: &PlatformSpec,
-    purpose: Purpose,
-) -> Result<(), TokenError> {
-    let is_scalar = |it: &&PlatformClaim| claim(signed, &it.name).is_some();
-    let scalars: Vec<_> = claims.iter().filter(is_scalar).cloned().collect();
-    match [claims, &scalars].map(|claims| purpose.rule_for(platform, claims)) {
-        [Some(one), Some(other)] if one.agent != other.agent => Err(TokenError::Ambiguous(
-            one.agent.clone(),
-            other.agent.clone(),
-        )),
-        _ => Ok(()),
-    }
-}
-
-/// The claims from which a rule builds a name.
-fn naming_claims(rule: &PlatformRule) -> impl Iterator<Item = &str> {
-    (rule.names()).filter(|name| rule.agent.contains(&format!("{{{name}}}")))
-}
-
-/// Refuses a name that would be built from an arbitrary value of a list.
-fn check_name_is_single(claims: &Value, rule: &PlatformRule) -> Result<(), TokenError> {
-    let list = naming_claims(rule).find(|name| value(claims, name).is_some_and(Value::is_array));
-    list.map_or(Ok(()), |name| {
-        Err(TokenError::Claim {
-            claim: name.to_owned(),
-            came: "a list".to_owned(),
-            expected: "a single value, because a rule uses it as a name".to_owned(),
-        })
-    })
-}
-
-/// Escapes the claim that names an operator, and keeps the claims sorted. The escaped value goes
-/// into the log, so nodes of every release derive the same name from it.
-fn escape_operator_name(
-    claims: &mut [PlatformClaim],
-    platform: &PlatformSpec,
-) -> Result<(), TokenError> {
-    let names: BTreeSet<_> = (Purpose::SignIn.rules(platform).flat_map(naming_claims)).collect();
-    for claim in claims.iter_mut().filter(|it| names.contains(&*it.name)) {
-        if is_escaped_address(&claim.value) {
-            return Err(TokenError::Claim {
-                claim: claim.name.clone(),
-                came: format!("`{}`", shortened(&claim.value)),
-                expected: "an address with a single `@`".to_owned(),
-            });
-        }
-        claim.value = escape_address(&claim.value);
-    }
-    claims.sort();
-    Ok(())
-}
-
-/// A claim by its name or by a JSON pointer. An e-mail address that the provider marks as unverified
-/// counts as missing: the account's holder may have typed somebody else's.
-fn value<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
-    match name {
-        "email" | "/email" if is_email_unverified(claims) => None,
-        _ if name.starts_with('/') => claims.pointer(name),
-        _ => claims.get(name),
-    }
-}
-
-/// Some providers write the value as a string, and some omit the claim.
-fn is_email_unverified(claims: &Value) -> bool {
-    (claims.get("email_verified")).is_some_and(|it| *it == false || it == "false")
-}
-
-/// A claim that has a single value.
-fn claim(claims: &Value, name: &str) -> Option<PlatformClaim> {
-    Some(PlatformClaim {
-        name: name.to_owned(),
-        value: match value(claims, name)? {
-            Value::String(text) => text.clone(),
-            value @ (Value::Number(_) | Value::Bool(_)) => value.to_string(),
-            _ => return None,
-        },
-    })
-}
-
 /// A value for a message: escaped, and not longer than a line.
 fn shown(value: Option<&Value>) -> String {
     value.map_or_else(
@@ -438,7 +297,7 @@ fn shown(value: Option<&Value>) -> String {
     )
 }
 
-fn shortened(text: &str) -> String {
+pub(super) fn shortened(text: &str) -> String {
     text.chars()
         .take(200)
         .flat_map(char::escape_default)
@@ -479,21 +338,6 @@ mod tests {
             }
             let is_accepted = |purpose| check_addressed(&claims, &platform, purpose).is_ok();
             assert_eq!(purposes.map(is_accepted), accepted, "{claims}");
-        }
-    }
-
-    #[test]
-    fn an_unverified_address_is_no_claim() {
-        for (verified, counts) in [
-            (json!(true), true),
-            (Value::Null, true),
-            (json!(false), false),
-            (json!("false"), false),
-        ] {
-            let claims = json!({ "email": "ann@example.org", "email_verified": verified });
-            for name in ["email", "/email"] {
-                assert_eq!(claim(&claims, name).is_some(), counts, "{verified}");
-            }
         }
     }
 

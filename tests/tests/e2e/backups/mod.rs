@@ -1,5 +1,7 @@
 //! Backups that are made while a cluster works, and the clusters that begin with them.
 
+mod s3;
+
 use std::{
     collections::BTreeSet,
     fs,
@@ -11,11 +13,9 @@ use std::{
     },
 };
 
-use chancery_client::v1;
 use chancery_tests::{
-    agent::{Agent, add_owner, mint, register_fleet},
-    bucket::BucketServer,
-    chancery::{Build, binary, json, run, succeed},
+    agent::{Agent, add_owner, mint},
+    chancery::{json, run, succeed},
     cluster::Cluster,
     node::Node,
     until::until,
@@ -219,86 +219,6 @@ async fn a_backup_that_is_not_whole_is_refused_and_leaves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_in_a_bucket_is_read_back_whole_and_the_account_is_checked() {
-    let cluster = Cluster::found(&[]).await;
-    let home = cluster.path();
-    make_key(&home);
-    // More than one part of an upload.
-    let operator = cluster.operator();
-    let filler = "x".repeat(250);
-    for part in 0..200 {
-        let agents = (0..128).map(|number| v1::AgentSpec {
-            description: filler.clone(),
-            ..Agent::unregistered(&format!("a/{part}/{number}"), "payments").spec()
-        });
-        if part == 0 {
-            add_owner(&operator, "payments").await;
-        }
-        register_fleet(&operator, agents.collect()).await.unwrap();
-    }
-    let server = BucketServer::start("backups").await;
-    let command = |arguments: &[&str], secret: Option<&str>| {
-        let mut command = Command::new(binary());
-        command.args(arguments).current_dir(&home);
-        command.envs(server.environment());
-        if let Some(secret) = secret {
-            command.env("AWS_SECRET_ACCESS_KEY", secret);
-        }
-        let output = command.output().unwrap();
-        let told = String::from_utf8(output.stderr).unwrap();
-        (output.status.code(), told)
-    };
-    let place = "s3://backups/daily/one.age";
-    let create = ["backup", "create", place, "--for", "backup.pub"];
-    let create = [&create[..], &PROFILE].concat();
-    let (code, told) = command(&create, Some("another"));
-    assert_eq!(code, Some(1), "{told}");
-    assert!(
-        told.contains("SignatureDoesNotMatch") && !told.contains("X-Amz"),
-        "{told}"
-    );
-    let (code, told) = command(&create, None);
-    assert_eq!(code, Some(0), "{told}");
-    let size = fs::metadata(server.file("backups", "daily/one.age"))
-        .unwrap()
-        .len();
-    assert!(size > 17 << 20, "it has one part: {size} bytes");
-    let verify = ["backup", "verify", place, "--key", "backup.key"];
-    for (name, value, code) in [
-        ("AWS_REGION", "eu-central-1\r", 0),
-        ("AWS_SESSION_TOKEN", "a\nb", 1),
-    ] {
-        let mut command = Command::new(binary());
-        command.args(verify).current_dir(&home);
-        let output = command
-            .envs(server.environment())
-            .env(name, value)
-            .output()
-            .unwrap();
-        let told = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(code), "{told}");
-        assert_eq!(told.contains(name), code == 1, "{told}");
-    }
-    let (code, told) = command(&verify, None);
-    assert_eq!(code, Some(0), "{told}");
-    let (code, told) = command(&create, None);
-    assert!(
-        code == Some(1) && told.contains("never overwritten"),
-        "{told}"
-    );
-    let missing = [
-        "backup",
-        "verify",
-        "s3://backups/none",
-        "--key",
-        "backup.key",
-    ];
-    let (code, told) = command(&missing, None);
-    assert_eq!(code, Some(1));
-    assert!(told.contains("NoSuchKey"), "{told}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_goes_on_from_one_disk_of_three() {
     let mut cluster = Cluster::of(3).await;
     let home = cluster.path();
@@ -429,74 +349,4 @@ async fn a_trial_copy_gets_no_command_that_is_meant_for_the_original() {
         &["profile", "pin", "--profile", "bob", "--endpoint", &copy],
     );
     assert_eq!(read("bob/pin.toml"), read("trial/pin.toml"));
-}
-
-/// A store that has an object under every key, and answers `HEAD` and a conditional write with
-/// these statuses. Returns its URL, and whether the object was replaced.
-async fn occupied_store(head: u16, conditional: u16) -> (String, Arc<AtomicBool>) {
-    use axum::{extract::Request, http::StatusCode};
-    let replaced = Arc::new(AtomicBool::new(false));
-    let noted = replaced.clone();
-    let answer = move |request: Request| async move {
-        let (request, body) = request.into_parts();
-        axum::body::to_bytes(body, usize::MAX).await.unwrap();
-        let has_upload = request
-            .uri
-            .query()
-            .is_some_and(|it| it.contains("uploadId"));
-        let completes = request.method == "POST" && has_upload;
-        let status = match request.method.as_str() {
-            "HEAD" => head,
-            // As a bucket with Object Lock does.
-            "PUT" if !request.headers.contains_key("x-amz-checksum-sha256") => 400,
-            _ if request.uri.path() == "/elsewhere" => 200,
-            _ if completes && request.headers.contains_key("if-none-match") => conditional,
-            _ => 200,
-        };
-        noted.fetch_or(completes && status == 200, Ordering::AcqRel);
-        let body = "<InitiateMultipartUploadResult xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
-                    <UploadId>1</UploadId></InitiateMultipartUploadResult>";
-        // Where a redirect leads, the condition is ignored.
-        let headers = [("etag", "1"), ("location", "/elsewhere?uploadId=1")];
-        (StatusCode::from_u16(status).unwrap(), headers, body)
-    };
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
-    (url, replaced)
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_kind_of_store_replaces_a_backup() {
-    let cluster = Cluster::found(&[]).await;
-    let home = cluster.path();
-    make_key(&home);
-    for (store, head, conditional, why) in [
-        ("ignores the condition", 200, 200, "never overwritten"),
-        ("can only be written", 403, 412, "never overwritten"),
-        ("redirects", 403, 307, "307"),
-        (
-            "can only be written, and rejects the condition",
-            403,
-            501,
-            "cannot tell whether the object already exists",
-        ),
-    ] {
-        let (url, replaced) = occupied_store(head, conditional).await;
-        let build = Build::this()
-            .with("AWS_ENDPOINT_URL_S3", url)
-            .with("AWS_ACCESS_KEY_ID", "a-key")
-            .with("AWS_SECRET_ACCESS_KEY", "a-secret");
-        let create = [
-            "backup",
-            "create",
-            "s3://backups/one",
-            "--for",
-            "backup.pub",
-        ];
-        let output = build.run(&home, &[&create[..], &PROFILE].concat());
-        let told = String::from_utf8(output.stderr).unwrap();
-        assert!(told.contains(why), "a store that {store}: {told}");
-        assert!(!replaced.load(Ordering::Acquire), "a store that {store}");
-    }
 }

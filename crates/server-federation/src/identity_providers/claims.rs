@@ -1,0 +1,177 @@
+//! Selects the claims of a validated token that an identity provider's rules need, and refuses claims
+//! that make no unambiguous name.
+
+use std::collections::BTreeSet;
+
+use chancery_authority::{
+    MAX_CLAIM_BYTES, MAX_PLATFORM_CLAIMS, NONCE, PlatformClaim, PlatformRule, PlatformSpec,
+};
+use serde_json::Value;
+
+use super::{
+    operator_name::{escape_address, is_escaped_address},
+    token::{Purpose, TokenError, shortened},
+};
+
+/// Who may act for the person whose token it is (RFC 8693 §4.4).
+pub const MAY_ACT: &str = "/may_act/sub";
+
+/// The claims that the rules name, in order of their names.
+pub(super) fn named_claims(claims: &Value, platform: &PlatformSpec) -> Vec<PlatformClaim> {
+    let names: BTreeSet<&str> = platform
+        .rules
+        .iter()
+        .flat_map(|rule| {
+            let more = (rule.people.as_ref().map(|_| MAY_ACT)).into_iter();
+            rule.names()
+                .chain(more.chain(rule.operators.as_ref().map(|_| NONCE)))
+        })
+        .collect();
+    let single = names.into_iter().filter_map(|name| claim(claims, name));
+    // Of many values, such as a person's groups, those count that a rule asks for.
+    let is_listed = |expected: &&PlatformClaim| match value(claims, &expected.name) {
+        Some(Value::Array(values)) => values.iter().any(|it| it.as_str() == Some(&expected.value)),
+        _ => false,
+    };
+    // A workload's claims must match exactly.
+    let listed = (platform.rules.iter())
+        .filter(|rule| rule.people.is_some() || rule.operators.is_some())
+        .flat_map(|rule| &rule.claims)
+        .filter(is_listed);
+    let listed: BTreeSet<_> = listed.cloned().collect();
+    // A sign-in also has the claim `sub`.
+    let most = MAX_PLATFORM_CLAIMS - usize::from(platform.has_operators());
+    let mut named: Vec<_> = single.chain(listed).take(most).collect();
+    named.sort();
+    named
+}
+
+/// The claims with these names. Lists are returned whole, because the rules that were in place when
+/// a suspension began may have matched any of their values. That concerns only rules for people.
+pub(super) fn further_claims(
+    claims: &Value,
+    names: &BTreeSet<String>,
+    purpose: Purpose,
+) -> Vec<PlatformClaim> {
+    let mut further = Vec::new();
+    for name in names {
+        further.extend(claim(claims, name));
+        let list = value(claims, name).and_then(Value::as_array);
+        let values = list
+            .filter(|_| purpose == Purpose::Delegation)
+            .into_iter()
+            .flatten();
+        further.extend(values.filter_map(Value::as_str).map(|value| PlatformClaim {
+            name: name.clone(),
+            value: value.to_owned(),
+        }));
+    }
+    further.retain(|claim| claim.value.len() <= MAX_CLAIM_BYTES);
+    further
+}
+
+/// Released nodes match no list claims. If a list led to another name than they give, a token could
+/// escape the suspension of either name by going to a node of the other release, or by an upgrade.
+pub(super) fn check_name_without_lists(
+    signed: &Value,
+    claims: &[PlatformClaim],
+    platform: &PlatformSpec,
+    purpose: Purpose,
+) -> Result<(), TokenError> {
+    let is_scalar = |it: &&PlatformClaim| claim(signed, &it.name).is_some();
+    let scalars: Vec<_> = claims.iter().filter(is_scalar).cloned().collect();
+    match [claims, &scalars].map(|claims| purpose.rule_for(platform, claims)) {
+        [Some(one), Some(other)] if one.agent != other.agent => Err(TokenError::Ambiguous(
+            one.agent.clone(),
+            other.agent.clone(),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The claims from which a rule builds a name.
+fn naming_claims(rule: &PlatformRule) -> impl Iterator<Item = &str> {
+    (rule.names()).filter(|name| rule.agent.contains(&format!("{{{name}}}")))
+}
+
+/// Refuses a name that would be built from an arbitrary value of a list.
+pub(super) fn check_name_is_single(claims: &Value, rule: &PlatformRule) -> Result<(), TokenError> {
+    let list = naming_claims(rule).find(|name| value(claims, name).is_some_and(Value::is_array));
+    list.map_or(Ok(()), |name| {
+        Err(TokenError::Claim {
+            claim: name.to_owned(),
+            came: "a list".to_owned(),
+            expected: "a single value, because a rule uses it as a name".to_owned(),
+        })
+    })
+}
+
+/// Escapes the claim that names an operator, and keeps the claims sorted. The escaped value goes
+/// into the log, so nodes of every release derive the same name from it.
+pub(super) fn escape_operator_name(
+    claims: &mut [PlatformClaim],
+    platform: &PlatformSpec,
+) -> Result<(), TokenError> {
+    let names: BTreeSet<_> = (Purpose::SignIn.rules(platform).flat_map(naming_claims)).collect();
+    for claim in claims.iter_mut().filter(|it| names.contains(&*it.name)) {
+        if is_escaped_address(&claim.value) {
+            return Err(TokenError::Claim {
+                claim: claim.name.clone(),
+                came: format!("`{}`", shortened(&claim.value)),
+                expected: "an address with a single `@`".to_owned(),
+            });
+        }
+        claim.value = escape_address(&claim.value);
+    }
+    claims.sort();
+    Ok(())
+}
+
+/// A claim by its name or by a JSON pointer. An e-mail address that the provider marks as unverified
+/// counts as missing: the account's holder may have typed somebody else's.
+fn value<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+    match name {
+        "email" | "/email" if is_email_unverified(claims) => None,
+        _ if name.starts_with('/') => claims.pointer(name),
+        _ => claims.get(name),
+    }
+}
+
+/// Some providers write the value as a string, and some omit the claim.
+pub(super) fn is_email_unverified(claims: &Value) -> bool {
+    (claims.get("email_verified")).is_some_and(|it| *it == false || it == "false")
+}
+
+/// A claim that has a single value.
+fn claim(claims: &Value, name: &str) -> Option<PlatformClaim> {
+    Some(PlatformClaim {
+        name: name.to_owned(),
+        value: match value(claims, name)? {
+            Value::String(text) => text.clone(),
+            value @ (Value::Number(_) | Value::Bool(_)) => value.to_string(),
+            _ => return None,
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_unverified_address_is_no_claim() {
+        for (verified, counts) in [
+            (json!(true), true),
+            (Value::Null, true),
+            (json!(false), false),
+            (json!("false"), false),
+        ] {
+            let claims = json!({ "email": "ann@example.org", "email_verified": verified });
+            for name in ["email", "/email"] {
+                assert_eq!(claim(&claims, name).is_some(), counts, "{verified}");
+            }
+        }
+    }
+}
