@@ -47,6 +47,12 @@ impl BucketServer {
         Self { address, root }
     }
 
+    /// Where it listens.
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     /// The variables by which tools find it.
     #[must_use]
     pub fn environment(&self) -> [(&'static str, String); 4] {

@@ -20,7 +20,7 @@ use crate::node::Node;
 
 /// What nodes have sent.
 #[derive(Clone, Default)]
-struct Received(Arc<Mutex<Vec<ExportTraceServiceRequest>>>);
+struct Received(Arc<Mutex<Vec<Request<ExportTraceServiceRequest>>>>);
 
 /// A running collector.
 pub struct Collector {
@@ -43,7 +43,7 @@ impl TraceService for Received {
         &self,
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
-        self.0.lock().push(request.into_inner());
+        self.0.lock().push(request);
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }
 }
@@ -79,7 +79,9 @@ impl Collector {
     #[must_use]
     pub fn spans(&self) -> Vec<Sent> {
         let received = self.received.0.lock();
-        let of_nodes = received.iter().flat_map(|request| &request.resource_spans);
+        let of_nodes = received
+            .iter()
+            .flat_map(|request| &request.get_ref().resource_spans);
         let spans = of_nodes.flat_map(|of_node| {
             let resource = of_node.resource.as_ref().unwrap();
             let node = attribute(&resource.attributes, "service.instance.id").unwrap();
@@ -96,7 +98,18 @@ impl Collector {
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {
         let received = self.received.0.lock();
-        received.iter().flat_map(Message::encode_to_vec).collect()
+        received
+            .iter()
+            .flat_map(|it| it.get_ref().encode_to_vec())
+            .collect()
+    }
+
+    /// A header of the first call, if there was one.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<String> {
+        let received = self.received.0.lock();
+        let value = received.first()?.metadata().get(name)?;
+        Some(value.to_str().unwrap().to_owned())
     }
 }
 

@@ -38,7 +38,7 @@ impl HttpsServer {
             .self_signed(&key)
             .unwrap();
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let config = ServerConfig::builder_with_provider(provider)
+        let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()
@@ -47,6 +47,7 @@ impl HttpsServer {
                 PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der())),
             )
             .unwrap();
+        config.alpn_protocols = vec![b"http/1.1".to_vec(), b"h2".to_vec()];
         Self {
             url: format!("https://{}", tcp.local_addr().unwrap()),
             root: certificate.pem(),
@@ -58,6 +59,23 @@ impl HttpsServer {
     /// Serves until the task is aborted.
     pub fn serve(self, router: Router) -> JoinHandle<()> {
         tokio::spawn(async move { axum::serve(self, router).await.unwrap() })
+    }
+
+    /// Terminates TLS for a server that has none, until the test's runtime ends. With `needs_h2`, a
+    /// client has to negotiate HTTP/2 by ALPN, as gRPC servers require.
+    pub fn forward_to(mut self, backend: SocketAddr, needs_h2: bool) {
+        tokio::spawn(async move {
+            loop {
+                let (mut client, _) = self.accept().await;
+                if needs_h2 && client.get_ref().1.alpn_protocol() != Some(b"h2") {
+                    continue;
+                }
+                let mut server = TcpStream::connect(backend).await.unwrap();
+                tokio::spawn(async move {
+                    tokio::io::copy_bidirectional(&mut client, &mut server).await
+                });
+            }
+        });
     }
 }
 

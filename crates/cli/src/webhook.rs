@@ -1,8 +1,12 @@
 //! Posts events to a webhook, signed according to <https://www.standardwebhooks.com>.
+//!
+//! Each finding has its own queue, so an event that the receiver does not accept delays only later
+//! events of the same finding.
 
 use std::{
+    collections::{BTreeMap, VecDeque},
     path::{Path, PathBuf},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use aws_lc_rs::{digest, hmac};
@@ -10,23 +14,24 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use chancery_files::{read, read_secret};
 use chancery_server::Fetcher;
 use clap::Args;
+use reqwest::StatusCode;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-use crate::failure::Failure;
+use crate::{failure::Failure, output::Output};
 
 /// The lengths of a key that the standard allows, bytes.
 const KEY_BYTES: std::ops::RangeInclusive<usize> = 24..=64;
 const KEY_PREFIX: &str = "whsec_";
 const MAX_ROOTS: usize = 1 << 20;
-/// The first and the longest time between two attempts.
-const WAITS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
+/// The longest time between two attempts.
+const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
 /// Where events are posted.
 #[derive(Debug, Args)]
 pub struct WebhookArgs {
-    /// Also POST each finding to this HTTPS URL in OCSF format, and retry until the receiver
-    /// accepts it
+    /// Also POST each finding to this HTTPS URL in OCSF format. Temporary failures are
+    /// retried. An event that the receiver rejects is printed to standard error
     #[arg(long, value_name = "URL", requires = "webhook_key")]
     webhook: Option<String>,
     /// File with the secret that signs webhook requests, in the Standard Webhooks format: `whsec_`
@@ -44,11 +49,26 @@ pub struct Webhook {
     url: String,
     key: hmac::Key,
     fetcher: Fetcher,
+    /// Whether the command keeps running (`--follow`).
+    follows: bool,
+    output: Output,
+    /// By finding number. No queue is empty.
+    queues: BTreeMap<u64, Queue>,
+    last_failure: Option<Instant>,
+    rejected: usize,
+}
+
+/// The undelivered events of one finding, oldest first.
+#[derive(Default)]
+struct Queue {
+    events: VecDeque<String>,
+    /// How often the first event has failed.
+    failures: u32,
 }
 
 impl WebhookArgs {
     /// `None` unless there is an address.
-    pub fn open(&self) -> Result<Option<Webhook>, Failure> {
+    pub fn open(&self, follows: bool, output: Output) -> Result<Option<Webhook>, Failure> {
         let (Some(url), Some(key)) = (&self.webhook, &self.webhook_key) else {
             return Ok(None);
         };
@@ -66,6 +86,11 @@ impl WebhookArgs {
             url: url.clone(),
             key: read_key(key)?,
             fetcher: Fetcher::new(&roots).map_err(Failure::local)?,
+            follows,
+            output,
+            queues: BTreeMap::new(),
+            last_failure: None,
+            rejected: 0,
         }))
     }
 }
@@ -87,24 +112,92 @@ fn read_key(file: &Path) -> Result<hmac::Key, Failure> {
     }
 }
 
+/// Whether an event that got this status is not posted again.
+///
+/// Some statuses reject the event itself. Other 3xx and 4xx statuses indicate a wrong URL or secret,
+/// which may be corrected at the receiver while a command that `follows` is running.
+fn is_permanent(status: StatusCode, follows: bool) -> bool {
+    match status.as_u16() {
+        400 | 409 | 410 | 413 | 415 | 422 => true,
+        408 | 425 | 429 | 500.. => false,
+        _ => !follows,
+    }
+}
+
 impl Webhook {
-    /// Posts an event until it is taken. The same event has the same id, so that the receiver can drop it when it
-    /// comes again.
-    pub async fn post(&self, event: &Value) {
-        let body = event.to_string();
-        let digest = digest::digest(&digest::SHA256, body.as_bytes());
-        let id = hex::encode(digest.as_ref().get(..16).unwrap_or_default());
-        let [mut wait, longest] = WAITS;
+    /// Queues an event about a finding.
+    pub fn push(&mut self, finding: u64, event: &Value) {
+        let queue = self.queues.entry(finding).or_default();
+        queue.events.push_back(event.to_string());
+    }
+
+    /// Posts queued events, starting with those that have failed least often, until one fails. Returns
+    /// the time until the next attempt is due, or `None` if no event is left.
+    pub async fn deliver(&mut self) -> Option<Duration> {
         loop {
-            let headers = self.headers(&id, &body, SystemTime::now());
-            let posted = self.fetcher.deliver(&self.url, headers, body.clone());
-            let Err(why) = posted.await else {
-                return;
-            };
-            tracing::warn!(why, "the webhook did not accept a finding; retrying");
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(longest);
+            let (&finding, queue) = self.queues.iter().min_by_key(|(_, it)| it.failures)?;
+            let backoff = Duration::from_secs(2_u64.saturating_pow(queue.failures));
+            let since = self.last_failure.map_or(Duration::MAX, |at| at.elapsed());
+            let wait = backoff.min(LONGEST_WAIT).saturating_sub(since);
+            if !wait.is_zero() {
+                return Some(wait);
+            }
+            let mut queue = self.queues.remove(&finding)?;
+            if self.attempt(finding, queue.events.front()?).await {
+                queue.events.pop_front();
+                queue.failures = 0;
+            } else {
+                queue.failures = queue.failures.saturating_add(1);
+                self.last_failure = Some(Instant::now());
+            }
+            if !queue.events.is_empty() {
+                self.queues.insert(finding, queue);
+            }
         }
+    }
+
+    /// Posts all queued events, and fails if the receiver rejected any.
+    pub async fn finish(mut self) -> Result<(), Failure> {
+        while let Some(wait) = self.deliver().await {
+            tokio::time::sleep(wait).await;
+        }
+        if self.rejected == 0 {
+            return Ok(());
+        }
+        Err(Failure::refused(format_args!(
+            "the webhook rejected {} of the findings",
+            self.rejected
+        ))
+        .next("check the URL, the secret and the receiver's log, then run this command again"))
+    }
+
+    /// Posts an event once. Returns `false` if it has to be retried.
+    async fn attempt(&mut self, finding: u64, event: &str) -> bool {
+        // The same event has the same ID, so that the receiver can drop a duplicate.
+        let digest = digest::digest(&digest::SHA256, event.as_bytes());
+        let id = hex::encode(digest.as_ref().get(..16).unwrap_or_default());
+        let headers = self.headers(&id, event, SystemTime::now());
+        let posted = self.fetcher.deliver(&self.url, headers, event.to_owned());
+        let why = match posted.await {
+            Ok(status) if status.is_success() => return true,
+            Ok(status) if is_permanent(status, self.follows) => {
+                self.rejected += 1;
+                self.report_undelivered(finding, &format!("the receiver answered {status}"), event);
+                return true;
+            }
+            Ok(status) => format!("the receiver answered {status}"),
+            Err(why) => why,
+        };
+        self.output.note_always(&format!(
+            "could not post finding {finding} to the webhook, and will retry: {why}"
+        ));
+        false
+    }
+
+    fn report_undelivered(&self, finding: u64, why: &str, event: &str) {
+        self.output.note_always(&format!(
+            "finding {finding} was not delivered to the webhook, because {why}. The event was: {event}"
+        ));
     }
 
     fn headers(&self, id: &str, body: &str, now: SystemTime) -> [(&'static str, String); 3] {
@@ -115,5 +208,35 @@ impl Webhook {
             ("webhook-timestamp", now.to_string()),
             ("webhook-signature", format!("v1,{}", STANDARD.encode(tag))),
         ]
+    }
+}
+
+impl Drop for Webhook {
+    /// Prints the events that are still queued when the command fails.
+    fn drop(&mut self) {
+        for (finding, queue) in &self.queues {
+            for event in &queue.events {
+                self.report_undelivered(*finding, "this command is exiting", event);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_url_or_secret_is_retried_only_while_following() {
+        for (statuses, once, following) in [
+            ([400, 413, 422], true, true),
+            ([301, 401, 404], true, false),
+            ([408, 429, 503], false, false),
+        ] {
+            for status in statuses.map(|it| StatusCode::from_u16(it).unwrap()) {
+                let permanent = [false, true].map(|follows| is_permanent(status, follows));
+                assert_eq!(permanent, [once, following], "{status}");
+            }
+        }
     }
 }

@@ -4,12 +4,10 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http::{Method, Request, Response, Uri, header};
-use reqwest::{Client, redirect::Policy};
-use rustls::{
-    ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier, client::danger::ServerCertVerifier,
-    crypto::aws_lc_rs,
-};
+use chancery_outbound::{causes, system_roots, tls, trusting};
+use http::{Method, Request, Response, StatusCode, Uri, header};
+use reqwest::Client;
+use rustls::{ClientConfig, RootCertStore, client::danger::ServerCertVerifier};
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
@@ -19,7 +17,6 @@ const JSON: &str = "application/json";
 /// A Kubernetes API server sends its JWKS only as the second type.
 const ACCEPT: &str = "application/json, application/jwk-set+json";
 const FORM: &str = "application/x-www-form-urlencoded";
-const USER_AGENT: &str = concat!("chancery/", env!("CARGO_PKG_VERSION"));
 /// How long one request may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -33,17 +30,27 @@ impl Fetcher {
     /// # Errors
     /// That there are none, or which of them is none.
     pub fn new(roots: &str) -> Result<Self, String> {
-        Self::with(trusting(roots)?)
+        if !roots.is_empty() {
+            return Self::with(trusting(add_roots(RootCertStore::empty(), roots)?)?);
+        }
+        let system = system_roots();
+        if system.is_empty() {
+            return Err(
+                "this system has no root certificates: install `ca-certificates`, or give the \
+                 server's root certificates with `--roots`"
+                    .to_owned(),
+            );
+        }
+        Self::with(trusting(system)?)
     }
 
     /// Trusts these roots (PEM) in addition to the system's, of which there may be none.
     pub(crate) fn with_more_roots(roots: &str) -> Result<Self, String> {
-        let mut store = RootCertStore::empty();
-        store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        let mut store = system_roots();
         store.add_parsable_certificates(
             chancery_files::certificates(roots).map_err(|error| error.to_string())?,
         );
-        Self::with(tls()?.with_root_certificates(store).with_no_client_auth())
+        Self::with(trusting(store)?)
     }
 
     /// For a server that is not trusted by its host's name.
@@ -55,11 +62,8 @@ impl Fetcher {
     }
 
     fn with(config: ClientConfig) -> Result<Self, String> {
-        let client = Client::builder()
-            .tls_backend_preconfigured(config)
+        let client = chancery_outbound::client(config)
             .https_only(true)
-            .redirect(Policy::none())
-            .user_agent(USER_AGENT)
             .timeout(TIMEOUT);
         client.build().map(Self).map_err(|error| causes(&error))
     }
@@ -81,22 +85,24 @@ impl Fetcher {
         self.send(url, request).await
     }
 
-    /// Posts JSON with further headers.
+    /// Posts JSON with further headers, and returns the status. The response's body is not read.
     ///
     /// # Errors
-    /// Why the server did not take it.
+    /// Why there is no response.
     pub async fn deliver(
         &self,
         url: &str,
         headers: [(&'static str, String); 3],
         json: String,
-    ) -> Result<(), String> {
+    ) -> Result<StatusCode, String> {
         let mut request = request(Method::POST, url, None, (JSON, json.into()))?;
         for (name, value) in headers {
             let value = header::HeaderValue::try_from(value).map_err(|error| error.to_string())?;
             request.headers_mut().insert(name, value);
         }
-        self.send(url, request).await.map(drop)
+        let failed = |error| describe_failure(url, error);
+        let sent = self.0.execute(request.try_into().map_err(failed)?);
+        Ok(sent.await.map_err(failed)?.status())
     }
 
     /// The body of the answer to a POST of a form, which is encoded already.
@@ -111,10 +117,7 @@ impl Fetcher {
     /// Why there is none.
     pub async fn exchange(&self, request: Request<Vec<u8>>) -> Result<Response<Vec<u8>>, String> {
         let url = request.uri().to_string();
-        let failed = |error: reqwest::Error| match error.is_timeout() {
-            true => format!("`{url}` did not answer within {TIMEOUT:?}"),
-            false => format!("`{url}`: {}", causes(&error.without_url())),
-        };
+        let failed = |error| describe_failure(&url, error);
         let sent = self.0.execute(request.try_into().map_err(failed)?);
         let mut received = sent.await.map_err(failed)?;
         let mut response = Response::new(Vec::new());
@@ -170,32 +173,19 @@ impl Fetcher {
     }
 }
 
-/// The TLS side of a client that trusts servers by `roots`, as [`Fetcher::new`] takes them.
-pub fn trusting(roots: &str) -> Result<ClientConfig, String> {
-    let mut store = RootCertStore::empty();
-    if roots.is_empty() {
-        let system = rustls_native_certs::load_native_certs();
-        if system.certs.is_empty() {
-            return Err(
-                "this node's system has no root certificates: install `ca-certificates`, or give \
-                 the server's root certificates with `--roots`"
-                    .to_owned(),
-            );
-        }
-        store.add_parsable_certificates(system.certs);
-    } else {
-        for root in chancery_files::certificates(roots).map_err(|error| error.to_string())? {
-            store.add(root).map_err(|error| error.to_string())?;
-        }
+/// Adds the certificates in a PEM text to a store.
+pub(crate) fn add_roots(mut store: RootCertStore, roots: &str) -> Result<RootCertStore, String> {
+    for root in chancery_files::certificates(roots).map_err(|error| error.to_string())? {
+        store.add(root).map_err(|error| error.to_string())?;
     }
-    let config = tls()?.with_root_certificates(store);
-    Ok(config.with_no_client_auth())
+    Ok(store)
 }
 
-fn tls() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, String> {
-    ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())
+fn describe_failure(url: &str, error: reqwest::Error) -> String {
+    match error.is_timeout() {
+        true => format!("`{url}` did not answer within {TIMEOUT:?}"),
+        false => format!("`{url}`: {}", causes(&error.without_url())),
+    }
 }
 
 fn request(
@@ -234,17 +224,6 @@ fn described(body: &str) -> String {
             format!(": {}", text.escape_debug())
         },
     )
-}
-
-/// An error with its causes, which the client keeps apart.
-pub fn causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
-        text = format!("{text}: {cause}");
-        next = cause.source();
-    }
-    text
 }
 
 /// Whether two URLs lead to the same server.

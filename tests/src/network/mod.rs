@@ -6,7 +6,7 @@ mod subnet;
 
 use std::net::Ipv4Addr;
 
-pub use namespaces::Namespaces;
+pub use namespaces::{HARNESS, Namespaces};
 pub use proxy::Proxies;
 pub use subnet::Subnet;
 

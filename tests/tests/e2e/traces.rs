@@ -12,6 +12,7 @@ use chancery_tests::{
     collector::{Collector, Sent, attribute, trace_to},
     http::get,
     network::Network,
+    node::Node,
     stop::suspend_at_any_time,
     until::until,
 };
@@ -53,7 +54,12 @@ impl Program {
 /// Three nodes that send spans of those requests whose callers want it.
 async fn traced_nodes(collector: SocketAddr) -> Cluster {
     let settings = ["--jwks-max-age", "1s"];
-    let trace = |node: &mut _| trace_to(node, collector, 0.0);
+    let trace = |node: &mut Node| {
+        trace_to(node, collector, 0.0);
+        // A collector without TLS is not called through a proxy.
+        let proxy = [("ALL_PROXY", "http://127.0.0.1:1"), ("NO_PROXY", "")];
+        (node.place().environment).extend(proxy.map(|(name, value)| (name, value.into())));
+    };
     let mut cluster = Cluster::found_on(Network::loopback(), &settings, trace).await;
     for _ in 1..3 {
         let joined = cluster.join_as(trace).await;

@@ -9,10 +9,8 @@ use object_store::{
     ClientOptions,
     client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService},
 };
-use reqwest::{Client, redirect::Policy};
-use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs};
+use reqwest::Client;
 
-const USER_AGENT: &str = concat!("chancery/", env!("CARGO_PKG_VERSION"));
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the server may be silent.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
@@ -29,18 +27,9 @@ pub(super) struct Transport {
 impl Transport {
     pub(super) fn new(store: Uri) -> Result<Self, String> {
         // There may be none, which is enough for a store without TLS.
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let tls = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let tls = chancery_outbound::trusting(chancery_outbound::system_roots())?;
         let client = || {
-            Client::builder()
-                .tls_backend_preconfigured(tls.clone())
-                .redirect(Policy::none())
-                .user_agent(USER_AGENT)
+            chancery_outbound::client(tls.clone())
                 .connect_timeout(CONNECT_TIMEOUT)
                 .read_timeout(READ_TIMEOUT)
                 // Requests are few, and a store that answers HEAD with a body ruins its connection.

@@ -175,7 +175,7 @@ pub async fn run(args: &FindingsArgs, output: Output) -> Result<(), Failure> {
         return close_finding(close, output).await;
     }
     let client = args.cluster.client()?;
-    let webhook = args.webhook.open()?;
+    let mut webhook = args.webhook.open(args.follow, output)?;
     let findings = list(args, &client).await?;
     if !args.follow && !args.ocsf && webhook.is_none() {
         let views: Vec<_> = findings.iter().map(FindingView::of).collect();
@@ -199,12 +199,18 @@ pub async fn run(args: &FindingsArgs, output: Output) -> Result<(), Failure> {
                 true => print(&event.to_string())?,
                 false => output.event(&FindingView::of(finding), &COLUMNS)?,
             }
-            if let Some(webhook) = &webhook {
-                webhook.post(&event).await;
+            if let Some(webhook) = &mut webhook {
+                webhook.push(finding.number, &event);
             }
         }
         if !args.follow {
-            return Ok(());
+            return match webhook {
+                Some(webhook) => webhook.finish().await,
+                None => Ok(()),
+            };
+        }
+        if let Some(webhook) = &mut webhook {
+            webhook.deliver().await;
         }
         tokio::time::sleep(FOLLOW_EVERY).await;
         findings = list(args, &client).await?;

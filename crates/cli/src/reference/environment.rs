@@ -51,6 +51,14 @@ const VARIABLES: [(&str, &[(&str, &str)]); 3] = [
                 "Set by Kubernetes. In a pod, Chancery accepts the group permissions that Kubernetes gives to mounted key files.",
             ),
             (
+                "OTEL_EXPORTER_OTLP_HEADERS",
+                "Headers that a node sends to its trace collector, such as an API key: `key1=value1,key2=value2`, with percent-encoded values.",
+            ),
+            (
+                "OTEL_EXPORTER_OTLP_TRACES_HEADERS",
+                "The same headers. If set, `OTEL_EXPORTER_OTLP_HEADERS` is ignored.",
+            ),
+            (
                 "TZ",
                 "The time zone of times that you type without an offset.",
             ),

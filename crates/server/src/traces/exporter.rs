@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use chancery_server_federation::fetch;
-use hyper_rustls::HttpsConnectorBuilder;
+use chancery_outbound::causes;
+use http::{HeaderMap, Uri};
 use metrics::counter;
 use opentelemetry::Context;
 use opentelemetry_proto::{
@@ -23,8 +23,9 @@ use opentelemetry_sdk::{
 };
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::{Channel, Endpoint};
 use tracing::{info, warn};
+
+use super::{headers, transport::Transport};
 
 /// The most spans that wait for the collector: a few MiB.
 const WAITING: usize = 8_192;
@@ -43,7 +44,8 @@ pub(super) struct Ended(mpsc::Sender<SpanData>);
 /// Sends them.
 pub(crate) struct Exporter {
     collector: String,
-    client: TraceServiceClient<Channel>,
+    client: TraceServiceClient<Transport>,
+    headers: HeaderMap,
     resource: ResourceAttributesWithSchema,
     ended: mpsc::Receiver<SpanData>,
     /// Whether the collector did not take the last spans.
@@ -52,30 +54,21 @@ pub(crate) struct Exporter {
 
 /// A queue, and the exporter that empties it. It connects when there are spans.
 pub(super) fn to(collector: &str, resource: &Resource) -> Result<(Ended, Exporter), String> {
+    let origin = collector
+        .parse::<Uri>()
+        .map_err(|error| error.to_string())?;
+    let headers = headers::from_environment(std::env::var_os)?;
+    let transport = Transport::new(&origin, headers.clone())?;
     let (sender, ended) = mpsc::channel(WAITING);
     let exporter = Exporter {
         collector: collector.to_owned(),
-        client: TraceServiceClient::new(channel(collector)?),
+        client: TraceServiceClient::with_origin(transport, origin),
+        headers,
         resource: resource.into(),
         ended,
         is_failing: false,
     };
     Ok((Ended(sender), exporter))
-}
-
-fn channel(collector: &str) -> Result<Channel, String> {
-    let endpoint =
-        Endpoint::from_shared(collector.to_owned()).map_err(|error| error.to_string())?;
-    let endpoint = endpoint.connect_timeout(TIMEOUT).timeout(TIMEOUT);
-    if !collector.starts_with("https:") {
-        return Ok(endpoint.connect_lazy());
-    }
-    let connector = HttpsConnectorBuilder::new()
-        .with_tls_config(fetch::trusting("")?)
-        .https_only()
-        .enable_http2()
-        .build();
-    Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
 impl SpanProcessor for Ended {
@@ -141,14 +134,14 @@ impl Exporter {
             }
             Ok(Err(status)) => {
                 dropped(count);
-                Some(fetch::causes(&status))
+                Some(causes(&status))
             }
             Err(_) => {
                 dropped(count);
                 Some(format!("no response within {TIMEOUT:?}"))
             }
         };
-        self.report(why);
+        self.report(why.map(|why| headers::redact(why, &self.headers)));
     }
 
     /// Logs when the collector begins to fail, and when it is back.

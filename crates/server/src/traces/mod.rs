@@ -10,7 +10,9 @@
 //! messages contain tokens, keys and proofs.
 
 mod exporter;
+mod headers;
 mod settings;
+mod transport;
 
 use chancery_server_listener::spans;
 use opentelemetry::{KeyValue, global, trace::TracerProvider as _};

@@ -17,6 +17,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("files", &[]),
     ("keystore", &["files"]),
     ("machine", &["revocation"]),
+    ("outbound", &[]),
     ("storage", &[]),
     ("wire", &["credential"]),
     (
@@ -96,6 +97,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "credential",
             "files",
             "machine",
+            "outbound",
             "revocation",
             "server-minting",
         ],
@@ -143,6 +145,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "files",
             "keystore",
             "machine",
+            "outbound",
             "records",
             "revocation",
             "server-activity",
@@ -157,7 +160,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("workload", &["client", "credential"]),
     ("console", &["client"]),
     ("load", &[]),
-    ("backup", &["consensus", "credential", "files", "wire"]),
+    (
+        "backup",
+        &["consensus", "credential", "files", "outbound", "wire"],
+    ),
     (
         "cli",
         &[
@@ -187,6 +193,7 @@ const OWNED: &[(&str, &str)] = &[
     ("aws-lc-sys", "credential"),
     ("p256", "credential"),
     ("cryptoki", "keystore"),
+    ("rustls-native-certs", "outbound"),
 ];
 
 /// Crates without I/O, clocks and random numbers.

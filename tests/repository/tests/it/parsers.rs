@@ -26,6 +26,11 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "WhenBehind",
         Not("one of two words"),
     ),
+    (
+        "server/src/traces/headers.rs",
+        "parse",
+        Not("splits at `=`, and hands both parts to libraries"),
+    ),
     ("client/src/pin.rs", "ClusterId", Not("two numbers")),
     (
         "client/src/admin/unary.rs",

@@ -1,0 +1,56 @@
+//! The configuration of every HTTP client that connects to a server outside the cluster: identity
+//! providers, other trust domains, webhooks, object stores and trace collectors.
+
+#![forbid(unsafe_code)]
+
+use reqwest::{Client, ClientBuilder, redirect::Policy};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier, crypto::aws_lc_rs};
+
+const USER_AGENT: &str = concat!("chancery/", env!("CARGO_PKG_VERSION"));
+
+/// A client that sends a `User-Agent`, and honours `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and
+/// `NO_PROXY`. It follows no redirects, because requests carry credentials. The caller sets timeouts.
+pub fn client(tls: ClientConfig) -> ClientBuilder {
+    Client::builder()
+        .tls_backend_preconfigured(tls)
+        .redirect(Policy::none())
+        .user_agent(USER_AGENT)
+}
+
+/// The system's root certificates, or those in `SSL_CERT_FILE`. There may be none.
+#[must_use]
+pub fn system_roots() -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots
+}
+
+/// A TLS configuration that trusts these roots.
+///
+/// # Errors
+/// As [`tls`].
+pub fn trusting(roots: RootCertStore) -> Result<ClientConfig, String> {
+    Ok(tls()?.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// The TLS versions and algorithms, for a caller that supplies its own certificate verifier.
+///
+/// # Errors
+/// The cryptography library supports no safe TLS version.
+pub fn tls() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, String> {
+    ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())
+}
+
+/// An error followed by its causes, which the client's own messages omit.
+#[must_use]
+pub fn causes(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut next = error.source();
+    while let Some(cause) = next {
+        text = format!("{text}: {cause}");
+        next = cause.source();
+    }
+    text
+}
