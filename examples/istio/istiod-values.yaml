@@ -1,9 +1,6 @@
 # For istiod's Helm chart.
 meshConfig:
   trustDomain: example.org # the Chancery cluster's trust domain
-  defaultConfig:
-    proxyMetadata:
-      USE_EXTERNAL_WORKLOAD_SDS: "true" # sidecars never fall back to a certificate from istiod
   extensionProviders:
   - name: chancery
     envoyExtAuthzGrpc:
