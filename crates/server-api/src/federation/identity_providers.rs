@@ -7,7 +7,9 @@ use chancery_authority::{
     PlatformSpec, State,
 };
 use chancery_credential::SpiffeId;
-use chancery_server_federation::identity_providers::{ProviderJwks, ProviderKeys};
+use chancery_server_federation::identity_providers::{
+    ProviderJwks, ProviderKeys, join_roots, split_roots,
+};
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::v1::{self, platform::Keys, platform_service_server::PlatformService};
 use tonic::{Request, Response, Status};
@@ -100,7 +102,8 @@ impl Platforms {
             Some(Keys::KeySet(keys)) => {
                 ProviderJwks::parse(&keys)
                     .map_err(|why| parse::invalid("platform.key_set", why))?;
-                PlatformKeys::Given(keys)
+                let stored = join_roots(keys, &platform.roots);
+                PlatformKeys::Given(stored.map_err(|why| parse::invalid("platform.roots", why))?)
             }
             Some(Keys::KeysUrl(url)) => PlatformKeys::Fetched {
                 url,
@@ -174,7 +177,10 @@ fn platform_message(spec: &PlatformSpec) -> v1::Platform {
         rules,
     } = spec;
     let (keys, roots) = match keys {
-        PlatformKeys::Given(keys) => (Some(Keys::KeySet(keys.clone())), String::new()),
+        PlatformKeys::Given(keys) => {
+            let (jwks, roots) = split_roots(keys);
+            (Some(Keys::KeySet(jwks)), roots)
+        }
         PlatformKeys::Fetched { url, roots } => {
             let url = Some(url).filter(|url| !url.is_empty()).cloned();
             (url.map(Keys::KeysUrl), roots.clone())

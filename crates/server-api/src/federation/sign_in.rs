@@ -4,10 +4,10 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, Command, Evidence, Holder, LONGEST_SIGN_IN_MS, PlatformKeys, PlatformRecord, Reason,
-    Rejection, SignIn, State,
+    Actor, Command, Evidence, Holder, LONGEST_SIGN_IN_MS, PlatformRecord, Reason, Rejection,
+    SignIn, State,
 };
-use chancery_server_federation::identity_providers::Purpose;
+use chancery_server_federation::identity_providers::{Purpose, roots_of};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::command::rejected;
 use chancery_wire::v1;
@@ -27,10 +27,7 @@ impl ProviderTokens {
                 platform: platform.spec.name.to_string(),
                 issuer: platform.spec.issuer.clone(),
                 client_id: platform.spec.audience.clone(),
-                roots: match &platform.spec.keys {
-                    PlatformKeys::Fetched { roots, .. } => roots.clone(),
-                    PlatformKeys::Given(_) => String::new(),
-                },
+                roots: roots_of(&platform.spec.keys),
             };
             platforms.map(place).collect()
         };

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use chancery_authority::{PlatformKeys as Source, PlatformSpec};
+use chancery_authority::PlatformSpec;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::kubernetes::KubernetesAccess;
+use super::{kubernetes::KubernetesAccess, stored_jwks::roots_of};
 
 /// Asks the API server, as this node.
 #[derive(Clone)]
@@ -36,10 +36,6 @@ impl TokenReviewer {
         if platform.review_url.is_empty() {
             return Ok(true);
         }
-        let roots = match &platform.keys {
-            Source::Fetched { roots, .. } => roots,
-            Source::Given(_) => "",
-        };
         if !self.0.is_for(&platform.review_url) {
             return Err(format!(
                 "the identity provider's API server is `{}`, but `kubernetes_server` in this \
@@ -56,7 +52,7 @@ impl TokenReviewer {
         let url = &platform.review_url;
         let answer = self
             .0
-            .fetcher(roots)?
+            .fetcher(&roots_of(&platform.keys))?
             .post(url, Some(&own), review.to_string().into())
             .await?;
         let review: Review =

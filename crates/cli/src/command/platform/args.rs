@@ -28,7 +28,7 @@ pub struct TrustArgs {
     pub(super) key_set: Option<PathBuf>,
     /// PEM file with the CA certificates that verify the provider's servers [default: each node's
     /// system trust store]
-    #[arg(long, value_name = "FILE", conflicts_with = "key_set")]
+    #[arg(long, value_name = "FILE")]
     pub(super) roots: Option<PathBuf>,
     /// Add the rules to an existing provider; keep its current rules and any settings that you
     /// leave out
