@@ -189,6 +189,7 @@ long-run: binary ## Check that Python and TypeScript programs keep renewing five
 interop-tools: ## Install the third-party programs that `make test-extended` needs
 	@tests/need.sh tinyproxy:tinyproxy-bin
 	@tests/interop/tools.sh "$(TARGET)/interop"
+	@tests/interop/kube-apiserver.sh "$(TARGET)/interop/kube-apiserver"
 	@crates/workload/tests/spiffe_and_envoy/tools.sh "$(TARGET)/interop/workload"
 
 interop: setup ## Test third-party programs and all examples against real nodes

@@ -22,6 +22,7 @@ pub mod https_server;
 pub mod interop;
 pub mod issuer;
 pub mod jwks;
+pub mod kube_apiserver;
 pub mod ledger;
 pub mod load;
 pub mod method;

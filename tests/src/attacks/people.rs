@@ -7,7 +7,7 @@ use v1::subject::Subject;
 use super::{Report, Scene};
 use crate::{
     agent::{AUDIENCE, Agent, wanted},
-    cluster::{ISSUER, patient},
+    cluster::patient,
     delegation::{exchange, signed_in, trust_people},
     platform::{Platform, now_s},
     stop::suspend,
@@ -63,7 +63,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
         (
             "a pod is taken for a person",
             "PLATFORM_NO_RULE",
-            scene.platform.pod_token(ISSUER, "p9", "prod", "billing"),
+            scene.pod_token("p9"),
         ),
     ] {
         report.refused(what, reason, &exchange(&client, &token).await);

@@ -38,17 +38,6 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     forged(scene, report).await;
     made_for_others(scene, report).await;
 
-    for (what, token) in [
-        ("a token of a deleted pod enrols", scene.pod_token("p2")),
-        ("a used token of a deleted pod enrols", token.clone()),
-    ] {
-        for pod in ["p1", "p2"] {
-            scene.platform.delete_pod(pod);
-        }
-        let answer = scene.process().enrol_by_platform(&token, "").await;
-        report.refused(what, "PLATFORM_TOKEN_GONE", &answer);
-    }
-
     let token = scene.pod_token("p3");
     let stopped = scene.process().enrol_by_platform(&token, "").await.unwrap();
     let number = stopped.number.to_string();
@@ -90,7 +79,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
 
 /// Tokens that the platform did not sign as they are.
 async fn forged(scene: &Scene, report: &mut Report) {
-    let token = scene.platform.pod_token(ISSUER, "forged", "dev", "intern");
+    let token = scene.token_of("forged", "dev", "intern");
     let become_billing = |claims: &mut Value| {
         claims["kubernetes.io"]["namespace"] = "prod".into();
         claims["kubernetes.io"]["serviceaccount"]["name"] = "billing".into();
@@ -115,7 +104,7 @@ async fn forged(scene: &Scene, report: &mut Report) {
     let with_own_key = Header {
         kid: Some(KEY_ID.to_owned()),
         jwk: serde_json::from_value(own_keys["keys"][0].clone()).unwrap(),
-        jku: Some(format!("{}/openid/v1/jwks", stranger.url)),
+        jku: Some(format!("{}/jwks", stranger.url)),
         ..Header::new(Algorithm::RS256)
     };
     for (what, token) in [
@@ -209,7 +198,7 @@ async fn made_for_others(scene: &Scene, report: &mut Report) {
         (
             "another service account enrols",
             "PLATFORM_NO_RULE",
-            platform.pod_token(ISSUER, "other", "prod", "intern"),
+            scene.token_of("other", "prod", "intern"),
         ),
         (
             "a claim beside the right one counts",

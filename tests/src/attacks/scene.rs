@@ -8,9 +8,7 @@ use crate::{
     agent::Agent,
     chancery::{json, succeed},
     cluster::{Cluster, ISSUER, impatient, patient},
-    network::Network,
-    node::Node,
-    platform::{NODE_TOKEN, Platform},
+    platform::{Platform, now_s},
     until::until,
 };
 
@@ -27,16 +25,7 @@ pub(super) struct Scene {
 impl Scene {
     pub(super) async fn set() -> Self {
         let platform = Platform::start().await;
-        let settings = ["--jwks-max-age", "1s"];
-        let server = platform.url.clone();
-        let mut cluster = Cluster::found_on(Network::loopback(), &settings, |node| {
-            prepare(node, &server)
-        })
-        .await;
-        for _ in 1..3 {
-            let joined = cluster.join_as(|node| prepare(node, &server)).await;
-            cluster.promote(joined).await;
-        }
+        let cluster = Cluster::of(3).await;
         let scene = Self {
             mallory: Agent::register(&cluster, "mallory").await,
             alice: Agent::register(&cluster, "alice").await,
@@ -70,7 +59,24 @@ impl Scene {
 
     /// The token of a pod of the agent `billing`.
     pub(super) fn pod_token(&self, pod: &str) -> String {
-        self.platform.pod_token(ISSUER, pod, "prod", "billing")
+        self.token_of(pod, "prod", "billing")
+    }
+
+    /// A token with the claims that a rule for pods reads.
+    pub(super) fn token_of(&self, pod: &str, namespace: &str, account: &str) -> String {
+        let now = now_s();
+        self.platform.sign(&serde_json::json!({
+            "iss": self.platform.url,
+            "aud": [ISSUER],
+            "sub": format!("system:serviceaccount:{namespace}:{account}"),
+            "iat": now,
+            "exp": now + 3_600,
+            "kubernetes.io": {
+                "namespace": namespace,
+                "serviceaccount": { "name": account },
+                "pod": { "name": pod, "uid": pod },
+            },
+        }))
     }
 
     async fn certify_nodes(&self) {
@@ -98,8 +104,6 @@ impl Scene {
             url,
             "--roots",
             "platform.pem",
-            "--api-server",
-            url,
             "--pods",
             "billing prod/billing",
         ]);
@@ -113,17 +117,4 @@ impl Scene {
         })
         .await;
     }
-}
-
-/// Gives a node the token by which it authenticates to the platform.
-fn prepare(node: &mut Node, server: &str) {
-    let token = node.directory().join("kubernetes.token");
-    fs::write(&token, NODE_TOKEN).unwrap();
-    let file = node.configuration();
-    let configuration = fs::read_to_string(&file).unwrap();
-    let named = format!(
-        "kubernetes_server = '{server}'\nkubernetes_token = '{}'\n{configuration}",
-        token.display()
-    );
-    fs::write(&file, named).unwrap();
 }

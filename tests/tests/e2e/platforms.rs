@@ -1,5 +1,5 @@
-//! Processes that enrol by the tokens of their platform: a Kubernetes cluster, GitHub Actions, and an
-//! OpenID Connect issuer that we did not write.
+//! Processes that enrol with a token from their identity provider. `interop/kubernetes.rs` has the
+//! tests for Kubernetes.
 
 use std::{
     fs,
@@ -13,26 +13,13 @@ use chancery_tests::{
     chancery::{binary, json, succeed},
     cluster::{Cluster, ISSUER, TRUST_DOMAIN, patient},
     https,
-    network::Network,
-    platform::{NODE_TOKEN, Platform, now_s},
+    platform::{Platform, now_s},
 };
 use serde_json::{Value, json as object};
 
-/// One node that knows how to authenticate to the platform, and three agents.
+/// One node with two agents, and the files that identify the provider.
 async fn cluster_on(platform: &Platform) -> Cluster {
-    let server = &platform.url;
-    let cluster = Cluster::found_on(Network::loopback(), &[], |node| {
-        let token = node.directory().join("kubernetes.token");
-        fs::write(&token, NODE_TOKEN).unwrap();
-        let file = node.configuration();
-        let configuration = fs::read_to_string(&file).unwrap();
-        let named = format!(
-            "kubernetes_server = '{server}'\nkubernetes_token = '{}'\n{configuration}",
-            token.display()
-        );
-        fs::write(&file, named).unwrap();
-    })
-    .await;
+    let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     fs::write(home.join("platform.pem"), &platform.root).unwrap();
     fs::write(home.join("jwks.json"), platform.jwks()).unwrap();
@@ -48,28 +35,20 @@ fn operate(cluster: &Cluster, arguments: &[&str]) -> Value {
     json(&cluster.path(), &arguments)
 }
 
-/// Trusts the platform as a Kubernetes cluster. Its tokens count from then on.
-fn trust_kubernetes(cluster: &Cluster, platform: &Platform) {
-    trust_pods(cluster, platform, "billing prod/billing");
-}
-
-fn trust_pods(cluster: &Cluster, platform: &Platform, pods: &str) {
+/// Trusts the provider with one rule. The node finds the JWKS by discovery.
+fn trust(cluster: &Cluster, platform: &Platform, rule: &str) {
+    let put = ["platform", "put", "jobs", "--issuer", &platform.url];
     operate(
         cluster,
-        &[
-            "platform",
-            "kubernetes",
-            "prod",
-            "--issuer",
-            &platform.url,
-            "--roots",
-            "platform.pem",
-            "--api-server",
-            &platform.url,
-            "--pods",
-            pods,
-        ],
+        &[&put[..], &["--roots", "platform.pem", "--rule", rule]].concat(),
     );
+}
+
+/// A token of the workload `billing`.
+fn workload_token(platform: &Platform, expires_at: u64) -> String {
+    platform.sign(&object!({
+        "iss": platform.url, "aud": ISSUER, "sub": "billing", "exp": expires_at,
+    }))
 }
 
 fn process(cluster: &Cluster) -> Client {
@@ -81,69 +60,6 @@ async fn refused(cluster: &Cluster, token: &str) -> (String, String) {
         Err(Error::Refused(refusal)) => (refusal.reason, refusal.message),
         other => panic!("it was answered {other:?}"),
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_is_an_agent_from_its_first_second_until_it_is_deleted() {
-    let platform = Platform::start().await;
-    let cluster = cluster_on(&platform).await;
-    trust_kubernetes(&cluster, &platform);
-    let token = platform.pod_token(ISSUER, "billing-1", "prod", "billing");
-
-    let container = process(&cluster);
-    let enrolled = container.enrol_by_platform(&token, "pod billing-1").await;
-    assert_eq!(
-        enrolled.unwrap().agent,
-        format!("spiffe://{TRUST_DOMAIN}/billing")
-    );
-    mint(&container).await.unwrap();
-
-    // The container crashed and has lost its key; its pod has the same token.
-    let again = process(&cluster);
-    again
-        .enrol_by_platform(&token, "pod billing-1")
-        .await
-        .unwrap();
-    mint(&again).await.unwrap();
-    let former = mint(&container).await.unwrap_err();
-    assert_eq!(former.reason(), Some("UNKNOWN_KEY"), "{former}");
-
-    platform.delete_pod("billing-1");
-    let (reason, message) = refused(&cluster, &token).await;
-    assert_eq!(reason, "PLATFORM_TOKEN_GONE", "{message}");
-    mint(&again).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_that_does_not_match_says_which_claim_came_and_what_was_expected() {
-    let platform = Platform::start().await;
-    let cluster = cluster_on(&platform).await;
-    trust_kubernetes(&cluster, &platform);
-
-    let other_account = platform.pod_token(ISSUER, "p1", "prod", "reports");
-    let (reason, message) = refused(&cluster, &other_account).await;
-    assert_eq!(reason, "PLATFORM_NO_RULE");
-    for part in ["billing", "/kubernetes.io/serviceaccount/name", "`reports`"] {
-        assert!(message.contains(part), "{part} is not in: {message}");
-    }
-
-    let default_audience =
-        platform.pod_token("https://kubernetes.default.svc", "p1", "prod", "billing");
-    let (reason, message) = refused(&cluster, &default_audience).await;
-    assert_eq!(reason, "PLATFORM_TOKEN_INVALID");
-    for part in ["`aud`", "https://kubernetes.default.svc", ISSUER] {
-        assert!(message.contains(part), "{part} is not in: {message}");
-    }
-
-    // Another cluster with the same names has other keys, and another issuer.
-    let stranger = Platform::start().await;
-    let (reason, message) = refused(
-        &cluster,
-        &stranger.pod_token(ISSUER, "p1", "prod", "billing"),
-    )
-    .await;
-    assert_eq!(reason, "PLATFORM_UNKNOWN", "{message}");
-    assert!(message.contains(&stranger.url), "{message}");
 }
 
 /// The claims of a job's token, with the subject in the given form.
@@ -232,14 +148,14 @@ fn run_agent(directory: &Path, script: &str) -> Output {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_in_a_pod_needs_a_file_that_holds_no_secret() {
+async fn a_workload_needs_a_file_that_holds_no_secret() {
     let platform = Platform::start().await;
     let cluster = cluster_on(&platform).await;
-    trust_kubernetes(&cluster, &platform);
+    trust(&cluster, &platform, "billing sub=billing");
     operate(&cluster, &["workload-root", "renew", "--ca", "ca"]);
     let pod = tempfile::tempdir().unwrap();
     let token_file = pod.path().join("token");
-    let token = platform.pod_token(ISSUER, "billing-2", "prod", "billing");
+    let token = workload_token(&platform, now_s() + 3_600);
     fs::write(&token_file, format!("{token}\n")).unwrap();
     let token_file = token_file.to_str().unwrap();
     let arguments = [
@@ -324,53 +240,27 @@ async fn a_program_that_has_just_enrolled_keeps_its_token_to_itself_at_all_nodes
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_pod_gets_by_its_token_alone_ends_with_that_and_with_the_pod() {
+async fn an_access_token_outlives_neither_the_providers_token_nor_the_rule() {
     let platform = Platform::start().await;
     let cluster = cluster_on(&platform).await;
     let grant = format!("{AUDIENCE} ledger:read bearer");
     operate(&cluster, &["allow", "billing", &grant]);
-    trust_kubernetes(&cluster, &platform);
-    let token_of = |pod: &str| {
-        let token = platform.pod_token(ISSUER, pod, "prod", "billing");
-        let mut claims: Value = jsonwebtoken::dangerous::insecure_decode_claims(&token).unwrap();
-        claims["exp"] = (now_s() + 100).into();
-        (platform.sign(&claims), claims["exp"].as_u64())
-    };
-    let (first, ends) = token_of("billing-1");
-    let (other, _) = token_of("billing-2");
-    for token in [&first, &first, &other] {
-        let (status, said) = ask_by_platform(&cluster, 0, token).await;
+    trust(&cluster, &platform, "billing sub=billing");
+    let ends = now_s() + 100;
+    let token = workload_token(&platform, ends);
+    for _ in 0..2 {
+        let (status, said) = ask_by_platform(&cluster, 0, &token).await;
         assert_eq!(status, 200, "{said}");
         let access = said["access_token"].as_str().unwrap();
         let claims: Value = jsonwebtoken::dangerous::insecure_decode_claims(access).unwrap();
-        assert!(claims["exp"].as_u64() <= ends, "{claims} outlives {ends:?}");
+        assert!(
+            claims["exp"].as_u64().unwrap() <= ends,
+            "{claims} outlives {ends}"
+        );
     }
-    platform.delete_pod("billing-1");
-    let (_, said) = ask_by_platform(&cluster, 0, &first).await;
+    trust(&cluster, &platform, "billing sub=payments");
+    let (_, said) = ask_by_platform(&cluster, 0, &token).await;
     assert_eq!(said["error"], "invalid_grant", "{said}");
-    assert_eq!(ask_by_platform(&cluster, 0, &other).await.0, 200);
-    trust_pods(&cluster, &platform, "billing prod/payments");
-    let (_, said) = ask_by_platform(&cluster, 0, &other).await;
-    assert_eq!(said["error"], "invalid_grant", "{said}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_in_a_pod_trusts_the_api_server_by_its_service_account() {
-    let platform = Platform::start().await;
-    let cluster = cluster_on(&platform).await;
-    fs::write(cluster.nodes[0].directory().join("ca.crt"), &platform.root).unwrap();
-    let trust = [
-        "platform",
-        "kubernetes",
-        "prod",
-        "--pods",
-        "billing prod/billing",
-    ];
-    let servers = ["--issuer", &platform.url, "--api-server", &platform.url];
-    operate(&cluster, &[&trust[..], &servers].concat());
-    let token = platform.pod_token(ISSUER, "billing-1", "prod", "billing");
-    let pod = process(&cluster);
-    pod.enrol_by_platform(&token, "a pod").await.unwrap();
 }
 
 mod interop {

@@ -2,6 +2,7 @@
 
 mod envoy;
 mod github_job;
+mod kubernetes;
 mod proxy;
 mod sign_ins;
 mod status_lists;
