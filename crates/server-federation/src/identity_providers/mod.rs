@@ -1,6 +1,7 @@
 //! Tokens from trusted identity providers, with which processes enrol: fetches each provider's
 //! public keys, and validates its tokens.
 
+mod claims;
 #[cfg(any(test, fuzzing))]
 #[allow(
     missing_docs,
@@ -15,12 +16,15 @@ mod keys;
 mod kubernetes;
 mod operator_name;
 mod review;
+mod stored_jwks;
 mod token;
 
+pub use claims::MAY_ACT;
 pub use jwks::ProviderJwks;
 pub use keys::ProviderKeys;
 pub use kubernetes::KubernetesAccess;
 pub use operator_name::escape_address;
 pub use review::TokenReviewer;
-pub use token::{MAY_ACT, ProviderToken, Purpose, TokenError, check, issuer_of};
+pub use stored_jwks::{join_roots, roots_of, split_roots};
+pub use token::{ProviderToken, Purpose, TokenError, check, issuer_of};
 pub(crate) use token::{signed_claims, signed_hash};
