@@ -35,7 +35,10 @@ pub fn add_endpoint(directory: &Path, endpoint: &str) -> Result<(), Failure> {
 /// The cluster that a profile was made for; `None` if it names none.
 pub fn read_pin(directory: &Path) -> Result<Option<ClusterPin>, Failure> {
     ClusterPin::read(directory).map_err(|error| {
-        Failure::local(error).next("correct the file, or remove it and run `chancery profile pin`")
+        Failure::local(error).next(
+            "correct the profile's `pin.toml`, or remove the file and run `chancery profile \
+             pin`",
+        )
     })
 }
 
@@ -125,7 +128,10 @@ fn load_failure(directory: &Path, error: InvalidProfile) -> Failure {
 fn missing_profile(file: &Path, failure: Failure) -> Failure {
     let inside = file.with_file_name("profile");
     if !file.exists() && inside.join(CLIENT_FILE).exists() {
-        return failure.next(format_args!("the profile is in `{}`", inside.display()));
+        return failure.next(format_args!(
+            "the profile is in `{}`: set --profile to that directory",
+            inside.display()
+        ));
     }
     failure
         .next("set --profile to a directory that `chancery init` or `chancery agent key` created")

@@ -78,7 +78,7 @@ fn read_instant(text: &str) -> Result<SystemTime, InvalidInstant> {
     };
     if at < Timestamp::UNIX_EPOCH {
         return Err(InvalidInstant::Unusable(
-            "the time is before 1970".to_owned(),
+            "the time is before 1970, which is not supported".to_owned(),
         ));
     }
     Ok(at.into())

@@ -93,8 +93,10 @@ impl SubjectArgs {
                 ));
             }
             (_, None) => {
-                return Err(Failure::usage(format_args!("you did not say which {self}"))
-                    .next("give the name or number after the kind, as in `agent billing`"));
+                return Err(Failure::usage(format_args!(
+                    "the command does not say which {self} it applies to"
+                ))
+                .next("give the name or number after the kind, as in `agent billing`"));
             }
         };
         Ok(v1::Subject {

@@ -215,7 +215,7 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
     });
     let is_unchanged = args.roles.is_empty() && args.keys.is_empty() && args.expires.is_none();
     if is_unchanged && limit.is_none() {
-        return Err(Failure::usage("no change was given").next(
+        return Err(Failure::usage("no change was given for the operator").next(
             "give at least one of --role, --add-key, --remove-key, --expires, --owner or \
              --all-owners",
         ));

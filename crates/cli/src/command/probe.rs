@@ -27,7 +27,7 @@ pub async fn run(args: &ProbeArgs) -> Result<(), Failure> {
             .map(drop)
             .map_err(|error| {
                 Failure::local(format_args!("`{}`: {error}", socket.display()))
-                    .next("start `chancery workload`, or read its log")
+                    .next("start `chancery workload`; if it is already running, check its log")
             });
     }
     let url = format!("http://{}/readyz", args.admin);
@@ -36,7 +36,7 @@ pub async fn run(args: &ProbeArgs) -> Result<(), Failure> {
             "the node is not ready: `{url}`: {}",
             why.trim()
         ))
-        .next("start the node, or read its log")
+        .next("start the node; if it is already running, check its log")
     };
     let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
     let client = client.timeout(TIMEOUT).build().map_err(Failure::local)?;

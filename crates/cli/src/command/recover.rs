@@ -77,10 +77,12 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         ));
     }
     if !args.yes {
-        return Err(Failure::usage("nothing was changed").next(
-            "read `chancery recover --help`, then add --yes; acknowledged changes can be lost, \
+        return Err(
+            Failure::usage("recovery needs confirmation with --yes; nothing was changed").next(
+                "read `chancery recover --help`, then add --yes; acknowledged changes can be lost, \
              and the other nodes must never run again",
-        ));
+            ),
+        );
     }
     let lineage = next_lineage(survivor.identity().lineage.generation)?;
     let reason = format!(

@@ -215,7 +215,10 @@ impl RestoreArgs {
             "`{}` is a join request for a node with a different name or address",
             file.display()
         ))
-        .next("use the name and addresses in that request, or choose another --dir"))
+        .next(
+            "use the node name and addresses from the existing join request, or choose another \
+             --dir",
+        ))
     }
 }
 
@@ -234,8 +237,8 @@ fn check_is_free(directory: &Path) -> Result<(), Failure> {
         );
     }
     if data.exists() {
-        let next =
-            "an earlier restore was interrupted; remove that directory and run the command again";
+        let next = "an earlier restore was interrupted; remove the incomplete data directory and run the \
+             command again";
         return refused(&data, next);
     }
     Ok(())

@@ -113,7 +113,7 @@ pub fn unusable(config: &Path, error: ConfigError) -> Failure {
         ),
         ConfigError::Read { .. } if config.is_dir() => {
             format!(
-                "that path is a directory; use `{}`",
+                "the configuration path is a directory, not a file; use `{}`",
                 config.join(CONFIG_FILE).display()
             )
         }
@@ -138,7 +138,7 @@ fn listening(key: &str, why: ErrorKind) -> String {
              change `{key}` in the node's configuration"
         ),
         ErrorKind::AddrNotAvailable => format!(
-            "no network interface on this machine has that address; correct `{key}` in the \
+            "no network interface on this machine has the listen address; correct `{key}` in the \
              node's configuration (`[::]` means all interfaces)"
         ),
         ErrorKind::PermissionDenied => format!(

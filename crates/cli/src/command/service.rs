@@ -126,7 +126,7 @@ async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
 
 async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
     if args.audiences.is_empty() && args.keys.is_empty() {
-        return Err(Failure::usage("no change was given")
+        return Err(Failure::usage("no change was given for the service")
             .next("give at least one of --audience, --add-key or --remove-key"));
     }
     let order = args.order.order()?;

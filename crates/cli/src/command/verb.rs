@@ -143,7 +143,11 @@ async fn subject_to_stop(
     order: &Stop,
 ) -> Result<(Subject, String), Failure> {
     let subject = args.subject.subject()?.subject;
-    let mut subject = subject.ok_or_else(|| Failure::usage("no subject was given"))?;
+    let mut subject = subject.ok_or_else(|| {
+        Failure::usage(
+            "no subject was given: name what to suspend or revoke, as in `agent billing`",
+        )
+    })?;
     let mut shown = args.subject.to_string();
     if let Subject::Agent(name) = &mut subject {
         if args.subject.is_person() {
@@ -467,9 +471,9 @@ impl VerbView {
         let mut failure = Failure::unwell(text);
         "OTHER_CLUSTER_SERVES".clone_into(&mut failure.reason);
         Err(failure.next(
-            "this is expected during a restore drill. Otherwise, shut down the nodes of the \
-             cluster that should not be in use; `chancery doctor` lists them. If your \
-             profile points to the wrong cluster, run `chancery profile pin --endpoint \
+            "a second running cluster is expected during a restore drill. Otherwise, shut down \
+             the nodes of the cluster that should not be in use; `chancery doctor` lists them. If \
+             your profile points to the wrong cluster, run `chancery profile pin --endpoint \
              HOST:PORT`, and repeat the command",
         ))
     }

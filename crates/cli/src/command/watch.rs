@@ -92,7 +92,7 @@ impl WatchState {
         loop {
             match feed.message().await {
                 Ok(Some(response)) => self.show(response)?,
-                Ok(None) => return Ok("the node closed it".to_owned()),
+                Ok(None) => return Ok("the node closed the stream".to_owned()),
                 Err(status) if is_transient(status.code()) => {
                     return Ok(plain(status.message()).into_owned());
                 }

@@ -128,7 +128,10 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
             "nothing to change: agent {} already has these settings",
             spec.id
         ))
-        .next("give an option that changes something; `chancery agent update --help` lists them"));
+        .next(
+            "give an option that changes the agent's settings; `chancery agent update --help` \
+             lists the options",
+        ));
     }
     let request = v1::UpdateRequest {
         meta: order.meta(),
@@ -174,9 +177,9 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     output.record(&view, &COMMITTED)?;
     if may_return {
         output.note_always(
-            "an identity provider rule (`like=`) will register this agent again when its \
-             next token arrives. To prevent that, suspend the agent, or run `chancery \
-             cluster upgrade` and remove the agent again",
+            "an identity provider rule with `like=` will register this agent again the next time \
+             a workload presents a matching token. To prevent that, suspend the agent, or run \
+             `chancery cluster upgrade` and remove the agent again",
         );
     } else if !suspensions.is_empty() {
         output.note(&format!(

@@ -82,11 +82,12 @@ pub async fn register(args: &FleetArgs, output: Output) -> Result<(), Failure> {
     let parts = parts(agents, room);
     if parts.len() > 1 && args.order.order()?.is_repeated() {
         return Err(Failure::usage(format_args!(
-            "registering this fleet takes {} requests, but --request-id identifies only one",
+            "registering this fleet takes {} requests, but --request-id can identify only one \
+             request",
             parts.len()
         ))
         .next(
-            "run the command without --request-id: it skips the agents that are already registered",
+            "run the command without --request-id; agents that are already registered are skipped",
         ));
     }
     let client = args.cluster.client()?;

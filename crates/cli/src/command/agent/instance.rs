@@ -229,8 +229,8 @@ pub async fn enrol_in(
         Error::Unknown { .. } => {
             Failure::local("no node confirmed the enrolment, so it may or may not have succeeded")
                 .next(
-                    "run the command again. If it is refused, the secret has been used: create a \
-                 new secret with `chancery agent secret`",
+                    "run the command again. If the retry is refused, the enrolment secret has \
+                     already been used: create a new secret with `chancery agent secret`",
                 )
         }
         error => error.into(),

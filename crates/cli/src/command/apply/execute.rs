@@ -96,8 +96,10 @@ fn at(failure: Failure, step: &str, done: usize) -> Failure {
     let message = format!("{step}: {}", failure.message);
     let made = progress(done);
     let next = match failure.next.as_str() {
-        "" => format!("{made}; run the same command again to apply the rest"),
-        next => format!("{next}; {made}; run the same command again to apply the rest"),
+        "" => format!("{made}; run the same command again to apply the remaining changes"),
+        next => {
+            format!("{next}; {made}; run the same command again to apply the remaining changes")
+        }
     };
     Failure { message, ..failure }.next(next)
 }

@@ -111,22 +111,23 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
         && args.remove != Some(removed)
     {
         return Err(Failure::usage(format_args!(
-            "this would remove {} {}, because it is defined in `{}`, which is not among the files \
-             being applied; nothing was changed",
+            "applying these files would remove {} {}, because you left out `{}`, the file that \
+             defines it; nothing was changed",
             view.kind,
             view.name,
             file.display()
         ))
         .next(format_args!(
-            "apply the whole directory, or confirm the removal with --remove {removed}"
+            "to keep what the other files define, run `chancery apply` on the whole directory; to \
+             confirm the removal instead, add --remove {removed}"
         )));
     }
     check_keys(&planned, &args.allowed_keys)?;
     let is_much = removed > FEW || (removed > 0 && is_emptied);
     if is_much && args.remove != Some(removed) {
         return Err(Failure::usage(format_args!(
-            "this would remove {removed} agents, grant sets and services in total, which needs \
-             confirmation; nothing was changed"
+            "applying these files would remove {removed} objects (agents, grant sets or \
+             services), which needs confirmation; nothing was changed"
         ))
         .next(format_args!(
             "to confirm the removals, add --remove {removed}"
@@ -134,8 +135,8 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
     }
     if let Some((id, subject)) = planned.iter().find_map(Planned::leaves_suspension) {
         return Err(Failure::refused(format_args!(
-            "agent {id} is covered by the suspension of {subject}, and this change would let \
-             the agent escape it; nothing was changed"
+            "agent {id} is suspended because {subject} is suspended, and applying these files \
+             would take the agent out of that suspension; nothing was changed"
         ))
         .next(format_args!(
             "to keep the agent suspended, run `chancery suspend agent {id}` first. \
@@ -156,8 +157,8 @@ fn check_keys(planned: &[Planned], allowed: &[String]) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::refused(
-        "this would register a key that may have been removed during a suspension, and so \
-         may be stolen; nothing was changed",
+        "applying these files would register a key that may be stolen, because the key may have \
+         been removed from an agent during a suspension; nothing was changed",
     )
     .next(format_args!(
         "put the agent's current public key in the files; or, if the key is safe, add \
@@ -203,8 +204,9 @@ impl DiffArgs {
         match wanted.unread.first() {
             Some(file) if planned.iter().any(Planned::removes) => {
                 Err(Failure::usage(format_args!(
-                    "`{}` is ignored because its name does not end in .toml, so applying the files \
-                     could remove something that it defines; nothing was changed",
+                    "`{}` is ignored because its name does not end in .toml. Applying the other \
+                     files could remove something that the ignored file defines; nothing was \
+                     changed",
                     file.display()
                 ))
                 .next("rename the file to end in .toml, or move it to another directory"))

@@ -71,8 +71,10 @@ const COLUMNS: [Column; 6] = [
 pub async fn run(args: &CreateArgs, output: Output) -> Result<(), Failure> {
     // Read before a node is asked, and again for each try: the keys cannot be copied.
     Recipients::read(&args.recipients).map_err(|error| {
-        Failure::from(error)
-            .next("give a file of age public keys of one kind; `chancery backup key` creates one")
+        Failure::from(error).next(
+            "set --for to a file of `age` public keys that are all of the same type; \
+                 `chancery backup key` creates such a file",
+        )
     })?;
     let mut failure = None;
     for first in 0..TRIES {

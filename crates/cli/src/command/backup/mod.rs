@@ -57,7 +57,7 @@ impl From<BackupError> for Failure {
                      intact",
             ),
             BackupError::KeyMissing | BackupError::WrongKey => {
-                failure.next("pass the private key that `chancery backup key` created with --key")
+                failure.next("set --key to the private key that `chancery backup key` created")
             }
             _ => failure,
         }

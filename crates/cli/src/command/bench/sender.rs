@@ -307,7 +307,9 @@ impl Sender {
             Operation::Check(request) => check(client, request).await,
             Operation::CheckNew(requests) => {
                 requests.rotate_left(1);
-                let request = requests.front().ok_or("there is no token")?;
+                let request = requests
+                    .front()
+                    .ok_or("the benchmark has no token to check")?;
                 check(client, request).await
             }
             Operation::CheckBatch { stream, batch } => streamed::check(stream, batch).await,

@@ -158,8 +158,8 @@ fn last(directory: &Path) -> Result<Option<(Note, Checkpoint)>, Failure> {
     });
     let damaged = |error| {
         Failure::local(format_args!("`{}` is damaged: {error}", path.display())).next(
-            "restore the file from a copy; it is needed to check that new checkpoints extend \
-                 earlier ones",
+            "restore the saved checkpoint file from a copy; the file is needed to check that new \
+             checkpoints extend earlier ones",
         )
     };
     read.map(Some).map_err(damaged)

@@ -117,7 +117,7 @@ fn read(answer: &v1::GetCheckpointResponse) -> Result<Signed, String> {
     let Checkpoint { origin, tree } = note.text.parse().map_err(text)?;
     let path = |path: &[Vec<u8>]| {
         let path: Option<_> = (path.iter().map(|hash| hash.as_slice().try_into().ok())).collect();
-        path.ok_or("a hash is not 32 bytes long")
+        path.ok_or("a hash in the node's proof is not 32 bytes long")
     };
     Ok(Signed {
         consistency: path(&answer.consistency)?,

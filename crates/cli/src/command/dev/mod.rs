@@ -92,7 +92,10 @@ pub async fn run(args: &DevArgs, output: Output) -> Result<(), Failure> {
             "--nodes is {count}, but `{}` has {existing} nodes",
             directory.path.display()
         ))
-        .next("leave the option out, or give another directory"));
+        .next(
+            "omit the option to keep the existing cluster's setting, or use another directory for \
+             a new cluster",
+        ));
     }
     if existing == 0 {
         args.ports().must_be_free(count, true)?;
@@ -146,7 +149,10 @@ impl DevArgs {
                 file.display(),
                 made_with.port()
             ))
-            .next("leave the option out, or give another directory"));
+            .next(
+                "omit the option to keep the existing cluster's setting, or use another directory \
+                 for a new cluster",
+            ));
         }
         Ok(())
     }

@@ -43,11 +43,10 @@ impl Ports {
                 (admin, "--admin-port"),
             ] {
                 if ports.iter().any(|(used, _)| *used == port) {
-                    return Err(
-                        Failure::usage(format_args!("port {port} would be used twice")).next(
-                            "give different ports with --api-port, --peer-port and --admin-port",
-                        ),
-                    );
+                    return Err(Failure::usage(format_args!(
+                        "port {port} would be assigned to two listeners"
+                    ))
+                    .next("give different ports with --api-port, --peer-port and --admin-port"));
                 }
                 ports.push((port, option));
             }
@@ -59,8 +58,13 @@ impl Ports {
                     loopback(port)
                 ))
                 .next(match is_new {
-                    true => format!("is `chancery dev` running already? If not, give other ports: {option} PORT"),
-                    false => "is `chancery dev` running already? If not, stop the program that uses the port".to_owned(),
+                    true => format!(
+                        "check whether `chancery dev` is already running; if not, choose another \
+                         port with {option} PORT"
+                    ),
+                    false => "check whether `chancery dev` is already running; if not, stop the \
+                         program that uses the port"
+                        .to_owned(),
                 })
             })?;
         }

@@ -24,8 +24,8 @@ const DAY_S: f64 = 86_400.0;
 const SLOW_SYNC_S: f64 = 0.05;
 const MIB: f64 = 1_048_576.0;
 
-pub const RENEW_EXPIRED: &str = "check this machine's clock; if it is right, run `chancery node renew \
-    BUNDLE` with the node's previous join bundle, and install the new bundle with `chancery join`";
+pub const RENEW_EXPIRED: &str = "check this machine's clock; if the time is correct, run `chancery node renew BUNDLE` with \
+     the node's previous join bundle, and install the new bundle with `chancery join`";
 
 /// What a node said of itself.
 pub struct NodeReport {
@@ -103,8 +103,8 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
             let next = match node.has_expired_certificate() {
                 true => RENEW_EXPIRED,
                 false => {
-                    "start the node, or fix its DNS record; if it is permanently lost, run \
-                    `chancery node remove N --lost`"
+                    "start the node, or fix its DNS record; if the node is permanently lost, run \
+                     `chancery node remove N --lost`"
                 }
             };
             let what = format!("the node is unreachable: {}", node.error);
@@ -228,8 +228,8 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
             free / MIB,
             total / MIB
         );
-        let next =
-            "free up disk space; the node reserves the last of it for suspensions and revocations";
+        let next = "free up disk space; the node reserves the last free space for suspensions and \
+             revocations";
         // The node keeps the last 256 MiB, or an eighth of a small disk, for stops.
         let kept = (256.0 * MIB).min(total / 8.0);
         if free < 2.0 * kept {
@@ -248,8 +248,8 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
                 "a write to the Raft log takes {:.0} ms on average",
                 seconds * 1_000.0
             ),
-            "move the data directory to a dedicated or faster disk; if this node is the leader, \
-             run `chancery node transfer` to make another node the leader until then",
+            "move the node's data directory to a dedicated or faster disk. Until then, if this \
+             node is the leader, run `chancery node transfer` to make another node the leader",
         ));
     }
     if metrics
@@ -259,8 +259,8 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
         findings.push(Finding::fault(
             name,
             "everything is suspended: no agent can get a token",
-            "find out why with `chancery history --about everything`, then run `chancery resume \
-             everything`",
+            "run `chancery history --about everything` to see why all agents were suspended, then \
+             run `chancery resume everything`",
         ));
     }
     if let Some(step) = metrics
@@ -281,7 +281,7 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
         findings.push(Finding::warning(
             name,
             "the cluster settings violate a constraint of this node's release",
-            "run `chancery settings explain` to see which constraint",
+            "run `chancery settings explain` to see which constraint is violated",
         ));
     }
 }
@@ -349,8 +349,8 @@ fn together(answers: &[&v1::StatusResponse], findings: &mut Vec<Finding>) {
                 None,
                 "none of the reachable nodes is the leader; without a leader, nothing can be \
                  changed or revoked",
-                "start the other voters; if a majority of their disks is lost, see `chancery \
-                 recover --help`",
+                "start the other voters; if a majority of the voters have lost their disks, see \
+                 `chancery recover --help`",
             ));
         }
         return;
@@ -365,7 +365,7 @@ fn together(answers: &[&v1::StatusResponse], findings: &mut Vec<Finding>) {
     if voters.count() == 2 {
         findings.push(Finding::warning(
             None,
-            "the cluster has only two voters, so it stops if either one fails",
+            "the cluster has only two voters, so it becomes unavailable if either voter fails",
             "add a third voter with `chancery node invite`",
         ));
     }

@@ -47,7 +47,8 @@ pub(super) async fn complete(
             (None, Ok(report)) => nodes.push(report),
             (None, Err(failure)) if is_from_older_release(&failure) => {
                 output.note_always(&format!(
-                    "{} was not checked, because not all nodes are upgraded: add --endpoint {}",
+                    "{} was not checked, because not all nodes are upgraded; to check it \
+                     directly, add --endpoint {}",
                     member.name, member.api_address
                 ))
             }
@@ -85,13 +86,13 @@ fn only_reachable_by_peers(member: &v1::Node, listed: &NodeReport) -> Finding {
         true => Finding::fault(
             name,
             what,
-            "check this machine's clock; if it is right, run `chancery node renew --all`",
+            "check this machine's clock; if the time is correct, run `chancery node renew --all`",
         ),
         false => Finding::warning(
             name,
             what,
-            "check that clients can reach the node; if only this machine cannot, give the nodes \
-             that it can reach with --endpoint",
+            "check that clients can reach the node; if the node is unreachable only from this \
+             machine, list the reachable nodes with --endpoint",
         ),
     }
 }

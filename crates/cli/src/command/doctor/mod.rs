@@ -75,7 +75,7 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     if answers.clone().any(|it| it.fresh) && answers.all(|it| it.leader != it.node) {
         output.note_always(
             "the leader is not among the nodes that answered, so replication and clocks were not \
-             checked: add its address with --endpoint",
+             checked: add the leader's address with --endpoint",
         );
     }
     findings.sort_by_key(|finding| finding.severity);
@@ -94,13 +94,14 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
             return Err(failure.next(examination::RENEW_EXPIRED));
         }
         return Err(failure.next(
-            "start the nodes; if a majority of their disks is lost, see `chancery recover --help`",
+            "start the nodes; if a majority of the voters have lost their disks, see `chancery \
+             recover --help`",
         ));
     }
     let urgent = findings.iter().filter(|it| it.severity == Severity::Fault);
     let urgent = urgent.count();
     Err(Failure::unwell(format_args!(
-        "{urgent} urgent, {} that can wait",
+        "{urgent} urgent and {} non-urgent problems",
         findings.len() - urgent
     )))
 }
@@ -116,8 +117,8 @@ fn of_other_cluster(node: &ProbedNode) -> Finding {
             "the nodes belong to different clusters: this node belongs to {}, and {effect}",
             node.cluster_id
         ),
-        "this is expected during a restore drill; otherwise, stop the node permanently and \
-         remove its address from all profiles; if the node's cluster has replaced yours, run \
-         `chancery profile pin --endpoint HOST:PORT`",
+        "a node of another cluster is expected during a restore drill. Otherwise, stop the node \
+         permanently and remove its address from all profiles. If the node's cluster has replaced \
+         yours, run `chancery profile pin --endpoint HOST:PORT`",
     )
 }

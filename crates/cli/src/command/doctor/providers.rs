@@ -14,17 +14,20 @@ pub(super) fn finding(node: &str, status: v1::PlatformStatus) -> Option<Finding>
         return None;
     }
     let name = platform?.name;
-    let next = "check the provider's URL and --roots, and that the node can reach it (HTTPS_PROXY)";
+    let next = "check the identity provider's URL and its root certificates (--roots). Also check that \
+         the node can reach that URL, through HTTPS_PROXY if it needs a proxy";
     Some(match keys {
         0 => {
             let what = format!(
-                "the node has no keys of identity provider {name}, and refuses its tokens: {problem}"
+                "the node has no keys of identity provider {name}, so it rejects all tokens from \
+                 that provider: {problem}"
             );
             Finding::fault(Some(node), what, next)
         }
         _ => {
             let what = format!(
-                "the node cannot refresh the keys of identity provider {name}, and drops them after a day: {problem}"
+                "the node cannot refresh the keys of identity provider {name}, and drops the \
+                 cached keys after a day: {problem}"
             );
             Finding::warning(Some(node), what, next)
         }

@@ -49,8 +49,10 @@ impl ClientSettings {
         }
         // The parser's message could quote the secret.
         serde_json::from_str(&read_private(file)?).map_err(|_| {
-            Failure::local(format_args!("`{}` is damaged", file.display()))
-                .next("delete it, and give --port and --client-secret-file again if you need them")
+            Failure::local(format_args!("`{}` is damaged", file.display())).next(
+                "delete the damaged file, and give --port and --client-secret-file again if \
+                     you need them",
+            )
         })
     }
 

@@ -164,14 +164,14 @@ fn no_rule_advice(claims: &Value) -> String {
     // Entra ID's overage claim, which is a distributed claim (OpenID Connect Core 1.0 §5.6.2).
     if claims.pointer("/_claim_names/groups").is_some() {
         return "the identity provider left your groups out of the ID token, as Entra ID does above \
-                200 groups. Ask its administrator to send only the groups that are assigned to the \
-                application, or to use app roles"
+             200 groups. Ask the identity provider's administrator to send only the groups that \
+             are assigned to the application, or to use app roles"
             .to_owned();
     }
     let names = claims.as_object().into_iter().flat_map(|all| all.keys());
     format!(
-        "ask an admin for a matching rule, or request a missing claim with --scope. Your ID token \
-         has these claims: {}",
+        "ask an admin to add a sign-in rule that matches your ID token, or request a missing \
+         claim with --scope. Your ID token has these claims: {}",
         names.map(String::as_str).collect::<Vec<_>>().join(", ")
     )
 }
@@ -199,7 +199,7 @@ async fn place(client: &Client, named: Option<&str>) -> Result<v1::SignInPlace, 
             "single sign-on is not set up for this cluster",
         )
         .next(
-            "ask an admin to set it up with `chancery platform operators`, or use an \
+            "ask an admin to set up single sign-on with `chancery platform operators`, or use an \
              operator key (`chancery operator key`)",
         )),
         (None, _) => Err(Failure::usage(format_args!(

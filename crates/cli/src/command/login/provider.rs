@@ -117,7 +117,7 @@ impl Provider {
             serde_json::from_slice(answer.body()).map_err(|error| wrong(&error))?;
         if metadata.issuer != place.issuer {
             return Err(wrong(&format_args!(
-                "it names a different issuer, `{}`",
+                "the document names a different issuer, `{}`",
                 metadata.issuer
             )));
         }
@@ -286,7 +286,9 @@ fn refused<RE: std::error::Error, T: ErrorResponse>(
     let why = match error {
         RequestTokenError::ServerResponse(said) => said.to_string(),
         RequestTokenError::Request(error) => error.to_string(),
-        RequestTokenError::Parse(error, _) => format!("its response cannot be parsed: {error}"),
+        RequestTokenError::Parse(error, _) => {
+            format!("the identity provider's response cannot be parsed: {error}")
+        }
         RequestTokenError::Other(why) => why.clone(),
     };
     let is_about_client = ["invalid_client", "unauthorized_client", "secret"]
@@ -298,8 +300,8 @@ fn refused<RE: std::error::Error, T: ErrorResponse>(
              the identity provider's administrator to check the client"
         }
         (true, Some(_)) => {
-            "give the client's current secret with --client-secret-file FILE; if it has none, \
-             delete `login.json` from your profile"
+            "give the OAuth client's current secret with --client-secret-file FILE; if the client \
+             has no secret, delete `login.json` from your profile"
         }
         (false, _) => {
             "run `chancery login` again; if the problem persists, contact the identity provider's \

@@ -45,8 +45,10 @@ impl Redirect {
     pub async fn listen(port: u16) -> Result<Self, Failure> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
         let listener = listener.map_err(|error| {
-            Failure::local(format_args!("cannot listen on 127.0.0.1:{port}: {error}"))
-                .next("give another --port, or use --paste")
+            Failure::local(format_args!("cannot listen on 127.0.0.1:{port}: {error}")).next(
+                "choose another port with --port, or use --paste to sign in without a local \
+                     listener",
+            )
         })?;
         let port = listener.local_addr().map_err(Failure::local)?.port();
         Ok(Self {
@@ -116,7 +118,7 @@ impl Expected {
         }
         Some(value("code").ok_or_else(|| {
             let why = value("error_description").or_else(|| value("error"));
-            why.unwrap_or_else(|| "the response has no authorization code".to_owned())
+            why.unwrap_or_else(|| "the sign-in response has no authorization code".to_owned())
         }))
     }
 

@@ -32,8 +32,8 @@ pub fn combine(
     match mode {
         Mode::Add => add(present, new),
         Mode::Edit if !new.rules.iter().any(is_edit) => Err(Failure::usage(format_args!(
-            "identity provider {} already exists, and this would remove all its rules: {}; \
-             nothing was changed",
+            "identity provider {} already exists, and this command would remove all its rules: \
+             {}; nothing was changed",
             present.name,
             removed_rules(present, &new.rules).join("; ")
         ))
@@ -49,7 +49,10 @@ fn add(present: &v1::Platform, new: v1::Platform) -> Result<v1::Platform, Failur
             "identity provider {} already exists with a different issuer, {}; nothing was changed",
             present.name, present.issuer
         ))
-        .next("give that issuer, or choose another name for the new identity provider"));
+        .next(
+            "give the existing identity provider's issuer, or choose another name for the new \
+             identity provider",
+        ));
     }
     let mut rules = present.rules.clone();
     for rule in new.rules {

@@ -211,7 +211,7 @@ async fn put(
         if platform.review_url.is_empty() && !present.review_url.is_empty() {
             output.note_always(
                 "this change turns off Kubernetes TokenReview for the identity provider; give \
-             --api-server to keep it on",
+                 --api-server to keep TokenReview on",
             );
         }
     }

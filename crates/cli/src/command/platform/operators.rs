@@ -40,8 +40,8 @@ impl FromStr for OperatorRule {
         }
         if !rule.agent.contains('{') {
             return Err(format!(
-                "every matching operator would get the same name, `{}`: use a claim \
-                 placeholder, such as `{{email}}`",
+                "this rule would give every matching operator the same name, `{}`: put a \
+                 placeholder for a token claim in the name, such as `{{email}}`",
                 rule.agent
             ));
         }

@@ -20,7 +20,10 @@ impl FromStr for PeopleRule {
                     name.clone_into(&mut people.grant_set);
                 }
                 Some(("grant-set", _)) => {
-                    return Err("a rule for people can have only one grant set".to_owned());
+                    return Err(
+                        "a --people rule can have only one grant set: give `grant-set=NAME` once"
+                            .to_owned(),
+                    );
                 }
                 Some(("agent", agent)) => people.agents.push(agent.to_owned()),
                 _ => rule.take_claim(&word)?,
@@ -34,8 +37,8 @@ impl FromStr for PeopleRule {
         }
         if !rule.agent.contains('{') {
             return Err(format!(
-                "every matching person would get the same name, `{}`: use a claim \
-                 placeholder, such as `people/{{sub}}`",
+                "this rule would give every matching person the same name, `{}`: put a \
+                 placeholder for a token claim in the name, such as `people/{{sub}}`",
                 rule.agent
             ));
         }
@@ -61,7 +64,7 @@ mod tests {
             ("people grant-set=staff", "the same name"),
             ("people/{sub} grant-set=a grant-set=b", "one grant set"),
             ("people/{sub} grant-set=a staff", "not a claim"),
-            ("", "must begin with a name"),
+            ("", "rule is empty"),
         ] {
             let error = bad.parse::<PeopleRule>().unwrap_err();
             assert!(error.contains(why), "{bad}: {error}");

@@ -68,11 +68,15 @@ fn words(text: &str) -> Result<Vec<String>, String> {
 /// The agent with which a rule begins, and the other words.
 pub(super) fn begin(text: &str) -> Result<(Rule, std::vec::IntoIter<String>), String> {
     let mut words = words(text)?.into_iter();
-    let agent = words
-        .next()
-        .ok_or("a rule must begin with a name, such as an agent name")?;
+    let agent = words.next().ok_or(
+        "the identity provider rule is empty: begin it with the name of the agent, person or \
+             operator that matching tokens map to",
+    )?;
     if agent.contains('=') {
-        return Err(format!("a rule must begin with a name, not with `{agent}`"));
+        return Err(format!(
+            "the identity provider rule begins with `{agent}`, but its first word must be the \
+             name of the agent, person or operator that matching tokens map to"
+        ));
     }
     let rule = Rule {
         agent,
@@ -129,8 +133,10 @@ impl FromStr for Pods {
             let named = word.split_once('/').filter(|(space, account)| {
                 !space.is_empty() && !account.is_empty() && rule.claims.is_empty()
             });
-            let (space, account) =
-                named.ok_or("give exactly one service account, as NAMESPACE/SERVICE-ACCOUNT")?;
+            let (space, account) = named.ok_or(
+                "a --pods rule needs exactly one Kubernetes service account, written as \
+                     NAMESPACE/SERVICE-ACCOUNT",
+            )?;
             for (claim, value) in [
                 ("/kubernetes.io/namespace", space),
                 ("/kubernetes.io/serviceaccount/name", account),
@@ -140,7 +146,8 @@ impl FromStr for Pods {
         }
         if rule.claims.is_empty() {
             return Err(
-                "give a service account after the agent name, as NAMESPACE/SERVICE-ACCOUNT"
+                "a --pods rule needs a Kubernetes service account after the agent name, written \
+                 as NAMESPACE/SERVICE-ACCOUNT"
                     .to_owned(),
             );
         }

@@ -65,7 +65,10 @@ pub async fn run(args: &RedeemArgs, output: Output) -> Result<(), Failure> {
         "KEY_PROOF_MISSING" => {
             "set --proof to a file with the `DPoP` header that came with the token"
         }
-        "FOR_ONE_REQUEST" => "describe the request with --request and --body",
+        "FOR_ONE_REQUEST" => {
+            "the token is valid for one specific request: describe that request with --request \
+             and --body"
+        }
         "OTHER_REQUEST" => {
             "the token was minted for a different request: the caller must mint a token for this \
          request"

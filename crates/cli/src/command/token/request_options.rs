@@ -78,7 +78,7 @@ pub fn check_method(method: &str, target: &str) -> Result<(), Failure> {
     let upper = method.to_ascii_uppercase();
     let is_http = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"].contains(&&*upper);
     if method.contains("://") {
-        return Err(Failure::usage("the method must come before the URL")
+        return Err(Failure::usage("the HTTP method must come before the URL")
             .next(format_args!("write: {target} {method}")));
     }
     if is_http && method != upper {

@@ -69,7 +69,8 @@ fn token(args: &RevokeArgs) -> Result<String, Failure> {
     let read = args.token.read();
     if read.is_err() && args.token.looks_like_an_id() {
         return Err(Failure::usage(
-            "there is no such file, and the argument looks like a token ID",
+            "the argument looks like a token ID, but this command expects a file that contains \
+             the token",
         )
         .next("to revoke a token by its ID, use --id; this requires the responder role"));
     }

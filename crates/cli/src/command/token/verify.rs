@@ -172,7 +172,7 @@ pub fn thumbprint(file: &Path) -> Result<CertificateThumbprint, Failure> {
     // The caller's own certificate is the first one of a chain (RFC 8446 §4.4.2).
     let own = all
         .first()
-        .ok_or_else(|| no_certificate("it is empty".to_owned()))?;
+        .ok_or_else(|| no_certificate("the file is empty".to_owned()))?;
     Ok(CertificateThumbprint::of_certificate(own))
 }
 

@@ -105,7 +105,9 @@ impl Launcher {
 
 fn exec(parent: i32, open_files: Option<u64>, command: &[OsString]) -> Result<(), Failure> {
     let Some((program, arguments)) = command.split_first() else {
-        return Err(Failure::usage("no program was given"));
+        return Err(Failure::usage(
+            "no program was given: put the command to run after `--`",
+        ));
     };
     // SIGKILL is what the program would have received in place of its wrapper.
     set_parent_process_death_signal(Some(Signal::KILL)).map_err(Failure::local)?;

@@ -84,7 +84,7 @@ impl InstanceDir {
                 "another process has exclusive use of the key in `{}`",
                 self.path.display()
             ))
-            .next("stop that process first, or use a different directory")
+            .next("stop the other process that uses the key, or use a different directory")
         })?;
         Ok(file)
     }
@@ -197,7 +197,7 @@ pub(super) async fn turn(home: &Path) -> Result<std::fs::File, Failure> {
     let path = home.join(".turn");
     let failed = |error: std::io::Error| {
         Failure::local(format_args!("`{}`: {error}", path.display()))
-            .next("give --dir a directory that you can write to")
+            .next("set --dir to a directory that you can write to")
     };
     let file = open_lock_file(&path).map_err(failed)?;
     while let Err(error) = flock(&file, FlockOperation::NonBlockingLockExclusive) {

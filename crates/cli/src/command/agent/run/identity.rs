@@ -115,7 +115,7 @@ fn set_key_aside(home: &Path) -> Result<(), Failure> {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Err(
                     Failure::local(format_args!("`{}`: {error}", file.display()))
-                        .next("give --dir a directory that you can write to"),
+                        .next("set --dir to a directory that you can write to"),
                 );
             }
             _ => {}
@@ -134,7 +134,7 @@ async fn enrol_by_platform(
     let text = chancery_admission::read(file)?;
     let access = PlatformAccess::parse(&text).map_err(|error| {
         Failure::local(format_args!("`{}`: {}", file.display(), error.message()))
-            .next("create the file with `chancery platform access`")
+            .next("create the access file with `chancery platform access`")
     })?;
     let token = access.token().map_err(|error| {
         let name = access.token_file.display();
@@ -142,8 +142,8 @@ async fn enrol_by_platform(
             "cannot read the identity provider's token `{name}`: {error}"
         ))
         .next(
-            "mount the token at that path, or set another path with `chancery platform \
-             access --token-file`",
+            "mount the identity provider's token at the path in the error, or set another path \
+             with `chancery platform access --token-file`",
         )
     })?;
     if is_former {
@@ -163,7 +163,7 @@ async fn enrol_by_platform(
         enrolled.agent,
         of.agent()
     ))
-    .next("give the name of the token's agent, or leave the agent name out"))
+    .next("give the name of the agent that the token is for, or omit the agent name"))
 }
 
 async fn enrol_by_secret(
@@ -177,8 +177,8 @@ async fn enrol_by_secret(
         Some(file) => instance::read(file)?,
         None if of.cluster.try_profile()?.is_none() => {
             return Err(Failure::usage(format_args!(
-                "`{agent}` has no active instance here, and no registrar profile was found \
-                 to enrol a new instance"
+                "`{agent}` has no active instance on this machine, and no registrar profile was \
+                 found to enrol a new instance"
             ))
             .next(format_args!(
                 "if you are a registrar, give your profile with --profile DIR or \
@@ -191,9 +191,10 @@ async fn enrol_by_secret(
             match instance::add(&client, &of.cluster, agent, &of.order, None, None).await? {
                 (_, Some(waits)) => {
                     return Err(waits.next(format_args!(
-                        "this command cannot wait for approval, so have the pending change \
-                         declined. Run `chancery agent secret {agent} --out FILE`, have that \
-                         change approved, and then run this command again with --secret FILE"
+                        "this command cannot wait for two-person approval, so ask another \
+                         operator to decline the pending change. Then run `chancery agent secret \
+                         {agent} --out FILE`, and ask another operator to approve it. After the \
+                         approval, run this command again with --secret FILE"
                     )));
                 }
                 (enrolment, None) => enrolment,
@@ -202,12 +203,12 @@ async fn enrol_by_secret(
     };
     if !of.is_for(&enrolment.agent) {
         return Err(Failure::usage(format_args!(
-            "the secret is for {}, not for `{agent}`",
+            "the enrolment secret is for {}, not for `{agent}`",
             enrolment.agent
         ))
         .next(
-            "give the name of the secret's agent, or use a secret that was created for the agent \
-         you named",
+            "name the agent that the enrolment secret was created for, or use a secret for the \
+             agent that you named",
         ));
     }
     if is_former {

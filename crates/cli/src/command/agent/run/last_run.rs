@@ -202,7 +202,10 @@ impl LastRun {
             Failure::local(format_args!(
                 "`{file}` is damaged, so a stolen copy of the key cannot be detected"
             ))
-            .next("delete the directory after the program exits: the next run creates a new key")
+            .next(
+                "after the program exits, delete the directory that contains the damaged file; \
+                 the next run creates a new key",
+            )
         })
     }
 

@@ -86,9 +86,9 @@ impl TokenFiles {
         for grant in self.grants.iter().filter(is_for_tokens) {
             if !is_exact(grant) {
                 output.note_always(&format!(
-                    "no token file is written for the grant for `{}`, because its audience \
-                     or a scope has a wildcard. The program must mint those tokens itself, \
-                     using the profile in CHANCERY_PROFILE",
+                    "the grant for `{}` gets no token file, because the grant's audience or one \
+                     of its scopes contains a wildcard. The program must mint those tokens \
+                     itself, using the profile in CHANCERY_PROFILE",
                     grant.audience
                 ));
                 continue;
