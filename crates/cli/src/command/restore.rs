@@ -237,8 +237,8 @@ fn check_is_free(directory: &Path) -> Result<(), Failure> {
         );
     }
     if data.exists() {
-        let next = "an earlier restore was interrupted; remove the incomplete data directory and run the \
-             command again";
+        let next = "an earlier restore was interrupted; remove the incomplete data directory and \
+            run the command again";
         return refused(&data, next);
     }
     Ok(())

@@ -24,8 +24,9 @@ const DAY_S: f64 = 86_400.0;
 const SLOW_SYNC_S: f64 = 0.05;
 const MIB: f64 = 1_048_576.0;
 
-pub const RENEW_EXPIRED: &str = "check this machine's clock; if the time is correct, run `chancery node renew BUNDLE` with \
-     the node's previous join bundle, and install the new bundle with `chancery join`";
+pub const RENEW_EXPIRED: &str = "check this machine's clock; if the time is correct, run \
+    `chancery node renew BUNDLE` with the node's previous join bundle, and install the new bundle \
+    with `chancery join`";
 
 /// What a node said of itself.
 pub struct NodeReport {

@@ -14,8 +14,8 @@ pub(super) fn finding(node: &str, status: v1::PlatformStatus) -> Option<Finding>
         return None;
     }
     let name = platform?.name;
-    let next = "check the identity provider's URL and its root certificates (--roots). Also check that \
-         the node can reach that URL, through HTTPS_PROXY if it needs a proxy";
+    let next = "check the identity provider's URL and its root certificates (--roots). Also \
+        check that the node can reach that URL, through HTTPS_PROXY if it needs a proxy";
     Some(match keys {
         0 => {
             let what = format!(

@@ -70,7 +70,7 @@ pub(super) fn begin(text: &str) -> Result<(Rule, std::vec::IntoIter<String>), St
     let mut words = words(text)?.into_iter();
     let agent = words.next().ok_or(
         "the identity provider rule is empty: begin it with the name of the agent, person or \
-             operator that matching tokens map to",
+         operator that matching tokens map to",
     )?;
     if agent.contains('=') {
         return Err(format!(
@@ -135,7 +135,7 @@ impl FromStr for Pods {
             });
             let (space, account) = named.ok_or(
                 "a --pods rule needs exactly one Kubernetes service account, written as \
-                     NAMESPACE/SERVICE-ACCOUNT",
+                 NAMESPACE/SERVICE-ACCOUNT",
             )?;
             for (claim, value) in [
                 ("/kubernetes.io/namespace", space),
