@@ -152,7 +152,7 @@ impl Admission {
         let chain = certificates(&self.server_certificate_chain)?;
         let (leaf, intermediates) = chain
             .split_first()
-            .ok_or_else(|| untrusted("it has no certificate".to_owned()))?;
+            .ok_or_else(|| untrusted("the certificate chain is empty".to_owned()))?;
         let host = ServerName::try_from(host_of(&self.api_address)?.to_string())
             .map_err(|error| untrusted(error.to_string()))?;
         let now = now
@@ -176,7 +176,7 @@ impl Admission {
         let chain = certificates(&self.server_certificate_chain)?;
         let leaf = chain
             .first()
-            .ok_or_else(|| untrusted(&"it has no certificate"))?;
+            .ok_or_else(|| untrusted(&"the certificate chain is empty"))?;
         let (_, parsed) =
             x509_parser::parse_x509_certificate(leaf).map_err(|error| untrusted(&error))?;
         let valid_from = parsed.validity().not_before.timestamp();

@@ -189,7 +189,9 @@ impl TryFrom<BootstrapFile> for Bootstrap {
             .map(operator)
             .collect::<Result<_, _>>()?;
         if operators.is_empty() {
-            return Err("it names no operator, so nobody could administer the cluster".to_owned());
+            return Err(
+                "the file lists no operator, so nobody could administer the cluster".to_owned(),
+            );
         }
         Ok(Self {
             settings: file.settings,

@@ -21,7 +21,7 @@ pub(super) fn write<D: Document>(document: &D) -> Result<String, AdmissionError>
     let failed = |why: &str| AdmissionError::malformed("(in memory)", D::NAME, why);
     let value = serde_json::to_value(document).map_err(|error| failed(&error.to_string()))?;
     let Value::Object(members) = value else {
-        return Err(failed("not an object"));
+        return Err(failed("the document is not a JSON object"));
     };
     let mut whole = serde_json::Map::new();
     whole.insert("kind".to_owned(), D::KIND.into());
@@ -39,17 +39,17 @@ pub(super) fn parse<D: Document>(origin: &str, text: &str) -> Result<D, Admissio
     let malformed = |why: String| AdmissionError::malformed(origin, D::NAME, why);
     let value: Value = serde_json::from_str(text).map_err(|error| malformed(error.to_string()))?;
     let Value::Object(mut members) = value else {
-        return Err(malformed("it is not a JSON object".to_owned()));
+        return Err(malformed("the file is not a JSON object".to_owned()));
     };
     match members.remove("kind") {
         Some(Value::String(kind)) if kind == D::KIND => {}
         Some(kind) => {
             return Err(malformed(format!(
-                "its kind is {kind}, not \"{}\"",
+                "the file's `kind` field is {kind}, not \"{}\"",
                 D::KIND
             )));
         }
-        None => return Err(malformed("its `kind` field is missing".to_owned())),
+        None => return Err(malformed("the file's `kind` field is missing".to_owned())),
     }
     match members.remove("version").as_ref().and_then(Value::as_u64) {
         Some(version) if version == D::VERSION => {}
@@ -63,7 +63,7 @@ pub(super) fn parse<D: Document>(origin: &str, text: &str) -> Result<D, Admissio
         }
         None => {
             return Err(malformed(
-                "its `version` field is missing or is not a number".to_owned(),
+                "the file's `version` field is missing or is not a number".to_owned(),
             ));
         }
     }

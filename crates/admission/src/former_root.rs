@@ -57,7 +57,7 @@ impl FormerRoot {
             AdmissionError::malformed(
                 &path.display().to_string(),
                 "pair of certificates",
-                "it must contain two certificates",
+                "the file must contain two certificates",
             )
         };
         let text = read(&path)?;

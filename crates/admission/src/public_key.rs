@@ -29,7 +29,8 @@ pub fn spki_pem(spki: &[u8]) -> String {
 /// # Errors
 /// The error names what was found instead.
 pub fn spki_from_pem(text: &str) -> Result<Vec<u8>, String> {
-    let block = pem::parse(&*pem_lines(text)).map_err(|error| format!("it is not PEM: {error}"))?;
+    let block =
+        pem::parse(&*pem_lines(text)).map_err(|error| format!("the text is not PEM: {error}"))?;
     match block.tag() {
         TAG => {
             let (rest, _) =
@@ -37,7 +38,7 @@ pub fn spki_from_pem(text: &str) -> Result<Vec<u8>, String> {
                     '_,
                     x509_parser::error::X509Error,
                 >>::from_der(block.contents())
-                .map_err(|error| format!("it is not a public key: {error}"))?;
+                .map_err(|error| format!("the PEM block is not a public key: {error}"))?;
             if rest.is_empty() {
                 Ok(block.into_contents())
             } else {
@@ -46,12 +47,12 @@ pub fn spki_from_pem(text: &str) -> Result<Vec<u8>, String> {
         }
         "CERTIFICATE" => x509_parser::parse_x509_certificate(block.contents())
             .map(|(_, certificate)| certificate.public_key().raw.to_vec())
-            .map_err(|error| format!("it is not a certificate: {error}")),
+            .map_err(|error| format!("the PEM block is not a certificate: {error}")),
         tag if tag.contains("PRIVATE KEY") => Err(
-            "this is a private key: use the public key instead, and treat the private key as \
-             compromised if its owner shared this file"
+            "the file contains a private key: use the public key instead, and treat the private \
+             key as compromised if its owner shared this file"
                 .to_owned(),
         ),
-        tag => Err(format!("it holds a {tag}, not a {TAG}")),
+        tag => Err(format!("the PEM block holds a {tag}, not a {TAG}")),
     }
 }

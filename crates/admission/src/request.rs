@@ -102,7 +102,7 @@ impl NodeRequest {
         };
         if request.peer_key.spki() == request.server_key.spki() {
             return Err(malformed(
-                "its peer key and its server key are the same".to_owned(),
+                "the node's peer key and server key are the same, but must differ".to_owned(),
             ));
         }
         let signed = request.signed_bytes();
@@ -281,6 +281,6 @@ mod tests {
         let refused = NodeRequest::parse("request.json", &admission)
             .unwrap_err()
             .to_string();
-        assert!(refused.contains("its kind is"), "{refused}");
+        assert!(refused.contains("`kind` field is"), "{refused}");
     }
 }

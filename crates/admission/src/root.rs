@@ -142,7 +142,8 @@ impl Root {
         let certified = super::public_key::spki_from_pem(&certificate)
             .map_err(|why| malformed("root certificate", why))?;
         if certified != rcgen::PublicKeyData::subject_public_key_info(&key) {
-            let why = "the certificate in the same directory is for another key".to_owned();
+            let why = "the root certificate in the same directory does not match this private key"
+                .to_owned();
             return Err(malformed("root key", why));
         }
         let former = FormerRoot::load(directory, &key)?;
@@ -201,7 +202,7 @@ impl Root {
             || (self.former.as_ref()).is_some_and(|it| it.certificate == former.root_certificate);
         if !is_known {
             return Err(AdmissionError::OtherRoot(
-                "the bundle has a different root certificate".into(),
+                "the join bundle has a different root certificate".into(),
             ));
         }
         former
@@ -243,7 +244,7 @@ impl Root {
         };
         if !is_own && !is_former {
             return Err(AdmissionError::OtherRoot(
-                "another root signed the node's certificate".into(),
+                "a different root CA signed the node's certificate".into(),
             ));
         }
         let left = certificate.validity().not_after.timestamp()
@@ -330,7 +331,7 @@ pub(super) fn der_of(pem: &str) -> Result<Vec<u8>, AdmissionError> {
     let first = certificates.into_iter().next();
     first
         .map(|der| der.to_vec())
-        .ok_or_else(|| AdmissionError::Crypto("there is no certificate".to_owned()))
+        .ok_or_else(|| AdmissionError::Crypto("the PEM text contains no certificate".to_owned()))
 }
 
 pub(super) fn crypto(error: impl ToString) -> AdmissionError {

@@ -94,7 +94,9 @@ impl WorkloadRoot {
         let certificate = read(&directory.join(WORKLOAD_ROOT_CERTIFICATE_FILE))?;
         let certified = super::public_key::spki_from_pem(&certificate).map_err(malformed)?;
         if certified != rcgen::PublicKeyData::subject_public_key_info(&key) {
-            let why = "the certificate in the same directory is for another key".to_owned();
+            let why = "the workload root's certificate in the same directory does not match this \
+                 private key"
+                .to_owned();
             return Err(malformed(why));
         }
         Ok(Self { key, certificate })

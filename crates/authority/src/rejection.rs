@@ -222,7 +222,7 @@ reasons! {
         "remove an identity provider first, or add a rule to an existing one"
     PlatformInvalid "PLATFORM_INVALID" InvalidArgument
         "the identity provider's configuration is invalid, because {}"
-        "correct the value that the message names"
+        "correct the invalid value, and send the command again"
     PlatformRule "PLATFORM_RULE" InvalidArgument
         "a rule of the identity provider is invalid, because {}"
         "correct the rule"
@@ -297,7 +297,7 @@ reasons! {
         "remove a trust domain first"
     TrustDomainInvalid "TRUST_DOMAIN_INVALID" InvalidArgument
         "the trust domain's configuration is invalid, because {}"
-        "correct the value that the message names"
+        "correct the invalid value, and send the command again"
     TrustDomainChanged "TRUST_DOMAIN_CHANGED" FailedPrecondition
         "trust domain {} was changed while its bundle was being fetched"
         "fetch the bundle again"

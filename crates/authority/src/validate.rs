@@ -47,7 +47,7 @@ impl State {
             let only_clock = tables.rows().all(|row| matches!(row, Row::Clock(_)));
             return ensure(
                 only_clock,
-                "it holds data although the cluster was never created",
+                "the state holds data although the cluster was never created",
             );
         };
         self.validate_clock(&meta)?;
@@ -57,7 +57,7 @@ impl State {
         )?;
         ensure(
             self.past(settings.former.since),
-            "the previous settings have a revision that is ahead of the log",
+            "the previous cluster settings have a revision that has not been applied yet",
         )?;
         for agent in tables.agents.values() {
             agent.validate(self)?;
@@ -105,7 +105,10 @@ impl State {
         }
         self.validate_issuer_keys()?;
         self.validate_revocations(&meta)?;
-        ensure(tables.requests.len() <= MAX_REQUESTS, "too many requests")?;
+        ensure(
+            tables.requests.len() <= MAX_REQUESTS,
+            "the state tracks more request ids than the limit allows",
+        )?;
         self.validate_sums()
     }
 
@@ -118,27 +121,35 @@ impl State {
         let clock = self.clock();
         // From version 2 on the calendar may have gone back since.
         let told = self.version() > 1 || clock.announced_time_s <= clock.log_time_ms / 1_000;
-        ensure(told, "consumers were sent a time that is ahead of log time")?;
+        ensure(
+            told,
+            "the time that was announced to verifiers is later than the time in the Raft log",
+        )?;
         ensure(
             self.tables.calendar.is_some() == (self.version() > 1),
-            "the cluster wall clock does not match the cluster version",
+            "the state must have a cluster wall clock exactly when the cluster version is 2 or \
+             later",
         )?;
         ensure(
             meta.floor <= meta.view_revision,
-            "the garbage-collection horizon is above the revision of new tokens",
+            "the garbage-collection horizon is later than the revision that new tokens are minted \
+             with",
         )?;
         ensure(
             self.past(meta.view_revision),
-            "the revocation state is ahead of the log",
+            "the revocation state has a revision that has not been applied yet",
         )?;
         let Some(epoch) = self.epoch() else {
-            return ensure(false, "there is no epoch");
+            return ensure(false, "the state has no current signing key epoch");
         };
         ensure(epoch.number.0 > 0, "epoch numbers must start at 1")?;
-        ensure(self.past(epoch.opened_at), "the epoch is ahead of the log")?;
+        ensure(
+            self.past(epoch.opened_at),
+            "the current epoch began at a revision that has not been applied yet",
+        )?;
         ensure(
             epoch.opened_at_ms <= clock.log_time_ms,
-            "the epoch is ahead of log time",
+            "the current epoch began later than the time in the Raft log",
         )
     }
 
@@ -173,10 +184,10 @@ impl State {
         }
         ensure(
             tables.operators.len() <= MAX_OPERATORS,
-            "too many operators",
+            "the state has more operators than the limit allows",
         )?;
         let lasting = self.operators().any(|operator| operator.is_lasting_admin());
-        ensure(lasting, "it has no admin without an expiry date")
+        ensure(lasting, "the state has no admin without an expiry date")
     }
 
     /// Checks the index of the agents under each grant set.
@@ -208,7 +219,7 @@ impl State {
                 .all(|key| self.holder(key).as_ref() == Some(holder));
             ensure(
                 held,
-                format!("a key of {holder:?} is indexed under another holder"),
+                format!("the key index lists a key of {holder:?} under a different holder"),
             )
         };
         for agent in self.tables.agents.values() {
@@ -228,7 +239,7 @@ impl State {
         }
         ensure(
             count == self.tables.keys.len(),
-            "an indexed key belongs to no registration",
+            "the key index has a key that belongs to no registration",
         )?;
         self.validate_ends()
     }
@@ -264,38 +275,44 @@ impl State {
         let handed_out = NodeNumber(0) < number && number.0 < meta.next_node;
         ensure(
             handed_out,
-            format!("node {number}: its number was never assigned"),
+            format!("node {number} has a number that was never assigned"),
         )?;
         ensure(
             self.past(node.admitted_at),
-            format!("node {number}: it was added at a revision that is ahead of the log"),
+            format!("node {number} was added at a revision that has not been applied yet"),
         )?;
         let removal = node.removed_at.is_none_or(|at| {
             (node.retiring || node.barred) && node.admitted_at <= at && self.past(at)
         });
         ensure(
             removal,
-            format!("node {number}: its removal is inconsistent with its record"),
+            format!(
+                "the removal status of node {number} is inconsistent with the rest of the node's \
+                 record"
+            ),
         )?;
         let seated = node.lead_asked_at.is_none_or(|at| self.past(at))
             && !(node.check_only && node.votes && number != NodeNumber(1));
         ensure(
             seated,
-            format!("node {number}: its membership role is invalid"),
+            format!("node {number} has an invalid membership role"),
         )?;
         let newest = node.newest_issuer.unwrap_or(IssuerNumber(0));
         ensure(
             newest.0 < meta.next_issuer,
-            format!("node {number}: its newest signing key was never registered"),
+            format!("the newest signing key of node {number} was never registered"),
         )?;
         let issuers: Vec<_> = self.issuers_of(number).collect();
         ensure(
             issuers.len() <= MAX_NODE_ISSUERS,
-            format!("node {number}: too many signing keys"),
+            format!("node {number} has too many signing keys"),
         )?;
         ensure(
             issuers.iter().all(|issuer| issuer.number <= newest),
-            format!("node {number}: a signing key is newer than the one recorded as its newest"),
+            format!(
+                "node {number} has a signing key that is newer than the key recorded as its \
+                 newest"
+            ),
         )?;
         ensure(
             !node.check_only || issuers.is_empty(),
@@ -317,7 +334,7 @@ impl State {
             (open.into_iter()).partition(|issuer| issuer.is_lasting());
         ensure(
             lasting.len() <= 2,
-            format!("node {number}: too many persistent signing keys"),
+            format!("node {number} has too many persistent signing keys"),
         )?;
         let one_process = open.windows(2).all(|pair| match pair {
             [older, newer] => older.process == newer.process && older.epoch < newer.epoch,
@@ -325,7 +342,7 @@ impl State {
         });
         ensure(
             one_process,
-            format!("node {number}: signing keys of a previous process are still active"),
+            format!("node {number} still has active signing keys from before it restarted"),
         )
     }
 
@@ -338,7 +355,10 @@ impl State {
                 format!("two nodes are named {}", node.name),
             )?;
         }
-        ensure(self.nodes().count() <= MAX_NODES, "too many nodes")
+        ensure(
+            self.nodes().count() <= MAX_NODES,
+            "the state has more nodes than the limit allows",
+        )
     }
 
     fn validate_issuer(&self, issuer: &IssuerRecord, meta: &MetaRecord) -> Result<(), Broken> {
@@ -346,16 +366,16 @@ impl State {
         let handed_out = IssuerNumber(0) < number && number.0 < meta.next_issuer;
         ensure(
             handed_out,
-            format!("signing key {number}: its number was never assigned"),
+            format!("signing key {number} has a number that was never assigned"),
         )?;
         ensure(
             self.node(issuer.node).is_some(),
-            format!("signing key {number}: its node is unknown"),
+            format!("signing key {number} belongs to an unknown node"),
         )?;
         let newest = self.epoch().map(|epoch| epoch.number);
         ensure(
             Some(issuer.epoch) <= newest,
-            format!("signing key {number}: its epoch does not exist"),
+            format!("signing key {number} belongs to an epoch that does not exist"),
         )?;
         let since = match issuer.standing {
             IssuerStanding::Open => issuer.opened_at,
@@ -364,7 +384,7 @@ impl State {
         let dated = issuer.opened_at <= since && since <= meta.view_revision;
         ensure(
             dated,
-            format!("signing key {number}: its revisions are out of order"),
+            format!("the revisions recorded for signing key {number} are out of order"),
         )?;
         ensure(
             !issuer.is_lasting() || issuer.keys.p256.is_some(),
@@ -401,7 +421,7 @@ impl State {
         let counts = indexed == tables.watermarks.len();
         ensure(
             counts,
-            "the index of watermarks does not match the watermarks",
+            "the index of revocation watermarks does not match the stored watermarks",
         )?;
         for (issuer, tokens) in &tables.revoked {
             let sound = issuer.0 < meta.next_issuer
@@ -447,7 +467,7 @@ impl State {
         }
         ensure(
             fresh == self.tables.sums(),
-            "its checksum does not match its contents",
+            "the state's checksum does not match its contents",
         )
     }
 }

@@ -112,18 +112,22 @@ impl<R: Read> Archive<R> {
                 Ok(Some(rows))
             }
             Some(Part::End(end)) => self.check_end(&end).map(|()| None),
-            Some(Part::Head(_)) => Err(damaged("it has two headers")),
-            None => Err(damaged("it has a part that this build does not know")),
+            Some(Part::Head(_)) => Err(damaged("the file has two headers")),
+            None => Err(damaged(
+                "the file has a section that this build does not recognize",
+            )),
         }
     }
 
     fn check_end(&mut self, end: &BackupEnd) -> Result<(), BackupError> {
         let found = self.tally.tally();
         if found.rows != end.rows || found.digest.as_slice() != end.sha256 {
-            return Err(damaged("its rows have changed since they were written"));
+            return Err(damaged(
+                "the rows in the file do not match the file's row count or checksum",
+            ));
         }
         if self.input.read(&mut [0])? != 0 {
-            return Err(damaged("there is extra data after its end"));
+            return Err(damaged("the file has extra data after its end marker"));
         }
         Ok(())
     }
@@ -134,7 +138,8 @@ fn damaged(why: &str) -> BackupError {
 }
 
 fn read_row(row: BackupRow) -> Result<Row, BackupError> {
-    let table = u8::try_from(row.table).map_err(|_| damaged("a row belongs to no table"))?;
+    let table = u8::try_from(row.table)
+        .map_err(|_| damaged("a row in the file has an invalid table number"))?;
     Ok(Row {
         table,
         key: row.key.into(),
@@ -148,7 +153,7 @@ fn read_part(input: &mut impl Read) -> Result<Option<BackupPart>, BackupError> {
         return Ok(None);
     };
     if length > LONGEST_PART {
-        return Err(damaged("one of its parts exceeds the maximum length"));
+        return Err(damaged("a section of the file exceeds the maximum length"));
     }
     let mut bytes = Vec::new();
     input.take(length).read_to_end(&mut bytes)?;
@@ -177,5 +182,7 @@ fn read_length(input: &mut impl Read) -> Result<Option<u64>, BackupError> {
             return Ok(Some(length));
         }
     }
-    Err(damaged("the length of one of its parts cannot be read"))
+    Err(damaged(
+        "the length of a section of the file cannot be read",
+    ))
 }

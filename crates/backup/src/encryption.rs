@@ -70,7 +70,8 @@ impl Recipients {
         let recipients = keys.iter().map(|key| &**key as &dyn age::Recipient);
         if Encryptor::with_recipients(recipients).is_err() {
             return Err(
-                "age cannot encrypt to post-quantum keys (`age1pq1…`) and older keys together"
+                "a backup cannot be encrypted to both post-quantum age keys (`age1pq1…`) and \
+                 older age keys: list keys of one kind only"
                     .to_owned(),
             );
         }
@@ -92,7 +93,10 @@ impl Recipients {
 #[expect(deprecated, reason = "people have keys of the older kind")]
 fn recipient(text: &str) -> Result<Box<dyn age::Recipient + Send>, String> {
     if text.to_ascii_uppercase().starts_with("AGE-SECRET-KEY-") {
-        return Err("this is a private key: use the file with the public key".to_owned());
+        return Err(
+            "found a private key where a public key is expected: use the file with the public key"
+                .to_owned(),
+        );
     }
     if let Ok(key) = text.parse::<pq::Recipient>() {
         return Ok(Box::new(key));
@@ -100,7 +104,9 @@ fn recipient(text: &str) -> Result<Box<dyn age::Recipient + Send>, String> {
     // The kind that older releases of age make.
     match text.parse::<x25519::Recipient>() {
         Ok(key) => Ok(Box::new(key)),
-        Err(_) => Err("this is not an age public key; those begin with `age1`".to_owned()),
+        Err(_) => Err(
+            "the line is not an age public key: an age public key begins with `age1`".to_owned(),
+        ),
     }
 }
 
@@ -131,7 +137,7 @@ impl Keys {
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
         let text = Zeroizing::new(lines.join("\n"));
         let file = IdentityFile::from_buffer(text.as_bytes());
-        let file = file.map_err(|_| unusable("this is not an age private key file".into()))?;
+        let file = file.map_err(|_| unusable("the file is not an age private key file".into()))?;
         let keys = file.into_identities();
         let keys = keys.map_err(|error| unusable(error.to_string()))?;
         if keys.is_empty() {

@@ -14,7 +14,7 @@ pub enum BackupError {
     #[error("the backup is damaged: {0}")]
     Damaged(String),
     /// It is something else.
-    #[error("this is not a Chancery backup")]
+    #[error("the file is not a Chancery backup")]
     NotABackup,
     /// A later build wrote it.
     #[error(
@@ -26,7 +26,7 @@ pub enum BackupError {
     #[error("the backup is encrypted: pass the file with the private key that decrypts it")]
     KeyMissing,
     /// No key fits.
-    #[error("none of the keys decrypts the backup: it was encrypted for another key")]
+    #[error("none of the given private keys decrypts the backup: it was encrypted for another key")]
     WrongKey,
     /// A key, or a file with keys.
     #[error("{0}")]
@@ -59,9 +59,9 @@ impl From<io::Error> for BackupError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             // Decryption says so of every byte that was changed, and of an end that is missing.
-            io::ErrorKind::InvalidData => {
-                Self::Damaged(format!("a part of it was changed or is missing ({error})"))
-            }
+            io::ErrorKind::InvalidData => Self::Damaged(format!(
+                "part of the file was changed or is missing ({error})"
+            )),
             io::ErrorKind::UnexpectedEof => Self::CutOff,
             _ => Self::Io(error),
         }

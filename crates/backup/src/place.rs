@@ -33,7 +33,10 @@ impl FromStr for BackupLocation {
 
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
-            "" => Err("specify a file, a directory, `-`, or s3://BUCKET/KEY".to_owned()),
+            "" => Err(
+                "the backup location must be a file, a directory, `-`, or s3://BUCKET/KEY"
+                    .to_owned(),
+            ),
             "-" => Ok(Self::Standard),
             text if text.starts_with("s3://") => text.parse().map(Self::Bucket),
             text if text.contains("://") => {
@@ -79,7 +82,7 @@ impl BackupLocation {
                 let file = File::open(path).and_then(|file| {
                     if file.metadata()?.is_dir() {
                         return Err(io::Error::other(
-                            "this is a directory: specify a backup file in it",
+                            "the path is a directory: specify a backup file in that directory",
                         ));
                     }
                     Ok(file)
@@ -162,7 +165,9 @@ pub struct NewFile {
 impl NewFile {
     fn create(path: PathBuf) -> Result<Self, BackupError> {
         if path.symlink_metadata().is_ok() {
-            let exists = io::Error::other("the file already exists, and is never overwritten");
+            let exists = io::Error::other(
+                "the file already exists, and is never overwritten: choose another path",
+            );
             return Err(at(&path, &exists));
         }
         let mut unfinished = path.clone().into_os_string();

@@ -81,7 +81,7 @@ pub fn verify<R: Read>(
     }
     let agents = inherited.state().agent_count();
     if inherited.state().next_node() != head.next_node {
-        let why = "its header does not match its rows";
+        let why = "the file's header does not match the rows in the file";
         return Err(BackupError::Damaged(why.to_owned()));
     }
     let next = Lineage {
@@ -232,7 +232,7 @@ fn exists(path: &Path) -> BackupError {
         path: path.to_owned(),
         source: io::Error::new(
             io::ErrorKind::AlreadyExists,
-            "the path already exists, and is never overwritten",
+            "the path already exists, and is never overwritten: choose another path",
         ),
     }
 }

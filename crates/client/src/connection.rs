@@ -35,7 +35,7 @@ pub(crate) fn tls(
     }
     if store.is_empty() {
         return Err(InvalidEndpoint::Root(
-            "it contains no certificate".to_owned(),
+            "the PEM text contains no certificate".to_owned(),
         ));
     }
     let builder = ClientConfig::builder_with_provider(Arc::new(
@@ -71,8 +71,8 @@ pub(crate) fn channel(
         .trim_start_matches('[')
         .trim_end_matches(']')
         .to_owned();
-    let name =
-        ServerName::try_from(host.clone()).map_err(|_| invalid("no host name or address"))?;
+    let name = ServerName::try_from(host.clone())
+        .map_err(|_| invalid("the endpoint has no host name or address"))?;
     let origin = format!("https://{authority}");
     let mut endpoint = Endpoint::from_shared(format!("http://{authority}"))
         .map_err(|error| invalid(&error.to_string()))?;
@@ -81,7 +81,11 @@ pub(crate) fn channel(
             (endpoint.user_agent(name.as_str())).map_err(|error| invalid(&error.to_string()))?;
     }
     let endpoint = endpoint
-        .origin(origin.parse().map_err(|_| invalid("no host and port"))?)
+        .origin(
+            origin
+                .parse()
+                .map_err(|_| invalid("the endpoint has no host and port"))?,
+        )
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true);

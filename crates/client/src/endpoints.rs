@@ -185,7 +185,7 @@ fn host_and_port(address: &str) -> Result<&str, InvalidEndpoint> {
     }
     match rest.split_once(['/', '?', '#']) {
         Some((rest, "")) => Ok(rest),
-        Some(_) => Err(invalid("it must not have a path")),
+        Some(_) => Err(invalid("the endpoint must not have a path")),
         None => Ok(rest),
     }
 }

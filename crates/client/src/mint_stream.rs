@@ -88,7 +88,7 @@ impl MintStream {
                     .to_owned(),
             })
             .await
-            .map_err(|_| Error::StreamEnded("the node closed it".to_owned()))?;
+            .map_err(|_| Error::StreamEnded("the node closed the stream".to_owned()))?;
         Ok(sequence)
     }
 
@@ -108,7 +108,7 @@ impl MintStream {
                 }
                 _ => Error::Refused(Refusal::of(&status)),
             })?
-            .ok_or_else(|| Error::StreamEnded("the node closed it".to_owned()))?;
+            .ok_or_else(|| Error::StreamEnded("the node closed the stream".to_owned()))?;
         let outcome = match answer.outcome {
             Some(Outcome::Response(response)) => {
                 self.endpoints.minted(self.position, &response);

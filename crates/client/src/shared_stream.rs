@@ -168,7 +168,7 @@ impl Reader {
         loop {
             let answer = match tokio::time::timeout(remaining_wait, answers.message()).await {
                 Ok(Ok(Some(answer))) => answer,
-                Ok(Ok(None)) => return lost("the node ended it"),
+                Ok(Ok(None)) => return lost("the node ended the stream"),
                 Ok(Err(status)) => return status,
                 Err(_) => match self.remaining_wait() {
                     Some(left) => {

@@ -38,7 +38,7 @@ impl Consensus {
         }
         if bootstrap.lineage != self.view().lineage() {
             return refused(format!(
-                "its data directory has cluster ID {}, but the new cluster has ID {}",
+                "this node's data directory has cluster ID {}, but the new cluster has ID {}",
                 self.view().lineage(),
                 bootstrap.lineage
             ));

@@ -72,7 +72,7 @@ impl DpopProof {
     pub fn verify(text: &str) -> Result<Self, DpopError> {
         let malformed = DpopError::Malformed;
         if text.len() > MAX_PROOF_BYTES {
-            return Err(malformed("it has more than 4096 bytes"));
+            return Err(malformed("the proof has more than 4096 bytes"));
         }
         let no_jwt = malformed("a JWT is header.payload.signature");
         let (input, signature) = text.rsplit_once('.').ok_or(no_jwt)?;
@@ -91,31 +91,34 @@ impl DpopProof {
     fn read(key: KeyId, payload: &[u8]) -> Result<Self, DpopError> {
         let malformed = DpopError::Malformed;
         let members = json::object(payload, Part::Payload)
-            .map_err(|_| malformed("its payload is not a JSON object"))?;
+            .map_err(|_| malformed("the proof's payload is not a JSON object"))?;
         let text = |name: &str| text_of(&members, name);
         let token_sha256 = match text("ath") {
-            Some(ath) => Some(
-                base64url::decode_array(ath.as_bytes())
-                    .ok_or(malformed("its ath claim is not a base64url SHA-256 hash"))?,
-            ),
+            Some(ath) => Some(base64url::decode_array(ath.as_bytes()).ok_or(malformed(
+                "the proof's ath claim is not a base64url SHA-256 hash",
+            ))?),
             None => None,
         };
         let issued_at = members.iter().find(|(name, _)| name == "iat");
         let Some((_, Value::Integer(issued_at))) = issued_at else {
-            return Err(malformed("its iat claim is missing, or is not an integer"));
+            return Err(malformed(
+                "the proof's iat claim is missing, or is not an integer",
+            ));
         };
         let target = text("htu").and_then(|url| url.parse().ok());
         Ok(Self {
             key,
             id: text("jti")
                 .filter(|id| !id.is_empty())
-                .ok_or(malformed("its jti claim is missing"))?
+                .ok_or(malformed("the proof's jti claim is missing"))?
                 .to_owned(),
             nonce: text("nonce").map(str::to_owned),
             method: text("htm")
-                .ok_or(malformed("its htm claim is missing"))?
+                .ok_or(malformed("the proof's htm claim is missing"))?
                 .to_owned(),
-            target: target.ok_or(malformed("its htu claim is missing, or is not a URL"))?,
+            target: target.ok_or(malformed(
+                "the proof's htu claim is missing, or is not a URL",
+            ))?,
             issued_at: *issued_at,
             token_sha256,
         })
@@ -168,23 +171,23 @@ fn text_of<'a>(members: &'a Members<'_>, name: &str) -> Option<&'a str> {
 fn key_in(header: &[u8]) -> Result<TokenKey, DpopError> {
     let malformed = DpopError::Malformed;
     let members = json::object(header, Part::Header)
-        .map_err(|_| malformed("its header is not a JSON object"))?;
+        .map_err(|_| malformed("the proof's header is not a JSON object"))?;
     let mut names = members.iter().map(|(name, _)| &**name);
     if !names.all(|name| ["typ", "alg", "jwk"].contains(&name)) {
         return Err(malformed(
-            "its header has a member other than typ, alg and jwk",
+            "the proof's header has a member other than typ, alg and jwk",
         ));
     }
     let typ = text_of(&members, "typ").unwrap_or_default();
     if !typ.eq_ignore_ascii_case("dpop+jwt") {
-        return Err(malformed("its typ is not dpop+jwt"));
+        return Err(malformed("the proof's typ is not dpop+jwt"));
     }
     let Some((_, Value::Object(jwk))) = members.iter().find(|(name, _)| name == "jwk") else {
-        return Err(malformed("its header has no jwk"));
+        return Err(malformed("the proof's header has no jwk"));
     };
     if jwk.iter().any(|(name, _)| name == "d" || name == "k") {
         return Err(malformed(
-            "its header contains a private key: replace that key",
+            "the proof's header contains a private key: replace that key",
         ));
     }
     let algorithm = text_of(&members, "alg").and_then(Algorithm::from_name);
@@ -202,11 +205,11 @@ fn key_in(header: &[u8]) -> Result<TokenKey, DpopError> {
             .map(TokenKey::Ed25519),
         _ => {
             return Err(malformed(
-                "its algorithm is not ES256 or EdDSA, or does not match its key",
+                "the proof's algorithm is not ES256 or EdDSA, or does not match its key",
             ));
         }
     };
-    key.ok_or(malformed("its jwk is not a valid public key"))
+    key.ok_or(malformed("the proof's jwk is not a valid public key"))
 }
 
 /// The URL of a request, without query and fragment (RFC 9449 §4.3). The scheme and the host are the

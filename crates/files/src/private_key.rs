@@ -45,7 +45,10 @@ pub enum InvalidKey {
     )]
     OldEncryption,
     /// The key is in the format of OpenSSH.
-    #[error("this is an SSH key: generate a TLS key with `chancery agent key DIR`")]
+    #[error(
+        "the file contains an SSH key, not a TLS key: generate a TLS key with `chancery agent key \
+         DIR`"
+    )]
     OpenSsh,
     /// The text holds something else.
     #[error(
@@ -57,7 +60,7 @@ pub enum InvalidKey {
     #[error("the key is damaged: copy the file again")]
     Damaged,
     /// The key is on a curve that TLS does not support.
-    #[error("the key is on a curve that TLS does not use: generate a P-256 key")]
+    #[error("the key uses an elliptic curve that TLS does not use: generate a P-256 key")]
     Curve,
 }
 
@@ -94,8 +97,8 @@ impl PrivateKey {
         }
         if !labels.iter().any(|label| label.ends_with("PRIVATE KEY")) {
             return Err(InvalidKey::Missing(match labels.first() {
-                Some(label) => format!("it holds a {label}"),
-                None => "it is not PEM".to_owned(),
+                Some(label) => format!("the file's first PEM block is a {label}"),
+                None => "the file is not in PEM format".to_owned(),
             }));
         }
         let found = PrivateKeyDer::from_pem_slice(lines.as_bytes());

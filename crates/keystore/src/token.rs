@@ -159,7 +159,8 @@ impl TokenKey {
         if !is_signed_by(original.der_bytes(), message, &signature) {
             return Err(wrong(
                 &self.uri,
-                "the key in the PKCS #11 token is not the key in the file; the file is unchanged",
+                "the key in the PKCS #11 token does not match the key file, so the file was left \
+                 unchanged",
             ));
         }
         Ok(self)
@@ -257,7 +258,10 @@ fn private_attributes() -> Vec<Attribute> {
 /// The label of a new key, and an id that joins its two halves.
 fn new_names(uri: &TokenUri, session: &Session) -> Result<Vec<Attribute>, KeyError> {
     let Some(label) = &uri.object else {
-        return Err(wrong(uri, "name the new key in the URI: `object=NAME`"));
+        return Err(wrong(
+            uri,
+            "the PKCS #11 URI does not name the new key: add `object=NAME`",
+        ));
     };
     let label = Attribute::Label(label.as_bytes().to_vec());
     let found = session.find_objects(&[Attribute::Class(ObjectClass::PRIVATE_KEY), label.clone()]);
@@ -294,7 +298,7 @@ fn private_key(uri: &TokenUri, session: &Session) -> Result<ObjectHandle, KeyErr
         [key] => Ok(key),
         [] => Err(wrong(
             uri,
-            "the PKCS #11 token has no such P-256 private key",
+            "the PKCS #11 token has no P-256 private key that matches the URI",
         )),
         _ => Err(wrong(
             uri,
@@ -329,8 +333,8 @@ fn point_of(uri: &TokenUri, session: &Session, key: ObjectHandle) -> Result<Vec<
     point.ok_or_else(|| {
         wrong(
             uri,
-            "the PKCS #11 token has the private key but not its public key, or the key is not on \
-             P-256: store both keys of a P-256 pair",
+            "the key's public half is missing from the PKCS #11 token, or is not a P-256 key: \
+             store both the private and the public key of a P-256 pair in the token",
         )
     })
 }

@@ -57,7 +57,8 @@ impl TokenUri {
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         let text = || {
             let decoded = percent_decode_str(value).decode_utf8();
-            let decoded = decoded.map_err(|_| format!("`{name}` is not UTF-8"))?;
+            let decoded =
+                decoded.map_err(|_| format!("the URI attribute `{name}` is not valid UTF-8"))?;
             Ok::<_, String>(decoded.into_owned())
         };
         let place = match name {
@@ -68,7 +69,9 @@ impl TokenUri {
             "object" => &mut self.object,
             "slot-id" => {
                 let slot = value.parse();
-                self.slot = Some(slot.map_err(|_| "`slot-id` is not a number".to_owned())?);
+                self.slot = Some(
+                    slot.map_err(|_| "the URI attribute `slot-id` is not a number".to_owned())?,
+                );
                 return Ok(());
             }
             "id" => {
@@ -76,7 +79,7 @@ impl TokenUri {
                 return Ok(());
             }
             "type" if value == "private" => return Ok(()),
-            "type" => return Err("`type` must be `private`".to_owned()),
+            "type" => return Err("the URI attribute `type` must be `private`".to_owned()),
             "module-path" => {
                 self.module = Some(text()?.into());
                 return Ok(());
@@ -143,7 +146,8 @@ impl FromStr for TokenUri {
         }
         if uri.token.is_none() && uri.serial.is_none() && uri.slot.is_none() {
             return Err(wrong(
-                "the URI must identify a token: `pkcs11:token=LABEL;object=KEY`".to_owned(),
+                "the URI must identify a PKCS #11 token, as in `pkcs11:token=LABEL;object=KEY`"
+                    .to_owned(),
             ));
         }
         Ok(uri)
@@ -220,12 +224,12 @@ mod tests {
     #[test]
     fn what_cannot_be_used_is_named() {
         for (text, said) in [
-            ("pkcs11:object=root", "must identify a token"),
+            ("pkcs11:object=root", "must identify a PKCS #11 token"),
             ("pkcs11:token=a;token=b", "`token` appears twice"),
             ("pkcs11:token=a;objekt=b", "`objekt` is not a supported"),
             ("pkcs11:token", "name=value"),
             ("pkcs11:token=a;type=cert", "`private`"),
-            ("pkcs11:token=%FF", "not UTF-8"),
+            ("pkcs11:token=%FF", "not valid UTF-8"),
             ("/etc/root.key", "begin with `pkcs11:`"),
         ] {
             let error = parse(text).unwrap_err();

@@ -172,7 +172,7 @@ impl Database {
         match names.find(|name| !self.path().join(name).is_file()) {
             Some(name) => Err(Error::corrupt(
                 self.path(),
-                format!("its table {name} is missing"),
+                format!("the database's table file {name} is missing"),
             )),
             None => Ok(()),
         }

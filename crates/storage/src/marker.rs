@@ -62,7 +62,7 @@ impl Marker {
         let content = KIND.unseal(&path, &sealed)?;
         parse(content).map(Some).ok_or_else(|| Error::Damaged {
             path,
-            why: "is not a valid marker file".into(),
+            why: "the file is not a valid marker file".into(),
         })
     }
 

@@ -41,19 +41,19 @@ impl Kind {
         };
         let (body, checksum) = sealed
             .split_last_chunk::<CHECKSUM>()
-            .ok_or_else(|| damaged("is truncated"))?;
+            .ok_or_else(|| damaged("the file is truncated"))?;
         if Sha256::digest(body).as_slice() != checksum {
-            return Err(damaged("its checksum is wrong"));
+            return Err(damaged("the file's checksum is wrong"));
         }
         let rest = body
             .strip_prefix(MAGIC)
-            .ok_or_else(|| damaged("is not a Chancery file"))?;
+            .ok_or_else(|| damaged("the file is not a Chancery file"))?;
         let rest = rest
             .strip_prefix(self.name)
-            .ok_or_else(|| damaged("is the wrong kind of Chancery file"))?;
+            .ok_or_else(|| damaged("the file is the wrong kind of Chancery file"))?;
         let (version, content) = rest
             .split_first_chunk::<2>()
-            .ok_or_else(|| damaged("is truncated"))?;
+            .ok_or_else(|| damaged("the file is truncated"))?;
         let version = u16::from_be_bytes(*version);
         if version != self.version {
             return Err(Error::LaterFormat {

@@ -25,7 +25,7 @@ pub(crate) fn count(directory: &Path) -> Result<u64> {
                 .map(u64::from_be_bytes)
                 .map_err(|_| Error::Damaged {
                     path: path.clone(),
-                    why: "does not contain a start count".into(),
+                    why: "the file does not contain a start count".into(),
                 })?
         }
     };

@@ -41,17 +41,19 @@ impl FromStr for Checkpoint {
         let mut lines = text.strip_suffix('\n').unwrap_or_default().split('\n');
         let (Some(origin), Some(size), Some(root)) = (lines.next(), lines.next(), lines.next())
         else {
-            return Err(malformed("it has fewer than three lines"));
+            return Err(malformed("the checkpoint has fewer than three lines"));
         };
         if origin.is_empty() || lines.any(str::is_empty) {
-            return Err(malformed("it has an empty line"));
+            return Err(malformed("the checkpoint has an empty line"));
         }
         let size = number_of(size).filter(|size| *size <= MAX_SIZE);
         Ok(Self {
             origin: origin.to_owned(),
             tree: TreeHead {
-                size: size.ok_or_else(|| malformed("its second line is not a tree size"))?,
-                root: hash_of(root).ok_or_else(|| malformed("its third line is not a hash"))?,
+                size: size
+                    .ok_or_else(|| malformed("the checkpoint's second line is not a tree size"))?,
+                root: hash_of(root)
+                    .ok_or_else(|| malformed("the checkpoint's third line is not a hash"))?,
             },
         })
     }

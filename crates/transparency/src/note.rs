@@ -74,17 +74,17 @@ impl FromStr for Note {
     fn from_str(note: &str) -> Result<Self, Malformed> {
         let malformed = |why: &str| Malformed::new("invalid signed note", why);
         if note.len() > MAX_BYTES {
-            return Err(malformed("it is longer than 64 KiB"));
+            return Err(malformed("the note is longer than 64 KiB"));
         }
         if note.bytes().any(|byte| byte < 0x20 && byte != b'\n') {
-            return Err(malformed("it has control characters"));
+            return Err(malformed("the note has control characters"));
         }
         let (text, lines) = note
             .rsplit_once("\n\n")
-            .ok_or_else(|| malformed("it has no empty line before its signatures"))?;
+            .ok_or_else(|| malformed("the note has no empty line before its signatures"))?;
         let lines = lines
             .strip_suffix('\n')
-            .ok_or_else(|| malformed("it does not end with a signature and a newline"))?;
+            .ok_or_else(|| malformed("the note does not end with a signature and a newline"))?;
         let signatures: Option<_> = lines.split('\n').map(signature_of).collect();
         Ok(Self {
             text: format!("{text}\n"),
@@ -183,17 +183,20 @@ impl FromStr for VerifierKey {
         let malformed = |why: &str| Malformed::new("invalid verifier key", why);
         let mut parts = text.splitn(3, '+');
         let (Some(name), Some(id), Some(key)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err(malformed("it is not of the form NAME+ID+KEY"));
+            return Err(malformed("the key is not of the form NAME+ID+KEY"));
         };
-        let key = bytes_of(key).ok_or_else(|| malformed("its key is not valid base64"))?;
+        let key = bytes_of(key)
+            .ok_or_else(|| malformed("the KEY part of NAME+ID+KEY is not valid base64"))?;
         let Some((&ED25519, key)) = key.split_first() else {
-            return Err(malformed("it is not an Ed25519 key"));
+            return Err(malformed("the key is not an Ed25519 key"));
         };
         let key = Ed25519PublicKey::parse(key).map_err(|error| malformed(&error.to_string()))?;
-        let read = Self::new(name, key).ok_or_else(|| malformed("its name is not valid"))?;
+        let read = Self::new(name, key).ok_or_else(|| malformed("the key's name is not valid"))?;
         match hex::encode(read.id) == id {
             true => Ok(read),
-            false => Err(malformed("its id does not match its name and key")),
+            false => Err(malformed(
+                "the key's id does not match its name and public key",
+            )),
         }
     }
 }

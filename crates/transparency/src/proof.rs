@@ -43,25 +43,28 @@ impl FromStr for TlogProof {
     fn from_str(text: &str) -> Result<Self, Malformed> {
         let malformed = |why: &str| Malformed::new("invalid proof", why);
         let Some(rest) = text.strip_prefix(FIRST_LINE) else {
-            return Err(malformed("its first line is not `c2sp.org/tlog-proof@v1`"));
+            return Err(malformed(
+                "the proof's first line is not `c2sp.org/tlog-proof@v1`",
+            ));
         };
         let (lines, checkpoint) = rest
             .split_once("\n\n")
-            .ok_or_else(|| malformed("it has no checkpoint"))?;
+            .ok_or_else(|| malformed("the proof has no checkpoint"))?;
         let mut lines = lines.strip_prefix('\n').unwrap_or_default().split('\n');
         let mut line = lines.next().unwrap_or_default();
         let mut extra = Vec::new();
         if let Some(text) = line.strip_prefix("extra ") {
             let bytes = bytes_of(text).filter(|bytes| !bytes.is_empty());
-            extra = bytes.ok_or_else(|| malformed("its extra data is not valid base64"))?;
+            extra = bytes.ok_or_else(|| malformed("the proof's extra data is not valid base64"))?;
             line = lines.next().unwrap_or_default();
         }
         let index = line.strip_prefix("index ").and_then(number_of);
         let path: Option<_> = lines.map(hash_of).collect();
         Ok(Self {
             extra,
-            index: index.ok_or_else(|| malformed("it has no index"))?,
-            path: path.ok_or_else(|| malformed("a line of its inclusion path is not a hash"))?,
+            index: index.ok_or_else(|| malformed("the proof has no index"))?,
+            path: path
+                .ok_or_else(|| malformed("a line of the proof's inclusion path is not a hash"))?,
             checkpoint: checkpoint.parse()?,
         })
     }

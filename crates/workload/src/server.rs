@@ -70,7 +70,7 @@ pub async fn serve(
         };
         let (server, stop) = (server.clone(), stop.clone());
         if let Err(refused) = access.admits(&peer) {
-            tracing::warn!(%refused, "a process was refused");
+            tracing::warn!(%refused, "refused a process that connected to the workload agent's socket");
             let service = TowerToHyperService::new(http::refusing(&refused));
             // It takes no place from others.
             tokio::spawn(async move {

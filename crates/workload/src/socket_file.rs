@@ -24,10 +24,10 @@ pub struct SocketFile {
 #[derive(Debug, Error)]
 pub enum BindError {
     /// A regular file, a directory, a symbolic link or a device is at the path.
-    #[error("it exists and is not a socket")]
+    #[error("the socket path already exists and is not a socket")]
     NotASocket,
     /// A process is listening on the socket at the path.
-    #[error("another program is listening on it")]
+    #[error("another program is listening on the socket")]
     InUse,
     /// The operating system refused.
     #[error(transparent)]

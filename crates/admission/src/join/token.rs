@@ -25,8 +25,8 @@ const CHECKSUM_BYTES: usize = 4;
 pub enum JoinTokenError {
     /// It does not begin like one.
     #[error(
-        "this is not a join token: copy the line that starts with `chancery-join-` from the output \
-         of `chancery node invite` or `chancery init`"
+        "the value is not a join token: copy the line that starts with `chancery-join-` from the \
+         output of `chancery node invite` or `chancery init`"
     )]
     NotAToken,
     /// It has an unknown version.

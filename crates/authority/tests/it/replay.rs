@@ -200,7 +200,7 @@ fn what_no_log_leads_to_is_found_broken() {
     let mut thief = (**world.state.agent(&agent_id("b")).unwrap()).clone();
     thief.spec.id = agent_id("thief");
     let text = broken(&|state| state.load_row(Row::Agent(thief.clone().into())));
-    assert!(text.contains("under another holder"), "{text}");
+    assert!(text.contains("under a different holder"), "{text}");
 
     let issuer = world.state.issuers().next().unwrap();
     let mut later = (**issuer).clone();
@@ -217,7 +217,7 @@ fn what_no_log_leads_to_is_found_broken() {
     };
     let text = broken(&leave);
     assert!(
-        text.contains("it has no admin without an expiry date"),
+        text.contains("the state has no admin without an expiry date"),
         "{text}"
     );
 

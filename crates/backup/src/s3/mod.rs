@@ -42,8 +42,8 @@ const CREDENTIALS: [Key; 10] = [
     Key::ContainerAuthorizationTokenFile,
 ];
 
-const EXISTS: &str = "the object already exists, and is never overwritten: choose another object \
-                      key, or end the key with a slash so that each backup is named by its time";
+const EXISTS: &str = "the S3 object already exists, and is never overwritten: choose another object key, or end \
+     the key with a slash to name each backup after the time it is taken";
 
 /// The name of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -202,10 +202,15 @@ impl Connection {
         };
         let transport = Transport::new(url).map_err(|why| object.fault(why))?;
         if object.key.is_empty() || object.key.ends_with('/') {
-            return Err(object.fault("this is a prefix: specify a backup in it"));
+            return Err(object.fault(
+                "the S3 location is a prefix, not an object: specify the full key of a backup",
+            ));
         }
         let path = Path::parse(&object.key).map_err(|_| {
-            object.fault("a key cannot contain `//` or control characters: choose another key, or download an existing backup with another tool")
+            object.fault(
+                "an S3 object key cannot contain `//` or control characters: choose another key, \
+                 or download an existing backup with another tool",
+            )
         })?;
         let store = builder(&object.bucket, &transport, HeaderMap::new()).build();
         let store = store.map_err(|error| object.fault(error))?;

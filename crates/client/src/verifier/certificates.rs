@@ -122,7 +122,7 @@ impl Presented {
         // Exactly one CA between: the one that names the node.
         let [leaf, ca] = chain else {
             return Err(format!(
-                "its chain has {} certificates instead of 2",
+                "the certificate chain has {} certificates instead of 2",
                 chain.len()
             ));
         };
@@ -134,7 +134,8 @@ impl Presented {
         let ((_, leaf), (_, ca)) = (parse(leaf)?, parse(ca)?);
         leaf.verify_signature(Some(ca.public_key()))
             .map_err(|error| error.to_string())?;
-        let statement = statement_of(&leaf).ok_or("it is not an agent's certificate")?;
+        let statement =
+            statement_of(&leaf).ok_or("the certificate is not an agent's certificate")?;
         let number = ca.subject().iter_attributes().find_map(|attribute| {
             let is_number =
                 *attribute.attr_type() == x509_parser::oid_registry::OID_X509_SERIALNUMBER;
@@ -142,7 +143,7 @@ impl Presented {
                 .then(|| attribute.as_str().ok()?.parse().ok())
                 .flatten()
         });
-        let node = number.ok_or("its issuing CA's certificate has no node number")?;
+        let node = number.ok_or("the issuing CA's certificate has no node number")?;
         Ok(Self {
             statement,
             key: KeyThumbprint::of_spki(leaf.public_key().raw),

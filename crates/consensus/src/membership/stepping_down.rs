@@ -136,7 +136,7 @@ impl Members {
     fn why_stalled(&self, metrics: &Metrics) -> String {
         let last_log = metrics.last_log_index.unwrap_or(0);
         if self.flushed.get().unwrap_or(0) < last_log {
-            return "a write to its disk is not completing".to_owned();
+            return "a write to the leader's disk is not completing".to_owned();
         }
         let not_accepting = |node: &NodeNumber| {
             *node != self.own
@@ -153,7 +153,7 @@ impl Members {
             })
             .collect();
         if not_accepting.is_empty() {
-            return "too few voters accept its entries".to_owned();
+            return "too few voters accept the leader's Raft log entries".to_owned();
         }
         format!(
             "{} answers heartbeats but accepts no entries: its disk may be hanging, or the network \

@@ -103,7 +103,8 @@ fn check(state: &State, record: Option<&AppliedRecord>, lineage: Lineage) -> Res
         .map_or(0, |last| last.index);
     if rows != recorded {
         return incoherent(format!(
-            "its rows are at revision {rows}, but its metadata says revision {recorded}"
+            "the stored rows are at revision {rows}, but the stored metadata says revision \
+             {recorded}"
         ));
     }
     if record.is_some_and(|record| record.digest != state.digest()) {

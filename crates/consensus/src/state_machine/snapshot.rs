@@ -51,7 +51,7 @@ impl Received {
         } = &loaded.position;
         if (last, membership) != (&announced.last_log_id, &announced.last_membership) {
             return Err(LoadError::Incoherent(
-                "its contents do not match what the sender announced".into(),
+                "the snapshot's contents do not match what the sender announced".into(),
             ));
         }
         Ok(Self { finished, loaded })

@@ -106,7 +106,7 @@ impl ThisNode {
             }
             Err(SendError::Status(status)) if status.code() == Code::Unimplemented => (
                 reasons::FORWARDING_UNSUPPORTED,
-                "it runs an older release".to_owned(),
+                "that node runs an older release".to_owned(),
                 "upgrade that node, or call it directly with --endpoint",
             ),
             Err(error) => (

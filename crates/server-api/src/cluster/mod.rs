@@ -114,7 +114,7 @@ impl ClusterService for Clusters {
             Some(number) => number,
             None => self.admit(&caller, meta, spec).await?,
         };
-        let not_done = "the node is admitted, but is not a learner yet";
+        let not_done = "the node is registered in the cluster, but is not a Raft learner yet";
         self.membership.enrol(number, not_done).await?;
         let committed = self.committed_now().await?;
         Ok(Response::new(self.admitted(number, committed)))
@@ -321,8 +321,8 @@ impl Clusters {
                          revoked",
                         node.number
                     ),
-                    "finish its removal with `chancery node remove`, or bring it back with new \
-                     keys with `chancery node readmit`",
+                    "finish the node's removal with `chancery node remove`, or readmit the node \
+                     with new keys with `chancery node readmit`",
                 )),
             }
         })

@@ -45,7 +45,7 @@ pub(crate) fn parse(json: &str) -> Result<Vec<ToolCalls>, Status> {
     let details: Vec<Detail> = serde_json::from_str(json).map_err(malformed)?;
     if !(1..=MAX_TOOL_CALLS).contains(&details.len()) {
         return Err(malformed(format!(
-            "the array must have 1 to {MAX_TOOL_CALLS} entries"
+            "the `authorization_details` array must have 1 to {MAX_TOOL_CALLS} entries"
         )));
     }
     if details.iter().any(|detail| detail.r#type != TOOL_CALL) {
@@ -67,7 +67,9 @@ pub(crate) fn parse(json: &str) -> Result<Vec<ToolCalls>, Status> {
 fn non_empty<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<String>, D::Error> {
     let list = Vec::deserialize(json)?;
     if list.is_empty() {
-        return Err(de::Error::custom("a list must not be empty"));
+        return Err(de::Error::custom(
+            "a list in `authorization_details` must not be empty",
+        ));
     }
     Ok(list)
 }
@@ -88,8 +90,8 @@ fn arguments<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<v1::ArgumentLimit
             while let Some((name, limit)) = map.next_entry::<String, Limit>()? {
                 let is_range = limit.minimum.is_some() || limit.maximum.is_some();
                 if is_range != limit.one_of.is_empty() {
-                    let why = "a limit must have either `one_of` or a range (`minimum`, `maximum` \
-                        or both)";
+                    let why = "an argument's limit must have either `one_of` or a range (`minimum`, \
+                         `maximum` or both)";
                     return Err(de::Error::custom(why));
                 }
                 all.push(v1::ArgumentLimit {

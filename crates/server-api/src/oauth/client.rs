@@ -89,8 +89,8 @@ impl OauthRequest {
         decoded.map(Some).ok_or_else(|| {
             invalid_client(
                 "the `Authorization` header cannot be parsed",
-                "omit the header: clients authenticate with a key, and can send `client_id` in the \
-                 form",
+                "omit the `Authorization` header: clients authenticate with a key, and can send \
+                 `client_id` in the form",
             )
         })
     }

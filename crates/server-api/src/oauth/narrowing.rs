@@ -7,19 +7,19 @@ use super::form::invalid;
 
 const EXCHANGE: &str = "send the parameter once in the form, with grant_type \
     urn:ietf:params:oauth:grant-type:token-exchange";
-const API_ONLY: &str =
-    "use `chancery token mint` or TokenService.Mint, which can restrict a token in this way";
+const API_ONLY: &str = "to apply this restriction, request the token with `chancery token mint` or the gRPC method \
+     TokenService.Mint";
 
 /// Parameters that narrow a token here, at other OAuth servers or in the gRPC API, each with a remedy.
 const NARROWING: [(&[&str], &str); 8] = [
-    (&["scope"], "send `scope` in the form"),
+    (&["scope"], "send the scopes in the form parameter `scope`"),
     (
         &["resource", "audience", "aud"],
-        "send `resource` in the form",
+        "send the audience in the form parameter `resource`",
     ),
     (
         &["authorization_details", "tool_calls", "tool"],
-        "send `authorization_details` in the form",
+        "send the tool call restrictions in the form parameter `authorization_details`",
     ),
     (
         &["subject_token", "subject_token_type", "requested_subject"],
@@ -60,7 +60,10 @@ pub(super) fn refuse_ignored<'a>(names: impl IntoIterator<Item = &'a str>) -> Re
         let is_it = |known: &&str| normalized(known) == normalized(name);
         if let Some((_, remedy)) = NARROWING.iter().find(|(all, _)| all.iter().any(is_it)) {
             let name = name.escape_default();
-            let message = format!("the parameter `{name}` is not supported in this request");
+            let message = format!(
+                "the request was refused because the parameter `{name}` would be ignored, so the \
+                 token could allow more than you intended"
+            );
             return Err(invalid(message, remedy));
         }
     }

@@ -61,7 +61,7 @@ async fn answer(context: &OauthContext, list: &str, query: Option<&str>) -> Resu
         refuse(
             Code::NotFound,
             "STATUS_LIST_UNKNOWN",
-            "there is no such status list, or all of its tokens have expired",
+            "the status list does not exist, or all of its tokens have expired",
             "request the `uri` from the token's `status` claim",
         )
     };

@@ -51,7 +51,7 @@ async fn answer(context: &OauthContext, request: &mut OauthRequest) -> Result<St
     .map_err(|why| {
         context.federated_clusters.has_new_key.notify_one();
         invalid(
-            format!("the JWT in `question` was refused: {why}"),
+            format!("the JWT in the `question` parameter was refused: {why}"),
             "try again",
         )
     })?;
@@ -91,13 +91,18 @@ async fn asker(
     context: &OauthContext,
     question: &str,
 ) -> Result<(TrustDomain, ProviderJwks), Status> {
-    let claims: Value = jsonwebtoken::dangerous::insecure_decode_claims(question)
-        .map_err(|error| invalid(format!("`question` is not a JWT: {error}"), "send a JWT"))?;
+    let claims: Value =
+        jsonwebtoken::dangerous::insecure_decode_claims(question).map_err(|error| {
+            invalid(
+                format!("the `question` parameter is not a JWT: {error}"),
+                "send a JWT",
+            )
+        })?;
     let name = claims.get("trust_domain").and_then(Value::as_str);
     let name: Option<TrustDomain> = name.and_then(|name| name.parse().ok());
     let name = name.ok_or_else(|| {
         invalid(
-            "the JWT in `question` has no valid `trust_domain` claim",
+            "the JWT in the `question` parameter has no valid `trust_domain` claim",
             "set the `trust_domain` claim to the trust domain of the calling cluster",
         )
     })?;

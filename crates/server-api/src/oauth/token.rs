@@ -82,7 +82,7 @@ async fn grant(request: &mut OauthRequest) -> Result<TokenAnswer, Status> {
                 "the grant type `{}` is not supported",
                 other.escape_default()
             ),
-            format!("use one of: {}", GRANT_TYPES.join(", ")),
+            format!("use one of these grant types: {}", GRANT_TYPES.join(", ")),
         )),
     }
 }

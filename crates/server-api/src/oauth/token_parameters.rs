@@ -38,7 +38,7 @@ impl TokenParameters {
         {
             return Err(invalid_target(
                 "`resource` and `audience` name different services",
-                "send only one of them: a token can have only one audience",
+                "send either `resource` or `audience`: a token can have only one audience",
             ));
         }
         let audience = resource.or(audience);
@@ -46,7 +46,7 @@ impl TokenParameters {
         let audience = audience.map_err(|error: chancery_credential::AudienceError| {
             invalid_target(
                 format!("`resource` or `audience` cannot be parsed: {error}"),
-                "send the URL of the service",
+                "set `resource` to the URL of the service that the token is for",
             )
         })?;
         let scopes = request.form.take("scope").map(|scopes| scopes.parse());
@@ -64,7 +64,7 @@ impl TokenParameters {
         if kind.is_some_and(|kind| kind != ACCESS_TOKEN && !kind.ends_with(":jwt")) {
             return Err(invalid(
                 "`requested_token_type` names a type that this server does not issue",
-                "omit the parameter, or request an access token",
+                "omit `requested_token_type`, or request an access token",
             ));
         }
         refuse_ignored(request.form.names())?;
@@ -108,8 +108,8 @@ impl TokenParameters {
         let audience = audience.or_else(|| only_audience(&agent, directory, now_s));
         let audience = audience.ok_or_else(|| {
             invalid_target(
-                "the request names no audience, and the agent's grants do not name exactly one to \
-                 use as the default",
+                "the request names no audience, and there is no default because the agent's \
+                 grants do not name exactly one audience",
                 "add `resource` with the URL of the service",
             )
         })?;

@@ -374,7 +374,7 @@ fn check_not_shared(caller: &Actor, by: &[SuspendedBy]) -> Result<(), Status> {
         format!(
             "resuming would lift not only your suspension, but also the suspension by {others}"
         ),
-        "check with them first, then run `chancery resume` with --force",
+        "check with the other operators first, then run `chancery resume` with --force",
     ))
 }
 

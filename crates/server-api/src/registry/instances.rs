@@ -195,8 +195,8 @@ impl InstanceService for Instances {
                     "{} authenticated with its own registered key, not with an instance's key",
                     caller.identity
                 ),
-                "skip this call: several programs may share that key, so their runs are not \
-                 tracked",
+                "do not make this call with an agent's registered key: several programs may share \
+                 that key, so their runs are not tracked",
             ));
         };
         let (former, number, from) = (message.former, message.number, caller.address);

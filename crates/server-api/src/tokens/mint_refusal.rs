@@ -81,13 +81,13 @@ pub(crate) fn mint_refusal(error: &MintError) -> Status {
             Code::ResourceExhausted,
             "TOO_MANY_CERTIFICATES",
             message,
-            "try another node, or try again after some of them have expired",
+            "try another node, or try again after some certificates have expired",
         ),
         MintError::TooManyListed => Refusal::new(
             Code::Unavailable,
             "TOO_MANY_LISTED",
             message,
-            "try another node, or try again after some of them have expired",
+            "try another node, or try again after some tokens have expired",
         )
         .retry_after(FULL)
         .into(),
@@ -95,8 +95,7 @@ pub(crate) fn mint_refusal(error: &MintError) -> Status {
             Code::Unavailable,
             "REVOKED_MEANWHILE",
             message,
-            "try again: the next response says what was suspended or revoked, if that still \
-             applies",
+            "try again: if the suspension or revocation still applies, the next response names it",
         ),
         MintError::TooManyUnused => refuse(
             Code::Unavailable,

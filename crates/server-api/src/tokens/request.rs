@@ -17,7 +17,8 @@ pub(crate) fn parse_request(
     message: &v1::MintRequest,
 ) -> Result<TokenRequest, Status> {
     if !message.limited_audience.is_empty() && message.limited_audience != audience_in(message) {
-        let why = "the value differs from `audience`, and a token can have only one audience";
+        let why =
+            "the value differs from the `audience` field, and a token can have only one audience";
         return Err(parse::invalid("limited_audience", why));
     }
     // A JWT-SVID allows nothing, and some who read it do not know that.

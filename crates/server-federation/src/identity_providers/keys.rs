@@ -193,7 +193,9 @@ impl ProviderKeys {
             Err(first) => first,
         };
         let second = self.fetch_from_issuer(spec, url, roots).await;
-        second.map_err(|second| format!("{first}; and from the issuer: {second}"))
+        second.map_err(|second| {
+            format!("{first}; fetching the keys from the issuer also failed: {second}")
+        })
     }
 
     /// Every service account may read this path, by the role `system:service-account-issuer-discovery`.

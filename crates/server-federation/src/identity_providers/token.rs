@@ -81,7 +81,9 @@ pub enum TokenError {
     },
     /// A list claim changes the name that the token gets.
     #[error(
-        "the token matches the rule for `{0}` by a list claim, and the rule for `{1}` without one: an admin must change the rules so that they do not overlap"
+        "the token matches two rules, the rule for `{0}` through a list-valued claim and the rule \
+         for `{1}` through single-valued claims: an admin must change the rules so that they do \
+         not overlap"
     )]
     Ambiguous(String, String),
 }
@@ -123,7 +125,7 @@ pub fn check(
     now_s: u64,
 ) -> Result<ProviderToken, TokenError> {
     if token.len() > MAX_TOKEN {
-        return Err(TokenError::Malformed("the request is too long".to_owned()));
+        return Err(TokenError::Malformed("the token is too long".to_owned()));
     }
     let signed = signed_claims(token, keys)?;
     let expires_at = signed.claims.get("exp").and_then(Value::as_f64);

@@ -148,8 +148,8 @@ impl PolledCluster {
             let pause = match self.ask().await {
                 Ok(pause) => {
                     if !std::mem::take(&mut problem).is_empty() {
-                        info!(platform = %name, "the federated cluster is reporting its suspended \
-                            agents again");
+                        info!(platform = %name, "the federated cluster is answering requests for its suspended agents \
+                             again");
                     }
                     pause
                 }
@@ -264,8 +264,8 @@ impl PolledCluster {
                 continue;
             }
             self.suspend(subject, said, evidence).await?;
-            info!(%agent, by = said.trust_domain, "suspended an agent because the federated \
-                cluster that it comes from suspended it; resume it in both clusters");
+            info!(%agent, by = said.trust_domain, "suspended an agent because the agent's own federated cluster suspended it; to \
+                 undo this, resume the agent in both clusters");
             is_new = true;
         }
         Ok(is_new)

@@ -69,14 +69,14 @@ impl EndpointIdentity {
                 Ok((certified, expires_at)) => {
                     info!(
                         id,
-                        "this node serves the trust bundle with a new certificate"
+                        "this node's trust bundle endpoint uses a new TLS certificate"
                     );
                     renew_at = now_s.saturating_add(expires_at.saturating_sub(now_s) / 2);
                     self.0.store(Some(Arc::new(certified)));
                 }
                 Err(why) => warn!(
                     why,
-                    "this node has no certificate to serve the trust bundle with"
+                    "this node has no TLS certificate for its trust bundle endpoint"
                 ),
             }
         }

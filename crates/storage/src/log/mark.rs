@@ -36,7 +36,7 @@ impl SyncedMark {
         let number = KIND.unseal(&self.path, &content).and_then(|number| {
             let number = number.try_into().map_err(|_| Error::Damaged {
                 path: self.path.clone(),
-                why: "does not contain a number".into(),
+                why: "the file does not contain a number".into(),
             })?;
             Ok(u64::from_be_bytes(number))
         });

@@ -30,7 +30,7 @@ pub(super) fn read(root: &Path) -> Result<u64> {
     let number = KIND.unseal(&path, &sealed)?.try_into();
     let number = number.map_err(|_| Error::Damaged {
         path,
-        why: "does not contain a number".into(),
+        why: "the file does not contain a number".into(),
     })?;
     Ok(u64::from_be_bytes(number))
 }

@@ -70,7 +70,7 @@ impl Authorizer {
         let Some(verifier) = self.verifier.get() else {
             tracing::error!(
                 "cannot authorize Envoy's request: the workload agent was started without a \
-                 service profile"
+                 service profile; restart it with one"
             );
             return Err(status(StatusCode::SERVICE_UNAVAILABLE));
         };
@@ -131,9 +131,7 @@ impl Authorizer {
         }
         // Envoy sends the client's certificate without that of the CA.
         let Some(ca) = authorities.issuer_of(&certificate) else {
-            tracing::debug!(
-                "a certificate was refused: it was not signed by any node's issuing CA"
-            );
+            tracing::debug!("refused a client certificate that no node's issuing CA signed");
             return Err(status(StatusCode::FORBIDDEN));
         };
         let root = authorities.root_pem().map_err(unavailable)?;
@@ -144,7 +142,7 @@ impl Authorizer {
         let chain = [certificate, CertificateDer::from_slice(ca)];
         let judged = verifier.verify_certificate(&chain, &roots).await;
         judged.map_err(|rejected| {
-            tracing::debug!(%rejected, "a certificate was refused");
+            tracing::debug!(%rejected, "refused a client certificate");
             match rejected {
                 Rejected::Stale | Rejected::Unsure => rejected.to_http(),
                 // No token would help.

@@ -44,7 +44,9 @@ impl Demand {
             Some("certificate") if extensions.len() == 1 => return Ok(Self::Certificate),
             Some("certificate") => {
                 return Err(
-                    "a certificate has no audience and no scopes: leave them out".to_owned(),
+                    "a route that accepts certificates cannot have other `context_extensions`, \
+                     because a certificate has no audience or scopes: remove the other keys"
+                        .to_owned(),
                 );
             }
             Some(other) => {

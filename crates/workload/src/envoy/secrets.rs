@@ -203,8 +203,8 @@ impl Present {
         let domain = self.authorities.present().await;
         let domain = domain.map_or_else(|_| String::new(), |it| format!("`{}`, ", it.trust_domain));
         Status::invalid_argument(format!(
-            "there is no secret `{name}`: the names for the certificate are \
-             {agent}`{CERTIFICATE}`, and the names for the root are {domain}`{ROOT}`, `{ALL}`"
+            "Envoy requested the unknown secret `{name}`: request the certificate as \
+             {agent}`{CERTIFICATE}`, or the root CA as {domain}`{ROOT}`, `{ALL}`"
         ))
     }
 

@@ -57,7 +57,7 @@ impl Subscription {
         if let Some(error) = request.error_detail {
             // It keeps what it had. The same secret again would be refused again.
             let why = error.message;
-            tracing::warn!(names = ?request.resource_names, why, "Envoy rejected a secret");
+            tracing::warn!(names = ?request.resource_names, why, "Envoy rejected a secret that the workload agent sent over SDS");
         }
         let wanted = self.wanted.later(request.resource_names);
         let is_changed = wanted != self.wanted;

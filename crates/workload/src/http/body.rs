@@ -58,7 +58,7 @@ pub(super) async fn read(request: Request, media_type: &str) -> Result<Bytes, Pr
         }
         Ok(Err(error)) => Err(Problem::bad_request(
             "invalid_request",
-            format!("the body ended early: {error}"),
+            format!("the request body is incomplete: {error}"),
         )),
         Err(_) => Err(Problem::new(
             StatusCode::REQUEST_TIMEOUT,
@@ -89,6 +89,6 @@ fn too_long() -> Problem {
     Problem::new(
         StatusCode::PAYLOAD_TOO_LARGE,
         "invalid_request",
-        format!("the body is longer than {LONGEST} bytes: send the token and nothing else"),
+        format!("the request body is longer than {LONGEST} bytes: send the token and nothing else"),
     )
 }

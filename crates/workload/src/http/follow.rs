@@ -24,7 +24,8 @@ pub(super) fn answer(claims: &ClaimsBody<'_>, verifier: Verifier, accepted: Acce
     let first = line(claims);
     let last = async move {
         let ended = verifier.ended(&accepted).await;
-        tracing::info!(sub = %accepted.sub, jti = %accepted.jti, why = %ended, "told a service to stop the work that a token authorized");
+        tracing::info!(sub = %accepted.sub, jti = %accepted.jti, why = %ended, "notified a service that a token is no longer valid, so that the service stops the \
+             work that the token authorized");
         line(&EndedBody {
             active: false,
             reason: ended.code(),

@@ -16,7 +16,7 @@ impl<'a> Parameters<'a> {
                 let next = if is_resource {
                     "request a token for one service at a time"
                 } else {
-                    "send it once"
+                    "send each parameter only once"
                 };
                 let description = format!("the parameter `{name}` was sent twice: {next}");
                 return Err(Problem::bad_request("invalid_request", description));

@@ -40,16 +40,16 @@ pub(super) struct VerifyParameters<'a> {
 impl<'a> VerifyParameters<'a> {
     pub(super) fn parse(json: &'a [u8]) -> Result<Self, Problem> {
         let body: Body<'_> = serde_json::from_slice(json)
-            .map_err(|why| wrong(format!("the body cannot be read: {why}")))?;
+            .map_err(|why| wrong(format!("the JSON request body cannot be parsed: {why}")))?;
         let audience = body.resource.parse();
         let audience =
-            audience.map_err(|why| wrong(format!("`resource` cannot be used: {why}")))?;
+            audience.map_err(|why| wrong(format!("the `resource` field is invalid: {why}")))?;
         let scopes = body.scope.as_deref().unwrap_or_default().parse();
-        let scopes = scopes.map_err(|why| wrong(format!("`scope` cannot be used: {why}")))?;
+        let scopes = scopes.map_err(|why| wrong(format!("the `scope` field is invalid: {why}")))?;
         let certificate = body.certificate_sha256.as_deref().map(str::parse);
         let certificate = certificate.transpose();
         let certificate = certificate
-            .map_err(|why| wrong(format!("`certificate_sha256` cannot be used: {why}")))?;
+            .map_err(|why| wrong(format!("the `certificate_sha256` field is invalid: {why}")))?;
         if body.dpop.is_some() && (body.method.is_none() || body.url.is_none()) {
             let description = "a `dpop` proof is valid for one request: also send that request's `method` and \
                  `url`";

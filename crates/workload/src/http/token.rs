@@ -33,8 +33,8 @@ const KNOWN: [&str; 9] = [
     "client_assertion_type",
 ];
 /// Where to get a token that this endpoint does not serve.
-const ELSEWHERE: &str = "to exchange a token, bind it or limit its tool calls, use a node's /oauth/token or \
-                         `chancery token`";
+const ELSEWHERE: &str = "for token exchange, key-bound tokens or tool call restrictions, use a node's /oauth/token or \
+     `chancery token`";
 
 pub(super) async fn token(State(tokens): State<Arc<Tokens>>, request: Request) -> Response {
     let given = async {

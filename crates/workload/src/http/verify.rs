@@ -54,15 +54,15 @@ pub(super) fn verifier(identities: &Identities) -> Result<&Verifier, Problem> {
     let checking = &identities.verifier;
     checking.get().ok_or_else(|| {
         if checking.is_awaited() {
-            let description = "the workload agent is still waiting for the cluster to identify its profile: try \
-                 again";
+            let description = "the workload agent is still waiting for the cluster to say which identity its \
+                 profile belongs to: try again";
             return Problem::unavailable(AGAIN, description);
         }
         Problem::new(
             StatusCode::NOT_IMPLEMENTED,
             "server_error",
             "the workload agent cannot verify tokens without a service identity: also pass a \
-             service's profile when you start it",
+             service's profile when you start the workload agent",
         )
     })
 }

@@ -32,7 +32,8 @@ impl Source for Certificate {
         let certified = match agent.client.certify(&names).await {
             // A grant may count at other times only.
             Err(Error::Refused(refusal)) if !names.is_empty() => {
-                tracing::warn!(%refusal, ?names, "the cluster refused the DNS names; requesting a certificate without them");
+                tracing::warn!(%refusal, ?names, "the cluster refused a certificate with the requested DNS names; requesting a \
+                     certificate without DNS names");
                 agent.client.certify(&[]).await?
             }
             certified => certified?,

@@ -51,7 +51,7 @@ pub(super) fn verify(
     federated: &Federated,
 ) -> Result<SpiffeId, String> {
     let trust_domain =
-        claimed_trust_domain(svid).ok_or("its subject is not a workload's SPIFFE ID")?;
+        claimed_trust_domain(svid).ok_or("the token's subject is not a workload's SPIFFE ID")?;
     let bundle = federated
         .of(&format!("spiffe://{trust_domain}"))
         .ok_or_else(|| {
@@ -63,9 +63,10 @@ pub(super) fn verify(
     let text = |error: jsonwebtoken::errors::Error| error.to_string();
     let header = decode_header(svid).map_err(text)?;
     if !matches!(header.typ.as_deref(), None | Some("JWT" | "JOSE")) {
-        return Err("its `typ` header is neither `JWT` nor `JOSE`".to_owned());
+        return Err("the token's `typ` header is neither `JWT` nor `JOSE`".to_owned());
     }
-    let unknown = || format!("its signing key is not in the trust bundle of `{trust_domain}`");
+    let unknown =
+        || format!("the token's signing key is not in the trust bundle of `{trust_domain}`");
     let keys: JwkSet = serde_json::from_str(&bundle.jwt_authorities).map_err(|_| unknown())?;
     let key = header.kid.as_deref().and_then(|id| keys.find(id));
     let key = key.ok_or_else(unknown)?;

@@ -233,7 +233,7 @@ async fn keep<S: Source>(
 fn withdraw<T>(state: &mut State<T>) -> bool {
     let is_known = matches!(state, State::Known(_));
     if is_known {
-        *state = State::Awaited("its previous credential was revoked".to_owned());
+        *state = State::Awaited("the agent's previous credential was revoked".to_owned());
     }
     is_known
 }

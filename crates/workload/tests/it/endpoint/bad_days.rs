@@ -97,7 +97,7 @@ fn odd_requests_get_answers_and_disturb_nobody() {
             "/verify",
             &["-H", "content-type: application/json", "-d", "{"],
             422,
-            "cannot be read",
+            "cannot be parsed",
         ),
         ("/token?resource=https://a", &[], 503, "no agent identity"),
     ] {
