@@ -109,8 +109,8 @@ pub enum AdmissionError {
     },
     /// No admission is installed.
     #[error(
-        "no node has joined from `{0}` yet: create a request with `chancery node request`, ask the \
-         operator to turn it into a join bundle, and install the bundle with `chancery join`"
+        "no node has joined from `{0}` yet: get a join token or a join bundle from the operator, \
+         and run `chancery join`"
     )]
     NotJoined(String),
     /// The node has joined, and its data is missing.

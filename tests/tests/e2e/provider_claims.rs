@@ -140,7 +140,7 @@ async fn lists_match_rules_and_do_not_evade_suspensions() {
         .map(|rule| format!("{rule} grant-set=staff agent=assistant"));
     setup.trust("people", &["--people", &listed, "--people", &plain]);
     let said = setup.exchange("bob", &["staff"]);
-    assert!(said.contains("by a list claim"), "{said}");
+    assert!(said.contains("through a list-valued claim"), "{said}");
     assert_eq!(setup.exchange("carol", &["all"]), "");
 
     setup.operate(&["platform", "remove", "people"]);

@@ -15,7 +15,7 @@ use crate::{AdmissionError, Root, host_of, spki_from_pem};
 
 /// How every join token begins.
 pub const JOIN_TOKEN_PREFIX: &str = "chancery-join-";
-const VERSION: &str = "v1.";
+const VERSION: &str = "v1";
 /// Detects mistakes in copying. It is no protection against forgery; the MAC is.
 const CHECKSUM_BYTES: usize = 4;
 
@@ -85,7 +85,10 @@ impl JoinToken {
     /// [`JoinTokenError`].
     pub fn parse(text: &str) -> Result<Self, JoinTokenError> {
         let text = (text.strip_prefix(JOIN_TOKEN_PREFIX)).ok_or(JoinTokenError::NotAToken)?;
-        let text = text.strip_prefix(VERSION).ok_or(JoinTokenError::Version)?;
+        let (version, text) = text.split_once('.').ok_or(JoinTokenError::Damaged)?;
+        if version != VERSION {
+            return Err(JoinTokenError::Version);
+        }
         let bytes = URL_SAFE_NO_PAD.decode(text).map(Zeroizing::new);
         let token = bytes.ok().and_then(|bytes| Self::from_bytes(&bytes));
         token.ok_or(JoinTokenError::Damaged)
@@ -121,7 +124,7 @@ impl JoinToken {
         let sum = digest(&SHA256, &bytes);
         bytes.extend(sum.as_ref().iter().take(CHECKSUM_BYTES));
         let encoded = Zeroizing::new(URL_SAFE_NO_PAD.encode(&*bytes));
-        Zeroizing::new(format!("{JOIN_TOKEN_PREFIX}{VERSION}{}", *encoded))
+        Zeroizing::new(format!("{JOIN_TOKEN_PREFIX}{VERSION}.{}", *encoded))
     }
 
     /// Every field except the secret.

@@ -116,7 +116,7 @@ async fn no_agent_is_taken_out_of_the_suspension_of_its_owner() {
     assert_eq!(refused.status.code(), Some(3));
     let told = String::from_utf8(refused.stderr).unwrap();
     assert!(
-        told.contains("covered by the suspension of owner a"),
+        told.contains("because owner a is suspended"),
         "{told}"
     );
     let suspensions = || json(&home, &command(&["agent", "get", "one"]))["kept_down_by"].clone();
@@ -166,7 +166,7 @@ async fn no_agent_is_removed_because_its_file_is_left_out_or_an_editor_has_renam
     let refused = run(&home, &command(&["apply", "-f", "registry/a.toml"]));
     assert_eq!(refused.status.code(), Some(2));
     let told = String::from_utf8(refused.stderr).unwrap();
-    assert!(told.contains("b.toml`, which is not among"), "{told}");
+    assert!(told.contains("b.toml`, the file that defines it"), "{told}");
 
     fs::rename(file("b.toml"), file("b.toml.txt")).unwrap();
     let refused = run(&home, &command(&["apply", "-f", "registry"]));

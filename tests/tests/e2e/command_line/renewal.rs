@@ -186,7 +186,7 @@ async fn certificates_that_end_soon_are_renewed_for_all_nodes_over_the_network()
     ];
     let refused = run(&home, &other);
     assert!(
-        stderr(&refused).contains("another root"),
+        stderr(&refused).contains("a different root"),
         "{}",
         stderr(&refused)
     );
