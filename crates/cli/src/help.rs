@@ -50,8 +50,17 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Cluster",
         &[
-            "init", "join", "serve", "node", "cluster", "settings", "top", "backup", "restore",
+            "init",
+            "join",
+            "serve",
+            "node",
+            "cluster",
+            "settings",
+            "top",
+            "backup",
+            "restore",
             "recover",
+            "kubernetes",
         ],
     ),
     (

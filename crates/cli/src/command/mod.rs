@@ -21,6 +21,7 @@ mod history;
 mod init;
 mod join;
 mod key;
+mod kubernetes;
 mod login;
 mod manual;
 mod node;
@@ -86,6 +87,9 @@ pub enum Command {
     /// Add, list, promote, replace and remove nodes, and renew their certificates
     #[command(subcommand)]
     Node(node::NodeCommand),
+    /// Create a cluster on Kubernetes, and keep its nodes in step with its pods
+    #[command(subcommand)]
+    Kubernetes(kubernetes::KubernetesCommand),
     /// Raise the cluster version after an upgrade
     #[command(subcommand)]
     Cluster(upgrade::ClusterCommand),
@@ -237,6 +241,7 @@ impl Command {
             Self::Join(args) => join::run(args, output),
             Self::Serve(args) => serve::run(args).await,
             Self::Node(command) => command.run(output).await,
+            Self::Kubernetes(command) => command.run(output).await,
             Self::Cluster(command) => command.run(output).await,
             Self::Doctor(args) => doctor::run(args, output).await,
             Self::Top(args) => top::run(args, output).await,

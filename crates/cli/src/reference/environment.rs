@@ -48,7 +48,23 @@ const VARIABLES: [(&str, &[(&str, &str)]); 3] = [
             ),
             (
                 "KUBERNETES_SERVICE_HOST",
-                "Set by Kubernetes. In a pod, Chancery accepts the group permissions that Kubernetes gives to mounted key files.",
+                "Set by Kubernetes. In a pod, Chancery accepts the group permissions that Kubernetes gives to mounted key files, and `chancery kubernetes` calls the API server at this address.",
+            ),
+            (
+                "KUBERNETES_SERVICE_PORT",
+                "Set by Kubernetes. The port of that API server.",
+            ),
+            (
+                "KUBECONFIG",
+                "If it is set, `chancery kubernetes` uses `kubectl` even in a pod.",
+            ),
+            (
+                "CHANCERY_POD",
+                "Set by the Helm chart. The name of a node's pod, for `chancery kubernetes`.",
+            ),
+            (
+                "CHANCERY_POD_NAMESPACE",
+                "Set by the Helm chart. The namespace of that pod.",
             ),
             (
                 "TZ",

@@ -110,7 +110,7 @@ pub async fn run(args: &AddArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) async fn admit(
+pub async fn admit(
     client: &Client,
     order: &WriteRequest,
     request: &NodeRequest,

@@ -1,14 +1,14 @@
 //! `chancery node`: join requests, join bundles, cluster membership and node status.
 
-mod add;
-mod admission;
+pub mod add;
+pub mod admission;
 mod deadline;
 mod demote;
 mod list;
 mod promote;
 mod readmit;
 mod remove;
-mod renew;
+pub mod renew;
 mod replace;
 pub mod request;
 pub mod status;

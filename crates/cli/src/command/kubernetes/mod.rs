@@ -1,0 +1,164 @@
+//! `chancery kubernetes`: runs a cluster as the StatefulSet of `deploy/helm/chancery`.
+//!
+//! ```text
+//!  pod, init container `request` ── termination message ──► pod status ──► `init` or `admit`
+//!  pod, init container `join`    ◄──────── ConfigMap `chancery-join` ◄──────────┘
+//! ```
+//!
+//! The nodes' service account can write no Kubernetes object. The kubelet copies each join request
+//! into the status of the pod that made it, so a pod can request admission only for itself.
+
+mod admit;
+mod api;
+mod bundles;
+mod init;
+mod kubectl;
+mod nodes;
+mod plan;
+mod pod;
+mod secrets;
+mod stateful_set;
+#[cfg(test)]
+mod tests;
+
+use std::{ffi::OsString, time::Duration};
+
+use chancery_admission::SubjectName;
+use clap::{Args, Subcommand};
+
+use self::stateful_set::PodName;
+use crate::{failure::Failure, output::Output, stop::interrupted};
+
+/// The pause between two requests for the same Kubernetes object.
+const POLL: Duration = Duration::from_secs(1);
+
+/// Clusters on Kubernetes.
+#[derive(Debug, Subcommand)]
+pub enum KubernetesCommand {
+    /// Create a cluster whose first node is the pod chancery-0
+    ///
+    /// The command waits until every pod has shown that its volume is empty. It never creates a
+    /// cluster over a node's data or an existing root key. If it is interrupted, run it again.
+    Init(init::InitArgs),
+    /// Make the cluster's voters match the StatefulSet's pods
+    ///
+    /// The command adds and promotes waiting pods, replaces nodes that have lost their volumes, and
+    /// removes the nodes above the number of replicas. It also renews the nodes' certificates. It
+    /// requires the root CA's private key, and the admin and auditor roles.
+    Admit(admit::AdmitArgs),
+    /// Copy Secrets, such as the operator's profile, to new directories
+    Fetch(secrets::FetchArgs),
+    /// In a node's pod: create the node's keys, and report its join request
+    Request(pod::RequestArgs),
+    /// In a node's pod: wait for the node's join bundle, and install it
+    Join(pod::JoinArgs),
+    /// In a node's pod: delay termination, so that `admit` can remove the node first
+    Leave(pod::PodArgs),
+}
+
+impl KubernetesCommand {
+    pub async fn run(&self, output: Output) -> Result<(), Failure> {
+        let command = async {
+            match self {
+                Self::Init(args) => init::run(args, output).await,
+                Self::Admit(args) => admit::run(args, output).await,
+                Self::Fetch(args) => secrets::fetch(args, output).await,
+                Self::Request(args) => pod::request(args, output),
+                Self::Join(args) => pod::join(args, output).await,
+                Self::Leave(args) => pod::leave(args).await,
+            }
+        };
+        // PID 1 ignores signals that it does not handle. Dropping the command stops its kubectl.
+        tokio::select! {
+            result = Box::pin(command) => result,
+            () = interrupted() => {
+                Err(Failure::local("interrupted").next("run the same command again to resume"))
+            }
+        }
+    }
+}
+
+/// The option that selects the installation.
+#[derive(Debug, Args)]
+struct NamespaceArgs {
+    /// Kubernetes namespace of the nodes. Outside a pod, the command runs `kubectl`, and so uses
+    /// its current context
+    #[arg(long, value_name = "NAME", default_value = "chancery", value_parser = object_name)]
+    namespace: String,
+}
+
+/// The option for the names in the nodes' server certificates.
+#[derive(Debug, Args)]
+struct NamesArgs {
+    /// Name by which clients outside Kubernetes reach the nodes, to include in their server
+    /// certificates. Repeat the option, or separate several names with spaces
+    #[arg(long = "san", value_name = "NAME")]
+    names: Vec<String>,
+}
+
+impl NamesArgs {
+    /// A node answers to its own name, to the Service's name, and through a forwarded port.
+    fn of(&self, pod: PodName, namespace: &str) -> Result<Vec<SubjectName>, Failure> {
+        let own = [
+            pod.host(namespace),
+            format!("chancery.{namespace}.svc"),
+            "localhost".to_owned(),
+        ];
+        let names = own.iter().chain(&self.names);
+        let names = names.flat_map(|names| names.split_whitespace());
+        names.map(|name| Ok(name.parse()?)).collect()
+    }
+}
+
+/// Checks a name that becomes part of a URL and of a path.
+fn object_name(name: &str) -> Result<String, &'static str> {
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    if name.is_empty() || name.starts_with('-') || !name.chars().all(is_allowed) {
+        return Err("expected lowercase letters, digits and hyphens");
+    }
+    Ok(name.to_owned())
+}
+
+/// The arguments of another command, from its command line.
+fn arguments<T: Args>(words: impl IntoIterator<Item = OsString>) -> Result<T, Failure> {
+    let command = T::augment_args(clap::Command::new("chancery").no_binary_name(true));
+    let matches = command.try_get_matches_from(words);
+    matches
+        .and_then(|matches| T::from_arg_matches(&matches))
+        .map_err(Failure::usage)
+}
+
+/// `--name=value`, which also allows a value that starts with a hyphen.
+fn option(name: &str, value: impl Into<OsString>) -> OsString {
+    let mut word = OsString::from(format!("--{name}="));
+    word.push(value.into());
+    word
+}
+
+/// Prints the problems of a loop, each only when it first appears.
+struct Problems {
+    output: Output,
+    current: Vec<String>,
+}
+
+impl Problems {
+    const fn new(output: Output) -> Self {
+        Self {
+            output,
+            current: Vec::new(),
+        }
+    }
+
+    fn set(&mut self, problems: Vec<String>) {
+        for problem in problems.iter().filter(|it| !self.current.contains(it)) {
+            self.output.note_always(problem);
+        }
+        self.current = problems;
+    }
+}
+
+/// A failure on one line.
+fn one_line(failure: &Failure) -> String {
+    let text = failure.to_text();
+    text.trim_start_matches("chancery: ").replace("\n  ", "; ")
+}
