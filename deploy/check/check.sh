@@ -24,8 +24,8 @@ conforms() {
 }
 "$tools/kustomize" build ../kubernetes | conforms
 "$tools/helm" lint --quiet --kube-version 1.30.0 ../helm/chancery
-"$tools/helm" template chancery ../helm/chancery --kube-version 1.30.0 --namespace chancery --set admit.enabled=true |
-    conforms
+"$tools/helm" template chancery ../helm/chancery --kube-version 1.30.0 --namespace chancery \
+    --set cluster.trustDomain=example.org,backup.publicKey=age1,backup.s3=s3://backups/,backup.envSecret=bucket | conforms
 ok "Kubernetes knows each field"
 
 if command -v systemd-analyze >/dev/null 2>&1; then
@@ -43,7 +43,6 @@ DEPLOY_TOOLS=$tools PROMETHEUS_BIN=$tools/prometheus CHANCERY_BIN=$chancery \
 
 if [ "$(id -u)" -eq 0 ]; then
     ./three-hosts.sh "$chancery"
-    ./lost-disks.sh "$chancery"
     ./night.sh "$chancery" "$tools"
     ./overload.sh "$chancery"
 else

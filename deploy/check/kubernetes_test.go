@@ -41,7 +41,8 @@ func TestTheValuesReachTheObjects(t *testing.T) {
 		"--set", "image.repository=registry.example/chancery,image.tag=2,replicas=5,storage.className=fast",
 		"--set", "pod.priorityClassName=system-cluster-critical,service.type=LoadBalancer",
 		"--set", "settings=snapshot_every = 100000",
-		"--set", "admit.enabled=true,admit.kubectl=registry.example/kubectl,admit.names=identity.example")
+		"--set", "admit.enabled=true,admit.names=identity.example",
+		"--set", "cluster.trustDomain=example.org,backup.publicKey=age1,backup.s3=s3://backups/,backup.envSecret=bucket")
 	text, err := yaml.Marshal(made)
 	if err != nil {
 		t.Fatal(err)
@@ -49,7 +50,8 @@ func TestTheValuesReachTheObjects(t *testing.T) {
 	for _, wanted := range []string{
 		"image: registry.example/chancery:2", "replicas: 5", "storageClassName: fast", "type: LoadBalancer",
 		"priorityClassName: system-cluster-critical", "snapshot_every = 100000", "namespace: identity",
-		"name: identity-token-review", "image: registry.example/kubectl", "value: identity.example",
+		"name: identity-token-review", "value: identity.example", "--san=identity.example",
+		"--issuer-url=https://chancery.identity.svc:7411", "s3://backups/", "name: bucket",
 	} {
 		if !strings.Contains(string(text), wanted) {
 			t.Errorf("no object has %q", wanted)

@@ -4,7 +4,7 @@ kind: Kustomization
 namespace: chancery
 resources:
   - ../helm/chancery/objects
-# Uncomment to add pods that lost their disks back automatically. This puts the root CA's private key in Kubernetes:
+# Uncomment to add, replace and remove nodes automatically. This puts the root CA's private key in Kubernetes:
 # components: [../helm/chancery/admit]
 images:
   # The image that `make package` builds. Set `newName` to its name in your registry.

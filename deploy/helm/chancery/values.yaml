@@ -2,10 +2,19 @@
 image:
   repository: chancery
   tag: ""
-# An image with a static busybox. Pods copy a shell from it, because the Chancery image has none.
-shell: busybox:1.37-musl
 
-# Number of nodes; use an odd number. A new pod waits until it is added to the cluster (admit.sh).
+# If `trustDomain` is set, the chart creates a cluster, unless the namespace has one. It stores the root CA's private
+# key in the Secret `chancery-ca`: docs/operations/kubernetes-and-compose.md explains the risk, and how to move the key
+# out. These values have no effect on an existing cluster.
+cluster:
+  # Trust domain in every agent's SPIFFE ID, such as example.org. It cannot be changed later.
+  trustDomain: ""
+  # The `iss` claim of every token. The default is https://chancery.NAMESPACE.svc:7411.
+  issuerUrl: ""
+  # Name of the first operator.
+  operator: admin
+
+# Number of nodes; use an odd number. Lowering it removes nodes from the cluster, except that 0 only stops them.
 replicas: 3
 storage:
   size: 20Gi
@@ -25,11 +34,21 @@ service: {}
 # Extra fields for the pod spec, such as `nodeSelector`, `tolerations` or `imagePullSecrets`.
 pod: {}
 
-# Automatically adds pods that lost their disks back to the cluster. Requires the secrets `chancery-admit` and
-# `chancery-ca`, which holds the root CA's private key. See docs/operations/kubernetes-and-compose.md for the risks.
+# Runs `chancery kubernetes admit`, which adds, replaces and removes nodes, and renews their certificates. It requires
+# the Secrets `chancery-ca` and `chancery-admit`.
 admit:
-  enabled: false
-  # The image from which kubectl is copied.
-  kubectl: registry.k8s.io/kubectl:v1.37.1
+  # true or false. By default, it is enabled if `cluster.trustDomain` is set. With false, the chart creates no cluster.
+  enabled: null
   # Space-separated names by which clients outside Kubernetes reach the nodes.
   names: ""
+
+# A CronJob that backs up the cluster, with the auditor's profile in the Secret `chancery-backup`.
+backup:
+  # The contents of `backup.pub`, from `chancery backup key`. Setting it enables the CronJob.
+  publicKey: ""
+  schedule: "0 * * * *"
+  # Set one destination: an existing PersistentVolumeClaim, or a location such as s3://backups/chancery/.
+  volumeClaim: ""
+  s3: ""
+  # For S3, a Secret with environment variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and so on.
+  envSecret: ""

@@ -10,11 +10,15 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [pods]
-    verbs: [get, list]
-  # In some Kubernetes releases, `kubectl exec` over a WebSocket needs the verb `get`.
+    verbs: [list]
   - apiGroups: [""]
-    resources: [pods/exec]
-    verbs: [create, get]
+    resources: [configmaps]
+    resourceNames: [chancery-join]
+    verbs: [get, patch]
+  - apiGroups: [apps]
+    resources: [statefulsets/scale]
+    resourceNames: [chancery]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -52,63 +56,33 @@ spec:
         fsGroup: 7411
         seccompProfile:
           type: RuntimeDefault
-      # The Chancery image has neither a shell nor kubectl, so these containers copy them in.
-      initContainers:
-        - name: shell
-          image: busybox:1.37-musl
-          command: [sh, -euc, cp /bin/busybox /tools && /tools/busybox --install -s /tools]
-          securityContext: &confined
+      containers:
+        - name: admit
+          image: chancery
+          args: [kubernetes, admit, --watch, --namespace=$(NAMESPACE), --san=$(NAMES)]
+          env:
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            # Space-separated names by which clients outside Kubernetes reach the nodes.
+            - name: NAMES
+              value: ""
+          workingDir: /work
+          securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-          resources: &small
+          resources:
             requests:
               cpu: 10m
               memory: 64Mi
             limits:
               memory: 256Mi
-          volumeMounts: &tools
-            - name: tools
-              mountPath: /tools
-        - name: kubectl
-          image: registry.k8s.io/kubectl:v1.37.1
-          command: [/tools/busybox, cp, /bin/kubectl, /tools/kubectl]
-          securityContext: *confined
-          resources: *small
-          volumeMounts: *tools
-      containers:
-        - name: admit
-          image: chancery
-          command: [/tools/sh, /etc/chancery/admit.sh, --watch]
-          env:
-            - name: PATH
-              value: /tools:/usr/bin
-            - name: HOME
-              value: /work
-            - name: TMPDIR
-              value: /work
-            - name: NAMESPACE
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.namespace
-            - name: ENDPOINT
-              value: chancery.$(NAMESPACE).svc:7411
-            # Space-separated names by which clients outside Kubernetes reach the nodes.
-            - name: NAMES
-              value: ""
-          workingDir: /work
-          securityContext: *confined
-          resources: *small
           volumeMounts:
-            - name: tools
-              mountPath: /tools
-              readOnly: true
-            - name: script
-              mountPath: /etc/chancery
-              readOnly: true
-            - name: work
-              mountPath: /work
+            - name: tmp
+              mountPath: /tmp
             - name: ca
               mountPath: /work/chancery-ca
               readOnly: true
@@ -116,13 +90,8 @@ spec:
               mountPath: /work/chancery-profile
               readOnly: true
       volumes:
-        - name: tools
+        - name: tmp
           emptyDir: {}
-        - name: work
-          emptyDir: {}
-        - name: script
-          configMap:
-            name: chancery-admit
         - name: ca
           secret:
             secretName: chancery-ca

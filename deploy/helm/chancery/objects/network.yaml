@@ -30,3 +30,6 @@ spec:
     - ports:
         - port: 443
         - port: 6443
+    # For traces (OTLP over gRPC).
+    - ports:
+        - port: 4317

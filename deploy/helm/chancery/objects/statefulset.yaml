@@ -26,11 +26,14 @@ spec:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: chancery
+          # Only a preference, so that the pods also start on a Kubernetes cluster with fewer machines than nodes.
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: chancery
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -41,10 +44,19 @@ spec:
       # Must exceed `drain_seconds` plus the duration of the preStop hook.
       terminationGracePeriodSeconds: 60
       initContainers:
-        # The Chancery image has no shell, so this container copies one in.
-        - name: shell
-          image: busybox:1.37-musl
-          command: [cp, /bin/busybox, /tools/busybox]
+        # On a new volume, creates the node's keys. Reports the join request in the container's termination message.
+        - name: request
+          image: chancery
+          args: [kubernetes, request]
+          env: &pod
+            - name: CHANCERY_POD
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: CHANCERY_POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
           securityContext: &confined
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -57,41 +69,26 @@ spec:
             limits:
               memory: 256Mi
           volumeMounts:
-            - name: tools
-              mountPath: /tools
-        # On a new disk, creates the node's keys and node request, then waits for admit.sh to install the join bundle.
+            - name: data
+              mountPath: /var/lib/chancery
+            - name: join
+              mountPath: /etc/chancery-join
+              readOnly: true
+        # Unless the node has joined, waits for its join bundle from `chancery kubernetes admit`.
         - name: join
           image: chancery
-          command:
-            - /tools/busybox
-            - sh
-            - -euc
-            - |
-              address=$POD.chancery-nodes.$NAMESPACE.svc
-              [ -e request.json ] || chancery node request --dir . --name "$POD" --api "$address:7411" --peer "$address:7412"
-              [ -e admission.json ] || echo 'waiting for deploy/kubernetes/admit.sh'
-              until [ -e admission.json ]; do /tools/busybox sleep 2; done
-          env:
-            - name: POD
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
-            - name: NAMESPACE
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.namespace
-          workingDir: /var/lib/chancery
+          args: [kubernetes, join]
+          env: *pod
           securityContext: *confined
           resources: *small
           volumeMounts:
-            - name: tools
-              mountPath: /tools
             - name: data
               mountPath: /var/lib/chancery
       containers:
         - name: chancery
           image: chancery
           args: [serve, --config, /etc/chancery/node.toml, --log-format, json]
+          env: *pod
           ports:
             - name: api
               containerPort: 7411
@@ -119,10 +116,11 @@ spec:
             periodSeconds: 2
             failureThreshold: 2
           lifecycle:
-            # Gives clients time to learn that this pod is terminating.
+            # Waits 5 s for clients to learn that this pod is terminating. If the StatefulSet was scaled down, waits up
+            # to 45 s for the node to be removed from the cluster.
             preStop:
-              sleep:
-                seconds: 5
+              exec:
+                command: [chancery, kubernetes, leave]
           securityContext: *confined
           resources:
             requests:
@@ -140,8 +138,9 @@ spec:
               mountPath: /run/secrets/chancery
               readOnly: true
       volumes:
-        - name: tools
-          emptyDir: {}
+        - name: join
+          configMap:
+            name: chancery-join
         - name: settings
           configMap:
             name: chancery

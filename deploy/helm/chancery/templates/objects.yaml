@@ -1,7 +1,7 @@
 {{- /* The objects are those of objects/ and admit/, which kustomize uses too. The values change some of their fields. */ -}}
-{{- $image := print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) }}
+{{- $image := include "chancery.image" . }}
 {{- $namespace := .Release.Namespace }}
-{{- range $file, $_ := .Files.Glob (ternary "{admit,objects}/*.yaml" "objects/*.yaml" .Values.admit.enabled) }}
+{{- range $file, $_ := .Files.Glob (ternary "{admit,objects}/*.yaml" "objects/*.yaml" (eq (include "chancery.admits" .) "true")) }}
 {{- range $text := splitList "\n---\n" ($.Files.Get $file) }}
 {{- $object := fromYaml $text }}
 {{- if not (has $object.kind (list "Component" "Kustomization")) }}
@@ -15,7 +15,7 @@
 {{- if eq $object.kind "RoleBinding" }}
   {{- $_ := set (first $object.subjects) "namespace" $namespace }}
 {{- end }}
-{{- if eq $object.kind "ConfigMap" }}
+{{- if and (eq $object.kind "ConfigMap") (eq $object.metadata.name "chancery") }}
   {{- $_ := set $object.data "node.toml" (print (get $object.data "node.toml") $.Values.settings) }}
 {{- else if and (eq $object.kind "Service") (eq $object.metadata.name "chancery") }}
   {{- $_ := mergeOverwrite $object.spec $.Values.service }}
@@ -24,8 +24,6 @@
   {{- $admit := first $pod.containers }}
   {{- $_ := set $admit "image" $image }}
   {{- $_ := set (last $admit.env) "value" $.Values.admit.names }}
-  {{- $_ := set (first $pod.initContainers) "image" $.Values.shell }}
-  {{- $_ := set (last $pod.initContainers) "image" $.Values.admit.kubectl }}
   {{- $_ := mergeOverwrite $pod $.Values.pod }}
 {{- else if eq $object.kind "StatefulSet" }}
   {{- $_ := set $object.spec "replicas" $.Values.replicas }}
@@ -33,8 +31,9 @@
   {{- $node := first $pod.containers }}
   {{- $_ := set $node "image" $image }}
   {{- $_ := set $node "resources" $.Values.resources }}
-  {{- $_ := set (first $pod.initContainers) "image" $.Values.shell }}
-  {{- $_ := set (last $pod.initContainers) "image" $image }}
+  {{- range $pod.initContainers }}
+    {{- $_ := set . "image" $image }}
+  {{- end }}
   {{- $_ := mergeOverwrite $pod $.Values.pod }}
   {{- $claim := (first $object.spec.volumeClaimTemplates).spec }}
   {{- $_ := set $claim.resources.requests "storage" $.Values.storage.size }}
@@ -46,15 +45,4 @@
 {{ toYaml $object }}
 {{- end }}
 {{- end }}
-{{- end }}
-{{- if .Values.admit.enabled }}
----
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: chancery-admit
-  namespace: {{ $namespace }}
-data:
-  admit.sh: |
-    {{- .Files.Get "admit/admit.sh" | trim | nindent 4 }}
 {{- end }}

@@ -1,0 +1,37 @@
+{{- /* With `helm upgrade --reuse-values`, values that an earlier chart lacked have no defaults. */ -}}
+
+{{- define "chancery.image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
+{{- define "chancery.admits" -}}
+{{ kindIs "invalid" .Values.admit.enabled | ternary (not (empty (.Values.cluster).trustDomain)) .Values.admit.enabled }}
+{{- end }}
+
+{{- /* The security contexts and resources of the Jobs' pods and containers. */ -}}
+{{- define "chancery.pod" -}}
+restartPolicy: OnFailure
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 7411
+  runAsGroup: 7411
+  fsGroup: 7411
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+{{- end }}
+
+{{- define "chancery.container" -}}
+image: {{ include "chancery.image" . | quote }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+resources:
+  requests:
+    cpu: 10m
+    memory: 64Mi
+  limits:
+    memory: 256Mi
+{{- end }}
