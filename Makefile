@@ -123,6 +123,9 @@ deploy-check: ## Validate the deployment and monitoring files, and test them on 
 	@deploy/check/tools.sh "$$CARGO_TARGET_DIR/deploy"
 	@deploy/check/check.sh "$$CARGO_TARGET_DIR/deploy" "$$CARGO_TARGET_DIR/debug/chancery"
 
+kubernetes: $(if $(CHANCERY_BIN),,binary) released ## Run the Kubernetes docs in a real one-machine cluster (needs root); CHANCERY_BIN=… tests another binary
+	@CHANCERY_BIN="$(or $(CHANCERY_BIN),$(TARGET)/debug/chancery)" tests/kubernetes/run.sh "$(TARGET)-kubernetes"
+
 attacks: setup ## Run known attacks against a local three-node cluster, and check that each one fails
 	@$(CARGO) build --workspace --bin chancery --bin attacks
 	@"$$CARGO_TARGET_DIR/debug/attacks"
