@@ -114,7 +114,7 @@ pub(super) fn note_shared_address(nodes: &[v1::Node], peer_address: &str, output
     }
 }
 
-pub(super) async fn admit(
+pub async fn admit(
     client: &Client,
     order: &WriteRequest,
     request: &NodeRequest,

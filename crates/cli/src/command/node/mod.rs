@@ -1,7 +1,7 @@
 //! `chancery node`: join requests, join bundles, cluster membership and node status.
 
-mod add;
-mod admission;
+pub mod add;
+pub mod admission;
 pub mod deadline;
 mod demote;
 pub mod invitation;
@@ -10,7 +10,7 @@ mod list;
 mod promote;
 mod readmit;
 mod remove;
-mod renew;
+pub mod renew;
 mod replace;
 pub mod request;
 pub mod status;
