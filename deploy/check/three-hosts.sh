@@ -1,5 +1,5 @@
 #!/bin/sh
-# Three hosts with names, as docs/operations/create-a-cluster.md sets them up, and a fourth for the operator. One host gets
+# Three hosts with names, as docs/operations/join-with-files.md sets them up, and a fourth for the operator. One host gets
 # another address, once while its node runs and once while it is down: the cluster serves on, and the node
 # comes back by itself.
 #

@@ -85,7 +85,13 @@ impl TokenInput {
             };
             let mut line = Zeroizing::new(Vec::new());
             let mut limited = BufReader::new(file).take(MAX_INPUT_BYTES as u64 + 1);
-            limited.read_until(end, &mut line).map_err(unreadable)?;
+            while limited.read_until(end, &mut line).map_err(unreadable)? > 0
+                && !line.iter().any(u8::is_ascii_graphic)
+            {}
+            // In little-endian UTF-16, a zero byte completes the line feed.
+            if line.starts_with(b"\xff\xfe") && line.len() % 2 == 1 {
+                line.push(0);
+            }
             read_text_from(line.as_slice(), name, MAX_INPUT_BYTES)
         });
         let text = text.map_err(|error| match error {
@@ -99,8 +105,9 @@ impl TokenInput {
         let token = bare(&text);
         if text.trim_start().starts_with('{') {
             return Err(
-                Failure::usage(format_args!("`{from}` contains JSON, not a token"))
-                    .next("give only the token: the value of `access_token` or `id_token`"),
+                Failure::usage(format_args!("`{from}` contains JSON, not a token")).next(
+                    "give only the token: the value of `access_token`, `id_token` or `token`",
+                ),
             );
         }
         if token.is_empty() {
@@ -127,6 +134,7 @@ fn bare(text: &str) -> Zeroizing<String> {
 /// Whether a path is really a token: a JWS in compact form begins with the base64url of `{"`.
 fn looks_like_a_token(path: &Path) -> bool {
     let text = path.to_string_lossy();
+    let text = text.trim();
     let is_join_token = text.starts_with(JOIN_TOKEN_PREFIX) && text.len() > 100;
     is_join_token || (text.starts_with("eyJ") && text.matches('.').count() == 2)
 }

@@ -177,7 +177,9 @@ mod interop {
 
         let uri = uri.replace("=chancery?", "=chancery-n?");
         let protect = format!("key protect --key-token {uri} --key-exists");
-        assert!(refusal(&format!("{protect} other/peer.key")).contains("does not match the key file"));
+        assert!(
+            refusal(&format!("{protect} other/peer.key")).contains("does not match the key file")
+        );
         assert!(read(home.path().join("other/peer.key")).contains("PRIVATE KEY"));
         assert!(
             run(&format!("{protect} original/peer.key"))

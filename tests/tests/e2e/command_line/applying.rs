@@ -115,10 +115,7 @@ async fn no_agent_is_taken_out_of_the_suspension_of_its_owner() {
     let refused = run(&home, &apply);
     assert_eq!(refused.status.code(), Some(3));
     let told = String::from_utf8(refused.stderr).unwrap();
-    assert!(
-        told.contains("because owner a is suspended"),
-        "{told}"
-    );
+    assert!(told.contains("because owner a is suspended"), "{told}");
     let suspensions = || json(&home, &command(&["agent", "get", "one"]))["kept_down_by"].clone();
     assert_eq!(suspensions(), serde_json::json!(["owner a"]));
 

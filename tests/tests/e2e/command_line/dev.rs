@@ -163,7 +163,10 @@ async fn dev_creates_no_files_when_it_cannot_serve() {
         "{message}"
     );
     let message = fails(home, 2, &ports(&api, &api, &admin));
-    assert!(message.contains("would be assigned to two listeners"), "{message}");
+    assert!(
+        message.contains("would be assigned to two listeners"),
+        "{message}"
+    );
     let three = |ports: Vec<_>| [ports, vec!["--nodes", "3"]].concat();
     let message = fails(home, 2, &three(ports("20001", "20002", "20011")));
     assert!(

@@ -174,8 +174,10 @@ async fn a_reused_expired_or_altered_token_admits_nobody() {
     let node = join(&here, "n2", &used);
     operator.ends(0, "is a learner").await;
     drop(node);
-    // The same command line restarts the node.
-    let restarted = join(&here, "n2", &used);
+    // A repeated invitation completes without its token, because the node already has its bundle.
+    let (mut operator, unused) = Running::inviting(&home, &here, &invite("n2"));
+    let restarted = join(&here, "n2", &format!("\r\n\"{}\"\r\n", unused.trim()));
+    operator.ends(0, "has joined as node 2").await;
     restarted.says("the join token was not used").await;
     drop(restarted);
 

@@ -3,7 +3,9 @@
 mod token;
 
 use std::{
+    os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
+    process::Command,
     time::SystemTime,
 };
 
@@ -13,7 +15,7 @@ use serde::Serialize;
 
 use super::{
     node::request::{CONFIG_FILE, ListenArgs},
-    serve::{self, LogArgs, ServeArgs},
+    serve,
 };
 use crate::{
     failure::Failure,
@@ -47,15 +49,13 @@ pub struct JoinArgs {
     /// standard input
     #[arg(long, value_name = "FILE")]
     token: Option<PathBuf>,
-    /// Run the node after it has joined, like `chancery serve`
+    /// After joining, run the node: this process becomes `chancery serve`
     #[arg(long)]
     serve: bool,
     #[command(flatten)]
     listen: ListenArgs,
     #[command(flatten)]
     keeping: KeyStorageArgs,
-    #[command(flatten)]
-    log: LogArgs,
 }
 
 #[derive(Serialize)]
@@ -99,8 +99,13 @@ pub async fn run(args: &JoinArgs, output: Output) -> Result<(), Failure> {
     if !args.serve {
         return Ok(());
     }
-    let log = args.log.clone();
-    serve::run(&ServeArgs { config, log }).await
+    let mut node = Command::new(std::env::current_exe().map_err(Failure::local)?);
+    let error = node.args(["serve", "--config"]).arg(&config).exec();
+    let next = format!("run `chancery serve --config {}`", shell_word(&config));
+    Err(Failure::local(format_args!(
+        "the node has joined, but could not be started: {error}"
+    ))
+    .next(next))
 }
 
 fn print(admission: &Admission, installed: Installation, output: Output) -> Result<(), Failure> {

@@ -239,7 +239,8 @@ fn create(
     let request_file = directory.path().join("request.json");
     write_new_public(&request_file, request.text.as_bytes())?;
     let init = init::InitArgs {
-        request: request_file,
+        node: crate::command::node::invitation::InviteeArgs::default(),
+        request: Some(request_file),
         names: args.names.of(FIRST, &api.namespace)?,
         trust_domain: args.trust_domain.clone(),
         issuer_url: args.issuer_url.clone(),

@@ -153,13 +153,10 @@ pub async fn join(args: &JoinArgs, output: Output) -> Result<(), Failure> {
 }
 
 fn install(directory: &Path, bundle: &str, output: Output) -> Result<(), Failure> {
-    let args = join::JoinArgs {
-        dir: directory.to_owned(),
-        admission: directory.join("offered.json"),
-    };
-    replace_public(&args.admission, bundle.as_bytes())?;
-    let joined = join::join(&args, SystemTime::now());
-    fs::remove_file(&args.admission).map_err(Failure::local)?;
+    let path = directory.join("offered.json");
+    replace_public(&path, bundle.as_bytes())?;
+    let joined = join::install(directory, &path, SystemTime::now());
+    fs::remove_file(&path).map_err(Failure::local)?;
     output.note(&format!("joined as node {}", joined?.0.node.0));
     Ok(())
 }

@@ -90,7 +90,10 @@ pub fn check_root(root: &Root, ca: &Path, trusted: &Path) -> Result<(), Failure>
         ca.join(ROOT_CERTIFICATE_FILE).display(),
         trusted.display(),
     ))
-    .next("set --ca to the directory that `chancery init` created for this cluster"))
+    .next(
+        "set --ca to the directory that `chancery init` created for this cluster; if the root CA \
+         was replaced, copy its new `root.pem` into your profile",
+    ))
 }
 
 impl Draft {

@@ -64,19 +64,25 @@ pub async fn run(args: &InviteArgs, output: Output) -> Result<(), Failure> {
     let root = load_root(&ca)?;
     check_root(&root, &ca, &args.cluster.root_file()?)?;
     let client = args.cluster.client()?;
-    check_is_new(&invitee, &status(&client).await?.nodes, output)?;
+    let earlier = added_earlier(&invitee, &status(&client).await?.nodes, output)?;
 
     let invitation = Invitation::print(&invitee, &root, Some(&client), output).await?;
-    let request = invitation.request(output).await?;
-    let chain = root.sign(&request, &invitee.names, SystemTime::now())?;
-    let added = add(args, &client, &invitation, &request, output).await?;
-    let number = added.number;
+    let (number, answer) = tokio::select! {
+        request = invitation.request(output) => {
+            let request = request?;
+            let chain = root.sign(&request, &invitee.names, SystemTime::now())?;
+            let added = add(args, &client, &invitation, &request, output).await?;
+            let number = added.number;
+            let bundle = bundle(&client, &request, chain, root.certificate_pem(), added).await?;
+            let answer = JoinAnswer::Admitted(Box::new(bundle));
+            (number, Some(invitation.sign(&request, &answer)?))
+        }
+        Some(number) = once_serving(&client, earlier) => (number, None),
+    };
     if let Some(profile) = args.cluster.profile_of_endpoints() {
-        profile::add_endpoint(&profile, request.api_address())?;
+        profile::add_endpoint(&profile, &invitee.api)?;
     }
-    let bundle = bundle(&client, &request, chain, root.certificate_pem(), added).await?;
-    let answer = invitation.sign(&request, &JoinAnswer::Admitted(Box::new(bundle)))?;
-    let started = start(args, &client, &invitation, &answer, number, output).await;
+    let started = start(args, &client, &invitation, answer, number, output).await;
     started.map_err(|failure| unfinished(failure, number))?;
 
     if !args.check_only {
@@ -93,7 +99,7 @@ pub async fn run(args: &InviteArgs, output: Output) -> Result<(), Failure> {
         false if args.check_only => "a check-only node",
         false => "a learner",
     };
-    let name = request.name();
+    let name = &invitee.name;
     output.note(&format!(
         "{name} has joined as node {number}, and is {role}.{advice}"
     ));
@@ -114,32 +120,39 @@ impl InviteArgs {
     }
 }
 
-/// A learner with the same name may be left from an interrupted run, which this run can complete.
-fn check_is_new(invitee: &Invitee, nodes: &[v1::Node], output: Output) -> Result<(), Failure> {
+/// The number of the learner that an interrupted run left, which this run then completes.
+fn added_earlier(
+    invitee: &Invitee,
+    nodes: &[v1::Node],
+    output: Output,
+) -> Result<Option<u64>, Failure> {
     let mut present = nodes.iter().filter(|it| it.standing() != Standing::Removed);
-    match present.find(|node| node.name == invitee.name.as_str()) {
-        Some(node) if node.standing() == Standing::Voter => Err(Failure::refused(format_args!(
-            "node {} already has the name {}",
-            node.number, node.name
-        ))
-        .next(format_args!(
+    let Some(node) = present.find(|node| node.name == invitee.name.as_str()) else {
+        note_shared_address(nodes, &invitee.peer, output);
+        return Ok(None);
+    };
+    let v1::Node { number, name, .. } = node;
+    let is_same = node.api_address == invitee.api && node.peer_address == invitee.peer;
+    if node.standing() == Standing::Voter || !is_same {
+        let taken = Failure::refused(format_args!("node {number} already has the name {name}"));
+        return Err(taken.next(format_args!(
             "choose another name; if that node is permanently lost, first run `chancery node \
-             remove {} --lost`",
-            node.number
-        ))),
-        Some(v1::Node { number, name, .. }) => {
-            output.note_always(&format!(
-                "{name} was already added as node {number}, so this token works only in that \
-                 node's existing directory; if the node is running, run `chancery node promote \
-                 {number}` instead"
-            ));
-            Ok(())
-        }
-        None => {
-            note_shared_address(nodes, &invitee.peer, output);
-            Ok(())
-        }
+             remove {number} --lost`"
+        )));
     }
+    output.note_always(&format!(
+        "{name} was already added as node {number}; start that node, or use this token in its \
+         existing directory"
+    ));
+    Ok(Some(*number))
+}
+
+/// Waits for a node that already has its join bundle, and so never presents the token.
+async fn once_serving(client: &Client, number: Option<u64>) -> Option<u64> {
+    while catch_up_problem(client, number?).await.is_some() {
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    number
 }
 
 /// Adds the node as a learner, after a second person's approval where that is required.
@@ -155,7 +168,7 @@ async fn add(
         added => return added,
     };
     output.note_always(&format!(
-        "{}: {}. The node's peer key is {}",
+        "{}: {}. The node's peer key is {}. To cancel, decline that change",
         pending.message,
         pending.next,
         request.peer_key().thumbprint()
@@ -204,14 +217,17 @@ async fn start(
     args: &InviteArgs,
     client: &Client,
     invitation: &Invitation<'_>,
-    answer: &str,
+    mut answer: Option<String>,
     number: u64,
     output: Output,
 ) -> Result<(), Failure> {
     let mut deadline = Deadline::ending(Some(args.wait), output);
-    let mut is_delivered = false;
     loop {
-        is_delivered = is_delivered || invitation.deliver(answer).await?;
+        if let Some(undelivered) = &answer
+            && invitation.deliver(undelivered).await?
+        {
+            answer = None;
+        }
         let problem = match args.votes() {
             true => promotion_problem(client, &args.reason.order()?, number).await?,
             false => catch_up_problem(client, number).await,
@@ -232,9 +248,5 @@ fn unfinished(failure: Failure, number: u64) -> Failure {
         ),
         ..failure
     }
-    .next(format_args!(
-        "if the node has its join bundle, start it, and run `chancery node promote {number}` to \
-         make it a voter; otherwise run this command again, and join with the new token in the \
-         same directory"
-    ))
+    .next("fix the problem and run this command again; then repeat the join in the same directory")
 }
