@@ -250,4 +250,4 @@ Then repeat any suspensions and removals that are missing from the restored data
 certificates, run `chancery workload-root renew` to certify this node's issuing CA and revoke the
 CAs of the previous nodes. Then allow agents to get tokens again:
   chancery resume everything --reason 'restored'
-Add the other nodes as new nodes (`chancery node request`, `node add`, `join`).";
+Add the other nodes as new nodes, with `chancery node invite`.";

@@ -35,3 +35,10 @@ resources:
   limits:
     memory: 256Mi
 {{- end }}
+
+{{- /* The value `pod` for pods other than nodes. The nodes' anti-affinity would keep them off every machine that has a node. */ -}}
+{{- define "chancery.auxiliaryPod" }}
+{{- $pod := deepCopy (.Values.pod | default dict) }}
+{{- with $pod.affinity }}{{ $_ := unset . "podAntiAffinity" }}{{ end }}
+{{- toYaml $pod }}
+{{- end }}

@@ -72,5 +72,5 @@ spec:
           labels:
             app.kubernetes.io/name: chancery-backup
         spec:
-          {{- mergeOverwrite (include "chancery.backup" . | fromYaml) .Values.pod | toYaml | nindent 10 }}
+          {{- mergeOverwrite (include "chancery.backup" . | fromYaml) (include "chancery.auxiliaryPod" . | fromYaml) | toYaml | nindent 10 }}
 {{- end }}

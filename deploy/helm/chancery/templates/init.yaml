@@ -23,7 +23,7 @@ volumes:
       medium: Memory
 {{- end }}
 {{- if and (.Values.cluster).trustDomain (eq (include "chancery.admits" .) "true") }}
-{{- $pod := mergeOverwrite (include "chancery.init" . | fromYaml) .Values.pod }}
+{{- $pod := mergeOverwrite (include "chancery.init" . | fromYaml) (include "chancery.auxiliaryPod" . | fromYaml) }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:

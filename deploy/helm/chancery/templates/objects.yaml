@@ -24,7 +24,7 @@
   {{- $admit := first $pod.containers }}
   {{- $_ := set $admit "image" $image }}
   {{- $_ := set (last $admit.env) "value" $.Values.admit.names }}
-  {{- $_ := mergeOverwrite $pod $.Values.pod }}
+  {{- $_ := mergeOverwrite $pod (include "chancery.auxiliaryPod" $ | fromYaml) }}
 {{- else if eq $object.kind "StatefulSet" }}
   {{- $_ := set $object.spec "replicas" $.Values.replicas }}
   {{- $pod := $object.spec.template.spec }}
