@@ -118,6 +118,7 @@ fn an_auditor_changes_nothing_and_an_agent_asks_for_itself() {
             "AudienceService/List",
             "BackupService/Create",
             "CertificateService/Authorities",
+            "ClusterService/InspectNode",
             "ClusterService/Status",
             "FindingService/List",
             "GrantSetService/Get",
