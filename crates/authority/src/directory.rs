@@ -213,6 +213,12 @@ impl Directory {
         least
     }
 
+    /// The throttles of all agents, including those that have expired.
+    #[must_use]
+    pub fn throttles(&self) -> Arc<BTreeMap<SpiffeId, Vec<Slowed>>> {
+        self.tables.load().slowed.load_full()
+    }
+
     /// The replicated settings; none before the cluster was created.
     #[must_use]
     pub fn settings(&self) -> Option<Arc<Settings>> {

@@ -1,7 +1,7 @@
 //! Which tools an agent may call, and with which arguments: `authorization_details` (RFC 9396) of
 //! type `tool_call`. These express limits that a scope cannot, such as a maximum payment amount.
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
 
 use crate::audience::Audience;
 use crate::scope::{Scope, ScopePattern};
@@ -30,7 +30,7 @@ pub struct ToolCalls {
 /// The values that an argument may have.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ArgumentLimit {
-    /// The argument's name.
+    /// The argument's name. `payment.amount` names the member `amount` of the argument `payment`.
     pub name: String,
     /// Its values.
     pub values: ArgumentValues,
@@ -39,7 +39,7 @@ pub struct ArgumentLimit {
 /// A set of values.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ArgumentValues {
-    /// One of these texts. A number or a truth value counts as JSON writes it.
+    /// One of these texts. A number matches a text with the same value, and a Boolean its name.
     OneOf(Vec<String>),
     /// A number from the first to the second.
     Between(u64, u64),
@@ -139,10 +139,7 @@ impl ToolCalls {
         if !has(&self.locations, call.location) {
             return Err(ToolCallRefusal::Location);
         }
-        let is_outside = |limit: &&ArgumentLimit| {
-            let value = call.arguments.get(&limit.name);
-            !value.is_some_and(|value| limit.values.has(value))
-        };
+        let is_outside = |limit: &&ArgumentLimit| !limit.values.has_at(&limit.name, call.arguments);
         match self.arguments.iter().find(is_outside) {
             Some(limit) => Err(ToolCallRefusal::Argument(limit.name.clone())),
             None => Ok(()),
@@ -233,11 +230,25 @@ impl ArgumentValues {
         }
     }
 
+    /// Whether `object` has an allowed value at `path`. A dot is either part of a key or separates
+    /// keys. A tool may read it either way, so every reading whose first key exists must be allowed.
+    fn has_at(&self, path: &str, object: &Map<String, Value>) -> bool {
+        let whole = object.get(path).map(|value| self.has(value));
+        let nested = path.match_indices('.').filter_map(|(dot, _)| {
+            let inner = object.get(path.get(..dot)?)?.as_object();
+            let rest = path.get(dot + 1..)?;
+            Some(inner.is_some_and(|inner| self.has_at(rest, inner)))
+        });
+        let mut readings = whole.into_iter().chain(nested).peekable();
+        readings.peek().is_some() && readings.all(|is_allowed| is_allowed)
+    }
+
     fn has(&self, value: &Value) -> bool {
         match self {
             Self::OneOf(values) => match value {
                 Value::String(text) => values.contains(text),
-                Value::Number(_) | Value::Bool(_) => values.contains(&value.to_string()),
+                Value::Bool(_) => values.contains(&value.to_string()),
+                Value::Number(number) => values.iter().any(|text| is_same_number(text, number)),
                 _ => false,
             },
             Self::Between(least, most) => match value.as_u64() {
@@ -248,6 +259,16 @@ impl ArgumentValues {
                     .is_some_and(|number| *least as f64 <= number && number <= *most as f64),
             },
         }
+    }
+}
+
+/// Whether `text` is `number` in JSON. `1` and `1.0` are the same, since JavaScript cannot tell
+/// them apart. From 2^53 on, floats are too coarse to compare, and the digits must be the same.
+fn is_same_number(text: &str, number: &Number) -> bool {
+    const EXACT_BELOW: f64 = 9_007_199_254_740_992.0;
+    match number.as_f64().filter(|value| value.abs() < EXACT_BELOW) {
+        Some(value) => text.parse::<Number>().ok().and_then(|it| it.as_f64()) == Some(value),
+        None => text == number.to_string(),
     }
 }
 

@@ -167,6 +167,18 @@ impl SignedTokens {
         apart(self.find(token, expected.into(), Some(proof), view, clock))
     }
 
+    /// The token, if its signature verifies. This is no verdict: the token may be expired, revoked
+    /// or stolen. A token for another issuer or audience is returned only if it is in the cache.
+    pub fn signed<'e>(
+        &self,
+        token: &str,
+        expected: impl Into<ExpectationsRef<'e>>,
+        view: &View,
+        clock: &impl Clock,
+    ) -> Option<Arc<SignedToken>> {
+        apart(self.find(token, expected.into(), None, view, clock)).1
+    }
+
     fn find(
         &self,
         token: &str,

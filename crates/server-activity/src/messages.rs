@@ -64,6 +64,7 @@ pub(crate) fn agent(id: &SpiffeId, agent: &AgentActivity) -> pb::AgentActivity {
         refused: agent.refused,
         used: used.collect(),
         spans: spans.collect(),
+        calls: None,
     }
 }
 
@@ -116,6 +117,7 @@ pub(crate) fn times(table: &Activity) -> pb::ActivityTimes {
                 revision: *revision,
             })
             .collect(),
+        reporting: Vec::new(),
     }
 }
 

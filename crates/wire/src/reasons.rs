@@ -4,6 +4,8 @@
 pub const AGENT_EXISTS: &str = "AGENT_EXISTS";
 /// The agent is suspended.
 pub const AGENT_SUSPENDED: &str = "AGENT_SUSPENDED";
+/// The agent is throttled, and has made as many calls as it may.
+pub const AGENT_THROTTLED: &str = "AGENT_THROTTLED";
 /// No agent with this id is registered.
 pub const AGENT_UNKNOWN: &str = "AGENT_UNKNOWN";
 /// The node is already streaming a backup.

@@ -49,9 +49,9 @@ operations! {
     Mint: "Mint and exchange tokens, within the agent's grants", Who::AGENT, KEY_OR_CERTIFICATE;
     UseOauth: "Call the OAuth endpoints, which authenticate and authorize each request by its contents", Who::ANYONE, TO_USE_OAUTH;
     Certify: "Obtain an X.509 certificate for the calling agent", Who::AGENT, KEY;
-    CheckTokens: "Verify tokens, redeem single-use tokens, and watch revocations", Who::SERVICE.or(Who::OPERATOR), KEY;
+    CheckTokens: "Verify tokens, redeem single-use tokens, watch revocations and throttles, and report calls", Who::SERVICE.or(Who::OPERATOR), KEY;
     ReadMetrics: "Read metrics", Who::SERVICE.or(Who::OPERATOR), KEY;
-    ReadRegistry: "Read agents, owners, grant sets, settings and node status", Who::OPERATOR, KEY;
+    ReadRegistry: "Read agents, owners, grant sets, settings, node status and the call log", Who::OPERATOR, KEY;
     ReadPrincipals: "Read operators and services", Who::AUDITOR.or(Who::ADMIN).or(Who::REGISTRAR), KEY;
     ReadHistory: "Read the audit log, and obtain proofs that tokens were minted", Who::AUDITOR, KEY;
     BackUp: "Back up the registry and the audit log", Who::AUDITOR, KEY;

@@ -7,13 +7,16 @@ methods! {
     /// Lists one page of agents' activity.
     fn list_activity(ListActivityRequest) -> Call<ListActivityResponse> = "ActivityService/List";
 
+    /// Lists one page of the call log, newest first.
+    fn list_calls(ListCallsRequest) -> Call<ListCallsResponse> = "CallService/ListCalls";
+
     /// Lists the findings of anomaly detection, newest first.
     fn list_findings(ListFindingsRequest) -> Call<ListFindingsResponse> = "FindingService/List";
 
     /// Closes a finding, and ends the throttling that it caused.
     fn close_finding(CloseFindingRequest) -> Command<CloseFindingResponse> = "FindingService/Close";
 
-    /// Throttles an agent's mints for a time. Its tokens stay valid.
+    /// Throttles an agent's mints and calls for a time. Its tokens stay valid.
     fn slow_agent(SlowAgentRequest) -> Command<SlowAgentResponse> = "FindingService/Slow";
 
     /// Reads a checkpoint of the transparency log, signed by the answering node.

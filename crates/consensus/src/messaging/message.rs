@@ -49,8 +49,10 @@ macro_rules! peer_messages {
 
 peer_messages! {
     exchange_sealing_keys(ExchangeSealingKeysRequest) -> ExchangeSealingKeysResponse;
+    find_calls(FindCallsRequest) -> FindCallsResponse;
     find_status_list(FindStatusListRequest) -> FindStatusListResponse;
     forward(ForwardRequest) -> ForwardResponse;
     redeem(RedeemRequest) -> RedeemResponse;
     share_activity(ShareActivityRequest) -> ShareActivityResponse;
+    store_calls(StoreCallsRequest) -> StoreCallsResponse;
 }

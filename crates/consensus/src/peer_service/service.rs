@@ -473,6 +473,20 @@ impl PeerService for Peers {
         self.dispatch(request).await
     }
 
+    async fn store_calls(
+        &self,
+        request: Request<pb::StoreCallsRequest>,
+    ) -> Result<Response<pb::StoreCallsResponse>, Status> {
+        self.dispatch(request).await
+    }
+
+    async fn find_calls(
+        &self,
+        request: Request<pb::FindCallsRequest>,
+    ) -> Result<Response<pb::FindCallsResponse>, Status> {
+        self.dispatch(request).await
+    }
+
     async fn exchange_sealing_keys(
         &self,
         request: Request<pb::ExchangeSealingKeysRequest>,

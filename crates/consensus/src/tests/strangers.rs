@@ -149,6 +149,14 @@ async fn every_call(client: &mut PeerClient, from: u64) -> Vec<(&'static str, St
         ),
         ("Forward", refusal::<pb::ForwardRequest>(client, from).await),
         (
+            "StoreCalls",
+            refusal::<pb::StoreCallsRequest>(client, from).await,
+        ),
+        (
+            "FindCalls",
+            refusal::<pb::FindCallsRequest>(client, from).await,
+        ),
+        (
             "ExchangeSealingKeys",
             refusal::<pb::ExchangeSealingKeysRequest>(client, from).await,
         ),

@@ -117,6 +117,7 @@ impl Activities {
             busiest_hour: known.pace.busiest(RateWindow::Hour),
             busiest_day: known.pace.busiest(RateWindow::Day),
             refused: known.refused,
+            calls: None,
             changed_by: (self.activity)
                 .read(|table| table.reached_by(agent.record.changed_at.0))
                 .filter(|_| has_uses),

@@ -200,6 +200,17 @@ pub const ROUTES: &[Route] = &[
         Unary,
     ),
     route("/chancery.v1.BackupService/Create", &[BackUp], Streaming),
+    route("/chancery.v1.CallService/ListCalls", &[ReadRegistry], Pages),
+    route(
+        "/chancery.v1.CallService/ReportCalls",
+        &[CheckTokens],
+        Unary,
+    ),
+    route(
+        "/chancery.v1.CallService/WatchCallPolicy",
+        &[CheckTokens],
+        Streaming,
+    ),
     route(
         "/chancery.v1.CertificateService/Authorities",
         &[Introduce],
