@@ -51,6 +51,7 @@ pub fn known(agent: &str, last_ago: u64) -> AgentActivity {
 pub fn remember(node: &Node, agents: &[AgentActivity], old: u64) {
     let since = now() - 100 * DAY_S;
     let times = ActivityTimes {
+        reporting: Vec::new(),
         since,
         revisions: vec![RevisionAt {
             at: since,
