@@ -23,6 +23,7 @@ fn remember(cluster: &Cluster) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let since = now.as_secs() - 100 * DAY_S;
     let times = ActivityTimes {
+        reporting: Vec::new(),
         since,
         revisions: vec![RevisionAt {
             at: since,
