@@ -23,7 +23,8 @@
 //!   spreads the new mints over time.
 //! - [`MintStream`]: many mints over one stream, sent and received by the caller.
 //! - [`Verifier`]: verifies tokens in this process; [`Protect`]: lets only requests with an
-//!   accepted token reach a service, for tonic and axum.
+//!   accepted token reach a service, for tonic and axum. It also applies throttles, and reports
+//!   calls to the cluster's call log.
 //! - [`DpopKey`]: binds tokens to a key, and creates proofs of possession.
 //! - [`Enrolment`], [`PlatformAccess`]: enrol this process as an instance of an agent, with its own
 //!   key.
@@ -37,6 +38,7 @@
 mod admin;
 mod attempt;
 mod call;
+mod calls;
 mod certificate;
 mod client;
 mod clock;
@@ -80,6 +82,7 @@ mod verifier;
 pub use admin::{Call, Command};
 pub use attempt::Attempt;
 pub use call::Idempotence;
+pub use calls::CallReporting;
 pub use certificate::CertifiedKey;
 pub use client::{Client, Config, Minted};
 pub use clock::SystemClock;
@@ -99,8 +102,9 @@ pub use samples::Metrics;
 pub use statistics::Statistics;
 pub use token_source::{TokenPolicy, TokenSource};
 pub use verifier::{
-    Accepted, CertifiedAgent, Ended, Expectations, InvalidRoots, KeyProof, NotReady, Presented,
-    Rejected, Verifier, VerifierConfig, WhenStale, WorkloadRoots,
+    Accepted, CertifiedAgent, Ended, Expectations, IncomingCall, InvalidRoots, KeyProof, NotReady,
+    Presented, RecordCall, Rejected, RequiredToken, Verifier, VerifierConfig, WhenStale,
+    WorkloadRoots,
 };
 
 pub use chancery_credential::{DpopError, ToolCall, ToolCallRefusal, Transaction};

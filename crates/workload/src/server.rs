@@ -31,6 +31,8 @@ const REFUSED_WITHIN: Duration = Duration::from_secs(1);
 const LONGEST_HEAD: usize = 64 * 1024;
 /// The pause after the machine had no room for another connection.
 const NO_ROOM: Duration = Duration::from_millis(100);
+/// How long the last calls may take to be reported.
+const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 
 /// Answers programs until `stop`. Requests that are under way are cut off then.
 ///
@@ -58,7 +60,7 @@ pub async fn serve(
         };
         let (slot, accepted) = tokio::select! {
             accepted = accepting => accepted,
-            () = stop.cancelled() => return Ok(()),
+            () = stop.cancelled() => break,
         };
         let peer = match accepted {
             Ok((peer, _)) => peer,
@@ -95,6 +97,10 @@ pub async fn serve(
             }
         });
     }
+    if let Some(verifier) = identities.verifier.get() {
+        let _ = tokio::time::timeout(FLUSH_WITHIN, verifier.flush_calls()).await;
+    }
+    Ok(())
 }
 
 /// Everything that the endpoint answers.

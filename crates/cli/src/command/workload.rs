@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::{Client, Error, Verifier, VerifierConfig};
+use chancery_client::{CallReporting, Client, Error, Verifier, VerifierConfig};
 use chancery_workload::{Access, Agent, BindError, Checking, Identities, SocketFile, serve};
 use clap::Args;
 use tokio::{net::UnixListener, sync::watch, task::JoinSet, time::MissedTickBehavior};
@@ -74,6 +74,9 @@ pub struct WorkloadArgs {
     /// user are always allowed
     #[arg(long = "user", value_name = "USER")]
     users: Vec<String>,
+    /// How to report the calls that the service verifies to the cluster's call log
+    #[arg(long, value_name = "HOW", default_value = "counted")]
+    report_calls: ReportCalls,
     /// Text that tells operators where the instance runs [default: the host name, program name and
     /// process ID]
     #[arg(long, value_name = "TEXT")]
@@ -88,6 +91,16 @@ pub struct WorkloadArgs {
     cluster: ClusterArgs,
     #[command(flatten)]
     log: LogArgs,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum ReportCalls {
+    /// Count calls with the same token, tool and outcome together, except at sensitive audiences
+    Counted,
+    /// Write a record for each call
+    Each,
+    /// Report nothing; throttles still apply
+    Off,
 }
 
 /// Where programs look for the socket.
@@ -120,7 +133,13 @@ pub async fn run(args: &WorkloadArgs, output: Output) -> Result<(), Failure> {
     for profile in &args.profiles {
         let client = Client::from_profile(profile).map_err(Failure::local)?;
         let (agent, checking) = (agent.clone(), identities.verifier.clone());
-        introducing.spawn(introduce(client, agent, checking, output));
+        introducing.spawn(introduce(
+            client,
+            agent,
+            checking,
+            args.report_calls,
+            output,
+        ));
     }
     let has_agent = args.agent.is_some() || args.platform.is_some() || args.dir.is_some();
     let home = has_agent
@@ -194,6 +213,7 @@ async fn introduce(
     client: Client,
     agent: watch::Sender<Option<Arc<Agent>>>,
     checking: Checking,
+    report_calls: ReportCalls,
     output: Output,
 ) {
     let mut reported = String::new();
@@ -208,7 +228,13 @@ async fn introduce(
                 ASK_EVERY
             }
             Ok(_) => {
-                checking.begin(Verifier::follow(&client, VerifierConfig::default()));
+                let verifier = Verifier::follow(&client, VerifierConfig::default());
+                verifier.set_call_reporting(match report_calls {
+                    ReportCalls::Counted => CallReporting::Counted,
+                    ReportCalls::Each => CallReporting::Each,
+                    ReportCalls::Off => CallReporting::Off,
+                });
+                checking.begin(verifier);
                 return;
             }
             Err(error) => {

@@ -38,6 +38,10 @@ impl Denied {
         if self.http() == StatusCode::SERVICE_UNAVAILABLE {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
+        if let Self::Rejected(Rejected::Throttled { retry_after }) = self {
+            let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);
+            headers.insert(RETRY_AFTER, HeaderValue::from(seconds.max(1)));
+        }
         answer
     }
 
@@ -46,9 +50,16 @@ impl Denied {
             Self::InvalidRequest => StatusCode::BAD_REQUEST,
             Self::NoToken
             | Self::Rejected(
-                Rejected::Refused(_) | Rejected::Untrusted(_) | Rejected::InvalidProof(_),
+                Rejected::Refused(_)
+                | Rejected::Untrusted(_)
+                | Rejected::NotSingleUse
+                | Rejected::NotRedeemed(_)
+                | Rejected::InvalidProof(_),
             ) => StatusCode::UNAUTHORIZED,
-            Self::Rejected(Rejected::InsufficientScope(_)) => StatusCode::FORBIDDEN,
+            Self::Rejected(Rejected::InsufficientScope(_) | Rejected::ToolCall(_)) => {
+                StatusCode::FORBIDDEN
+            }
+            Self::Rejected(Rejected::Throttled { .. }) => StatusCode::TOO_MANY_REQUESTS,
             Self::Rejected(Rejected::Stale | Rejected::Unsure) => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
@@ -63,7 +74,12 @@ impl Denied {
                 Code::Unauthenticated,
                 "the `authorization` header is malformed: send one bearer token",
             ),
-            Self::Rejected(Rejected::Refused(_) | Rejected::Untrusted(_)) => (
+            Self::Rejected(
+                Rejected::Refused(_)
+                | Rejected::Untrusted(_)
+                | Rejected::NotSingleUse
+                | Rejected::NotRedeemed(_),
+            ) => (
                 Code::Unauthenticated,
                 "the token is not accepted: mint a new one",
             ),
@@ -75,6 +91,14 @@ impl Denied {
             Self::Rejected(Rejected::InsufficientScope(_)) => (
                 Code::PermissionDenied,
                 "the token lacks a required scope: mint a token with that scope",
+            ),
+            Self::Rejected(Rejected::ToolCall(_)) => (
+                Code::PermissionDenied,
+                "the token's tool limits do not allow this call",
+            ),
+            Self::Rejected(Rejected::Throttled { .. }) => (
+                Code::ResourceExhausted,
+                "the agent is throttled: try again after the seconds in `retry-after`",
             ),
             Self::Rejected(Rejected::Stale | Rejected::Unsure) => (
                 Code::Unavailable,
@@ -88,9 +112,12 @@ impl Denied {
             // The challenge for a request without a token names no error (RFC 6750 §3.1).
             Self::NoToken => "Bearer".to_owned(),
             Self::InvalidRequest => "Bearer error=\"invalid_request\"".to_owned(),
-            Self::Rejected(Rejected::Refused(_) | Rejected::Untrusted(_)) => {
-                "Bearer error=\"invalid_token\"".to_owned()
-            }
+            Self::Rejected(
+                Rejected::Refused(_)
+                | Rejected::Untrusted(_)
+                | Rejected::NotSingleUse
+                | Rejected::NotRedeemed(_),
+            ) => "Bearer error=\"invalid_token\"".to_owned(),
             // RFC 9449 §7.1.
             Self::Rejected(Rejected::InvalidProof(_)) => {
                 "DPoP algs=\"ES256 EdDSA\", error=\"invalid_dpop_proof\"".to_owned()

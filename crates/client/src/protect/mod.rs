@@ -6,8 +6,13 @@ mod bearer;
 #[cfg(test)]
 mod dpop_vectors;
 mod metadata;
+mod recording;
+#[cfg(test)]
+mod recording_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tool_call_vectors;
 
 use std::{
     future::Future,
@@ -26,8 +31,11 @@ use bearer::Bearer;
 #[cfg(any(test, fuzzing))]
 pub(crate) use bearer::Bearer;
 pub use metadata::ResourceMetadata;
+use recording::{HANDLER_TIME, Recording, grpc_method};
 
-use crate::verifier::{Accepted, Expectations, KeyProof, Presented, Rejected, Verifier};
+use crate::verifier::{
+    Accepted, Expectations, IncomingCall, KeyProof, Presented, RecordCall, Rejected, Verifier,
+};
 
 /// The certificate with which the client authenticated in the TLS handshake. Your server must
 /// insert it into each request's extensions. Otherwise certificate-bound tokens (RFC 8705) are
@@ -44,7 +52,8 @@ impl ClientCertificate {
 }
 
 /// A tower layer that lets only requests with a valid token reach a service. The layer puts the
-/// [`Accepted`] token into each request's extensions.
+/// [`Accepted`] token into each request's extensions, and reports each request to the cluster's
+/// call log ([`Verifier::set_call_reporting`]).
 ///
 /// ```no_run
 /// # use chancery_client::{Client, Config, Protect, Verifier, VerifierConfig};
@@ -61,6 +70,7 @@ impl ClientCertificate {
 /// | without a token | 401 `Bearer` | `UNAUTHENTICATED` |
 /// | with a token that is not accepted | 401 `invalid_token` | `UNAUTHENTICATED` |
 /// | with a token that does not allow the scopes | 403 `insufficient_scope` | `PERMISSION_DENIED` |
+/// | from a throttled agent | 429 with `Retry-After` | `RESOURCE_EXHAUSTED` |
 /// | while the verifier cannot verify tokens | 503 | `UNAVAILABLE` |
 #[derive(Clone, Debug)]
 pub struct Protect(Arc<Guard>);
@@ -80,6 +90,7 @@ impl Protect {
     /// Creates a layer that requires a token for `audience`.
     #[must_use]
     pub fn new(verifier: Verifier, audience: Audience) -> Self {
+        verifier.calls().start();
         Self(Arc::new(Guard {
             origin: origin_of(audience.as_str()),
             verifier,
@@ -185,10 +196,19 @@ where
         let waiting = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, waiting);
         Box::pin(async move {
-            match guard.admit(&request).await {
-                Ok(accepted) => {
+            let tool = grpc_method(&request).to_owned();
+            match guard.admit(&request, &tool).await {
+                Ok(mut accepted) => {
+                    let method = request.method().clone();
+                    let recording = Recording::begin(&guard.verifier, &mut accepted, method, tool);
                     request.extensions_mut().insert(accepted);
-                    inner.call(request).await
+                    let mut response = std::pin::pin!(inner.call(request));
+                    let early = tokio::time::timeout(HANDLER_TIME, &mut response).await;
+                    drop(recording);
+                    match early {
+                        Ok(response) => response,
+                        Err(_) => response.await,
+                    }
                 }
                 Err(denied) => {
                     tracing::debug!(?denied, "a request was rejected");
@@ -201,10 +221,11 @@ where
 }
 
 impl Guard {
-    fn admit<A>(
-        &self,
+    fn admit<'a, A>(
+        &'a self,
         request: &Request<A>,
-    ) -> impl Future<Output = Result<Accepted, Denied>> + Send + use<A> {
+        tool: &'a str,
+    ) -> impl Future<Output = Result<Accepted, Denied>> + Send + use<'a, A> {
         let headers = request.headers();
         let (token, proof) = match Bearer::of(headers) {
             Bearer::Token(token) => (Ok(token.to_owned()), None),
@@ -217,8 +238,12 @@ impl Guard {
         };
         let certificate = (self.certificate)(request.extensions());
         let method = request.method().clone();
-        let (verifier, expected) = (self.verifier.clone(), self.expected.clone());
+        let (verifier, expected) = (&self.verifier, &self.expected);
         async move {
+            let token = token.inspect_err(|denied| {
+                let is_absent = matches!(denied, Denied::NoToken);
+                verifier.record_unreadable(&expected.audience, method.as_str(), is_absent);
+            })?;
             let key_proof = proof.as_ref().map(|(proof, url)| KeyProof {
                 proof,
                 method: method.as_str(),
@@ -229,9 +254,13 @@ impl Guard {
                 key_proof,
                 transaction: None,
             };
-            let judged = verifier
-                .verify_presented(&token?, &expected, &presented)
-                .await;
+            let call = IncomingCall {
+                method: method.as_str(),
+                tool,
+                record: RecordCall::IfRefused,
+                ..IncomingCall::default()
+            };
+            let judged = verifier.admit(&token, expected, &presented, &call).await;
             judged.map_err(Denied::Rejected)
         }
     }
@@ -267,7 +296,7 @@ fn only<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 
 /// For a service that calls [`Verifier::verify`] itself and wants to answer as [`Protect`] does.
 impl Rejected {
-    /// The HTTP answer to the rejected request (RFC 6750 §3): 401, 403 or 503, with an empty body.
+    /// The HTTP answer to the rejected request (RFC 6750 §3): 401, 403, 429 or 503, with an empty body.
     #[must_use]
     pub fn to_http<B: Default>(&self) -> Response<B> {
         Denied::Rejected(self.clone()).answer(false, None)

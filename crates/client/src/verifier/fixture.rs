@@ -116,6 +116,7 @@ impl Fixture {
     pub(crate) fn new(when_stale: WhenStale, catch_up: Duration) -> Self {
         let clock = TestClock::new();
         let inner = Inner {
+            client: None,
             seen_proofs: Mutex::default(),
             shared: Arc::new(Shared::new()),
             signatures: SignedTokens::with_capacity(1 << 20),

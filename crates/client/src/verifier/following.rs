@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     call::jitter,
+    calls::Calls,
     endpoints::{Endpoints, Node},
     error::Refusal,
     retry::RetryPolicy,
@@ -59,6 +60,7 @@ pub(super) struct Shared {
     pub(super) broken_feeds: AtomicU64,
     /// The accepted tokens whose end somebody waits for.
     pub(super) followed: Followed,
+    pub(super) calls: Arc<Calls>,
 }
 
 impl Shared {
@@ -71,6 +73,7 @@ impl Shared {
             last_error: Mutex::new("no node was asked yet".to_owned()),
             broken_feeds: AtomicU64::new(0),
             followed: Followed::default(),
+            calls: Arc::default(),
         }
     }
 
@@ -124,7 +127,11 @@ pub(super) async fn follow(
             return;
         };
         let before = *shared.answered.borrow();
-        let why = stream(&shared, &mut follower, node, retry, &clock).await;
+        let why = tokio::select! {
+            biased;
+            why = stream(&shared, &mut follower, node, retry, &clock) => why,
+            never = shared.calls.follow_policy(&node.channel) => match never {},
+        };
         follower.end();
         shared.publish(&follower);
         tracing::info!(node = node.address, %why, "the revocation stream ended; switching to another node");

@@ -1,5 +1,6 @@
 //! Verifies tokens in this process, against a local copy of the revocation state (the view).
 
+mod admission;
 mod catching_up;
 mod certificates;
 mod changes;
@@ -29,6 +30,8 @@ use chancery_revocation::{
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, task::AbortHandle};
 
+pub(crate) use admission::OpenRequest;
+pub use admission::{IncomingCall, RecordCall, RequiredToken};
 use catching_up::Judgement;
 pub use certificates::{CertifiedAgent, InvalidRoots, WorkloadRoots};
 #[cfg(any(test, fuzzing))]
@@ -131,11 +134,14 @@ struct Inner {
     waiting: Semaphore,
     seen_proofs: Mutex<SeenProofs>,
     following: AbortHandle,
+    /// Redeems single-use tokens. `None` in a simulation.
+    client: Option<Client>,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
         self.following.abort();
+        self.shared.calls.close();
     }
 }
 
@@ -145,7 +151,10 @@ impl Verifier {
     /// The subscription lasts until the verifier's last clone is dropped.
     #[must_use]
     pub fn follow(client: &Client, config: VerifierConfig) -> Self {
-        Self::follow_over(client.endpoints().clone(), client.retry(), config)
+        let (endpoints, retry) = (client.endpoints().clone(), client.retry());
+        let verifier = Self::follow_over(endpoints, retry, config, Some(client.clone()));
+        tokio::spawn(verifier.calls().clone().report(client.clone()));
+        verifier
     }
 
     /// Like [`Self::follow`], but with a simulation's connections and clock.
@@ -156,10 +165,15 @@ impl Verifier {
         config: VerifierConfig,
     ) -> Self {
         let endpoints = Arc::new(Endpoints::over(channels));
-        Self::follow_over(endpoints, RetryPolicy::default(), config)
+        Self::follow_over(endpoints, RetryPolicy::default(), config, None)
     }
 
-    fn follow_over(endpoints: Arc<Endpoints>, retry: RetryPolicy, config: VerifierConfig) -> Self {
+    fn follow_over(
+        endpoints: Arc<Endpoints>,
+        retry: RetryPolicy,
+        config: VerifierConfig,
+        client: Option<Client>,
+    ) -> Self {
         let shared = Arc::new(Shared::new());
         let max_age = config
             .max_age
@@ -185,12 +199,14 @@ impl Verifier {
             waiting: Semaphore::new(MAX_WAITING),
             seen_proofs: Mutex::default(),
             following: following.abort_handle(),
+            client,
         }))
     }
 
     /// Verifies a token, given the client's proof of possession. This returns immediately unless
     /// the token may be newer than the view. In that case it waits for a node to confirm the
-    /// current state, and concurrent calls share that wait.
+    /// current state, and concurrent calls share that wait. It neither throttles nor records the
+    /// call; [`admit`](Self::admit) does both.
     ///
     /// # Errors
     /// [`Rejected`]: do not serve the request.
@@ -326,6 +342,7 @@ impl Inner {
             token,
             standing,
             outside_the_promise,
+            request: None,
         }))
     }
 

@@ -7,7 +7,12 @@ use chancery_credential::{
     check_tool_call,
 };
 use chancery_revocation::{Reason, SignedToken, Standing};
+use chancery_wire::reasons;
 use thiserror::Error;
+
+use super::OpenRequest;
+
+pub(super) const TOOL_CALL_NOT_ALLOWED: &str = "TOOL_CALL_NOT_ALLOWED";
 
 /// What a service expects of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +41,8 @@ pub struct Accepted {
     pub(super) token: Arc<SignedToken>,
     pub(super) standing: Standing,
     pub(super) outside_the_promise: bool,
+    /// The request that the token came with, if `Protect` admitted it.
+    pub(crate) request: Option<Arc<OpenRequest>>,
 }
 
 impl Accepted {
@@ -48,10 +55,17 @@ impl Accepted {
     /// Checks whether the token allows this tool call. A token without tool call limits allows
     /// every call that its scopes allow.
     ///
+    /// Behind [`Protect`](crate::Protect), each check is recorded in the call log as one call, with
+    /// the tool's name and the outcome.
+    ///
     /// # Errors
     /// [`ToolCallRefusal`] says which part of the call is not allowed.
     pub fn check_tool_call(&self, call: &ToolCall<'_>) -> Result<(), ToolCallRefusal> {
-        check_tool_call(&self.restrictions().tool_calls, call)
+        let decision = check_tool_call(&self.restrictions().tool_calls, call);
+        if let Some(request) = &self.request {
+            request.record_tool_call(self, call.tool, decision.is_ok());
+        }
+        decision
     }
 
     /// The revision and maximum staleness of the view that the token was checked against.
@@ -117,6 +131,39 @@ pub enum Rejected {
     /// The token may be newer than the view, and the view did not catch up in time.
     #[error("the verifier timed out while checking whether the token is valid: try again")]
     Unsure,
+    /// An agent in the token is throttled, and has made as many calls as it may.
+    #[error("the agent is throttled: try again in {retry_after:?}")]
+    Throttled {
+        /// The time until the next call is allowed.
+        retry_after: Duration,
+    },
+    /// The token's tool limits do not allow the call.
+    #[error("{0}")]
+    ToolCall(ToolCallRefusal),
+    /// The service requires a single-use token.
+    #[error("the token is not single-use: mint a single-use token for each request")]
+    NotSingleUse,
+    /// The cluster refused to redeem the single-use token, with this reason code.
+    #[error("the single-use token was refused ({0}): mint a new token for each request")]
+    NotRedeemed(String),
+}
+
+impl Rejected {
+    /// The reason code, as in the call log.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        match self {
+            Self::Refused(reason) => reason.code(),
+            Self::Untrusted(_) => "CERTIFICATE_UNTRUSTED",
+            Self::InvalidProof(_) => "INVALID_DPOP_PROOF",
+            Self::InsufficientScope(_) => "INSUFFICIENT_SCOPE",
+            Self::Stale | Self::Unsure => "STALE",
+            Self::Throttled { .. } => reasons::AGENT_THROTTLED,
+            Self::ToolCall(_) => TOOL_CALL_NOT_ALLOWED,
+            Self::NotSingleUse => "NOT_SINGLE_USE",
+            Self::NotRedeemed(code) => code,
+        }
+    }
 }
 
 /// The verifier's view did not become fresh within the given time.

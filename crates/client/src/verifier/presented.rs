@@ -22,8 +22,7 @@ pub struct Presented<'a> {
     /// The proof from the request's `DPoP` header.
     pub key_proof: Option<KeyProof<'a>>,
     /// The request itself. Set it to accept transaction tokens, which are valid for only this
-    /// request. Single-use tokens must be redeemed instead
-    /// ([`Client::redeem`](crate::Client::redeem)).
+    /// request. Only [`Verifier::admit`] accepts single-use tokens.
     pub transaction: Option<&'a Transaction>,
 }
 
@@ -60,7 +59,19 @@ impl Verifier {
         expected: &Expectations,
         presented: &Presented<'_>,
     ) -> Result<Accepted, Rejected> {
-        let (possession, proof) = self.0.check_proof(token, presented)?;
+        self.verify_request(token, expected, presented, false).await
+    }
+
+    /// `redeems`: whether the caller redeems the token if it is single-use.
+    pub(super) async fn verify_request(
+        &self,
+        token: &str,
+        expected: &Expectations,
+        presented: &Presented<'_>,
+        redeems: bool,
+    ) -> Result<Accepted, Rejected> {
+        let (mut possession, proof) = self.0.check_proof(token, presented)?;
+        possession.redeems = redeems;
         let accepted = self.verify_possession(token, expected, possession).await?;
         // Only proofs of those who have a token are remembered: others could fill the memory.
         if let Some(proof) = proof {

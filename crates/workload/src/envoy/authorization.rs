@@ -85,6 +85,8 @@ impl Authorizer {
         match demand {
             Demand::Certificate => {
                 let agent = self.certified(verifier, certificate).await?;
+                let throttled = verifier.throttle([&agent.claims.sub]);
+                throttled.map_err(|rejected| rejected.to_http())?;
                 Ok(allowed(agent.claims.sub.as_str(), ""))
             }
             Demand::Token {

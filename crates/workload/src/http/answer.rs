@@ -83,6 +83,15 @@ impl Problem {
         }
     }
 
+    /// The caller's agent is throttled.
+    pub(super) fn throttled_call(after: Duration) -> Self {
+        let description = "the agent is throttled: try again after the seconds in `Retry-After`";
+        Self {
+            retry_after: Some(after),
+            ..Self::new(StatusCode::TOO_MANY_REQUESTS, "throttled", description)
+        }
+    }
+
     /// An answer about a token: that it is not accepted. `challenge` is for its bearer.
     pub(super) fn about_token(self, challenge: Option<HeaderValue>) -> Self {
         Self {

@@ -4,7 +4,7 @@ use axum::{
     extract::State,
     response::{IntoResponse, Response},
 };
-use chancery_client::{Accepted, Expectations, Presented};
+use chancery_client::{Accepted, Expectations, IncomingCall, Presented};
 use http::{
     HeaderMap, HeaderName, HeaderValue, StatusCode, Uri,
     header::{AUTHORIZATION, WWW_AUTHENTICATE},
@@ -13,7 +13,7 @@ use http::{
 use super::{
     answer::Problem,
     parameters::Parameters,
-    verify::{judge, unreadable, verifier},
+    verify::{judge, verifier},
 };
 use crate::identities::Identities;
 
@@ -30,8 +30,20 @@ pub(super) async fn auth(
         let parameters = Parameters::parse(query.as_bytes())?;
         let expected = expected(&parameters)?;
         let verifier = verifier(&identities)?;
-        let token = token(&headers)?;
-        judge(verifier, token, &expected, &Presented::default()).await
+        // nginx's subrequest is always a GET.
+        let method = headers.get("x-original-method");
+        let call = IncomingCall {
+            method: method.and_then(|it| it.to_str().ok()).unwrap_or_default(),
+            ..IncomingCall::default()
+        };
+        judge(
+            verifier,
+            token(&headers),
+            &expected,
+            &Presented::default(),
+            &call,
+        )
+        .await
     };
     match answer.await {
         Ok(accepted) => passed(&accepted),
@@ -70,19 +82,16 @@ fn expected(parameters: &Parameters<'_>) -> Result<Expectations, Problem> {
 }
 
 /// The token of the request that nginx has to pass on. With another scheme than `Bearer`, there is none.
-fn token(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
+/// A header that cannot be read counts as an empty token, which is refused as unreadable.
+fn token(headers: &HeaderMap) -> Option<&str> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
-    let Some(value) = values.next() else {
-        return Ok(None);
-    };
     // Of two, none counts.
-    if values.next().is_some() {
-        return Err(unreadable());
-    }
-    let value = value.to_str().map_err(|_| unreadable())?;
+    let (Ok(value), None) = (values.next()?.to_str(), values.next()) else {
+        return Some("");
+    };
     let (scheme, token) = value.split_once(' ').unwrap_or((value, ""));
     let is_bearer = scheme.eq_ignore_ascii_case("bearer");
-    Ok(is_bearer.then(|| token.trim_start_matches(' ')))
+    is_bearer.then(|| token.trim_start_matches(' '))
 }
 
 fn passed(accepted: &Accepted) -> Response {

@@ -89,6 +89,6 @@ fn too_long() -> Problem {
     Problem::new(
         StatusCode::PAYLOAD_TOO_LARGE,
         "invalid_request",
-        format!("the request body is longer than {LONGEST} bytes: send the token and nothing else"),
+        format!("the request body is longer than {LONGEST} bytes: send less in one request"),
     )
 }

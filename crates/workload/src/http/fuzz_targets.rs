@@ -1,6 +1,6 @@
 //! Fuzz targets for what programs send over HTTP (see `chancery-fuzzing`).
 
-use super::{parameters::Parameters, question::VerifyParameters};
+use super::{calls::CallReport, parameters::Parameters, question::VerifyParameters};
 
 /// The parameters of `/token`: each has one value.
 pub fn local_parameters(input: &[u8]) -> bool {
@@ -25,11 +25,18 @@ pub fn local_question(input: &[u8]) -> bool {
         return false;
     };
     let presented = question.presented();
-    assert!(presented.transaction.is_none());
+    let call = question.call(chancery_client::RecordCall::Now);
+    assert!(presented.transaction.is_none() || !call.method.is_empty());
+    assert!(call.tool.is_empty() || call.arguments.is_some());
     true
+}
+
+/// The body of `/calls`.
+pub fn local_calls(input: &[u8]) -> bool {
+    CallReport::parse(input).is_ok()
 }
 
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { local_parameters, local_question }
+    chancery_fuzzing::exercise! { local_parameters, local_question, local_calls }
 }

@@ -4,6 +4,7 @@
 mod answer;
 mod auth;
 mod body;
+mod calls;
 mod claims;
 mod follow;
 #[cfg(any(test, fuzzing))]
@@ -46,6 +47,7 @@ pub(crate) fn routes(identities: &Identities) -> Router {
             Router::new()
                 .route("/verify", post(verify::verify))
                 .route("/auth", get(auth::auth))
+                .route("/calls", post(calls::calls))
                 .route("/identity", get(identity::identity))
                 .with_state(identities.clone()),
         )
@@ -84,7 +86,7 @@ pub(crate) async fn unknown(request: Request) -> Response {
     Problem::new(
         StatusCode::NOT_FOUND,
         "invalid_request",
-        format!("unknown path `{path}`: use /token, /verify, /auth or /identity"),
+        format!("unknown path `{path}`: use /token, /verify, /auth, /calls or /identity"),
     )
     .into_response()
 }

@@ -2,10 +2,14 @@
 
 use std::borrow::Cow;
 
-use chancery_client::{Expectations, KeyProof, Presented};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use chancery_client::{
+    Expectations, IncomingCall, KeyProof, Presented, RecordCall, RequiredToken, Transaction,
+};
 use chancery_credential::CertificateThumbprint;
 use http::StatusCode;
 use serde::Deserialize;
+use serde_json::{Map, Value};
 
 use super::answer::Problem;
 
@@ -28,6 +32,43 @@ struct Body<'a> {
     method: Option<Cow<'a, str>>,
     #[serde(borrow)]
     url: Option<Cow<'a, str>>,
+    #[serde(borrow)]
+    body_sha256: Option<Cow<'a, str>>,
+    require: Option<Require>,
+    #[serde(borrow)]
+    tool: Option<Cow<'a, str>>,
+    arguments: Option<Map<String, Value>>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Require {
+    RequestBound,
+    SingleUse,
+}
+
+impl Body<'_> {
+    /// The request that a transaction token must be for.
+    fn transaction(&self) -> Result<Option<Transaction>, Problem> {
+        let Some(digest) = &self.body_sha256 else {
+            return Ok(None);
+        };
+        let digest = URL_SAFE_NO_PAD.decode(digest.as_bytes()).ok();
+        let body_sha256 = digest.and_then(|digest| digest.try_into().ok());
+        let body_sha256 = body_sha256.ok_or_else(|| {
+            wrong("the `body_sha256` field is invalid: expected a SHA-256 in unpadded base64url")
+        })?;
+        let method = self.method.as_deref().filter(|method| !method.is_empty());
+        let (method, url) = method.zip(self.url.as_deref()).ok_or_else(|| {
+            wrong("`body_sha256` describes one request: also send its `method` and `url`")
+        })?;
+        Ok(Some(Transaction {
+            method: method.to_owned(),
+            target: url.to_owned(),
+            body_sha256,
+            single_use: false,
+        }))
+    }
 }
 
 /// A question that can be answered.
@@ -35,11 +76,12 @@ pub(super) struct VerifyParameters<'a> {
     body: Body<'a>,
     pub(super) expected: Expectations,
     certificate: Option<CertificateThumbprint>,
+    transaction: Option<Transaction>,
 }
 
 impl<'a> VerifyParameters<'a> {
     pub(super) fn parse(json: &'a [u8]) -> Result<Self, Problem> {
-        let body: Body<'_> = serde_json::from_slice(json)
+        let mut body: Body<'_> = serde_json::from_slice(json)
             .map_err(|why| wrong(format!("the JSON request body cannot be parsed: {why}")))?;
         let audience = body.resource.parse();
         let audience =
@@ -55,7 +97,13 @@ impl<'a> VerifyParameters<'a> {
                  `url`";
             return Err(wrong(description));
         }
+        if body.tool.is_some() {
+            body.arguments.get_or_insert_default();
+        } else if body.arguments.is_some() {
+            return Err(wrong("`arguments` belong to a tool call: also send `tool`"));
+        }
         Ok(Self {
+            transaction: body.transaction()?,
             expected: Expectations { audience, scopes },
             certificate,
             body,
@@ -81,7 +129,22 @@ impl<'a> VerifyParameters<'a> {
         Presented {
             certificate: self.certificate,
             key_proof: proof.map(|((proof, method), url)| KeyProof { proof, method, url }),
-            transaction: None,
+            transaction: self.transaction.as_ref(),
+        }
+    }
+
+    pub(super) fn call(&self, record: RecordCall) -> IncomingCall<'_> {
+        let body = &self.body;
+        IncomingCall {
+            method: body.method.as_deref().unwrap_or_default(),
+            tool: body.tool.as_deref().unwrap_or_default(),
+            arguments: body.arguments.as_ref(),
+            require: match body.require {
+                None => RequiredToken::Any,
+                Some(Require::RequestBound) => RequiredToken::RequestBound,
+                Some(Require::SingleUse) => RequiredToken::SingleUse,
+            },
+            record,
         }
     }
 }

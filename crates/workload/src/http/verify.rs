@@ -6,8 +6,10 @@ use axum::{
     extract::{Request, State},
     response::{IntoResponse, Response},
 };
-use chancery_client::{Accepted, Expectations, Presented, Rejected, Verifier};
-use http::{HeaderValue, StatusCode, header::WWW_AUTHENTICATE};
+use chancery_client::{
+    Accepted, Expectations, IncomingCall, Presented, Reason, RecordCall, Rejected, Verifier,
+};
+use http::{HeaderMap, HeaderValue, StatusCode, header::WWW_AUTHENTICATE};
 
 use super::{
     answer::{Problem, json},
@@ -25,6 +27,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 pub(super) async fn verify(State(identities): State<Identities>, request: Request) -> Response {
     let answer = async {
         let has_query = request.uri().query().is_some_and(|it| !it.is_empty());
+        let record = record_of(request.headers());
         let body = body::read(request, JSON).await?;
         if has_query {
             return Err(wrong(
@@ -38,6 +41,7 @@ pub(super) async fn verify(State(identities): State<Identities>, request: Reques
             question.token(),
             &question.expected,
             &question.presented(),
+            &question.call(record?),
         )
         .await?;
         let claims = ClaimsBody::of(&accepted);
@@ -48,6 +52,16 @@ pub(super) async fn verify(State(identities): State<Identities>, request: Reques
         })
     };
     answer.await.unwrap_or_else(IntoResponse::into_response)
+}
+
+/// Reads `Chancery-Report`. It is a header because earlier releases refuse unknown JSON members.
+fn record_of(headers: &HeaderMap) -> Result<RecordCall, Problem> {
+    match headers.get("chancery-report").map(HeaderValue::as_bytes) {
+        None => Ok(RecordCall::Now),
+        Some(b"deferred") => Ok(RecordCall::IfRefused),
+        Some(b"none") => Ok(RecordCall::Recheck),
+        Some(_) => Err(wrong("`Chancery-Report` must be `deferred` or `none`")),
+    }
 }
 
 pub(super) fn verifier(identities: &Identities) -> Result<&Verifier, Problem> {
@@ -73,7 +87,11 @@ pub(super) async fn judge(
     token: Option<&str>,
     expected: &Expectations,
     presented: &Presented<'_>,
+    call: &IncomingCall<'_>,
 ) -> Result<Accepted, Problem> {
+    if !token.is_some_and(is_token) && call.record != RecordCall::Recheck {
+        verifier.record_unreadable(&expected.audience, call.method, token.is_none());
+    }
     let Some(token) = token else {
         let description = "the request has no token: send one as `Authorization: Bearer TOKEN`";
         let problem = Problem::new(StatusCode::UNAUTHORIZED, "invalid_token", description);
@@ -83,7 +101,7 @@ pub(super) async fn judge(
     if !is_token(token) {
         return Err(unreadable());
     }
-    let judged = verifier.verify_presented(token, expected, presented).await;
+    let judged = verifier.admit(token, expected, presented, call).await;
     judged.map_err(|rejected| {
         tracing::debug!(resource = %expected.audience, why = %rejected, "a token was not accepted");
         problem(&rejected)
@@ -91,7 +109,7 @@ pub(super) async fn judge(
 }
 
 /// The caller sent something that is no token.
-pub(super) fn unreadable() -> Problem {
+fn unreadable() -> Problem {
     let description = "the token cannot be read: send one as `Authorization: Bearer TOKEN`";
     let challenge = HeaderValue::from_static("Bearer error=\"invalid_request\"");
     Problem::bad_request("invalid_request", description).about_token(Some(challenge))
@@ -118,6 +136,18 @@ fn problem(rejected: &Rejected) -> Problem {
             "invalid_dpop_proof",
             "the proof in the DPoP header is not accepted: create a new proof for each request",
         ),
+        Rejected::Throttled { retry_after } => Problem::throttled_call(*retry_after),
+        Rejected::ToolCall(why) => {
+            Problem::new(answer.status(), "tool_call_not_allowed", why.to_string())
+        }
+        Rejected::Refused(Reason::NotForOneRequest) => Problem::new(
+            answer.status(),
+            "invalid_token",
+            "this service needs a token that is bound to the request: get one for each request",
+        ),
+        Rejected::NotSingleUse => {
+            Problem::new(answer.status(), "invalid_token", rejected.to_string())
+        }
         Rejected::Stale | Rejected::Unsure => Problem::unavailable(
             std::time::Duration::from_secs(1),
             "the token cannot be verified at the moment: try again",

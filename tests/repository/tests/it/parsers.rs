@@ -136,6 +136,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
         By("authorization_details"),
     ),
     ("server-api/src/oauth/form.rs", "parse", By("oauth_form")),
+    ("workload/src/http/calls.rs", "parse", By("local_calls")),
     (
         "workload/src/http/parameters.rs",
         "parse",

@@ -203,7 +203,7 @@ fn verifier(nodes: &[Arc<FakeNode>]) -> Verifier {
         catch_up: PATIENCE,
         ..VerifierConfig::default()
     };
-    Verifier::follow_over(endpoints, RetryPolicy::default(), config)
+    Verifier::follow_over(endpoints, RetryPolicy::default(), config, None)
 }
 
 async fn until(what: &str, condition: impl Fn() -> bool) {

@@ -1,0 +1,158 @@
+//! What every enforcement point does besides verifying tokens: it throttles agents, and reports the
+//! calls that it accepted and refused.
+//!
+//! ```text
+//! Verifier::admit ─► throttles ◄── policy: streamed from the node that the verifier follows
+//!        └─► buffer ─► reporter: sends batches, one at a time
+//! ```
+
+mod buffer;
+mod policy;
+mod reporter;
+mod throttles;
+
+use std::{
+    sync::atomic::{AtomicU8, Ordering},
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use arc_swap::ArcSwap;
+use chancery_credential::{Audience, AudiencePattern, Claims};
+use chancery_wire::v1::CallOutcome;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+use self::{buffer::Buffer, throttles::Throttles};
+
+/// How a [`Verifier`](crate::Verifier) reports calls to the cluster's call log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CallReporting {
+    /// Calls with the same token, tool and outcome are counted together for a second. Calls to
+    /// sensitive audiences get a record each.
+    #[default]
+    Counted,
+    /// Every call gets its own record.
+    Each,
+    /// Nothing is reported. Throttles still apply.
+    Off,
+}
+
+/// Calls with the same attributes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Entry<'a> {
+    pub(crate) time_ms: u64,
+    pub(crate) count: u32,
+    pub(crate) method: &'a str,
+    pub(crate) tool: &'a str,
+    pub(crate) outcome: CallOutcome,
+    pub(crate) reason: &'a str,
+}
+
+impl<'a> Entry<'a> {
+    /// One accepted call that arrives now.
+    pub(crate) fn now(method: &'a str, tool: &'a str) -> Self {
+        Self::at(now_ms(), method, tool)
+    }
+
+    pub(crate) const fn at(time_ms: u64, method: &'a str, tool: &'a str) -> Self {
+        Self {
+            time_ms,
+            count: 1,
+            method,
+            tool,
+            outcome: CallOutcome::Accepted,
+            reason: "",
+        }
+    }
+
+    pub(crate) const fn refused(self, reason: &'a str) -> Self {
+        Self {
+            outcome: CallOutcome::Refused,
+            reason,
+            ..self
+        }
+    }
+}
+
+/// The state that a verifier's requests share with its background tasks.
+#[derive(Debug, Default)]
+pub(crate) struct Calls {
+    pub(crate) throttles: Throttles,
+    sensitive: ArcSwap<Vec<AudiencePattern>>,
+    reporting: AtomicU8,
+    buffer: Mutex<Buffer>,
+    /// Makes the reporter send at once.
+    send_now: Notify,
+    /// The number of times that the buffer has been taken and sent.
+    rounds_sent: watch::Sender<u64>,
+    phase: watch::Sender<Phase>,
+}
+
+/// A verifier that admits no calls neither follows the policy nor reports.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    #[default]
+    Unused,
+    Enforcing,
+    Closed,
+}
+
+impl Calls {
+    pub(crate) fn start(&self) {
+        if *self.phase.borrow() == Phase::Unused {
+            self.phase.send_replace(Phase::Enforcing);
+        }
+    }
+
+    /// Lets the reporter send what is left, and end.
+    pub(crate) fn close(&self) {
+        self.phase.send_replace(Phase::Closed);
+    }
+
+    async fn reached(&self, phase: Phase) {
+        // The sender is a part of `self`, so the channel stays open.
+        let _ = self.phase.subscribe().wait_for(|now| *now >= phase).await;
+    }
+
+    pub(crate) fn set_reporting(&self, reporting: CallReporting) {
+        self.reporting.store(reporting as u8, Ordering::Relaxed);
+    }
+
+    /// Adds calls to the next batch. `token` must have a verified signature.
+    pub(crate) fn record(&self, audience: &Audience, token: Option<&Claims>, entry: Entry<'_>) {
+        let reporting = self.reporting.load(Ordering::Relaxed);
+        if reporting == CallReporting::Off as u8 {
+            return;
+        }
+        let each = reporting == CallReporting::Each as u8
+            || self.sensitive.load().iter().any(|it| it.matches(audience));
+        if self.buffer.lock().add(audience, token, entry, each) {
+            self.send_now.notify_one();
+        }
+    }
+
+    pub(crate) fn record_dropped(&self, count: u64) {
+        self.buffer.lock().add_dropped(count);
+    }
+
+    /// Waits until the calls recorded so far have been sent.
+    pub(crate) async fn flush(&self) {
+        let round = self.buffer.lock().last_round_with_calls();
+        let mut sent = self.rounds_sent.subscribe();
+        self.send_now.notify_one();
+        let _ = sent.wait_for(|sent| *sent >= round).await;
+    }
+
+    /// Empties the buffer.
+    #[cfg(test)]
+    pub(crate) fn take(&self) -> Vec<chancery_wire::v1::TokenCalls> {
+        self.buffer.lock().take().tokens
+    }
+}
+
+/// Milliseconds since the Unix epoch.
+pub(crate) fn now_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}

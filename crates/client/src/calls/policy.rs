@@ -1,0 +1,46 @@
+//! Follows the cluster's call policy: the throttles, and the sensitive audiences.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use chancery_wire::v1::{self, call_service_client::CallServiceClient};
+use tonic::{Code, Status, transport::Channel};
+
+use super::{Calls, Phase};
+
+const PAUSE: Duration = Duration::from_millis(500);
+/// The pause at a node that does not serve the policy, as a node of an earlier release does not.
+const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(60);
+
+impl Calls {
+    /// Follows the policy at one node. The verifier drops this future when it turns to another node.
+    /// Until then, the last policy stays in force.
+    pub(crate) async fn follow_policy(&self, channel: &Channel) -> Infallible {
+        self.reached(Phase::Enforcing).await;
+        loop {
+            let ended = self.stream_policy(channel.clone()).await;
+            tracing::debug!(?ended, "the stream of throttles ended");
+            let pause = match ended.map_err(|status| status.code()) {
+                Err(Code::Unimplemented | Code::PermissionDenied) => UNSUPPORTED_PAUSE,
+                _ => PAUSE,
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn stream_policy(&self, channel: Channel) -> Result<(), Status> {
+        let mut client = CallServiceClient::new(channel);
+        let request = v1::WatchCallPolicyRequest::default();
+        let mut policies = client.watch_call_policy(request).await?.into_inner();
+        while let Some(policy) = policies.message().await? {
+            self.set_policy(&policy);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_policy(&self, policy: &v1::WatchCallPolicyResponse) {
+        self.throttles.replace(&policy.throttles);
+        let patterns = policy.sensitive_audiences.iter();
+        let patterns = patterns.filter_map(|pattern| pattern.parse().ok());
+        self.sensitive.store(Arc::new(patterns.collect()));
+    }
+}

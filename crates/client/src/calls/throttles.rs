@@ -1,0 +1,164 @@
+//! Limits the calls of throttled agents, with the generic cell rate algorithm (a token bucket).
+
+use std::{
+    collections::HashMap,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use chancery_credential::SpiffeId;
+use chancery_revocation::Now;
+use chancery_wire::v1;
+use parking_lot::Mutex;
+
+/// The period of a throttle's limit.
+const PERIOD_NS: u64 = 300_000_000_000;
+/// An agent may use this much of its allowance in a burst, and always one call.
+const BURST_NS: u64 = 10_000_000_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Throttles {
+    /// Whether `agents` has an entry. Most of the time it has none, and no call takes the lock.
+    any: AtomicBool,
+    agents: Mutex<HashMap<SpiffeId, Throttle>>,
+}
+
+#[derive(Debug, Default)]
+struct Throttle {
+    /// Calls per period, and the end in milliseconds since the Unix epoch.
+    limits: Vec<(u64, u64)>,
+    /// When the bucket will be full again, in nanoseconds of boot time.
+    full_at: u64,
+}
+
+impl Throttles {
+    /// Replaces all throttles. An agent whose throttles are unchanged keeps its bucket.
+    pub(super) fn replace(&self, throttles: &[v1::CallThrottle]) {
+        let mut next = HashMap::<SpiffeId, Throttle>::new();
+        for throttle in throttles {
+            if let Ok(agent) = throttle.agent.parse() {
+                let limit = (throttle.calls.max(1), throttle.until_ms);
+                next.entry(agent).or_default().limits.push(limit);
+            }
+        }
+        let mut agents = self.agents.lock();
+        for (agent, throttle) in &mut next {
+            let known = agents.get(agent).filter(|it| it.limits == throttle.limits);
+            throttle.full_at = known.map_or(0, |known| known.full_at);
+        }
+        self.any.store(!next.is_empty(), Ordering::Relaxed);
+        *agents = next;
+    }
+
+    /// Counts a call against every throttled agent in `chain`, or against none of them.
+    ///
+    /// # Errors
+    /// The time until all of them may make another call.
+    pub(crate) fn take<'a>(
+        &self,
+        chain: impl Iterator<Item = &'a SpiffeId>,
+        now: impl FnOnce() -> Now,
+    ) -> Result<(), Duration> {
+        if !self.any.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let now = now();
+        let mut agents = self.agents.lock();
+        let (mut wait, mut counted) = (0, Vec::new());
+        for agent in chain {
+            match agents.get(agent).and_then(|it| it.after_call(now)) {
+                Some(Ok(full_at)) => counted.push((agent, full_at)),
+                Some(Err(own)) => wait = own.max(wait),
+                None => {}
+            }
+        }
+        if wait > 0 {
+            return Err(Duration::from_nanos(wait));
+        }
+        for (agent, full_at) in counted {
+            if let Some(throttle) = agents.get_mut(agent) {
+                throttle.full_at = full_at;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Throttle {
+    /// `full_at` after one more call, or else the nanoseconds to wait. `None` if the throttle has
+    /// ended.
+    fn after_call(&self, now: Now) -> Option<Result<u64, u64>> {
+        let now_ms = now.wall.saturating_mul(1_000);
+        let active = self.limits.iter().filter(|(_, until)| *until > now_ms);
+        let (calls, until_ms) = active.min()?;
+        let cost = PERIOD_NS / calls;
+        let full_at = self.full_at.max(now.boot.0).saturating_add(cost);
+        let left = (until_ms - now_ms).saturating_mul(1_000_000);
+        Some(
+            match (full_at - now.boot.0).saturating_sub(BURST_NS.max(cost)) {
+                0 => Ok(full_at),
+                wait => Err(wait.min(left)),
+            },
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chancery_revocation::BootTime;
+
+    use super::*;
+
+    fn throttle(agent: &str, calls: u64, until_s: u64) -> v1::CallThrottle {
+        v1::CallThrottle {
+            agent: format!("spiffe://a.b/{agent}"),
+            calls,
+            until_ms: until_s * 1_000,
+        }
+    }
+
+    /// The seconds to wait; 0 if the call is allowed.
+    fn call(throttles: &Throttles, chain: &[&str], second: u64) -> u64 {
+        let id = |agent| format!("spiffe://a.b/{agent}").parse().unwrap();
+        let chain: Vec<SpiffeId> = chain.iter().map(id).collect();
+        let now = || Now {
+            wall: second,
+            boot: BootTime(second * 1_000_000_000),
+        };
+        let taken = throttles.take(chain.iter(), now);
+        taken.err().unwrap_or_default().as_secs()
+    }
+
+    #[test]
+    fn a_throttled_agent_gets_a_burst_and_then_its_rate() {
+        let throttles = Throttles::default();
+        throttles.replace(&[throttle("a", 60, 1_000)]);
+        let waits = [100, 100, 100, 103, 105, 105].map(|at| call(&throttles, &["a"], at));
+        assert_eq!(waits, [0, 0, 5, 2, 0, 5]);
+        assert_eq!(call(&throttles, &["neighbour"], 105), 0);
+
+        // Another agent's throttle does not refill the bucket.
+        throttles.replace(&[throttle("a", 60, 1_000), throttle("b", 1, 1_000)]);
+        assert_eq!(call(&throttles, &["a"], 105), 5);
+        throttles.replace(&[]);
+        assert_eq!(call(&throttles, &["a"], 105), 0);
+    }
+
+    #[test]
+    fn the_lowest_limit_applies_until_it_ends() {
+        let throttles = Throttles::default();
+        throttles.replace(&[throttle("a", 3_000, 1_000), throttle("a", 1, 120)]);
+        let waits = [100, 100, 1_000, 1_000].map(|at| call(&throttles, &["a"], at));
+        assert_eq!(waits, [0, 20, 0, 0]);
+    }
+
+    #[test]
+    fn a_delegated_call_counts_for_all_in_the_chain_or_for_none() {
+        let throttles = Throttles::default();
+        throttles.replace(&[throttle("a", 1, 1_000), throttle("b", 60, 1_000)]);
+        assert_eq!(call(&throttles, &["a", "free", "b", "a"], 100), 0);
+        assert_eq!(call(&throttles, &["a", "free"], 100), 300);
+        assert_eq!(call(&throttles, &["b", "a"], 100), 300);
+        assert_eq!([(); 2].map(|()| call(&throttles, &["b"], 100)), [0, 5]);
+    }
+}

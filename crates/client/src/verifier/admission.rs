@@ -1,0 +1,304 @@
+//! Decides whether to serve a call, and records the decision. Every enforcement point uses this.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use chancery_credential::{Audience, Claims, SpiffeId, ToolCall, UnverifiedToken};
+use chancery_revocation::{ExpectationsRef, Reason, SignedToken};
+use chancery_wire::v1::{self, CallOutcome};
+use serde_json::{Map, Value};
+
+use super::{Accepted, Expectations, Presented, Rejected, Verifier};
+use crate::calls::{CallReporting, Calls, Entry, now_ms};
+
+/// Calls that a service reports later are dated at most this far back.
+const MAX_DELAY_MS: u64 = 600_000;
+
+/// A call to a service, for [`Verifier::admit`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct IncomingCall<'a> {
+    /// The HTTP method or the MCP method, for the call log.
+    pub method: &'a str,
+    /// The tool that is called, or empty. Never pass a path or an argument: the call log keeps it.
+    pub tool: &'a str,
+    /// The tool's arguments. If they are set, the token's tool limits are checked.
+    pub arguments: Option<&'a Map<String, Value>>,
+    /// The kind of token that the call needs.
+    pub require: RequiredToken,
+    /// Whether and when the call is recorded.
+    pub record: RecordCall,
+}
+
+/// How closely a token must be tied to its request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RequiredToken {
+    /// Any valid token.
+    #[default]
+    Any,
+    /// A transaction token for this request ([`Presented::transaction`]).
+    RequestBound,
+    /// A single-use transaction token for this request.
+    SingleUse,
+}
+
+/// When [`Verifier::admit`] records a call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RecordCall {
+    /// At once.
+    #[default]
+    Now,
+    /// Only if the call is refused. You record other calls with [`Verifier::record_calls`], once
+    /// you know their tool and outcome.
+    IfRefused,
+    /// Never, and it is not throttled either: this checks a call again that was admitted earlier.
+    Recheck,
+}
+
+impl Verifier {
+    /// Decides whether to serve a call, and reports it to the call log. In addition to what
+    /// [`verify_presented`](Self::verify_presented) does, this checks tool limits, throttles the
+    /// agents in the token, and redeems a single-use token. If [`Presented::transaction`] is set,
+    /// ordinary tokens are still accepted unless [`IncomingCall::require`] says otherwise.
+    ///
+    /// ```no_run
+    /// # use chancery_client::*;
+    /// # async fn f(verifier: Verifier, shop: Expectations, token: &str, body: &[u8]) -> Result<(), Rejected> {
+    /// let transfer = Transaction::of("POST", "https://pay.example/transfers", body);
+    /// let presented = Presented { transaction: Some(&transfer), ..Presented::default() };
+    /// let require = RequiredToken::SingleUse;
+    /// let call = IncomingCall { method: "POST", require, ..IncomingCall::default() };
+    /// verifier.admit(token, &shop, &presented, &call).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Rejected`]: do not serve the call.
+    pub async fn admit(
+        &self,
+        token: &str,
+        expected: &Expectations,
+        presented: &Presented<'_>,
+        call: &IncomingCall<'_>,
+    ) -> Result<Accepted, Rejected> {
+        self.calls().start();
+        let decision = self.decide(token, expected, *presented, call).await;
+        let audience = &expected.audience;
+        match (&decision, call.record) {
+            (Ok(accepted), RecordCall::Now) => {
+                let entry = Entry::now(call.method, call.tool);
+                self.calls().record(audience, Some(&**accepted), entry);
+            }
+            (Err(rejected), RecordCall::Now | RecordCall::IfRefused) => {
+                let mut entry = Entry::now(call.method, call.tool).refused(rejected.code());
+                let signed = match rejected {
+                    // Its signature is not worth checking twice.
+                    Rejected::Refused(Reason::BadSignature) => None,
+                    _ => self.signed(token, audience),
+                };
+                if let Rejected::Throttled { .. } = rejected {
+                    entry.outcome = CallOutcome::Throttled;
+                }
+                self.record(audience, signed.as_deref(), entry);
+            }
+            _ => {}
+        }
+        decision
+    }
+
+    async fn decide(
+        &self,
+        token: &str,
+        expected: &Expectations,
+        mut presented: Presented<'_>,
+        call: &IncomingCall<'_>,
+    ) -> Result<Accepted, Rejected> {
+        presented.transaction = presented.transaction.filter(|_| is_transaction(token));
+        let accepted = self
+            .verify_request(token, expected, &presented, true)
+            .await?;
+        let transaction = accepted.restrictions().transaction.as_ref();
+        let is_single_use = transaction.is_some_and(|it| it.single_use);
+        if call.require != RequiredToken::Any && transaction.is_none() {
+            return Err(Rejected::Refused(Reason::NotForOneRequest));
+        }
+        if call.require == RequiredToken::SingleUse && !is_single_use {
+            return Err(Rejected::NotSingleUse);
+        }
+        if call.record != RecordCall::Recheck {
+            self.throttle([&accepted.sub].into_iter().chain(&accepted.act))?;
+        }
+        if let Some(arguments) = call.arguments {
+            let tool_call = ToolCall {
+                tool: call.tool,
+                action: None,
+                location: None,
+                arguments,
+            };
+            (accepted.check_tool_call(&tool_call)).map_err(Rejected::ToolCall)?;
+        }
+        // Last, so that a refused call does not use the token up.
+        if is_single_use {
+            self.redeem(token, &expected.audience, &presented).await?;
+        }
+        Ok(accepted)
+    }
+
+    async fn redeem(
+        &self,
+        token: &str,
+        audience: &Audience,
+        presented: &Presented<'_>,
+    ) -> Result<(), Rejected> {
+        let request = v1::RedeemRequest {
+            token: token.to_owned(),
+            audience: audience.as_str().to_owned(),
+            transaction: presented.transaction.map(|sent| v1::Transaction {
+                method: sent.method.clone(),
+                target: sent.target.clone(),
+                body_sha256: sent.body_sha256.to_vec(),
+                single_use: true,
+            }),
+            certificate_sha256: (presented.certificate)
+                .map_or_else(Vec::new, |it| it.as_bytes().to_vec()),
+            key_proof: presented.key_proof.map(|sent| v1::KeyProof {
+                proof: sent.proof.to_owned(),
+                method: sent.method.to_owned(),
+                url: sent.url.to_owned(),
+            }),
+            attempt: Vec::new(),
+        };
+        let client = self.0.client.as_ref().ok_or(Rejected::Unsure)?;
+        // Boxed, because few calls need this large future.
+        let answer = Box::pin(client.redeem(request)).await.map_err(|error| {
+            tracing::warn!(%error, "cannot redeem a single-use token");
+            Rejected::Unsure
+        })?;
+        match answer.verdict() {
+            v1::verify_response::Verdict::Valid => Ok(()),
+            _ => Err(Rejected::NotRedeemed(answer.reason)),
+        }
+    }
+
+    /// Counts a call against the throttles of these agents. [`admit`](Self::admit) does this for a
+    /// token; use it for an agent that authenticated with a certificate.
+    ///
+    /// # Errors
+    /// [`Rejected::Throttled`].
+    pub fn throttle<'a>(
+        &self,
+        agents: impl IntoIterator<Item = &'a SpiffeId>,
+    ) -> Result<(), Rejected> {
+        self.calls().start();
+        let taken = (self.calls().throttles).take(agents.into_iter(), || self.0.clock.now());
+        taken.map_err(|retry_after| Rejected::Throttled { retry_after })
+    }
+
+    /// Reports calls that [`admit`](Self::admit) did not record. They name an agent only if `token`
+    /// is for `audience` and its signature verifies; it may have expired since. A `time_ms` of 0
+    /// means now.
+    pub fn record_calls(&self, audience: &Audience, token: Option<&str>, calls: &[v1::CallCount]) {
+        self.calls().start();
+        let signed = token.and_then(|token| self.signed(token, audience));
+        let now = now_ms();
+        for calls in calls.iter().filter(|calls| calls.count > 0) {
+            let entry = Entry {
+                time_ms: match calls.time_ms {
+                    0 => now,
+                    time_ms => time_ms.clamp(now.saturating_sub(MAX_DELAY_MS), now),
+                },
+                count: calls.count,
+                method: &calls.method,
+                tool: &calls.tool,
+                outcome: match calls.outcome() {
+                    CallOutcome::Unspecified => CallOutcome::Accepted,
+                    outcome => outcome,
+                },
+                reason: &calls.reason,
+            };
+            self.record(audience, signed.as_deref(), entry);
+        }
+    }
+
+    /// Reports a request that was refused because its token is absent, or else cannot be read.
+    pub fn record_unreadable(&self, audience: &Audience, method: &str, is_absent: bool) {
+        self.calls().start();
+        let reason = if is_absent { "NO_TOKEN" } else { "MALFORMED" };
+        self.record(audience, None, Entry::now(method, "").refused(reason));
+    }
+
+    /// Reports that this many calls could not be recorded. They appear as a gap in the call log.
+    pub fn record_dropped_calls(&self, count: u64) {
+        self.calls().start();
+        self.calls().record_dropped(count);
+    }
+
+    /// Sets how calls are reported, and starts to follow the cluster's throttles.
+    pub fn set_call_reporting(&self, reporting: CallReporting) {
+        self.calls().set_reporting(reporting);
+        self.calls().start();
+    }
+
+    /// Waits until the calls recorded so far have been reported. Call it before the process exits,
+    /// with a timeout: it waits for as long as no node answers.
+    pub async fn flush_calls(&self) {
+        self.calls().flush().await;
+    }
+
+    pub(crate) fn calls(&self) -> &Arc<Calls> {
+        &self.0.shared.calls
+    }
+
+    fn record(&self, audience: &Audience, token: Option<&SignedToken>, mut entry: Entry<'_>) {
+        if token.is_none() {
+            // Only an authenticated agent may put text of its own into the call log.
+            entry.tool = "";
+            if !["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"].contains(&entry.method) {
+                entry.method = "";
+            }
+        }
+        let claims = token.map(|token| -> &Claims { token.claims() });
+        self.calls().record(audience, claims, entry);
+    }
+
+    /// The token, if it is for `audience` and its signature verifies.
+    fn signed(&self, token: &str, audience: &Audience) -> Option<Arc<SignedToken>> {
+        let current = self.0.shared.current.load_full()?;
+        let expected = ExpectationsRef {
+            issuer: &current.issuer,
+            audience: Some(audience),
+            limits: current.limits,
+        };
+        let signed = (self.0.signatures).signed(token, expected, &current.view, &self.0.clock);
+        signed.filter(|token| token.claims().aud == *audience)
+    }
+}
+
+fn is_transaction(token: &str) -> bool {
+    let token = UnverifiedToken::parse(token);
+    token.is_ok_and(|token| token.claims().restrictions().transaction.is_some())
+}
+
+/// A request that [`Protect`](crate::Protect) has admitted. If its handler checks tool calls, those
+/// are recorded in place of the request.
+#[derive(Debug)]
+pub(crate) struct OpenRequest {
+    pub(crate) calls: Arc<Calls>,
+    pub(crate) method: http::Method,
+    pub(crate) is_recorded: AtomicBool,
+}
+
+impl OpenRequest {
+    pub(super) fn record_tool_call(&self, token: &Claims, tool: &str, is_allowed: bool) {
+        self.is_recorded.store(true, Ordering::Relaxed);
+        let entry = Entry::now(self.method.as_str(), tool);
+        let entry = match is_allowed {
+            true => entry,
+            false => entry.refused(super::outcome::TOOL_CALL_NOT_ALLOWED),
+        };
+        self.calls.record(&token.aud, Some(token), entry);
+    }
+}
