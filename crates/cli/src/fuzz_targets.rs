@@ -4,7 +4,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use chancery_client::Profile;
+use chancery_client::{Profile, ToolLimit};
 
 use crate::{
     command::{
@@ -14,7 +14,7 @@ use crate::{
     },
     order::RequestId,
     span::{DurationArg, Expiry, Moment, instant},
-    tool_calls::{self, ToolCalls},
+    tool_calls,
 };
 
 fn text(input: &[u8]) -> &str {
@@ -107,11 +107,11 @@ fn grant_argument(input: &[u8]) -> bool {
 
 /// Calls of tools in one argument: shown, they can be typed again.
 fn tool_calls_argument(input: &[u8]) -> bool {
-    let Ok(ToolCalls(calls)) = text(input).parse::<ToolCalls>() else {
+    let Ok(ToolLimit(calls)) = text(input).parse::<ToolLimit>() else {
         return false;
     };
     let shown = tool_calls::text(&calls);
-    let again = shown.parse::<ToolCalls>().unwrap();
+    let again = shown.parse::<ToolLimit>().unwrap();
     assert_eq!(tool_calls::text(&again.0), shown);
     true
 }

@@ -73,6 +73,7 @@ mod seen;
 mod shared_stream;
 mod statistics;
 mod token_source;
+mod tool_limit;
 mod trace;
 mod until_answered;
 mod verifier;
@@ -98,6 +99,7 @@ pub use retry::RetryPolicy;
 pub use samples::Metrics;
 pub use statistics::Statistics;
 pub use token_source::{TokenPolicy, TokenSource};
+pub use tool_limit::ToolLimit;
 pub use verifier::{
     Accepted, CertifiedAgent, Ended, Expectations, InvalidRoots, KeyProof, NotReady, Presented,
     Rejected, Verifier, VerifierConfig, WhenStale, WorkloadRoots,

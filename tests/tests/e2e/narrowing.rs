@@ -205,6 +205,8 @@ async fn oauth_parameters(scene: &Scene) {
             json!({ "scope": "ledger:read" }),
         ),
         (DETAILS, GRANT_TYPES, details),
+        (&subject_token, &[SocketForm, SocketFormOfGet], json!({})),
+        ("may_act=boss", SOCKET, json!({})),
     ];
     let refused = [
         "scopes=ledger:read",
@@ -215,10 +217,8 @@ async fn oauth_parameters(scene: &Scene) {
         "audience=https://ledger.example/v2",
         "authorization_details=%5B%5D",
         &other_type,
-        &subject_token,
         &assertion,
         "actor_token=a.b.c",
-        "may_act=boss",
         "expires_in=5",
         "ttl=5",
         "dpop_jkt=0ZcOCORZNYy-DWpqq30jZyJGHTN0d2HglBV3uiguA4I",

@@ -39,6 +39,10 @@ pub(super) struct Problem {
     challenge: Option<HeaderValue>,
     /// `false` in answers about a token.
     active: Option<bool>,
+    /// The cluster's reason code.
+    reason: Option<Box<str>>,
+    /// Whether the cause is a suspension, a removal or a revocation.
+    stopped: bool,
 }
 
 #[derive(Serialize)]
@@ -47,6 +51,10 @@ struct ProblemBody<'a> {
     active: Option<bool>,
     error: &'a str,
     error_description: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'a str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    stopped: bool,
 }
 
 impl Problem {
@@ -63,6 +71,8 @@ impl Problem {
             retry_after: None,
             challenge: None,
             active: None,
+            reason: None,
+            stopped: false,
         }
     }
 
@@ -83,6 +93,23 @@ impl Problem {
         }
     }
 
+    /// The agent is throttled, and may try again after this time.
+    pub(super) fn throttled(after: Duration, description: impl Into<String>) -> Self {
+        Self {
+            retry_after: Some(after),
+            ..Self::new(StatusCode::TOO_MANY_REQUESTS, "throttled", description)
+        }
+    }
+
+    /// Adds the cluster's reason code, unless it is empty.
+    pub(super) fn with_reason(self, reason: &str, stopped: bool) -> Self {
+        Self {
+            reason: (!reason.is_empty()).then(|| reason.into()),
+            stopped,
+            ..self
+        }
+    }
+
     /// An answer about a token: that it is not accepted. `challenge` is for its bearer.
     pub(super) fn about_token(self, challenge: Option<HeaderValue>) -> Self {
         Self {
@@ -99,6 +126,8 @@ impl IntoResponse for Problem {
             active: self.active,
             error: self.error,
             error_description: &plain(&self.description),
+            reason: self.reason.as_deref(),
+            stopped: self.stopped,
         };
         let mut answer = json(self.status, &body);
         let headers = answer.headers_mut();

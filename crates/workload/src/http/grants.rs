@@ -55,6 +55,15 @@ impl Grants {
         }
     }
 
+    /// The audience of the grants that are valid now, if they name exactly one.
+    pub(super) fn only_audience(&self, now_s: u64) -> Option<Audience> {
+        let is_for_tokens = |grant: &Grant| !grant.audience.to_string().starts_with("dns:");
+        let mut valid = (self.0.iter()).filter(|it| it.counts_at(now_s) && is_for_tokens(it));
+        let first = &valid.next()?.audience;
+        let audience = first.to_string().parse().ok()?;
+        valid.all(|it| it.audience == *first).then_some(audience)
+    }
+
     fn check(&self, audience: &Audience, wanted: &Scopes) -> Result<(), NotGranted> {
         let mut closest = NotGranted::Audience;
         for grant in self.for_audience(audience) {
@@ -142,7 +151,12 @@ impl NotGranted {
         let allow = |scopes: &str| {
             format!("ask a registrar to run: chancery allow {agent} '{named} {scopes} bearer'")
         };
-        match self {
+        let reason = match self {
+            Self::Audience | Self::Scope(_) => "NOT_GRANTED",
+            Self::Patterns(_) => "INVALID_SCOPE",
+            Self::Bearer => "BEARER_NOT_GRANTED",
+        };
+        let problem = match self {
             Self::Audience => Problem::bad_request(
                 "invalid_target",
                 format!(
@@ -170,7 +184,8 @@ impl NotGranted {
                  workload agent serves bearer tokens; {}",
                 allow("SCOPE")
             )),
-        }
+        };
+        problem.with_reason(reason, false)
     }
 }
 

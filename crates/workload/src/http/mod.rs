@@ -19,7 +19,10 @@ mod grants;
 mod identity;
 mod parameters;
 mod question;
+mod recent;
+mod refusal;
 mod token;
+mod token_request;
 mod tokens;
 mod verify;
 

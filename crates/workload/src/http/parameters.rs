@@ -4,15 +4,20 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use super::answer::Problem;
 
-/// Each parameter comes once.
-pub(super) struct Parameters<'a>(BTreeMap<Cow<'a, str>, Cow<'a, str>>);
+/// The only parameter that may be repeated.
+const REPEATABLE: &str = "tool";
+
+/// The values of each parameter.
+pub(super) struct Parameters<'a>(BTreeMap<Cow<'a, str>, Vec<Cow<'a, str>>>);
 
 impl<'a> Parameters<'a> {
     pub(super) fn parse(encoded: &'a [u8]) -> Result<Self, Problem> {
-        let mut parameters = BTreeMap::new();
+        let mut parameters = BTreeMap::<_, Vec<_>>::new();
         for (name, value) in form_urlencoded::parse(encoded) {
             let is_resource = name == "resource" || name == "audience";
-            if parameters.insert(name.clone(), value).is_some() {
+            let values = parameters.entry(name.clone()).or_default();
+            values.push(value);
+            if values.len() > 1 && name != REPEATABLE {
                 let next = if is_resource {
                     "request a token for one service at a time"
                 } else {
@@ -33,8 +38,12 @@ impl<'a> Parameters<'a> {
 
     /// An empty parameter counts as absent (RFC 6749 §3.2).
     pub(super) fn get(&self, name: &str) -> Option<&str> {
-        let value = self.0.get(name).map(AsRef::as_ref);
-        value.filter(|value: &&str| !value.is_empty())
+        self.all(name).next().filter(|value| !value.is_empty())
+    }
+
+    /// Every value of a parameter, including empty ones.
+    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.0.get(name).into_iter().flatten().map(AsRef::as_ref)
     }
 }
 

@@ -15,43 +15,37 @@ use super::{
     answer::{Problem, json},
     body,
     parameters::Parameters,
-    tokens::{IssuedToken, TokenRequest, Tokens},
+    token_request::{ELSEWHERE, TokenRequest},
+    tokens::{IssuedToken, Tokens},
 };
 
 const FORM: &str = "application/x-www-form-urlencoded";
-/// Any other parameter may ask for a narrower token than this endpoint serves, so it is refused.
-const KNOWN: [&str; 9] = [
-    "resource",
-    "audience",
-    "scope",
-    "refused",
-    "grant_type",
-    // OAuth libraries send these. They are ignored, because the socket authenticates the caller.
-    "client_id",
-    "client_secret",
-    "client_assertion",
-    "client_assertion_type",
-];
-/// Where to get a token that this endpoint does not serve.
-const ELSEWHERE: &str = "for token exchange, key-bound tokens or tool call restrictions, use a node's /oauth/token or \
-     `chancery token`";
+const ACCESS_TOKEN: &str = "urn:ietf:params:oauth:token-type:access_token";
 
 pub(super) async fn token(State(tokens): State<Arc<Tokens>>, request: Request) -> Response {
     let given = async {
         let has_proof = request.headers().contains_key("dpop");
+        let query = request.uri().query().unwrap_or_default();
+        let exposes_subject =
+            form_urlencoded::parse(query.as_bytes()).any(|(name, _)| name == "subject_token");
         let encoded = query_and_form(request).await?;
+        if exposes_subject {
+            let description = "`subject_token` must not be in the URL, because URLs are often \
+                               logged: send it in the body of a POST request";
+            return Err(Problem::bad_request("invalid_request", description));
+        }
         if has_proof {
             let description =
                 format!("the workload agent does not support the `DPoP` header: {ELSEWHERE}");
             return Err(Problem::bad_request("invalid_request", description));
         }
         let parameters = Parameters::parse(&encoded)?;
-        tokens.get(&wanted(&parameters)?).await
+        let wanted = TokenRequest::of(&parameters)?;
+        let issued = tokens.get(&wanted).await?;
+        let body = TokenBody::of(&issued, wanted.subject_token.is_some());
+        Ok(json(StatusCode::OK, &body))
     };
-    match given.await {
-        Ok(given) => json(StatusCode::OK, &TokenBody::of(&given)),
-        Err(problem) => problem.into_response(),
-    }
+    given.await.unwrap_or_else(Problem::into_response)
 }
 
 /// The parameters of the query and of the body together, so that none is dropped.
@@ -68,64 +62,19 @@ async fn query_and_form(request: Request) -> Result<Vec<u8>, Problem> {
     Ok(encoded)
 }
 
-fn wanted<'a>(parameters: &'a Parameters<'_>) -> Result<TokenRequest<'a>, Problem> {
-    if let Some(other) = parameters
-        .get("grant_type")
-        .filter(|it| *it != "client_credentials")
-    {
-        let description = format!(
-            "`{other}` is not supported: the workload agent serves only the agent's own tokens; \
-             {ELSEWHERE}"
-        );
-        return Err(Problem::bad_request("unsupported_grant_type", description));
-    }
-    if let Some(name) = parameters.unknown(&KNOWN) {
-        let description = format!(
-            "the parameter `{name}` is not supported: the workload agent accepts `resource` and \
-             `scope`; {ELSEWHERE}"
-        );
-        return Err(Problem::bad_request("invalid_request", description));
-    }
-    let audience = match (parameters.get("resource"), parameters.get("audience")) {
-        (Some(one), Some(other)) if one != other => {
-            let description =
-                "`resource` and `audience` name different services: send only one of them";
-            return Err(Problem::bad_request("invalid_request", description));
-        }
-        (Some(named), _) | (None, Some(named)) => named,
-        (None, None) => {
-            let description =
-                "the parameter `resource` is missing: set it to the URL of the service to call";
-            return Err(Problem::bad_request("invalid_request", description));
-        }
-    };
-    let audience = audience.parse().map_err(|why| {
-        let description = format!("`{audience}` is not a valid service URL: {why}");
-        Problem::bad_request("invalid_target", description)
-    })?;
-    let scopes = parameters.get("scope").map(str::parse).transpose();
-    let scopes = scopes.map_err(|why| {
-        let description = format!("the parameter `scope` cannot be read: {why}");
-        Problem::bad_request("invalid_scope", description)
-    })?;
-    Ok(TokenRequest {
-        audience,
-        scopes,
-        refused: parameters.get("refused"),
-    })
-}
-
-/// RFC 6749 §5.1.
+/// RFC 6749 §5.1, RFC 8693 §2.2.1.
 #[derive(Serialize)]
 struct TokenBody<'a> {
     access_token: &'a str,
     token_type: &'static str,
     expires_in: u64,
     scope: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    issued_token_type: Option<&'static str>,
 }
 
 impl<'a> TokenBody<'a> {
-    fn of(given: &'a IssuedToken) -> Self {
+    fn of(given: &'a IssuedToken, is_exchanged: bool) -> Self {
         let minted = &given.minted;
         // By this machine's clock, and sensible if that is wrong.
         let left = minted.expires_at.saturating_sub(SystemClock.now().wall);
@@ -134,6 +83,7 @@ impl<'a> TokenBody<'a> {
             token_type: "Bearer",
             expires_in: left.clamp(1, minted.lasts.as_secs().max(1)),
             scope: given.scopes.to_string(),
+            issued_token_type: is_exchanged.then_some(ACCESS_TOKEN),
         }
     }
 }

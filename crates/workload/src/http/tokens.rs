@@ -1,29 +1,29 @@
 //! Caches the agent's tokens for local programs.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use chancery_client::{
-    BootTime, Clock, Error, Minted, Refusal, SystemClock, TokenPolicy, TokenSource, reasons, v1,
-};
+use chancery_client::{BootTime, Clock, Error, Minted, SystemClock, TokenPolicy, TokenSource, v1};
 use chancery_credential::{Audience, Scopes};
 use parking_lot::Mutex;
+use prost::Message as _;
 use quick_cache::sync::Cache;
+use sha2::{Digest as _, Sha256};
 use tokio::sync::{Mutex as AsyncMutex, watch};
-use tonic::Code;
 
 use super::{
     answer::Problem,
     grants::{Grants, NotGranted},
+    recent::RecentAnswer,
+    refusal::{AGAIN, is_stop, problem},
+    token_request::{TokenRequest, bearer_request, missing_resource},
 };
 use crate::identities::{Agent, who_am_i};
 
-/// Tokens for the most pairs of a service and its scopes. Those that are asked for least are dropped.
-const MOST_SOURCES: usize = 1_024;
+/// The capacity of each cache. The entries that are used least are dropped.
+const CACHE_ENTRIES: usize = 1_024;
 /// The longest time that a program waits for a token. After a refusal the next one comes a little later, so
 /// that many agents do not all mint at once.
 const LONGEST_WAIT: Duration = Duration::from_secs(15);
-/// When a program may ask again that waited in vain.
-const AGAIN: Duration = Duration::from_secs(2);
 /// Grants that were read within this time are not read again.
 const GRANTS_LAST: Duration = Duration::from_secs(1);
 
@@ -34,15 +34,6 @@ const POLICY: TokenPolicy = TokenPolicy {
     first_pause: Duration::from_secs(2),
     longest_pause: Duration::from_secs(5),
 };
-
-/// What a program asks for.
-pub(super) struct TokenRequest<'a> {
-    pub(super) audience: Audience,
-    /// `None`: all single scopes that the grant has.
-    pub(super) scopes: Option<Scopes>,
-    /// The token that the service did not accept.
-    pub(super) refused: Option<&'a str>,
-}
 
 /// A token, and what it is good for.
 pub(super) struct IssuedToken {
@@ -56,12 +47,29 @@ pub(super) struct Tokens {
     of_agent: Mutex<Option<Arc<OfAgent>>>,
 }
 
-type Sources = Cache<(Audience, Scopes), TokenSource>;
+type CacheKey = [u8; 32];
+
+/// The caches are separate, so that many people's tokens do not evict the agent's own.
+struct Caches {
+    /// The agent's own tokens, which are renewed in the background.
+    sources: Cache<CacheKey, TokenSource>,
+    /// The tokens of delegation chains.
+    recent: Cache<CacheKey, Arc<RecentAnswer>>,
+}
+
+impl Default for Caches {
+    fn default() -> Self {
+        Self {
+            sources: Cache::new(CACHE_ENTRIES),
+            recent: Cache::new(CACHE_ENTRIES),
+        }
+    }
+}
 
 /// The tokens of one instance of an agent.
 struct OfAgent {
     agent: Arc<Agent>,
-    sources: Arc<Sources>,
+    caches: Arc<Caches>,
     /// Those that came with the agent, or were read since.
     grants: Mutex<Arc<Grants>>,
     /// When they were read because a program wanted more. Locked while they are read.
@@ -105,12 +113,8 @@ impl Tokens {
         }
         let former = of_agent.take();
         let kept = former.filter(|former| agent.keeps_credentials_of(&former.agent));
-        let sources = kept.map_or_else(
-            || Arc::new(Cache::new(MOST_SOURCES)),
-            |it| it.sources.clone(),
-        );
         let present = Arc::new(OfAgent {
-            sources,
+            caches: kept.map(|it| it.caches.clone()).unwrap_or_default(),
             grants: Mutex::new(Arc::new(Grants::of(&agent.who.grants))),
             read: AsyncMutex::default(),
             agent,
@@ -122,50 +126,93 @@ impl Tokens {
 
 impl OfAgent {
     async fn get(&self, wanted: &TokenRequest<'_>) -> Result<IssuedToken, Problem> {
-        let scopes = match self.scopes(wanted) {
+        let audience = self.audience(wanted)?;
+        let scopes = match self.scopes(&audience, wanted) {
             Ok(scopes) => scopes,
             // Perhaps it was granted since.
-            Err(_) => self.newer_scopes(wanted).await?,
+            Err(_) => self.newer_scopes(&audience, wanted).await?,
         };
-        let source = self.source(&wanted.audience, &scopes);
-        let minted = match current(&source, wanted.refused).await {
-            Ok(minted) => minted,
-            Err(error) => return Err(self.problem(error, wanted).await),
+        let request = wanted.message(&audience, &scopes, &self.agent.who.trust_domain);
+        let minted = if wanted.transaction.is_some() {
+            let minted = self.issue(wanted.subject_token, request).await;
+            minted.map(Arc::new)
+        } else if wanted.subject_token.is_some() || wanted.may_act.is_some() {
+            self.recent(wanted.subject_token, request, wanted.refused)
+                .await
+        } else {
+            current(&self.source(request), wanted.refused).await
         };
-        Ok(IssuedToken { minted, scopes })
-    }
-
-    fn source(&self, audience: &Audience, scopes: &Scopes) -> TokenSource {
-        let key = (audience.clone(), scopes.clone());
-        let make = || {
-            let request = v1::MintRequest {
-                audience: audience.to_string(),
-                scopes: scopes.iter().map(ToString::to_string).collect(),
-                bearer: true,
-                ..v1::MintRequest::default()
-            };
-            TokenSource::new(self.agent.client.clone(), request, POLICY)
-        };
-        let made = self
-            .sources
-            .get_or_insert_with(&key, || Ok::<_, std::convert::Infallible>(make()));
-        match made {
-            Ok(source) => source,
-            Err(never) => match never {},
+        match minted {
+            Ok(minted) => Ok(IssuedToken { minted, scopes }),
+            Err(error) => Err(self.problem(error, &audience, wanted).await),
         }
     }
 
-    fn scopes(&self, wanted: &TokenRequest<'_>) -> Result<Scopes, NotGranted> {
+    /// Gets a new token from the cluster.
+    async fn issue(
+        &self,
+        subject_token: Option<&str>,
+        request: v1::MintRequest,
+    ) -> Result<Minted, Error> {
+        match subject_token {
+            Some(subject_token) => self.agent.client.exchange(subject_token, request).await,
+            None => self.agent.client.mint(request).await,
+        }
+    }
+
+    /// The cluster's recent answer to this request, or a new one.
+    async fn recent(
+        &self,
+        subject_token: Option<&str>,
+        request: v1::MintRequest,
+        refused: Option<&str>,
+    ) -> Result<Arc<Minted>, Error> {
+        let key = cache_key(subject_token, &request);
+        let recent = get_or_insert(&self.caches.recent, &key, Arc::default);
+        let issue = self.issue(subject_token, request);
+        recent.get(refused, SystemClock::boot, issue).await
+    }
+
+    fn source(&self, request: v1::MintRequest) -> TokenSource {
+        get_or_insert(&self.caches.sources, &cache_key(None, &request), || {
+            TokenSource::new(self.agent.client.clone(), request, POLICY)
+        })
+    }
+
+    /// As at a node, a person's token can be exchanged without `resource` if there is only one choice.
+    fn audience(&self, wanted: &TokenRequest<'_>) -> Result<Audience, Problem> {
+        let only = || self.grants.lock().only_audience(SystemClock.now().wall);
+        let audience = wanted.audience.clone().or_else(only);
+        audience.ok_or_else(missing_resource)
+    }
+
+    fn scopes(&self, audience: &Audience, wanted: &TokenRequest<'_>) -> Result<Scopes, NotGranted> {
         let grants = self.grants.lock().clone();
-        let now_s = SystemClock.now().wall;
-        grants.scopes(&wanted.audience, wanted.scopes.as_ref(), now_s)
+        grants.scopes(audience, wanted.scopes.as_ref(), SystemClock.now().wall)
     }
 
     /// By the grants as they are now.
-    async fn newer_scopes(&self, wanted: &TokenRequest<'_>) -> Result<Scopes, Problem> {
+    async fn newer_scopes(
+        &self,
+        audience: &Audience,
+        wanted: &TokenRequest<'_>,
+    ) -> Result<Scopes, Problem> {
         self.read_grants().await.map_err(|error| problem(&error))?;
-        self.scopes(wanted)
-            .map_err(|why| why.problem(self.name(), &wanted.audience))
+        let why = match self.scopes(audience, wanted) {
+            Ok(scopes) => return Ok(scopes),
+            Err(why) => why,
+        };
+        // The grants that were read omit suspended grant sets. Only a mint tells of those.
+        if !matches!(why, NotGranted::Patterns(_)) {
+            let scopes = wanted.scopes.clone().unwrap_or_default();
+            let request = bearer_request(audience, &scopes);
+            if let Err(Error::Refused(refusal)) = self.recent(None, request, None).await
+                && is_stop(&refusal)
+            {
+                return Err(problem(&Error::Refused(refusal)));
+            }
+        }
+        Err(why.problem(self.name(), audience))
     }
 
     /// One program reads them for all that wait.
@@ -182,9 +229,14 @@ impl OfAgent {
     }
 
     /// Why there is no token. What the cluster did not grant is said in the terms of the program.
-    async fn problem(&self, error: Error, wanted: &TokenRequest<'_>) -> Problem {
+    async fn problem(
+        &self,
+        error: Error,
+        audience: &Audience,
+        wanted: &TokenRequest<'_>,
+    ) -> Problem {
         if matches!(error.reason(), Some("NOT_GRANTED" | "BEARER_NOT_GRANTED"))
-            && let Err(problem) = self.newer_scopes(wanted).await
+            && let Err(problem) = self.newer_scopes(audience, wanted).await
         {
             return problem;
         }
@@ -207,27 +259,19 @@ async fn current(source: &TokenSource, refused: Option<&str>) -> Result<Arc<Mint
     source.token().await
 }
 
-fn problem(error: &Error) -> Problem {
-    match error {
-        Error::Refused(refusal) => refused(refusal),
-        Error::Unavailable {
-            refusal: Some(refusal),
-            ..
-        } => Problem::unavailable(refusal.retry_after.unwrap_or(AGAIN), error.to_string()),
-        _ => Problem::unavailable(AGAIN, error.to_string()),
-    }
+/// Covers every field of the request, so that no other request gets its token.
+fn cache_key(subject_token: Option<&str>, request: &v1::MintRequest) -> CacheKey {
+    let mut hash = Sha256::new();
+    hash.update(request.encode_length_delimited_to_vec());
+    hash.update(subject_token.unwrap_or_default());
+    hash.finalize().into()
 }
 
-fn refused(refusal: &Refusal) -> Problem {
-    let text = refusal.to_string();
-    match refusal.code {
-        _ if refusal.reason == reasons::RATE_LIMITED => {
-            Problem::unavailable(refusal.retry_after.unwrap_or(AGAIN), text)
-        }
-        Code::InvalidArgument => Problem::bad_request("invalid_request", text),
-        Code::ResourceExhausted | Code::Unavailable => {
-            Problem::unavailable(refusal.retry_after.unwrap_or(AGAIN), text)
-        }
-        _ => Problem::denied(text),
-    }
+fn get_or_insert<T: Clone>(
+    cache: &Cache<CacheKey, T>,
+    key: &CacheKey,
+    make: impl FnOnce() -> T,
+) -> T {
+    let Ok(value) = cache.get_or_insert_with(key, || Ok::<_, Infallible>(make()));
+    value
 }

@@ -83,8 +83,8 @@ const PARSERS: &[(&str, &str, Run)] = &[
         Not("the words of a `Rule`, with other options"),
     ),
     (
-        "cli/src/tool_calls.rs",
-        "ToolCalls",
+        "client/src/tool_limit.rs",
+        "ToolLimit",
         By("tool_calls_argument"),
     ),
     (

@@ -2,12 +2,12 @@
 
 use std::{fmt, str::FromStr, time::SystemTime};
 
-use chancery_client::v1;
+use chancery_client::{ToolLimit, v1};
 use serde::Serialize;
 
 use crate::{
     span::{DurationArg, Expiry, instant},
-    tool_calls::{self, ToolCalls},
+    tool_calls,
 };
 
 /// A word that differs from `bearer` by at most this many letters counts as a typing error.
@@ -51,7 +51,7 @@ impl FromStr for Grant {
                         depth.ok_or("a grant's depth must be a whole number from 0 to 8")?;
                     grant.depth = Some(depth.into());
                 }
-                Some(("tool", calls)) => grant.tool_calls.push(calls.parse::<ToolCalls>()?.0),
+                Some(("tool", calls)) => grant.tool_calls.push(calls.parse::<ToolLimit>()?.0),
                 Some(_) => return Err(unknown_option(word)),
                 None if word == "bearer" => grant.bearer = true,
                 None if is_misspelt_bearer(word) => return Err(unknown_option(word)),

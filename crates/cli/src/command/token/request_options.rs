@@ -6,12 +6,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_client::{Client, DpopKey, v1};
+use chancery_client::{Client, DpopKey, ToolLimit, v1};
 use chancery_files::read_secret;
 use clap::{ArgAction, Args};
 use sha2::{Digest, Sha256};
 
-use crate::{caller::agent_id, failure::Failure, span::DurationArg, tool_calls::ToolCalls};
+use crate::{caller::agent_id, failure::Failure, span::DurationArg};
 
 /// What a token is to allow, besides its audience and scopes.
 #[derive(Debug, Clone, Args)]
@@ -29,7 +29,7 @@ pub struct TokenRequestArgs {
     /// Restrict the token to these tool calls, such as `pay.send(amount<=100,currency=EUR|USD)`;
     /// repeat for more
     #[arg(long = "tool", value_name = "CALLS")]
-    tools: Vec<ToolCalls>,
+    tools: Vec<ToolLimit>,
     #[command(flatten)]
     request: RequestArgs,
     /// Make the token single-use; the service must redeem it (`chancery token redeem`). Requires

@@ -1,0 +1,131 @@
+//! Caches the cluster's answer to one token request for a few seconds.
+//!
+//! The workload agent does not learn when a person or an earlier agent in a delegation chain is
+//! stopped, so it repeats the exchange. A token for the next agent has to be recent too, because the
+//! rest of the chain expires with it.
+
+use std::{sync::Arc, time::Duration};
+
+use chancery_client::{BootTime, Error, Minted};
+use tokio::sync::Mutex;
+
+use super::refusal::is_temporary;
+
+/// The longest time for which a token is served without asking the cluster.
+const TOKEN_REUSE: Duration = Duration::from_secs(10);
+/// The same for an error. A node blocks a caller that is refused too often.
+const ERROR_REUSE: Duration = Duration::from_secs(1);
+/// How long a program waits for the cluster if an unexpired token is cached.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// A token's lifetime counts from the start of the second in which it was minted.
+const ROUNDING: Duration = Duration::from_secs(1);
+
+/// Locked while the cluster is asked, so that concurrent requests share one answer.
+#[derive(Default)]
+pub(super) struct RecentAnswer(Mutex<Option<Answer>>);
+
+struct Answer {
+    outcome: Result<Arc<Minted>, Error>,
+    /// When `outcome` was requested, which is no later than the mint.
+    requested: BootTime,
+    /// When the latest attempt to get an answer ended.
+    checked: BootTime,
+}
+
+impl RecentAnswer {
+    /// Returns the cached answer, or awaits `issue` for a new one. `refused` is never returned.
+    pub(super) async fn get(
+        &self,
+        refused: Option<&str>,
+        now: impl Fn() -> BootTime,
+        issue: impl Future<Output = Result<Minted, Error>>,
+    ) -> Result<Arc<Minted>, Error> {
+        let mut cached = self.0.lock().await;
+        cached.take_if(|it| matches!(&it.outcome, Ok(minted) if refused == Some(&*minted.token)));
+        let requested = now();
+        let outcome = match cached.as_mut() {
+            Some(answer) if answer.is_recent(requested) => return answer.outcome.clone(),
+            Some(answer) if answer.is_valid_for(RENEWAL_TIMEOUT, requested) => {
+                let renewed = tokio::time::timeout(RENEWAL_TIMEOUT, issue).await.ok();
+                let Some(outcome) = renewed.filter(|it| !it.as_ref().is_err_and(is_temporary))
+                else {
+                    answer.checked = now();
+                    return answer.outcome.clone();
+                };
+                outcome
+            }
+            _ => issue.await,
+        };
+        let outcome = outcome.map(Arc::new);
+        *cached = Some(Answer {
+            outcome: outcome.clone(),
+            requested,
+            checked: now(),
+        });
+        outcome
+    }
+}
+
+impl Answer {
+    fn is_recent(&self, now: BootTime) -> bool {
+        let age = now.since(self.checked).unwrap_or_default();
+        match &self.outcome {
+            Ok(minted) => {
+                age < TOKEN_REUSE.min(minted.lasts / 2) && self.is_valid_for(Duration::ZERO, now)
+            }
+            Err(_) => age < ERROR_REUSE,
+        }
+    }
+
+    /// Whether this is a token that stays valid for `duration`. No token outlives its subject token.
+    fn is_valid_for(&self, duration: Duration, now: BootTime) -> bool {
+        let age = now.since(self.requested).unwrap_or_default();
+        matches!(&self.outcome, Ok(minted) if age + duration + ROUNDING < minted.lasts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chancery_client::{Refusal, v1};
+    use tonic::Code;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_token_is_reused_briefly_and_never_after_its_expiry_or_a_denial() {
+        let token = |token: &str, expires_in| {
+            Ok(Minted::from(v1::MintResponse {
+                token: token.to_owned(),
+                expires_in,
+                ..v1::MintResponse::default()
+            }))
+        };
+        let error = |code| {
+            Err(Error::Refused(Refusal {
+                code,
+                reason: String::new(),
+                message: String::new(),
+                remedy: String::new(),
+                retry_after: None,
+            }))
+        };
+        let recent = RecentAnswer::default();
+        // The second, the refused token, what the cluster would answer, and what is served.
+        for (second, refused, answer, served) in [
+            (0, None, token("a", 300), Some("a")),
+            (9, Some("older"), token("b", 300), Some("a")),
+            (9, Some("a"), token("b", 300), Some("b")),
+            (19, None, error(Code::PermissionDenied), None),
+            (19, None, token("c", 300), None),
+            (20, None, token("c", 20), Some("c")),
+            (35, None, error(Code::Unavailable), Some("c")),
+            (36, None, token("d", 300), Some("c")),
+            (39, None, error(Code::Unavailable), None),
+        ] {
+            let now = || BootTime(0).plus(Duration::from_secs(second));
+            let outcome = recent.get(refused, now, async { answer }).await;
+            let token = outcome.as_ref().ok().map(|minted| &*minted.token);
+            assert_eq!(token, served, "at {second} s");
+        }
+    }
+}

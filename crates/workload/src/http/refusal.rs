@@ -1,0 +1,109 @@
+//! Converts the cluster's refusal of a mint or an exchange into the error that a program gets.
+
+use std::time::Duration;
+
+use chancery_client::{Error, Refusal, reasons};
+use tonic::Code;
+
+use super::answer::Problem;
+
+/// When a program may retry, if the cluster names no delay.
+pub(super) const AGAIN: Duration = Duration::from_secs(2);
+
+pub(super) fn problem(error: &Error) -> Problem {
+    let refusal = match error {
+        Error::Refused(refusal) => refusal,
+        Error::Unavailable {
+            refusal: Some(refusal),
+            ..
+        } => &**refusal,
+        _ => return Problem::unavailable(AGAIN, error.to_string()),
+    };
+    let (text, after) = (error.to_string(), refusal.retry_after.unwrap_or(AGAIN));
+    let problem = match &*refusal.reason {
+        reasons::RATE_LIMITED => Problem::throttled(after, text),
+        _ if is_temporary(error) => Problem::unavailable(after, text),
+        reasons::GRANT_SET_SUSPENDED => Problem::bad_request("invalid_target", text),
+        // The cluster's remedy is a bound token, which a program cannot get here.
+        "BEARER_NOT_DELEGATED" => Problem::denied(
+            "the subject token is bound to a key, but the workload agent serves bearer tokens; \
+             have the delegating agent send a bearer token",
+        ),
+        _ if refusal.code == Code::InvalidArgument => Problem::bad_request("invalid_request", text),
+        _ => Problem::denied(text),
+    };
+    problem.with_reason(&refusal.reason, is_stop(refusal))
+}
+
+/// Whether the cluster is unreachable or busy, and so has not decided on the request.
+pub(super) fn is_temporary(error: &Error) -> bool {
+    match error {
+        Error::Refused(refusal) => {
+            matches!(refusal.code, Code::ResourceExhausted | Code::Unavailable)
+        }
+        _ => true,
+    }
+}
+
+/// Whether the agent, or something that it acts for, was suspended, removed or revoked.
+pub(super) fn is_stop(refusal: &Refusal) -> bool {
+    match &*refusal.reason {
+        reasons::AGENT_SUSPENDED
+        | reasons::INSTANCE_SUSPENDED
+        | reasons::OWNER_SUSPENDED
+        | reasons::GRANT_SET_SUSPENDED
+        | reasons::EVERYTHING_SUSPENDED
+        | "PERSON_SUSPENDED"
+        | "KEY_COPIED"
+        | "UNKNOWN_KEY"
+        | "REGISTRATION_EXPIRED"
+        | "CERTIFICATE_REVOKED" => true,
+        // Each of these codes has several causes, and only the message tells them apart.
+        "SUBJECT_TOKEN_NOT_IN_FORCE" => refusal.message.contains("was revoked"),
+        "PERSON_NOT_GRANTED" => refusal.message.ends_with("is suspended"),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::response::IntoResponse as _;
+    use chancery_client::Reason;
+    use http_body_util::BodyExt as _;
+    use serde_json::Value;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_stop_is_marked_and_every_refusal_has_its_reason() {
+        let (denied, exhausted) = (Code::PermissionDenied, Code::ResourceExhausted);
+        let subject = "SUBJECT_TOKEN_NOT_IN_FORCE";
+        let revoked = Reason::TokenRevoked.to_string();
+        let expired = Reason::Expired { expires_at: 1 }.to_string();
+        for (code, reason, message, status, stopped) in [
+            (denied, "OWNER_SUSPENDED", "", 403, true),
+            (denied, "GRANT_SET_SUSPENDED", "", 400, true),
+            (Code::Unauthenticated, "UNKNOWN_KEY", "", 403, true),
+            (denied, subject, revoked.as_str(), 403, true),
+            (denied, subject, expired.as_str(), 403, false),
+            (denied, "MAY_NOT_ACT", "", 403, false),
+            (exhausted, "RATE_LIMITED", "", 429, false),
+            (exhausted, "TOO_MANY_REJECTIONS", "", 503, false),
+        ] {
+            let error = Error::Refused(Refusal {
+                code,
+                reason: reason.to_owned(),
+                message: message.to_owned(),
+                remedy: String::new(),
+                retry_after: None,
+            });
+            let (head, body) = problem(&error).into_response().into_parts();
+            let body = body.collect().await.unwrap().to_bytes();
+            let body: Value = serde_json::from_slice(&body).unwrap();
+            assert_eq!(head.status, status, "{body}");
+            assert_eq!(head.headers.contains_key("retry-after"), status >= 429);
+            assert_eq!(body["reason"], reason);
+            assert_eq!(body["stopped"].as_bool(), stopped.then_some(true), "{body}");
+        }
+    }
+}
