@@ -75,6 +75,7 @@ mod seen;
 mod shared_stream;
 mod statistics;
 mod token_source;
+mod tool_limit;
 mod trace;
 mod until_answered;
 mod verifier;
@@ -101,6 +102,7 @@ pub use retry::RetryPolicy;
 pub use samples::Metrics;
 pub use statistics::Statistics;
 pub use token_source::{TokenPolicy, TokenSource};
+pub use tool_limit::ToolLimit;
 pub use verifier::{
     Accepted, CertifiedAgent, Ended, Expectations, IncomingCall, InvalidRoots, KeyProof, NotReady,
     Presented, RecordCall, Rejected, RequiredToken, Verifier, VerifierConfig, WhenStale,

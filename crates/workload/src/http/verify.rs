@@ -136,7 +136,10 @@ fn problem(rejected: &Rejected) -> Problem {
             "invalid_dpop_proof",
             "the proof in the DPoP header is not accepted: create a new proof for each request",
         ),
-        Rejected::Throttled { retry_after } => Problem::throttled_call(*retry_after),
+        Rejected::Throttled { retry_after } => Problem::throttled(
+            *retry_after,
+            "the agent is throttled: try again after the seconds in `Retry-After`",
+        ),
         Rejected::ToolCall(why) => {
             Problem::new(answer.status(), "tool_call_not_allowed", why.to_string())
         }
