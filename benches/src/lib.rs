@@ -24,6 +24,7 @@ pub mod plot;
 pub mod ratio;
 pub mod raw;
 pub mod redis;
+pub mod reporting;
 pub mod resident;
 pub mod revoked;
 pub mod routed;

@@ -15,6 +15,7 @@ use std::{fs, path::Path, process::ExitCode};
 use chancery_benches::{
     plot,
     ratio::{Ratio, table},
+    reporting::by_enforcement_points,
 };
 use chancery_tests::cluster::Cluster;
 use serde_json::{Value, json};
@@ -53,6 +54,7 @@ async fn main() -> ExitCode {
             (ratios, Value::Null)
         }
         "verifier" => (in_process().await, Value::Null),
+        "reporting" => (by_enforcement_points().await, Value::Null),
         "agents" => (with_many_agents().await, Value::Null),
         "cluster" => (by_three_nodes().await, Value::Null),
         "idle" => (vec![idle(&Cluster::of(3).await).await], Value::Null),
@@ -74,6 +76,7 @@ async fn measure_all(out: &Path) {
     ratios.extend(exchanged());
     ratios.extend(with_many_instances());
     ratios.extend(in_process().await);
+    ratios.extend(by_enforcement_points().await);
     write(&ratios);
     ratios.extend(by_three_nodes().await);
     write(&ratios);

@@ -141,7 +141,13 @@ fn nginx_lets_only_agents_pass_that_may() {
             "{arguments:?}"
         );
     }
+    node.command(&["slow", "billing", "--tokens", "1", "--reason", "a test"]);
+    let post = |_: &Endpoint| nginx.ask(&["-H", &may, "--data", "x"]);
+    let throttled = endpoint.until(post, |it| it.status != 200);
+    assert_eq!(throttled.status, 429, "{throttled:?}");
+    assert!(throttled.header("retry-after").is_some(), "{throttled:?}");
+
     node.stop();
-    let unknown = endpoint.until(|_| nginx.ask(&["-H", &may]), |it| it.status != 200);
+    let unknown = endpoint.until(|_| nginx.ask(&["-H", &may]), |it| it.status != 429);
     assert_eq!(unknown.status, 500, "nothing can be known: {unknown:?}");
 }
