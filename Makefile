@@ -36,7 +36,7 @@ demo: build ## Start three nodes, kill the leader under load, then revoke a toke
 # The steps of each run, in the notation of tests/steps.sh. Cargo locks the target directory, so
 # compilation overlaps only with downloads and with suites that do not call Cargo. Suites that run in
 # parallel share no port and no directory.
-QUICK_CHECKS := check-format check-scripts check-dependencies
+QUICK_CHECKS := check-format check-scripts check-protos check-dependencies
 SLOW_CHECKS := check-clippy check-docs
 INSTALL := install-test-tools,install-packages
 INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console
@@ -50,7 +50,7 @@ test: setup ## Run the Rust tests, the commands in the docs, and the tests of th
 test-all: setup ## Run `make test`, plus upgrade, interop, conformance, browser, loom and simulation tests
 	@tests/steps.sh beside:$(INSTALL_ALL) $(BOTH_TIERS)
 
-check: setup ## Check formatting, lints, licences and API documentation, without changing files
+check: setup ## Check formatting, lints, protos, licences and API documentation, without changing files
 	@tests/steps.sh $(QUICK_CHECKS) $(SLOW_CHECKS)
 
 # .ci/run runs this target, which combines check, test-all and bench-guard.
@@ -180,6 +180,9 @@ handbook: binary ## Run the commands in the docs on real nodes, and check links 
 reference: binary ## Regenerate docs/reference from the code
 	@REWRITE=1 tests/rust.sh default reference_is_current --workspace
 
+stubs: ## Regenerate the Go and Python gRPC stubs from proto/
+	@tests/protos/generate.sh "$(TARGET)/protos"
+
 clients: python typescript ## Lint, type-check and test the Python and TypeScript packages
 
 python typescript: binary
@@ -253,6 +256,9 @@ check-format:
 
 check-scripts:
 	@deploy/check-scripts.sh
+
+check-protos:
+	@tests/protos/check.sh "$(TARGET)/protos"
 
 check-dependencies:
 	@if tests/cargo-tool.sh deny; then cargo deny check licenses bans sources; \
