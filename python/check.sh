@@ -11,7 +11,7 @@ cd "$(dirname "$0")"
 
 # The MCP SDK has two lines, and LangChain's adapters take the first.
 for line in mcp1 mcp2; do
-    wanted=$(cat "tests/requirements-$line.txt" ../examples/python/requirements.txt)
+    wanted=$(cat "tests/requirements-$line.txt" tests/requirements-grpc.txt ../examples/python/requirements.txt)
     installed=$tools/$line/installed.txt
     [ -e "$installed" ] && [ "$(cat "$installed")" = "$wanted" ] && continue
     python3 -m venv --clear "$tools/$line"
@@ -31,9 +31,9 @@ fi
 mcp2=$!
 trap 'wait; cat "$tools/mcp2.log"' EXIT
 bin=$tools/mcp1/bin
-"$bin/ruff" check . ../examples/python ../examples/quickstart
-"$bin/ruff" format --check . ../examples/python ../examples/quickstart
+"$bin/ruff" check . ../examples/python ../examples/python-grpc ../examples/quickstart
+"$bin/ruff" format --check . ../examples/python ../examples/python-grpc ../examples/quickstart
 "$bin/mypy" --cache-dir "$tools/mypy" src tests ../examples/python
-"$bin/mypy" --cache-dir "$tools/mypy" src ../examples/quickstart
+"$bin/mypy" --cache-dir "$tools/mypy" src ../examples/python-grpc ../examples/quickstart
 "$bin/pytest" --quiet
 wait "$mcp2"

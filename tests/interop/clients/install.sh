@@ -7,8 +7,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../suite.sh"
 examples=$(cd "$here/../../../examples" && pwd)
 
-need curl:curl javac:default-jdk-headless mvn:maven npm:npm openssl:openssl \
-    'protoc:protobuf-compiler libprotobuf-dev'
+need curl:curl javac:default-jdk-headless mvn:maven npm:npm openssl:openssl
 sources=$(find "$here" "$examples/java-spring" -type f | LC_ALL=C sort)
 # shellcheck disable=SC2086
 once $sources "$here/../suite.sh" "$examples"/python-authlib/requirements.txt "$examples"/typescript-oauth4webapi/package.json

@@ -26,8 +26,7 @@ npm install --silent --no-audit --no-fund --no-package-lock
 npx tsc
 npx eslint .
 
-test -z "$(gofmt -l "$examples/go-grpc")" || fail "gofmt would change $examples/go-grpc"
-for module in "$here/go" "$examples/go-oauth2"; do
+for module in "$here/go" "$examples/go-grpc" "$examples/go-oauth2"; do
     cd "$module"
     test -z "$(gofmt -l .)" || fail "gofmt would change $(gofmt -l .)"
     go vet ./...

@@ -14,6 +14,8 @@ pip install ./python
 python -c 'from chancery import Auth'
 pip install ./python fastapi uvicorn httpx
 python -c 'import fastapi, httpx, uvicorn'
+pip install './python[grpc]'
+python -c 'from chancery.v1 import revocation_pb2_grpc, token_pb2_grpc; from grpc_status import rpc_status'
 
 deploy/package/clients.sh ./packages
 npm install ./packages/chancery-client-0.1.0.tgz

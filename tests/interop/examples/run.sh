@@ -1,6 +1,6 @@
 #!/bin/sh
 # Runs the examples as their READMEs say, on other ports, with what `clients/install.sh DIR` installed. CHANCERY_BIN
-# names the binary of Chancery. Those in examples/python and examples/typescript run with the tests of the packages.
+# names the binary of Chancery. Those in examples/python, python-grpc and typescript run with the packages' tests.
 # nginx and Envoy have to be on the PATH; without them, their examples are skipped.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
@@ -106,13 +106,14 @@ endpoint agent billing
 run go-spiffe spiffe://dev.internal/billing env SPIFFE_ENDPOINT_SOCKET="unix://$work/agent.sock" ./go-spiffe
 
 # As in docs/guides/mint-over-grpc.md and check-revocations.md.
-cp -R "$here/../../../proto" .
-examples/go-grpc/generate.sh
-go run -C examples/go-grpc . -profile "$PWD/billing" >bound.token
+cp -R "$here/../../../go" .
+go build -C examples/go-grpc -o bin/ ./...
+examples/go-grpc/bin/mint --profile billing >bound.token
 run 'Go over gRPC' ledger:read "$CHANCERY_BIN" token verify bound.token --audience https://ledger.example/v1 \
     --certificate billing/identity.pem
-(cd examples/go-grpc && go vet . && go build -o "$work/go-grpc" .)
-run 'Go over gRPC, without a grant' 'NOT_GRANTED: ' sh -c '! ./go-grpc -profile helper'
+run 'Go over gRPC, following revocations' 'the examples work' python3 "$here/../../../python/tests/grpc_examples.py" \
+    examples/go-grpc/bin/mint examples/go-grpc/bin/watch
+run 'Go over gRPC, failing closed' '^ok' go test -C examples/go-grpc -vet=off ./watch
 run 'validation vectors' 'vectors pass' "$into/python/bin/python" examples/python-verifier/check_vectors.py \
     "$here/../../../docs/reference/validation-vectors.json"
 polled() {

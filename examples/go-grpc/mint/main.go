@@ -3,37 +3,18 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"flag"
 	"fmt"
 	"log"
-	"os"
-	"path/filepath"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
-	chanceryv1 "example/chancery/v1"
+	chanceryv1 "chancery/v1"
+	"example/profile"
 )
-
-func connect(node, profile string) (*grpc.ClientConn, error) {
-	identity, err := tls.LoadX509KeyPair(filepath.Join(profile, "identity.pem"), filepath.Join(profile, "identity.key"))
-	if err != nil {
-		return nil, err
-	}
-	root, err := os.ReadFile(filepath.Join(profile, "root.pem"))
-	if err != nil {
-		return nil, err
-	}
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(root)
-	mutualTLS := credentials.NewTLS(&tls.Config{Certificates: []tls.Certificate{identity}, RootCAs: roots})
-	return grpc.NewClient(node, grpc.WithTransportCredentials(mutualTLS))
-}
 
 func reasonCode(err error) string {
 	for _, detail := range status.Convert(err).Details() {
@@ -46,9 +27,13 @@ func reasonCode(err error) string {
 
 func main() {
 	node := flag.String("node", "127.0.0.1:7411", "API address of any node")
-	profile := flag.String("profile", "billing", "the agent's profile directory")
+	dir := flag.String("profile", "billing", "the agent's profile directory")
 	flag.Parse()
-	connection, err := connect(*node, *profile)
+	mutualTLS, err := profile.Credentials(*dir)
+	if err != nil {
+		log.Fatal(err)
+	}
+	connection, err := grpc.NewClient(*node, grpc.WithTransportCredentials(mutualTLS))
 	if err != nil {
 		log.Fatal(err)
 	}
