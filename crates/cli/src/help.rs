@@ -33,6 +33,7 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
         "Audit",
         &[
             "history",
+            "calls",
             "activity",
             "review",
             "records",

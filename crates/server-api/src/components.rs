@@ -18,7 +18,7 @@ use chancery_server_replica::{
 };
 use tokio::runtime::Handle;
 
-use crate::{ForwardedRequests, health::NodeStatus};
+use crate::{Calls, ForwardedRequests, health::NodeStatus};
 
 /// The parts of a node that the API is built from. No service holds all of them.
 pub struct Components {
@@ -39,6 +39,7 @@ pub struct Components {
     /// The node's directory, with its keys and its admission.
     pub directory: PathBuf,
     pub activity: Arc<AgentsActivity>,
+    pub calls: Arc<Calls>,
     pub records_heads: Arc<LogHeads>,
     pub checkpoint_key: CheckpointKey,
     pub forwarded: Arc<ForwardedRequests>,

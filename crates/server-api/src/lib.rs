@@ -9,6 +9,7 @@
 //! | `federation` | identity providers, sign-in, trust domains, the SPIFFE bundle |
 //! | `cluster` | membership, settings, signing keys and the JWKS, backups |
 //! | `audit` | the audit log, proofs, activity, findings |
+//! | `calls` | `CallService` |
 //! | [`health`] | readiness, `grpc.health.v1` |
 //!
 //! A service parses its request into the model's types, reads the node's state or proposes a
@@ -19,6 +20,7 @@
 #![warn(unreachable_pub)]
 
 mod audit;
+mod calls;
 mod cluster;
 mod components;
 mod dispatch;
@@ -46,6 +48,7 @@ mod tokens;
 use chancery_server_listener::caller::Caller;
 use tonic::{Request, Status};
 
+pub use calls::{Calls, LocalCalls};
 pub use cluster::forwarding::ForwardedRequests;
 pub use components::Components;
 pub use dispatch::Dispatcher;

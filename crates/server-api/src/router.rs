@@ -9,7 +9,7 @@ use chancery_server_replica::feed::RevocationFeed;
 use chancery_wire::v1::{
     activity_service_server::ActivityServiceServer, agent_service_server::AgentServiceServer,
     approval_service_server::ApprovalServiceServer, audience_service_server::AudienceServiceServer,
-    backup_service_server::BackupServiceServer,
+    backup_service_server::BackupServiceServer, call_service_server::CallServiceServer,
     certificate_service_server::CertificateServiceServer,
     cluster_service_server::ClusterServiceServer, finding_service_server::FindingServiceServer,
     grant_set_service_server::GrantSetServiceServer, history_service_server::HistoryServiceServer,
@@ -263,6 +263,9 @@ fn add_audit(grpc: &mut GrpcServices, node: Components) {
         activity,
         ..
     } = &node;
+    grpc.add_service(
+        CallServiceServer::from_arc(node.calls.clone()).max_decoding_message_size(MESSAGE_BYTES),
+    );
     add_services!(
         grpc,
         ActivityServiceServer(Activities {

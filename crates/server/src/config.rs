@@ -12,6 +12,7 @@ use std::{
 };
 
 use chancery_admission::{ADMISSION_FILE, PEER_KEY_FILE};
+use chancery_calls::CallLimits;
 use chancery_files::FileError;
 use chancery_records::RecordLimits;
 use serde::{Deserialize, Deserializer, de::Error as _};
@@ -148,6 +149,9 @@ pub struct Config {
     /// The limits on the records of mints that are kept.
     #[serde(default)]
     pub records: RecordLimits,
+    /// The retention and quota of the call log.
+    #[serde(default)]
+    pub calls: CallLimits,
     /// Where spans of requests are sent; by default nowhere.
     #[serde(default)]
     pub traces: TraceSettings,
@@ -295,7 +299,8 @@ impl Config {
         within("history_mib", self.history_mib, 1, 65_536, "1 to 65536")?;
         within("history_days", self.history_days, 1, 3_660, "1 to 3660")?;
         within("drain_seconds", self.drain_seconds, 0, 300, "at most 300")?;
-        for (key, value, least, most, expected) in self.records.bounds() {
+        let bounds = self.records.bounds().into_iter().chain(self.calls.bounds());
+        for (key, value, least, most, expected) in bounds {
             within(key, value, least, most, expected)?;
         }
         if let Some((key, value, expected)) = self.traces.fault() {
@@ -382,7 +387,9 @@ mod tests {
         let all: String = example
             .lines()
             .map(|line| match line.strip_prefix("# ") {
-                Some(setting) if is_setting(setting) => format!("{setting}\n"),
+                Some(setting) if is_setting(setting) || setting == "[calls]" => {
+                    format!("{setting}\n")
+                }
                 _ => format!("{line}\n"),
             })
             .collect();
@@ -394,7 +401,7 @@ mod tests {
         let settings = all.lines().filter(|line| is_setting(line)).count();
         assert_eq!(
             settings,
-            15 + 7 + 2,
+            15 + 7 + 3 + 2,
             "a setting is missing in the example or in this test"
         );
     }

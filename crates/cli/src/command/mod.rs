@@ -8,6 +8,7 @@ mod approve;
 mod audience;
 mod backup;
 mod bench;
+mod calls;
 mod certificate;
 mod checkpoint;
 mod completions;
@@ -188,6 +189,8 @@ pub enum Command {
     ///
     /// For a permanent limit in tokens a second, use `chancery agent update AGENT --rate N`.
     Slow(findings::SlowArgs),
+    /// Show the calls that an agent, a person or a token made to services
+    Calls(calls::CallsArgs),
     /// Show agents' recent activity and unused grants
     Activity(activity::ActivityArgs),
     /// Review an owner's agents, and remove their unused grants
@@ -282,6 +285,7 @@ impl Command {
             Self::Findings(args) => findings::run(args, output).await,
             Self::Approve(args) => approve::run(args, output).await,
             Self::Slow(args) => findings::slow(args, output).await,
+            Self::Calls(args) => calls::run(args, output).await,
             Self::Activity(args) => activity::run(args, output).await,
             Self::Review(args) => review::run(args, output).await,
             Self::Console(args) => console::run(args, output).await,

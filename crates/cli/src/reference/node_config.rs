@@ -23,8 +23,8 @@ fn the_reference_is_current() {
             let (_, rows) = sections.last_mut().unwrap();
             rows.push([format!("`{key}`"), value, comment.clone()]);
             is_used = true;
-        } else if line.starts_with('[') {
-            sections.push((format!("\n## `{line}`\n\n{}\n", comment.trim()), Vec::new()));
+        } else if text.starts_with('[') {
+            sections.push((format!("\n## `{text}`\n\n{}\n", comment.trim()), Vec::new()));
             is_used = true;
         } else {
             if std::mem::take(&mut is_used) {

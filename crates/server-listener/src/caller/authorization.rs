@@ -137,9 +137,7 @@ impl Authorization {
     /// A stopping node ends its streams, so that their clients go to another node while there
     /// is time; single requests finish.
     fn refuse_if_draining(&self) -> Result<(), Refusal> {
-        if !matches!(self.route.shape, Shape::Streaming | Shape::Batches)
-            || !self.shared.is_draining()
-        {
+        if !self.route.shape.is_stream() || !self.shared.is_draining() {
             return Ok(());
         }
         Err(Refusal::new(

@@ -47,6 +47,7 @@ pub(super) struct Shared {
     requests: Arc<Tally>,
     urgent: Arc<Tally>,
     streams: Arc<Tally>,
+    policies: Arc<Tally>,
     batches: Arc<Tally>,
     pages: Arc<Tally>,
     forms: Arc<Tally>,
@@ -108,6 +109,7 @@ impl Callers {
             requests: Tally::new(),
             urgent: Tally::new(),
             streams: Tally::new(),
+            policies: Tally::new(),
             batches: Tally::new(),
             pages: Tally::new(),
             forms: Tally::new(),
@@ -259,6 +261,7 @@ impl Shared {
     ) -> Result<QuotaSlots, Refusal> {
         let (tally, share, what) = match shape {
             Shape::Streaming => (&self.streams, self.bounds.streams, "streams"),
+            Shape::Policy => (&self.policies, self.bounds.streams, "policy streams"),
             Shape::Batches => (&self.batches, self.bounds.batches, "batch streams"),
             Shape::Pages | Shape::HttpPages => (&self.pages, self.bounds.pages, "list pages"),
             Shape::Unary | Shape::Http => (&self.requests, self.bounds.requests, "requests"),

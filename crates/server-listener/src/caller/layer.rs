@@ -173,7 +173,9 @@ where
     } = admitted;
     let for_body = authorization.clone();
     let outcome = match route.shape {
-        Shape::Streaming | Shape::Batches => Box::pin(stream(inner, request, for_body)).await,
+        Shape::Streaming | Shape::Policy | Shape::Batches => {
+            Box::pin(stream(inner, request, for_body)).await
+        }
         Shape::Unary
         | Shape::Urgent
         | Shape::Pages
@@ -452,9 +454,12 @@ fn answer(shape: Shape, refusal: Refusal) -> Response<Body> {
     match shape {
         Shape::Http | Shape::HttpPages => http_refusal(&status),
         Shape::Form => oauth_refusal::refusal(&status),
-        Shape::Unary | Shape::Urgent | Shape::Pages | Shape::Streaming | Shape::Batches => {
-            status.into_http()
-        }
+        Shape::Unary
+        | Shape::Urgent
+        | Shape::Pages
+        | Shape::Streaming
+        | Shape::Policy
+        | Shape::Batches => status.into_http(),
     }
 }
 

@@ -21,6 +21,9 @@ pub enum Shape {
     Pages,
     /// gRPC, with a stream in either direction.
     Streaming,
+    /// As `Streaming`, for the call policy. It has slots of its own, so that it does not halve the
+    /// number of a service's replicas that can watch revocations.
+    Policy,
     /// As `Streaming`, with messages of up to [`Limits::BATCH_BYTES`].
     ///
     /// [`Limits::BATCH_BYTES`]: crate::listener::Limits::BATCH_BYTES
@@ -43,7 +46,7 @@ impl Shape {
     /// Whether many requests can come in one call.
     #[must_use]
     pub const fn is_stream(self) -> bool {
-        matches!(self, Self::Streaming | Self::Batches)
+        matches!(self, Self::Streaming | Self::Policy | Self::Batches)
     }
 }
 
@@ -146,7 +149,7 @@ use Operation::{
     RegisterOperators, RegisterServices, Resume, RevokeKeys, RevokeToken, RevokeTokenId,
     RotateKeys, SignIn, SignOut, SlowAgents, Suspend, UseOauth,
 };
-use Shape::{Batches, Form, Http, HttpPages, Pages, Streaming, Unary, Urgent};
+use Shape::{Batches, Form, Http, HttpPages, Pages, Policy, Streaming, Unary, Urgent};
 
 /// All routes, in the order of their paths.
 pub const ROUTES: &[Route] = &[
@@ -209,7 +212,7 @@ pub const ROUTES: &[Route] = &[
     route(
         "/chancery.v1.CallService/WatchCallPolicy",
         &[CheckTokens],
-        Streaming,
+        Policy,
     ),
     route(
         "/chancery.v1.CertificateService/Authorities",
@@ -498,6 +501,7 @@ impl Route {
             | Shape::Urgent
             | Shape::Pages
             | Shape::Streaming
+            | Shape::Policy
             | Shape::Batches
             | Shape::Form => method == Method::POST,
         }

@@ -38,7 +38,7 @@ fn every_method_has_a_row_of_its_shape() {
     for (path, streams) in methods() {
         let route = route_of(&path)
             .unwrap_or_else(|| panic!("{path} has no route: decide who may call it"));
-        let is_stream = matches!(route.shape, Shape::Streaming | Shape::Batches);
+        let is_stream = route.shape.is_stream();
         assert_eq!(is_stream, streams, "{path}");
     }
 }
@@ -117,6 +117,9 @@ fn an_auditor_changes_nothing_and_an_agent_asks_for_itself() {
             "ApprovalService/List",
             "AudienceService/List",
             "BackupService/Create",
+            "CallService/ListCalls",
+            "CallService/ReportCalls",
+            "CallService/WatchCallPolicy",
             "CertificateService/Authorities",
             "ClusterService/InspectNode",
             "ClusterService/Status",
@@ -168,6 +171,8 @@ fn an_auditor_changes_nothing_and_an_agent_asks_for_itself() {
     assert_eq!(
         may(&registry::service("a")),
         [
+            "CallService/ReportCalls",
+            "CallService/WatchCallPolicy",
             "CertificateService/Authorities",
             "KeyService/List",
             "PrincipalService/WhoAmI",

@@ -52,6 +52,7 @@ const METRICS: &[(&str, &[Metric])] = &[
     ("Cluster", CLUSTER),
     ("Raft log and disk", LOG),
     ("Issuance log", RECORDS),
+    ("Call log", CALLS),
     ("Connections", CONNECTIONS),
     ("Keys and certificates", KEYS),
     ("Traces", TRACES),
@@ -316,6 +317,36 @@ const RECORDS: &[Metric] = &[
         Gauge,
         "chancery_records_behind",
         "1 while writing the issuance log lags behind minting; otherwise 0.",
+    ),
+];
+
+const CALLS: &[Metric] = &[
+    metric(
+        Counter,
+        "chancery_calls_reported_total",
+        "Number of calls that this node accepted from reporters, without peers' copies.",
+    ),
+    metric(
+        Counter,
+        "chancery_calls_lost_total",
+        "Number of calls that became gaps: the reporter dropped them, they exceeded its quota, or \
+         no node could write them.",
+    )
+    .by("cause", &["reporter", "quota", "disk"]),
+    metric(
+        Counter,
+        "chancery_call_batches_underreplicated_total",
+        "Number of batches of calls that were stored on fewer than a majority of the voters.",
+    ),
+    metric(
+        Counter,
+        "chancery_call_log_errors_total",
+        "Number of I/O errors while writing this node's call log.",
+    ),
+    metric(
+        Gauge,
+        "chancery_call_log_bytes",
+        "Size of this node's call log on disk.",
     ),
 ];
 

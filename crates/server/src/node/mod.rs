@@ -16,6 +16,7 @@ use std::{future::Future, pin::Pin, sync::Arc};
 use chancery_admission::InstalledNode;
 use chancery_authority::MAX_NODES;
 use chancery_machine::SystemClock;
+use chancery_server_api::LocalCalls;
 use chancery_server_minting::{
     persistent_keys::Escrow, signing_keys::DrawSeed, status_lists::StatusLists, tokens::SingleUse,
 };
@@ -118,6 +119,7 @@ async fn run(
         single_use: Arc::new(SingleUse::new(SystemClock)),
         escrow: Arc::new(Escrow::new(SystemClock)),
         forwarded: Arc::default(),
+        calls: Arc::new(LocalCalls::new(process)),
     };
     let starting = start::consensus(config, &installed, process, &threads.raft, &followers);
     let consensus = starting.await?;
@@ -160,6 +162,7 @@ async fn run(
 mod tests {
     use super::*;
     use crate::{config::ConfigError, traces::TraceSettings};
+    use chancery_calls::CallLimits;
     use chancery_records::RecordLimits;
 
     #[tokio::test]
@@ -181,6 +184,7 @@ mod tests {
             kubernetes_token: "/nonexistent".into(),
             sealing_key: "".into(),
             records: RecordLimits::default(),
+            calls: CallLimits::default(),
             traces: TraceSettings::default(),
         };
         let outcome = serve(config, std::future::pending()).await;

@@ -5,12 +5,13 @@ use std::{future::Future, path::PathBuf, sync::Arc, time::Duration};
 
 use chancery_admission::{AdmissionError, InstalledNode};
 use chancery_authority::{State, WhenBehind};
+use chancery_calls::CALLS_DIRECTORY;
 use chancery_consensus::Consensus;
 use chancery_machine::SystemClock;
 use chancery_records::{Author, BootId, RECORDS_DIRECTORY, Recorder, Records, RecordsError};
 use chancery_server_activity::AgentsActivity;
 use chancery_server_api::{
-    Components, bundle_routes,
+    Calls, Components, bundle_routes,
     health::{self, Draining, EstablishedIssuers, NodeStatus},
     router,
 };
@@ -74,6 +75,7 @@ pub(crate) struct Running {
     records: Records,
     records_heads: Arc<LogHeads>,
     activity: Arc<AgentsActivity>,
+    calls: Arc<Calls>,
     records_directory: PathBuf,
     single_use: Arc<SingleUse<SystemClock>>,
 }
@@ -93,6 +95,7 @@ impl Running {
             activity,
             escrow,
             forwarded,
+            calls,
         }: Followers,
         Threads { raft, api }: &Threads,
     ) -> Result<Self, ServeError> {
@@ -103,6 +106,18 @@ impl Running {
             records.recorder().clone(),
             config.data_dir.join(RECORDS_DIRECTORY),
         );
+        let name = &installed.admission().name;
+        let directory = config.data_dir.join(CALLS_DIRECTORY);
+        let node = (consensus.node(), name.to_string());
+        let opened = calls.open(&directory, &config.calls, node, api.handle().clone());
+        opened.map_err(|source| ServeError::System {
+            what: "threads",
+            source,
+        })?;
+        let scheduler = FairScheduler::new(config.api_threads);
+        let replica = Replica {
+            consensus: consensus.clone(),
+        };
         let running = Self {
             draining: Draining::default(),
             stop_listener: CancellationToken::new(),
@@ -115,6 +130,7 @@ impl Running {
             records,
             records_heads: Arc::new(records_heads),
             activity: activity.clone(),
+            calls: Arc::new(Calls::new(replica.clone(), scheduler.clone(), calls)),
             records_directory: config.data_dir.join(RECORDS_DIRECTORY),
             single_use: single_use.clone(),
         };
@@ -148,9 +164,7 @@ impl Running {
         let federated_clusters = Arc::new(FederatedClusters::default());
         let has_new_key = federated_clusters.has_new_key.clone();
         let components = Components {
-            replica: Replica {
-                consensus: consensus.clone(),
-            },
+            replica,
             minter: Arc::new(Minter {
                 view: consensus.view().clone(),
                 directory: consensus.directory().clone(),
@@ -162,7 +176,7 @@ impl Running {
                 status_lists: status_lists.clone(),
                 clock: SystemClock,
             }),
-            scheduler: FairScheduler::new(config.api_threads),
+            scheduler,
             shedding: callers.shedding(),
             status: status.clone(),
             recent: recent.clone(),
@@ -174,6 +188,7 @@ impl Running {
             certificates: certificates.clone(),
             directory: config.data_dir.clone(),
             activity,
+            calls: running.calls.clone(),
             records_heads: running.records_heads.clone(),
             checkpoint_key: CheckpointKey::load(&config.data_dir)?,
             forwarded,
@@ -181,7 +196,6 @@ impl Running {
         };
         let prometheus = metrics::install()?;
         running.spawn(api, metrics::run_upkeep(prometheus.clone()));
-        let name = &installed.admission().name;
         if let Some(exporter) = traces::install(&config.traces, name.as_str()) {
             let sending = exporter.run(running.stop_rest.clone());
             running.rest.spawn_on(sending, api.handle());
@@ -228,6 +242,7 @@ impl Running {
         running.spawn(raft, maintenance::run(consensus.clone()));
         running.spawn(api, instance_renewal::run(consensus.clone()));
         running.spawn(api, running.records_heads.clone().run());
+        running.spawn(api, running.calls.clone().run());
         let recorder = running.records.recorder().clone();
         running.spawn(api, follow_cluster_version(consensus.clone(), recorder));
         let following = running.activity.clone().run(
@@ -373,6 +388,7 @@ impl Running {
                  shutdown; the node will commit it after the next start"
             );
         }
+        let _ = tokio::time::timeout(RECORDS_TIMEOUT, self.calls.close()).await;
         self.activity.add_last(&recorder);
         self.activity.save(&self.records_directory).await;
         self.stop_issuer.cancel();

@@ -11,11 +11,12 @@ use chancery_consensus::{
 };
 use chancery_machine::SystemClock;
 use chancery_server_activity::AgentsActivity;
-use chancery_server_api::ForwardedRequests;
+use chancery_server_api::{ForwardedRequests, LocalCalls};
 use chancery_server_minting::{
     persistent_keys::Escrow, signing_keys::DrawSeed, status_lists::StatusLists, tokens::SingleUse,
 };
 use chancery_server_replica::feed::{recent::Recent, subscriptions::Subscriptions};
+use chancery_wire::peer::{FindCallsRequest, StoreCallsRequest};
 use tokio::runtime::Runtime;
 use tracing::{error, info, warn};
 
@@ -66,6 +67,7 @@ pub(crate) struct Followers {
     /// What its peers have left with it.
     pub(crate) escrow: Arc<Escrow<SystemClock>>,
     pub(crate) forwarded: Arc<ForwardedRequests>,
+    pub(crate) calls: Arc<LocalCalls>,
 }
 
 /// Opens the node's databases and takes part in the cluster, on Raft's own
@@ -144,6 +146,8 @@ async fn options(
             .with(followers.status_lists.clone())
             .with(followers.escrow.clone())
             .with(followers.forwarded.clone())
+            .with::<StoreCallsRequest>(followers.calls.clone())
+            .with::<FindCallsRequest>(followers.calls.clone())
             .with(followers.activity.clone()),
         consumers: vec![followers.recent.clone(), followers.subscriptions.clone()],
         timing: Timing::default(),

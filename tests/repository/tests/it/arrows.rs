@@ -43,6 +43,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "transparency",
         ],
     ),
+    ("calls", &["machine", "wire"]),
     (
         "admission",
         &["authority", "consensus", "credential", "files", "keystore"],
@@ -121,6 +122,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "activity",
             "admission",
             "authority",
+            "calls",
             "consensus",
             "credential",
             "machine",
@@ -140,6 +142,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "admission",
             "authority",
+            "calls",
             "consensus",
             "credential",
             "files",
@@ -154,6 +157,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "server-listener",
             "server-minting",
             "server-replica",
+            "wire",
         ],
     ),
     ("client", &["credential", "files", "revocation", "wire"]),
@@ -169,6 +173,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "admission",
             "backup",
+            "calls",
             "client",
             "console",
             "credential",

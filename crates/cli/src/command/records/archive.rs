@@ -29,6 +29,9 @@ pub struct ArchiveArgs {
     /// Archive directory to copy the issuance log to
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
+    /// Copy the call log (a node's `calls` directory) instead of the issuance log
+    #[arg(long)]
+    calls: bool,
 }
 
 #[derive(Serialize)]
@@ -40,6 +43,9 @@ struct ArchivedView {
 const COLUMNS: [Column; 2] = [("segments copied", "/segments"), ("bytes", "/bytes")];
 
 pub fn run(args: &ArchiveArgs, output: Output) -> Result<(), Failure> {
+    if args.calls {
+        return super::call_log::archive(&args.files, &args.to, output);
+    }
     let directory = args.files.directory();
     let source = chancery_records::node_of(&directory);
     let source = source.map_err(|error| unreadable(&directory, &error))?;

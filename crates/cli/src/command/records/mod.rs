@@ -1,6 +1,7 @@
 //! `chancery records`: reads the issuance log, from a node's files or a copy of them.
 
 mod archive;
+mod call_log;
 mod find;
 mod heads;
 mod sums;
@@ -20,13 +21,13 @@ use crate::{failure::Failure, output::Output};
 /// Records of minted tokens.
 #[derive(Debug, Subcommand)]
 pub enum RecordsCommand {
-    /// Verify the hash chain of a node's issuance log, and list any gaps
+    /// Verify the hash chain of a node's issuance log or call log, and list any gaps
     Verify(verify::VerifyArgs),
     /// Search a node's issuance log by agent, owner, audience, time or token ID
     Find(find::FindArgs),
     /// Count minted tokens and refused requests by agent, owner, audience, grant, hour or day
     Sums(sums::SumsArgs),
-    /// Copy a node's issuance log to long-term storage
+    /// Copy a node's issuance log or call log to long-term storage
     Archive(archive::ArchiveArgs),
 }
 
@@ -56,9 +57,14 @@ struct FilesArgs {
 
 impl FilesArgs {
     fn directory(&self) -> PathBuf {
+        self.directory_named(RECORDS_DIRECTORY)
+    }
+
+    /// DIR, or the subdirectory `name` of --data-dir.
+    fn directory_named(&self, name: &str) -> PathBuf {
         match (&self.directory, &self.data_dir) {
             (Some(directory), _) => directory.clone(),
-            (None, Some(data_dir)) => data_dir.join(RECORDS_DIRECTORY),
+            (None, Some(data_dir)) => data_dir.join(name),
             (None, None) => PathBuf::new(),
         }
     }

@@ -41,6 +41,10 @@ not made by `records archive`, use --until to say when the copy was made.")]
 pub struct VerifyArgs {
     #[command(flatten)]
     files: FilesArgs,
+    /// Verify the call log (a node's `calls` directory) instead of the issuance log, and print its
+    /// last hash
+    #[arg(long, conflicts_with = "log")]
+    calls: bool,
     /// Also compare the files with the hashes that the node committed to the Raft log
     #[arg(long)]
     log: bool,
@@ -133,6 +137,9 @@ const TOTAL_COLUMNS: [Column; 5] = [
 ];
 
 pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
+    if args.calls {
+        return super::call_log::verify(&args.files, output);
+    }
     let directory = args.files.directory();
     let is_unreadable = |error| unreadable(&directory, &error);
     let mut heads = Vec::new();

@@ -1,0 +1,122 @@
+//! A batch of calls, as it is stored and copied between nodes.
+
+use bytes::Bytes;
+use chancery_wire::v1;
+use prost::Message;
+use sha2::{Digest as _, Sha256};
+
+/// The largest encoded batch: twice the largest report.
+pub(crate) const MAX_BATCH_BYTES: usize = 128 << 10;
+/// A batch is stored in parts of about this size, so that a search for one agent decompresses
+/// little else.
+const PART_BYTES: usize = 8 << 10;
+
+/// A report, or a part of one.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Batch {
+    /// The authenticated principal that sent the report.
+    #[prost(string, tag = "1")]
+    pub reporter: String,
+    /// The reporting process.
+    #[prost(fixed64, tag = "2")]
+    pub process: u64,
+    /// The report's number within the process.
+    #[prost(uint64, tag = "3")]
+    pub sequence: u64,
+    /// When the report was created, by the reporter's clock.
+    #[prost(uint64, tag = "4")]
+    pub time_ms: u64,
+    /// When the storing node received it, by that node's clock.
+    #[prost(uint64, tag = "5")]
+    pub received_ms: u64,
+    /// The position of the first of `tokens` within the report.
+    #[prost(uint32, tag = "6")]
+    pub first_token: u32,
+    /// Encoded [`v1::TokenCalls`]. An entry that was refused is empty, so that positions are the
+    /// same at every node.
+    #[prost(bytes = "bytes", repeated, tag = "7")]
+    pub tokens: Vec<Bytes>,
+    /// Calls that were lost.
+    #[prost(message, optional, tag = "8")]
+    pub gap: Option<Gap>,
+}
+
+/// Calls that were not recorded.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Gap {
+    /// The number of calls.
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// Why they are missing.
+    #[prost(string, tag = "2")]
+    pub cause: String,
+}
+
+impl Batch {
+    /// The batch for a report from `reporter`.
+    #[must_use]
+    pub fn of(reporter: String, report: &v1::ReportCallsRequest) -> Self {
+        let encoded = |token: &v1::TokenCalls| Bytes::from(token.encode_to_vec());
+        Self {
+            reporter,
+            process: report.process,
+            sequence: report.sequence,
+            time_ms: report.time_ms,
+            tokens: report.tokens.iter().map(encoded).collect(),
+            gap: (report.dropped > 0).then(|| Gap {
+                count: report.dropped,
+                cause: "dropped by the reporter".to_owned(),
+            }),
+            ..Self::default()
+        }
+    }
+
+    /// Identifies the report. It is a cryptographic hash, so that no reporter can hide another's
+    /// calls as duplicates of its own.
+    #[must_use]
+    pub fn id(&self) -> u128 {
+        let hash = Sha256::new()
+            .chain_update(self.process.to_be_bytes())
+            .chain_update(self.sequence.to_be_bytes())
+            .chain_update(&self.reporter)
+            .finalize();
+        (hash.iter().take(16)).fold(0, |id, byte| (id << 8) | u128::from(*byte))
+    }
+
+    /// The batch's gap, as the API lists it.
+    #[must_use]
+    pub fn listed_gap(&self) -> Option<v1::CallGap> {
+        self.gap.as_ref().map(|gap| v1::CallGap {
+            id: format!("{:032x}", self.id()),
+            time_ms: self.time_ms,
+            count: gap.count,
+            reporter: self.reporter.clone(),
+            cause: gap.cause.clone(),
+        })
+    }
+
+    /// Splits a whole batch into the parts that are stored. A gap is a part of its own.
+    pub(crate) fn into_parts(mut self) -> Vec<Self> {
+        let (tokens, gap) = (std::mem::take(&mut self.tokens), self.gap.take());
+        let mut parts: Vec<Self> = Vec::new();
+        let mut bytes = 0;
+        for (first_token, token) in (0..).zip(tokens) {
+            bytes += token.len();
+            match parts.last_mut() {
+                Some(part) if bytes <= PART_BYTES => part.tokens.push(token),
+                _ => {
+                    bytes = token.len();
+                    parts.push(Self {
+                        first_token,
+                        tokens: vec![token],
+                        ..self.clone()
+                    });
+                }
+            }
+        }
+        if gap.is_some() {
+            parts.push(Self { gap, ..self });
+        }
+        parts
+    }
+}

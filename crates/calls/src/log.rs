@@ -1,0 +1,110 @@
+//! The handle of a running node's call log.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, mpsc},
+};
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use thiserror::Error;
+use tokio::sync::oneshot;
+
+use crate::{
+    CallLimits, Found, Query,
+    index::{Index, Summary},
+    search,
+    writer::{Job, Writer},
+};
+
+/// The number of batches that can wait for the writer: 16 MiB of the largest reports.
+const QUEUE: usize = 256;
+
+/// Why a batch was not stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum AppendError {
+    /// The queue is full, or the log is closed.
+    #[error("the call log is busy")]
+    Busy,
+    /// The remaining space is left to the issuance log and the Raft log.
+    #[error("the disk is nearly full")]
+    DiskFull,
+    /// The node's log has the system's error.
+    #[error("the call log cannot be written")]
+    Failed,
+    /// The bytes are not an encoded [`Batch`](crate::Batch).
+    #[error("the batch is malformed")]
+    Malformed,
+}
+
+/// The segments, as the writer publishes them to searches.
+#[derive(Default)]
+pub(crate) struct Catalog {
+    pub is_loaded: bool,
+    pub closed: BTreeMap<u64, Summary>,
+    pub open: Option<(u64, Index)>,
+}
+
+/// A node's call log. Its thread ends when it is closed or dropped.
+pub struct CallLog {
+    directory: PathBuf,
+    catalog: Arc<RwLock<Catalog>>,
+    jobs: mpsc::SyncSender<Job>,
+}
+
+impl CallLog {
+    /// Starts the log's thread, which recovers the files in the background. Damaged files do not
+    /// make this fail.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn open(directory: &Path, limits: &CallLimits, node: u64) -> io::Result<Self> {
+        let catalog = Arc::<RwLock<Catalog>>::default();
+        let writer = Writer::new(directory, limits, node, catalog.clone())?;
+        let (jobs, queue) = mpsc::sync_channel(QUEUE);
+        let thread = std::thread::Builder::new().name("calls".to_owned());
+        thread.spawn(move || writer.run(&queue))?;
+        Ok(Self {
+            directory: directory.to_owned(),
+            catalog,
+            jobs,
+        })
+    }
+
+    /// Appends an encoded [`Batch`](crate::Batch). On success, searches find the batch, and it
+    /// survives a crash of the process. It survives a power loss after the next
+    /// [`maintain`](Self::maintain).
+    ///
+    /// # Errors
+    /// Every [`AppendError`].
+    pub async fn append(&self, batch: Bytes, received_ms: u64) -> Result<(), AppendError> {
+        let job = |done| Job::Append(batch, received_ms, done);
+        self.submit(job).await.unwrap_or(Err(AppendError::Busy))
+    }
+
+    /// Syncs the log, and deletes what has expired at `now_ms`. Call it every second.
+    pub async fn maintain(&self, now_ms: u64) {
+        self.submit(|done| Job::Maintain(now_ms, done)).await;
+    }
+
+    /// Writes the queued batches, syncs and indexes the open segment, and ends the thread.
+    pub async fn close(&self) {
+        self.submit(Job::Close).await;
+    }
+
+    async fn submit<T>(&self, job: impl FnOnce(oneshot::Sender<T>) -> Job) -> Option<T> {
+        let (done, result) = oneshot::channel();
+        self.jobs.try_send(job(done)).ok()?;
+        result.await.ok()
+    }
+
+    /// Finds one page of calls. It blocks on the disk, and does a bounded amount of work.
+    ///
+    /// # Errors
+    /// The log is not loaded, or the page needs more work than the bound.
+    pub fn find(&self, query: &Query) -> io::Result<Found> {
+        search::find(&self.directory, &self.catalog, query)
+    }
+}

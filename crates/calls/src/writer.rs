@@ -1,0 +1,347 @@
+//! The thread that recovers, appends, indexes and deletes segments.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    sync::{Arc, mpsc},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use chancery_machine::{Disk, DiskSpace};
+use metrics::{counter, gauge};
+use parking_lot::RwLock;
+use prost::Message as _;
+use tokio::sync::oneshot;
+use tracing::{error, warn};
+use zstd::bulk::Compressor;
+
+use crate::{
+    AppendError, Batch, CallLimits,
+    batch::MAX_BATCH_BYTES,
+    files::{self, index_path, segment_path},
+    index::{Described, Index, Summary},
+    log::Catalog,
+    segment::{self, Hash, Header},
+};
+
+const SEGMENT_BYTES: u64 = 16 << 20;
+const SEGMENT_AGE: Duration = Duration::from_secs(3_600);
+/// The free space that the call log leaves: twice the level at which a node warns about its disk.
+const SPARE_BYTES: u64 = 1 << 30;
+/// How long the writer refuses batches after an I/O error.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+pub(crate) enum Job {
+    Append(Bytes, u64, oneshot::Sender<Result<(), AppendError>>),
+    Maintain(u64, oneshot::Sender<()>),
+    Close(oneshot::Sender<()>),
+}
+
+struct OpenSegment {
+    file: File,
+    since: Instant,
+    is_synced: bool,
+}
+
+pub(crate) struct Writer {
+    directory: PathBuf,
+    limits: CallLimits,
+    node: u64,
+    catalog: Arc<RwLock<Catalog>>,
+    compressor: Compressor<'static>,
+    open: Option<OpenSegment>,
+    /// The quota in effect on this disk.
+    keep_bytes: u64,
+    has_space: bool,
+    /// Set by an I/O error. The files are read again before the next write.
+    failed_at: Option<Instant>,
+}
+
+impl Writer {
+    pub(crate) fn new(
+        directory: &Path,
+        limits: &CallLimits,
+        node: u64,
+        catalog: Arc<RwLock<Catalog>>,
+    ) -> io::Result<Self> {
+        Ok(Self {
+            directory: directory.to_owned(),
+            limits: limits.clone(),
+            node,
+            catalog,
+            compressor: Compressor::new(1)?,
+            open: None,
+            keep_bytes: limits.keep_bytes,
+            has_space: true,
+            failed_at: None,
+        })
+    }
+
+    pub(crate) fn run(mut self, queue: &mpsc::Receiver<Job>) {
+        let _ = self.attempt(Self::load);
+        for job in queue {
+            match job {
+                Job::Append(batch, received_ms, done) => {
+                    let _ = done.send(self.append(batch, received_ms));
+                }
+                Job::Maintain(now_ms, done) => {
+                    let _ = self.attempt(|writer| writer.maintain(now_ms));
+                    let _ = done.send(());
+                }
+                Job::Close(done) => {
+                    let _ = self.attempt(Self::close_segment);
+                    let _ = done.send(());
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Runs `work`, unless an I/O error is recent.
+    fn attempt<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> io::Result<T>,
+    ) -> Result<T, AppendError> {
+        let recovered = match self.failed_at {
+            Some(at) if at.elapsed() < RETRY_AFTER => return Err(AppendError::Failed),
+            Some(_) => self.load(),
+            None => Ok(()),
+        };
+        let outcome = recovered.and_then(|()| work(self));
+        self.failed_at = outcome.is_err().then(Instant::now);
+        outcome.map_err(|error| {
+            counter!("chancery_call_log_errors_total").increment(1);
+            let directory = self.directory.display();
+            error!(%error, %directory, "cannot write the call log; mints are not affected");
+            AppendError::Failed
+        })
+    }
+
+    /// Reads the summaries of all segments, and closes those that a crash left open.
+    fn load(&mut self) -> io::Result<()> {
+        self.open = None;
+        files::create_directory(&self.directory)?;
+        let summary = |number| {
+            let summary = self.summary_of(number).unwrap_or_else(|error| {
+                warn!(%error, segment = number, "cannot index a segment of the call log");
+                let file = fs::metadata(segment_path(&self.directory, number)).ok();
+                let modified = file.as_ref().map_or(0, |it| it.mtime().unsigned_abs());
+                let (time_ms, bytes) = (
+                    modified.saturating_mul(1_000),
+                    file.map_or(0, |it| it.len()),
+                );
+                let mut summary = Summary::new(time_ms, bytes, Hash::default());
+                summary.is_damaged = true;
+                summary
+            });
+            (number, summary)
+        };
+        let numbers = files::segments(&self.directory)?;
+        let closed = numbers.into_iter().map(summary).collect();
+        *self.catalog.write() = Catalog {
+            is_loaded: true,
+            closed,
+            open: None,
+        };
+        self.measure_disk().map(drop)
+    }
+
+    fn summary_of(&self, number: u64) -> io::Result<Summary> {
+        let path = segment_path(&self.directory, number);
+        let index_path = index_path(&self.directory, number);
+        let bytes = fs::metadata(&path)?.len();
+        let saved = File::open(&index_path).and_then(|index| Summary::read(&index));
+        if let Some(summary) = saved.ok().filter(|summary| summary.bytes == bytes) {
+            return Ok(summary);
+        }
+        File::open(&path)?.sync_all()?;
+        let (index, scan) = Index::build(&files::read(&path)?.unwrap_or_default(), |_| {})?;
+        if let Some((offset, what)) = scan.damage {
+            warn!(
+                segment = number,
+                offset, what, "the call log is damaged; run `chancery records verify --calls`"
+            );
+        }
+        files::write(&index_path, &index.encode())?;
+        Ok(index.summary)
+    }
+
+    fn measure_disk(&mut self) -> io::Result<Disk> {
+        let disk = Disk::of(&self.directory)?;
+        let (keep_bytes, has_space) = allowance(disk, self.limits.keep_bytes);
+        if self.has_space && !has_space {
+            warn!("the disk is nearly full: this node stores no calls until it has more space");
+        }
+        (self.keep_bytes, self.has_space) = (keep_bytes, has_space);
+        Ok(disk)
+    }
+
+    fn append(&mut self, encoded: Bytes, received_ms: u64) -> Result<(), AppendError> {
+        if encoded.len() > MAX_BATCH_BYTES {
+            return Err(AppendError::Malformed);
+        }
+        let mut batch = Batch::decode(encoded).map_err(|_| AppendError::Malformed)?;
+        batch.received_ms = received_ms;
+        self.attempt(|writer| {
+            let disk = writer.measure_disk()?;
+            // Gaps are small, and may use some of the spare space.
+            let is_gap = batch.tokens.is_empty();
+            match writer.has_space || (is_gap && disk.room() == DiskSpace::Enough) {
+                true => writer.write(batch),
+                false => Ok(Err(AppendError::DiskFull)),
+            }
+        })?
+    }
+
+    fn write(&mut self, batch: Batch) -> io::Result<Result<(), AppendError>> {
+        let segment_bytes = SEGMENT_BYTES.min(self.keep_bytes / 8);
+        let has_room = |index: &Index| !index.is_full() && index.summary.bytes < segment_bytes;
+        let open = self
+            .catalog
+            .read()
+            .open
+            .as_ref()
+            .map(|it| (it.1.summary, has_room(&it.1)));
+        let summary = match open {
+            Some((summary, true)) => summary,
+            _ => self.begin_segment(batch.received_ms)?,
+        };
+        let (mut out, mut frames, mut head) = (Vec::new(), Vec::new(), summary.head);
+        for part in batch.into_parts() {
+            let start = out.len();
+            head = segment::put_frame(&mut out, &mut self.compressor, &head, &part)?;
+            match Described::new(summary.bytes as usize + start, out.len() - start, &part) {
+                Some(frame) => frames.push(frame),
+                None => return Ok(Err(AppendError::Malformed)),
+            }
+        }
+        let open = self.open.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        open.is_synced = false;
+        open.file.write_all(&out)?;
+        if let Some((_, index)) = &mut self.catalog.write().open {
+            for frame in frames {
+                index.add(frame);
+            }
+            index.summary.bytes += out.len() as u64;
+            index.summary.head = head;
+        }
+        Ok(Ok(()))
+    }
+
+    fn begin_segment(&mut self, created_ms: u64) -> io::Result<Summary> {
+        self.close_segment()?;
+        let last = (self.catalog.read().closed.last_key_value()).map(|(at, it)| (*at, it.head));
+        let (last, previous) = last.unwrap_or_default();
+        let header = Header {
+            node: self.node,
+            segment: last + 1,
+            created_ms,
+            previous,
+        };
+        let (bytes, head) = header.encode();
+        // An index can outlive a segment that was deleted by hand.
+        files::remove(&self.directory, header.segment)?;
+        self.open = Some(OpenSegment {
+            file: files::write(&segment_path(&self.directory, header.segment), &bytes)?,
+            since: Instant::now(),
+            is_synced: true,
+        });
+        let summary = Summary::new(created_ms, bytes.len() as u64, head);
+        self.catalog.write().open = Some((header.segment, Index::new(summary)));
+        self.delete_old(0)?;
+        Ok(summary)
+    }
+
+    fn close_segment(&mut self) -> io::Result<()> {
+        let Some(open) = self.open.take() else {
+            return Ok(());
+        };
+        open.file.sync_data()?;
+        let encoded = (self.catalog.read().open.as_ref()).map(|(at, it)| (*at, it.encode()));
+        if let Some((number, index)) = encoded {
+            files::write(&index_path(&self.directory, number), &index)?;
+        }
+        let mut catalog = self.catalog.write();
+        if let Some((number, index)) = catalog.open.take() {
+            catalog.closed.insert(number, index.summary);
+        }
+        Ok(())
+    }
+
+    fn maintain(&mut self, now_ms: u64) -> io::Result<()> {
+        if let Some(open) = self.open.as_mut().filter(|open| !open.is_synced) {
+            open.file.sync_data()?;
+            open.is_synced = true;
+        }
+        if (self.open.as_ref()).is_some_and(|open| open.since.elapsed() >= SEGMENT_AGE) {
+            self.close_segment()?;
+        }
+        let expired_ms = now_ms.saturating_sub(self.limits.keep_seconds.saturating_mul(1_000));
+        // The newest segment carries the chain, so an empty one replaces it before it is deleted.
+        let newest = self.catalog.read().closed.values().next_back().copied();
+        if self.open.is_none()
+            && newest.is_some_and(|it| it.frames > 0 && it.times.received_ms < expired_ms)
+        {
+            self.begin_segment(now_ms)?;
+        }
+        self.delete_old(expired_ms)
+    }
+
+    /// Deletes the oldest segments while they exceed the quota, or ended before `expired_ms`.
+    fn delete_old(&mut self, expired_ms: u64) -> io::Result<()> {
+        let mut total: u64 = {
+            let catalog = self.catalog.read();
+            let open = catalog.open.iter().map(|(_, index)| &index.summary);
+            let summaries = catalog.closed.values().chain(open);
+            summaries.map(Summary::disk_bytes).sum()
+        };
+        loop {
+            let mut catalog = self.catalog.write();
+            let is_newest = catalog.open.is_none() && catalog.closed.len() == 1;
+            let is_old =
+                |it: &Summary| total > self.keep_bytes || it.times.received_ms < expired_ms;
+            let oldest = catalog.closed.first_entry();
+            let Some(oldest) = oldest.filter(|oldest| !is_newest && is_old(oldest.get())) else {
+                gauge!("chancery_call_log_bytes").set(total as f64);
+                return Ok(());
+            };
+            let (number, summary) = oldest.remove_entry();
+            drop(catalog);
+            total -= summary.disk_bytes();
+            files::remove(&self.directory, number)?;
+        }
+    }
+}
+
+/// The log's maximum size on `disk`, and whether the log may grow now.
+fn allowance(disk: Disk, keep_bytes: u64) -> (u64, bool) {
+    match disk.total / 4 {
+        // An in-memory file system without a limit.
+        0 => (keep_bytes, true),
+        quarter => (
+            keep_bytes.min(quarter),
+            disk.free > SPARE_BYTES.min(disk.total / 2),
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_stop_before_the_disk_is_scarce_and_take_a_quarter_at_most() {
+        for total in [64 << 20, 1 << 30, 4 << 30, 1 << 40] {
+            for free in (0..40).map(|shift| total >> shift) {
+                let disk = Disk { free, total };
+                let (keep_bytes, has_space) = allowance(disk, 8 << 30);
+                assert!(keep_bytes <= total / 4 && keep_bytes <= 8 << 30);
+                assert!(!has_space || disk.room() == DiskSpace::Enough, "{disk:?}");
+                assert!(has_space || free < total, "{disk:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! `chancery calls`: searches the call logs of all nodes.
+
+mod follow;
+mod notes;
+mod view;
+
+use std::time::SystemTime;
+
+use chancery_client::{Client, Error, v1};
+use chancery_credential::TokenId;
+use clap::{Args, ValueEnum};
+use tonic::Code;
+
+use self::{
+    notes::Notes,
+    view::{RECORD_COLUMNS, RecordView, SUMMARY_COLUMNS, Summary},
+};
+use crate::{
+    caller::agent_id,
+    cluster::ClusterArgs,
+    failure::Failure,
+    output::{Output, print},
+    person::person_id,
+    span::Moment,
+};
+
+const PAGE: usize = 2_000;
+const SUMMARY_LIMIT: usize = 100_000;
+const EACH_LIMIT: usize = 100;
+
+/// Arguments of `calls`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Services report the calls that they accept and refuse about once a second. This command searches
+the call logs of all nodes, and by default summarizes the last hour. Any operator may run it.
+
+AGENT and --person match a token's subject and every agent in its delegation chain. A record
+stands for one call, or for several calls with the same token, method, tool and outcome.
+
+Notes on standard error say when a node did not answer, when calls are missing, and when the
+result stopped at --limit. To verify or archive a node's call log, run `chancery records verify
+--calls` or `chancery records archive --calls`.")]
+pub struct CallsArgs {
+    /// Agent name (`billing`) or full SPIFFE ID [default: all agents]
+    agent: Option<String>,
+    /// Show only calls made for this person: a name at the identity provider, or a SPIFFE ID
+    #[arg(long, value_name = "NAME", conflicts_with = "agent")]
+    person: Option<String>,
+    /// Show only calls made with the token that has this ID (its `jti` claim)
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    token: Option<String>,
+    /// Show only calls to this audience
+    #[arg(long)]
+    audience: Option<String>,
+    /// Show only calls of this tool or gRPC method
+    #[arg(long, value_name = "NAME")]
+    tool: Option<String>,
+    /// Show only calls with these outcomes, separated by commas
+    #[arg(long, value_delimiter = ',')]
+    outcome: Vec<Outcome>,
+    /// Show calls since this time: a timestamp (2027-01-31T00:00:00Z) or an age (1h) [default: 1h;
+    /// with --follow, only new calls]
+    #[arg(long, value_name = "TIME")]
+    since: Option<Moment>,
+    /// Show only calls before this time: a timestamp (2027-01-31T00:00:00Z) or an age (1h)
+    #[arg(long, value_name = "TIME", requires = "since")]
+    until: Option<Moment>,
+    /// List each record, newest first, instead of a summary
+    #[arg(long)]
+    each: bool,
+    /// Maximum number of records to read; 0 reads all [default: 100000, or 100 with --each]
+    #[arg(long, value_name = "COUNT")]
+    limit: Option<usize>,
+    /// Print records as they arrive, one on each line, until interrupted
+    #[arg(long, short, conflicts_with_all = ["until", "limit"])]
+    follow: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Outcome {
+    Accepted,
+    Refused,
+    Throttled,
+}
+
+pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
+    let mut request = args.request(SystemTime::now())?;
+    let client = args.cluster.client()?;
+    if let Some(agent) = &args.agent {
+        request.principal = agent_id(&client, agent).await?;
+    } else if let Some(person) = &args.person {
+        let platforms = client.list_platforms(v1::ListPlatformsRequest::default());
+        request.principal = person_id(&platforms.await?, person)?;
+    }
+    if args.follow {
+        return follow::run(&client, request, output).await;
+    }
+    let limit = match args.limit {
+        Some(0) => usize::MAX,
+        Some(limit) => limit,
+        None if args.each => EACH_LIMIT,
+        None => SUMMARY_LIMIT,
+    };
+    let (mut records, mut summary) = (Vec::new(), Summary::default());
+    let notes = read(&client, request, limit, |record| match args.each {
+        true => records.push(RecordView::of(record)),
+        false => summary.add(record),
+    });
+    let notes = notes.await?;
+    if args.each {
+        output.list(&records, &RECORD_COLUMNS)?;
+    } else if output.is_json() {
+        output.record(&summary.view(&notes), &[])?;
+    } else {
+        let view = summary.view(&notes);
+        output.list(&view.groups, &SUMMARY_COLUMNS)?;
+        print(&format!("total calls: {}", view.total))?;
+    }
+    if notes.records == 0 {
+        output.note("no calls match; only services that report their calls appear here");
+    }
+    for note in notes.sentences() {
+        output.note_always(&note);
+    }
+    Ok(())
+}
+
+/// Passes up to `limit` matching records to `visit`, newest first.
+async fn read(
+    client: &Client,
+    mut request: v1::ListCallsRequest,
+    limit: usize,
+    mut visit: impl FnMut(v1::CallRecord),
+) -> Result<Notes, Failure> {
+    let mut notes = Notes::default();
+    loop {
+        request.page_size = PAGE.min(limit - notes.records) as u32;
+        let page = client.list_calls(request.clone()).await.map_err(failure)?;
+        notes.add(&page);
+        page.records.into_iter().for_each(&mut visit);
+        notes.truncated = !page.next_page_token.is_empty();
+        if !notes.truncated || notes.records >= limit {
+            return Ok(notes);
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+fn failure(error: Error) -> Failure {
+    match error {
+        Error::Refused(refusal) if refusal.code == Code::Unimplemented => {
+            Failure::refused("the node runs an older release, which has no call log")
+                .next("upgrade the nodes, or name an upgraded node with --endpoint")
+        }
+        error => error.into(),
+    }
+}
+
+impl CallsArgs {
+    /// The request, without its principal.
+    fn request(&self, now: SystemTime) -> Result<v1::ListCallsRequest, Failure> {
+        // The value is not repeated in the error: it may be a whole token.
+        if (self.token.as_ref()).is_some_and(|id| id.parse::<TokenId>().is_err()) {
+            return Err(Failure::usage("--token is not a token ID")
+                .next("give the token's `jti` claim, which `chancery token inspect` shows"));
+        }
+        // In a request, 0 means that the time is not set.
+        let moment = |when: Option<Moment>| when.map_or(0, |when| when.milliseconds(now).max(1));
+        let (since_ms, until_ms) = (moment(self.since), moment(self.until));
+        if until_ms != 0 && until_ms <= since_ms {
+            return Err(Failure::usage("--until must be later than --since"));
+        }
+        let outcomes = self.outcome.iter().map(|outcome| match outcome {
+            Outcome::Accepted => v1::CallOutcome::Accepted,
+            Outcome::Refused => v1::CallOutcome::Refused,
+            Outcome::Throttled => v1::CallOutcome::Throttled,
+        });
+        Ok(v1::ListCallsRequest {
+            token_id: self.token.clone().unwrap_or_default(),
+            audience: self.audience.clone().unwrap_or_default(),
+            tool: self.tool.clone().unwrap_or_default(),
+            outcomes: outcomes.map(i32::from).collect(),
+            since_ms,
+            until_ms,
+            ..v1::ListCallsRequest::default()
+        })
+    }
+}

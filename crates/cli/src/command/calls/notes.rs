@@ -1,0 +1,93 @@
+//! What a search may have missed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chancery_calls::MAX_GAPS;
+use chancery_client::v1;
+use serde::Serialize;
+
+use crate::span::Moment;
+
+#[derive(Default, Serialize)]
+pub struct Notes {
+    /// The number of records that were read.
+    pub records: usize,
+    /// Whether the search stopped at its limit.
+    pub truncated: bool,
+    pub unanswered_nodes: BTreeSet<String>,
+    pub gaps: Vec<GapView>,
+    /// The node's clock when the search began.
+    #[serde(skip)]
+    pub began_ms: Option<u64>,
+    #[serde(skip)]
+    oldest_ms: u64,
+}
+
+#[derive(Serialize)]
+pub struct GapView {
+    pub id: String,
+    time: String,
+    /// 0 if the number of calls is unknown.
+    pub count: u64,
+    reporter: String,
+    cause: String,
+}
+
+impl Notes {
+    pub fn add(&mut self, page: &v1::ListCallsResponse) {
+        self.records += page.records.len();
+        self.began_ms.get_or_insert(page.now_ms);
+        if let Some(calls) = page.records.last().and_then(|it| it.calls.as_ref()) {
+            self.oldest_ms = calls.time_ms;
+        }
+        (self.unanswered_nodes).extend(page.unanswered_nodes.iter().cloned());
+        self.gaps.extend(page.gaps.iter().map(|gap| GapView {
+            id: gap.id.clone(),
+            time: Moment::format(gap.time_ms),
+            count: gap.count,
+            reporter: gap.reporter.clone(),
+            cause: gap.cause.clone(),
+        }));
+    }
+
+    pub fn sentences(&self) -> Vec<String> {
+        let mut sentences = Vec::new();
+        if !self.unanswered_nodes.is_empty() {
+            let names = Vec::from_iter(self.unanswered_nodes.iter().map(String::as_str));
+            sentences.push(format!(
+                "these nodes did not answer, or have a damaged call log: {}; calls that no other \
+                 node has are missing",
+                names.join(", ")
+            ));
+        }
+        // Gaps come newest first.
+        let mut lost = BTreeMap::new();
+        for gap in &self.gaps {
+            let entry = lost.entry((&gap.reporter, &gap.cause));
+            let (count, _) = entry.or_insert((0_u64, &gap.time));
+            *count = count.saturating_add(gap.count);
+        }
+        let at_least = match self.gaps.len() {
+            MAX_GAPS.. => "at least ",
+            _ => "",
+        };
+        for ((reporter, cause), (count, time)) in lost {
+            sentences.push(match count {
+                0 => format!("gap: calls before {time} may be missing: {cause}"),
+                _ => format!(
+                    "gap: {at_least}{count} of the calls to {reporter} were not recorded, most \
+                     recently at {time}: {cause}"
+                ),
+            });
+        }
+        if self.truncated {
+            sentences.push(format!(
+                "only the newest {} records were read, back to {}, and there may be more: add a \
+                 filter, or `--limit 0` to read all",
+                self.records,
+                Moment::format(self.oldest_ms)
+            ));
+        }
+        sentences
+    }
+}

@@ -1,0 +1,154 @@
+//! Call records and their summary, as they are printed.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use chancery_client::v1;
+use serde::Serialize;
+
+use super::notes::Notes;
+use crate::{output::Column, span::Moment};
+
+pub const RECORD_COLUMNS: [Column; 10] = [
+    ("time", "/time"),
+    ("agent", "/agent"),
+    ("for", "/on_behalf_of"),
+    ("audience", "/audience"),
+    ("method", "/method"),
+    ("tool", "/tool"),
+    ("outcome", "/outcome"),
+    ("reason", "/reason"),
+    ("calls", "/count"),
+    ("token", "/token_id"),
+];
+pub const SUMMARY_COLUMNS: [Column; 8] = [
+    ("agent", "/agent"),
+    ("audience", "/audience"),
+    ("tool", "/tool"),
+    ("outcome", "/outcome"),
+    ("reason", "/reason"),
+    ("calls", "/count"),
+    ("first", "/first"),
+    ("last", "/last"),
+];
+
+#[derive(Serialize)]
+pub struct RecordView {
+    id: String,
+    time: String,
+    time_ms: u64,
+    span_ms: u32,
+    count: u32,
+    /// The caller. Empty if the call had no valid token.
+    agent: String,
+    /// The subject, unless it is the caller.
+    on_behalf_of: String,
+    subject: String,
+    actors: Vec<String>,
+    instance: u64,
+    token_id: String,
+    audience: String,
+    method: String,
+    tool: String,
+    outcome: &'static str,
+    reason: String,
+    reporter: String,
+}
+
+impl RecordView {
+    pub fn of(record: v1::CallRecord) -> Self {
+        let token = record.token.unwrap_or_default();
+        let calls = record.calls.unwrap_or_default();
+        let (agent, on_behalf_of) = match token.actors.first() {
+            Some(actor) => (actor.clone(), token.subject.clone()),
+            None => (token.subject.clone(), String::new()),
+        };
+        Self {
+            id: record.id,
+            time: Moment::format(calls.time_ms),
+            time_ms: calls.time_ms,
+            span_ms: calls.span_ms,
+            count: calls.count,
+            agent,
+            on_behalf_of,
+            subject: token.subject,
+            actors: token.actors,
+            instance: token.instance,
+            token_id: token.token_id,
+            audience: token.audience,
+            outcome: match calls.outcome() {
+                v1::CallOutcome::Accepted => "accepted",
+                v1::CallOutcome::Refused => "refused",
+                v1::CallOutcome::Throttled => "throttled",
+                v1::CallOutcome::Unspecified => "unknown",
+            },
+            method: calls.method,
+            tool: calls.tool,
+            reason: calls.reason,
+            reporter: record.reporter,
+        }
+    }
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Group {
+    agent: String,
+    audience: String,
+    tool: String,
+    outcome: &'static str,
+    reason: String,
+}
+
+/// For each group: its number of calls, and the times of the first and the last.
+#[derive(Default)]
+pub struct Summary(BTreeMap<Group, (u64, u64, u64)>);
+
+#[derive(Serialize)]
+pub struct GroupView {
+    #[serde(flatten)]
+    group: Group,
+    count: u64,
+    first: String,
+    last: String,
+}
+
+#[derive(Serialize)]
+pub struct SummaryView<'a> {
+    pub total: u64,
+    /// The busiest first.
+    pub groups: Vec<GroupView>,
+    #[serde(flatten)]
+    notes: &'a Notes,
+}
+
+impl Summary {
+    pub fn add(&mut self, record: v1::CallRecord) {
+        let record = RecordView::of(record);
+        let group = Group {
+            agent: record.agent,
+            audience: record.audience,
+            tool: record.tool,
+            outcome: record.outcome,
+            reason: record.reason,
+        };
+        let (count, first_ms, last_ms) = self.0.entry(group).or_insert((0, u64::MAX, 0));
+        *count += u64::from(record.count);
+        *first_ms = record.time_ms.min(*first_ms);
+        *last_ms = (record.time_ms.saturating_add(record.span_ms.into())).max(*last_ms);
+    }
+
+    pub fn view(self, notes: &Notes) -> SummaryView<'_> {
+        let view = |(group, (count, first_ms, last_ms))| GroupView {
+            group,
+            count,
+            first: Moment::format(first_ms),
+            last: Moment::format(last_ms),
+        };
+        let mut groups: Vec<_> = self.0.into_iter().map(view).collect();
+        groups.sort_by_key(|group| Reverse(group.count));
+        SummaryView {
+            total: groups.iter().map(|group| group.count).sum(),
+            groups,
+            notes,
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! `chancery records verify --calls` and `chancery records archive --calls`.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use chancery_calls::CALLS_DIRECTORY;
+use serde::Serialize;
+
+use super::FilesArgs;
+use crate::{
+    failure::Failure,
+    output::{Column, Output},
+};
+
+#[derive(Serialize)]
+struct VerifiedView {
+    intact: bool,
+    node: Option<u64>,
+    first_segment: Option<u64>,
+    last_segment: Option<u64>,
+    records: u64,
+    calls: u64,
+    missing_calls: u64,
+    torn_bytes: u64,
+    head: Option<String>,
+    damage: Vec<DamageView>,
+}
+
+#[derive(Serialize)]
+struct DamageView {
+    segment: u64,
+    byte: usize,
+    what: &'static str,
+}
+
+#[derive(Serialize)]
+struct ArchivedView {
+    segments: u64,
+    bytes: u64,
+    head: String,
+}
+
+const VERIFIED_COLUMNS: [Column; 9] = [
+    ("intact", "/intact"),
+    ("node", "/node"),
+    ("first segment", "/first_segment"),
+    ("last segment", "/last_segment"),
+    ("records", "/records"),
+    ("calls", "/calls"),
+    ("calls in gaps", "/missing_calls"),
+    ("head", "/head"),
+    ("damage", "/damage"),
+];
+const ARCHIVED_COLUMNS: [Column; 3] = [
+    ("segments copied", "/segments"),
+    ("bytes", "/bytes"),
+    ("head", "/head"),
+];
+
+pub fn verify(files: &FilesArgs, output: Output) -> Result<(), Failure> {
+    let directory = directory(files)?;
+    let log = chancery_calls::verify(&directory).map_err(|it| unreadable(&directory, &it))?;
+    let damage = log.damage.iter().map(|damage| DamageView {
+        segment: damage.segment,
+        byte: damage.offset,
+        what: damage.what,
+    });
+    let view = VerifiedView {
+        intact: log.damage.is_empty(),
+        node: log.node,
+        first_segment: log.segments.map(|(first, _)| first),
+        last_segment: log.segments.map(|(_, last)| last),
+        records: log.records,
+        calls: log.calls,
+        missing_calls: log.missing_calls,
+        torn_bytes: log.torn_bytes,
+        head: log.segments.map(|_| hex::encode(log.head)),
+        damage: damage.collect(),
+    };
+    output.record(&view, &VERIFIED_COLUMNS)?;
+    let Some(first) = log.damage.first() else {
+        return Ok(());
+    };
+    Err(Failure {
+        reason: "CHAIN_BROKEN".to_owned(),
+        ..Failure::local(format_args!(
+            "the call log in `{}` is damaged or was modified: segment {}, byte {}: {}",
+            directory.display(),
+            first.segment,
+            first.offset,
+            first.what
+        ))
+    }
+    .next("keep the damaged files, and compare them with an earlier copy"))
+}
+
+pub fn archive(files: &FilesArgs, to: &Path, output: Output) -> Result<(), Failure> {
+    let directory = directory(files)?;
+    let archived = chancery_calls::archive(&directory, to).map_err(|error| {
+        let next = match error.kind() {
+            io::ErrorKind::AlreadyExists => {
+                "keep this archive, and use a separate directory for each node's call log"
+            }
+            _ => {
+                "check the free space and the permissions of both directories, then run the \
+                 command again"
+            }
+        };
+        Failure::local(format_args!(
+            "`{}` cannot be copied to `{}`: {error}",
+            directory.display(),
+            to.display()
+        ))
+        .next(next)
+    })?;
+    let view = ArchivedView {
+        segments: archived.segments,
+        bytes: archived.bytes,
+        head: hex::encode(archived.head),
+    };
+    output.record(&view, &ARCHIVED_COLUMNS)?;
+    let Some((first, last)) = archived.missed else {
+        return Ok(());
+    };
+    Err(Failure {
+        reason: "RECORDS_MISSED".to_owned(),
+        ..Failure::local(format_args!(
+            "segments {first} to {last} were deleted before they were completely archived"
+        ))
+    }
+    .next("archive more often, or raise `calls.keep_bytes` in the node's `node.toml`"))
+}
+
+/// The call log's directory. A node that has received no calls has an empty one; any other
+/// directory without segments is a mistake, and must not pass as an intact log.
+fn directory(files: &FilesArgs) -> Result<PathBuf, Failure> {
+    let directory = files.directory_named(CALLS_DIRECTORY);
+    match chancery_calls::has_segments(&directory) {
+        Ok(false) if !directory.ends_with(CALLS_DIRECTORY) => Err(unreadable(
+            &directory,
+            &io::Error::other("it has no segments"),
+        )),
+        Ok(_) => Ok(directory),
+        Err(error) => Err(unreadable(&directory, &error)),
+    }
+}
+
+fn unreadable(directory: &Path, error: &io::Error) -> Failure {
+    Failure::local(format_args!(
+        "the call log in `{}` cannot be read: {error}",
+        directory.display()
+    ))
+    .next(
+        "give a node's `calls` directory or an archive of it, or set --data-dir to the `data_dir` \
+         in the node's configuration; only the user that runs the node can read these files",
+    )
+}

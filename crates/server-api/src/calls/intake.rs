@@ -1,0 +1,140 @@
+//! Recognizes retried reports, and enforces each reporter's quota.
+
+use std::collections::HashMap;
+
+use chancery_revocation::BootTime;
+
+/// At least this many of the latest reports are remembered. A search removes the duplicates that an
+/// older retry leaves.
+const REMEMBERED: usize = 50_000;
+const BURST_SECONDS: u64 = 10;
+/// What a report costs in addition to its bytes: its frame, its index entries and its RPCs.
+const REPORT_BYTES: u64 = 512;
+const SECOND: u64 = 1_000_000_000;
+
+/// What to do with a report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Admission {
+    /// Store it. This node has not seen it before.
+    New,
+    /// Store it again: an earlier attempt, here or at a peer, may not have finished.
+    Retry,
+    /// Acknowledge it with this number of copies.
+    Done(u32),
+    /// Count its calls as a gap.
+    OverQuota,
+    /// Ask for a retry: it may be stored already, so it is not a gap.
+    Later,
+}
+
+#[derive(Default)]
+pub(super) struct Intake {
+    /// By batch id: the number of copies, once the report is acknowledged.
+    recent: HashMap<u128, Option<u32>>,
+    older: HashMap<u128, Option<u32>>,
+    /// By reporter: when its quota is full again (the generic cell rate algorithm).
+    full_at: HashMap<String, u64>,
+}
+
+impl Intake {
+    pub(super) fn admit(
+        &mut self,
+        id: u128,
+        reporter: &str,
+        bytes: usize,
+        bytes_per_second: u64,
+        now: BootTime,
+    ) -> Admission {
+        let seen = self.seen(id);
+        if let Some(Some(copies)) = seen {
+            return Admission::Done(copies);
+        }
+        let cost = (bytes as u64 + REPORT_BYTES) * SECOND / bytes_per_second.max(1);
+        let full_at = self.full_at.entry(reporter.to_owned()).or_default();
+        let charged = now.0.max(*full_at) + cost;
+        let is_within = charged <= now.0 + BURST_SECONDS * SECOND;
+        if is_within {
+            *full_at = charged;
+        }
+        match (seen, is_within) {
+            (Some(_), true) => Admission::Retry,
+            (Some(_), false) => Admission::Later,
+            (None, true) => {
+                self.remember(id, None);
+                Admission::New
+            }
+            (None, false) => {
+                self.remember(id, Some(0));
+                Admission::OverQuota
+            }
+        }
+    }
+
+    /// Notes a report that a peer has accepted.
+    pub(super) fn note_copy(&mut self, id: u128) {
+        if self.seen(id).is_none() {
+            self.remember(id, None);
+        }
+    }
+
+    /// Notes an acknowledgement. Returns whether it is the report's first.
+    pub(super) fn finish(&mut self, id: u128, copies: u32) -> bool {
+        let is_first = self.seen(id).flatten().is_none();
+        self.remember(id, Some(copies));
+        is_first
+    }
+
+    /// Forgets the reporters whose quota is full.
+    pub(super) fn forget_idle(&mut self, now: BootTime) {
+        self.full_at.retain(|_, full_at| *full_at > now.0);
+    }
+
+    fn seen(&self, id: u128) -> Option<Option<u32>> {
+        self.recent.get(&id).or(self.older.get(&id)).copied()
+    }
+
+    fn remember(&mut self, id: u128, copies: Option<u32>) {
+        if self.recent.len() >= REMEMBERED {
+            std::mem::swap(&mut self.recent, &mut self.older);
+            self.recent.clear();
+        }
+        self.recent.insert(id, copies);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Admission::*, *};
+
+    /// Admits a report that takes four seconds of the quota.
+    fn admit(intake: &mut Intake, id: u128, reporter: &str, seconds: u64) -> Admission {
+        intake.admit(id, reporter, 3_488, 1_000, BootTime(seconds * SECOND))
+    }
+
+    #[test]
+    fn a_report_is_new_once_and_a_gap_once() {
+        let intake = &mut Intake::default();
+        assert_eq!(admit(intake, 1, "a", 0), New);
+        assert_eq!(admit(intake, 1, "a", 0), Retry);
+        assert_eq!(admit(intake, 1, "a", 0), Later, "retries use the quota");
+        assert!(intake.finish(1, 2) && !intake.finish(1, 2));
+        assert_eq!(admit(intake, 1, "a", 0), Done(2));
+
+        assert_eq!(admit(intake, 2, "a", 0), OverQuota);
+        assert_eq!(admit(intake, 2, "a", 0), Done(0));
+        assert_eq!(admit(intake, 3, "b", 0), New, "quotas are separate");
+        intake.forget_idle(BootTime(SECOND));
+        assert_eq!(admit(intake, 4, "a", 1), OverQuota);
+        assert_eq!(admit(intake, 5, "a", 2), New);
+
+        intake.note_copy(6);
+        assert_eq!(admit(intake, 6, "c", 2), Retry);
+    }
+
+    #[test]
+    fn memory_is_bounded() {
+        let mut intake = Intake::default();
+        (0..3 * REMEMBERED as u128).for_each(|id| intake.note_copy(id));
+        assert_eq!(intake.recent.len() + intake.older.len(), 2 * REMEMBERED);
+    }
+}

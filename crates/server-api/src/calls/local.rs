@@ -1,0 +1,184 @@
+//! This node's call log, as the API and the other nodes use it.
+
+use std::{
+    io,
+    path::Path,
+    sync::{Arc, OnceLock},
+};
+
+use axum::body::Bytes;
+use chancery_calls::{AppendError, Batch, CallLimits, CallLog, Found, Query};
+use chancery_consensus::{PeerContext, PeerHandler};
+use chancery_credential::NodeNumber;
+use chancery_machine::SystemClock;
+use chancery_wire::{peer, v1};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::{runtime::Handle, sync::Semaphore};
+use tonic::Status;
+
+use super::{
+    gaps::{Cause, PendingGaps},
+    intake::{Admission, Intake},
+};
+
+/// The number of searches that may occupy blocking threads at a time.
+const SEARCHES: usize = 2;
+
+/// This node's call log, with what the node remembers about recent reports. It exists before the log
+/// is opened, because peer handlers are registered before the node has locked its directory.
+pub struct LocalCalls {
+    opened: OnceLock<Opened>,
+    searches: Arc<Semaphore>,
+    pub(super) intake: Mutex<Intake>,
+    pub(super) gaps: Mutex<PendingGaps>,
+}
+
+struct Opened {
+    log: Arc<CallLog>,
+    node: NodeNumber,
+    name: String,
+    reporter_bytes_per_second: u64,
+    runtime: Handle,
+}
+
+impl LocalCalls {
+    /// For the node's process with this number.
+    #[must_use]
+    pub fn new(process: u64) -> Self {
+        Self {
+            opened: OnceLock::new(),
+            searches: Arc::new(Semaphore::new(SEARCHES)),
+            intake: Mutex::default(),
+            gaps: Mutex::new(PendingGaps::new(process)),
+        }
+    }
+
+    /// Opens the log of the node with this number and name. Searches run on the blocking threads
+    /// of `runtime`.
+    ///
+    /// # Errors
+    /// The log's thread cannot be started.
+    pub fn open(
+        &self,
+        directory: &Path,
+        limits: &CallLimits,
+        (node, name): (NodeNumber, String),
+        runtime: Handle,
+    ) -> io::Result<()> {
+        let log = Arc::new(CallLog::open(directory, limits, node.0)?);
+        self.opened.get_or_init(|| Opened {
+            log,
+            node,
+            name,
+            reporter_bytes_per_second: limits.reporter_bytes_per_second,
+            runtime,
+        });
+        Ok(())
+    }
+
+    pub(super) fn admit(&self, id: u128, reporter: &str, bytes: usize) -> Admission {
+        let Some(opened) = self.opened.get() else {
+            return Admission::Later;
+        };
+        let (rate, now) = (opened.reporter_bytes_per_second, SystemClock::boot());
+        self.intake.lock().admit(id, reporter, bytes, rate, now)
+    }
+
+    pub(super) fn add_gap(&self, reporter: &str, cause: Cause, calls: u64) {
+        metrics::counter!("chancery_calls_lost_total", "cause" => cause.label()).increment(calls);
+        let now_ms = SystemClock::wall_ms();
+        self.gaps.lock().add(reporter, cause, calls, now_ms);
+    }
+
+    pub(super) async fn append(&self, batch: Bytes) -> Result<(), AppendError> {
+        let opened = self.opened.get().ok_or(AppendError::Busy)?;
+        opened.log.append(batch, SystemClock::wall_ms()).await
+    }
+
+    pub(super) async fn maintain(&self, now_ms: u64) {
+        self.intake.lock().forget_idle(SystemClock::boot());
+        if let Some(opened) = self.opened.get() {
+            opened.log.maintain(now_ms).await;
+        }
+    }
+
+    pub(super) async fn close(&self) {
+        if let Some(opened) = self.opened.get() {
+            opened.log.close().await;
+        }
+    }
+
+    /// This node's page. It names the node as unanswered if damage may hide calls.
+    pub(super) async fn find(&self, query: Query) -> io::Result<v1::ListCallsResponse> {
+        let opened = self.opened.get().ok_or(io::ErrorKind::NotConnected)?;
+        let permit = self.searches.clone().acquire_owned().await;
+        // They are read before the log, because they move there.
+        let mut pending = self.gaps.lock().listed();
+        pending.retain(|gap| query.lists_gap_at(gap.time_ms));
+        let is_first_page = query.request().page_token.is_empty();
+        let log = opened.log.clone();
+        let search = opened.runtime.spawn_blocking(move || {
+            let _permit = permit;
+            log.find(&query)
+        });
+        let Found {
+            mut page,
+            is_damaged,
+            deleted_before_ms,
+        } = search.await??;
+        page.gaps.extend(pending);
+        if let Some(time_ms) = deleted_before_ms.filter(|_| is_first_page) {
+            page.gaps.push(v1::CallGap {
+                id: format!("deleted-{}", opened.node.0),
+                time_ms,
+                cause: format!("node {} has deleted its older calls", opened.name),
+                ..v1::CallGap::default()
+            });
+        }
+        if is_damaged {
+            page.unanswered_nodes.push(opened.name.clone());
+        }
+        Ok(page)
+    }
+}
+
+/// An empty batch is a probe.
+#[tonic::async_trait]
+impl PeerHandler<peer::StoreCallsRequest> for LocalCalls {
+    async fn handle(
+        &self,
+        _: PeerContext<'_>,
+        request: peer::StoreCallsRequest,
+    ) -> Result<peer::StoreCallsResponse, Status> {
+        if request.batch.is_empty() {
+            return Ok(peer::StoreCallsResponse {});
+        }
+        let id = Batch::decode(request.batch.clone()).map(|batch| batch.id());
+        let id = id.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        match self.append(request.batch).await {
+            Ok(()) => {
+                self.intake.lock().note_copy(id);
+                Ok(peer::StoreCallsResponse {})
+            }
+            Err(error) => Err(Status::unavailable(error.to_string())),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl PeerHandler<peer::FindCallsRequest> for LocalCalls {
+    async fn handle(
+        &self,
+        _: PeerContext<'_>,
+        request: peer::FindCallsRequest,
+    ) -> Result<peer::FindCallsResponse, Status> {
+        let request = v1::ListCallsRequest::decode(request.request).ok();
+        let query = request.and_then(|it| Query::new(it, SystemClock::wall_ms()).ok());
+        let query = query.ok_or_else(|| Status::invalid_argument("the query is invalid"))?;
+        let page = self.find(query).await;
+        let page = page.map_err(|error| Status::unavailable(error.to_string()))?;
+        let response = page.encode_to_vec().into();
+        Ok(peer::FindCallsResponse { response })
+    }
+}

@@ -1,0 +1,154 @@
+//! `ReportCalls`: checks a report, and stores it on a majority of the voters.
+
+use std::collections::BTreeSet;
+
+use axum::body::Bytes;
+use chancery_authority::Role;
+use chancery_calls::{AppendError, Batch};
+use chancery_machine::SystemClock;
+use chancery_server_listener::caller::{Caller, Identity, QuotaKey, refuse};
+use chancery_wire::v1;
+use metrics::counter;
+use prost::Message as _;
+use tonic::{Code, Status};
+
+use super::{Calls, gaps::Cause, intake::Admission, peers::STORE_TIMEOUT, validation};
+
+impl Calls {
+    pub(super) async fn report(
+        &self,
+        caller: &Caller,
+        mut report: v1::ReportCallsRequest,
+    ) -> Result<v1::ReportCallsResponse, Status> {
+        validation::check(&report, SystemClock::wall_ms())?;
+        let refused_audiences = self.leave_out_foreign(caller, &mut report).await?;
+        let counts = report.tokens.iter().flat_map(|token| &token.calls);
+        let calls: u64 = counts.map(|call| u64::from(call.count)).sum();
+        let copies = match calls.saturating_add(report.dropped) {
+            0 => 0,
+            _ => self.accept(&caller.identity, report, calls).await?,
+        };
+        Ok(v1::ReportCallsResponse {
+            copies,
+            refused_audiences,
+        })
+    }
+
+    /// Empties the entries that the caller may not report, and returns their audiences.
+    async fn leave_out_foreign(
+        &self,
+        caller: &Caller,
+        report: &mut v1::ReportCallsRequest,
+    ) -> Result<Vec<String>, Status> {
+        if caller.identity.has_role(Role::Admin) {
+            return Ok(Vec::new());
+        }
+        if !matches!(caller.identity, Identity::Service { .. }) {
+            report.dropped = 0;
+        }
+        if self.foreign_audiences(caller, report).is_empty() {
+            return Ok(Vec::new());
+        }
+        // The audience may have been added through another node a moment ago.
+        self.replica.next_proof().await?;
+        let foreign = self.foreign_audiences(caller, report);
+        for entry in &mut report.tokens {
+            if (entry.token.as_ref()).is_some_and(|token| foreign.contains(&token.audience)) {
+                *entry = v1::TokenCalls::default();
+            }
+        }
+        Ok(foreign.into_iter().collect())
+    }
+
+    fn foreign_audiences(
+        &self,
+        caller: &Caller,
+        report: &v1::ReportCallsRequest,
+    ) -> BTreeSet<String> {
+        let directory = self.replica.consensus.directory();
+        let principal = (caller.evidence.key()).and_then(|key| directory.principal(key));
+        let own = principal.as_ref().map_or(&[][..], |it| it.audiences());
+        let tokens = report.tokens.iter().filter_map(|it| it.token.as_ref());
+        let foreign = tokens.filter(|token| !own.iter().any(|it| it.as_str() == token.audience));
+        foreign.map(|token| token.audience.clone()).collect()
+    }
+
+    /// Stores a report with this many calls, or counts it as a gap. Returns the number of copies.
+    async fn accept(
+        &self,
+        caller: &Identity,
+        mut report: v1::ReportCallsRequest,
+        calls: u64,
+    ) -> Result<u32, Status> {
+        let turn = self.scheduler.take(QuotaKey::of(caller)).await;
+        let (reporter, with_dropped) = (caller.to_string(), calls.saturating_add(report.dropped));
+        let (id, batch) = {
+            let batch = Batch::of(reporter.clone(), &report);
+            (batch.id(), Bytes::from(batch.encode_to_vec()))
+        };
+        match self.local.admit(id, &reporter, batch.len()) {
+            Admission::New => {
+                report.tokens.retain(|entry| entry.token.is_some());
+                self.count_first_acceptance(&report, calls);
+            }
+            Admission::Retry => {}
+            Admission::Done(copies) => return Ok(copies),
+            Admission::Later => return Err(busy()),
+            Admission::OverQuota => {
+                self.local.add_gap(&reporter, Cause::Quota, with_dropped);
+                return Ok(0);
+            }
+        }
+        drop((turn, report));
+        let copies = self.store(batch).await?;
+        if self.local.intake.lock().finish(id, copies) && copies == 0 {
+            self.local.add_gap(&reporter, Cause::Disk, with_dropped);
+        }
+        Ok(copies)
+    }
+
+    /// Runs once for a report that this node accepts from its reporter: not for a peer's copy, and
+    /// not for a retry that this node has seen. `report` has only the entries that are recorded.
+    fn count_first_acceptance(&self, report: &v1::ReportCallsRequest, calls: u64) {
+        counter!("chancery_calls_reported_total").increment(calls);
+        counter!("chancery_calls_lost_total", "cause" => "reporter").increment(report.dropped);
+    }
+
+    /// Returns the number of copies, which is 0 if a retry is unlikely to help.
+    async fn store(&self, batch: Bytes) -> Result<u32, Status> {
+        let mut here = Err(AppendError::Busy);
+        let store_here = async {
+            let appending = tokio::time::timeout(STORE_TIMEOUT, self.local.append(batch.clone()));
+            here = appending.await.unwrap_or(Err(AppendError::Busy));
+            here.is_ok()
+        };
+        let (copies, is_majority) = self.peers.replicate(&batch, store_here).await;
+        if copies == 0 && here == Err(AppendError::Busy) {
+            return Err(busy());
+        }
+        if copies > 0 && !is_majority {
+            counter!("chancery_call_batches_underreplicated_total").increment(1);
+        }
+        Ok(copies)
+    }
+
+    /// Moves the pending gaps into the call logs.
+    pub(super) async fn store_gaps(&self) {
+        let due = self.local.gaps.lock().due();
+        for gap in due {
+            if !matches!(self.store(gap.encode_to_vec().into()).await, Ok(1..)) {
+                return;
+            }
+            self.local.gaps.lock().stored(&gap);
+        }
+    }
+}
+
+fn busy() -> Status {
+    refuse(
+        Code::Unavailable,
+        "OVERLOADED",
+        "this node cannot store the report now",
+        "send the same report again, to any node",
+    )
+}
