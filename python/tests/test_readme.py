@@ -53,7 +53,7 @@ def test_the_agent_of_the_readme_calls_the_ledger_until_it_is_stopped(tmp_path: 
             else:
                 await_output(line)
         assert "suspended" in log.read_text().split("TokenRefused")[-1]
-        print("kill %1 %2; wait", file=shell.stdin, flush=True)
+        print("kill %1 %2 %4; wait", file=shell.stdin, flush=True)
         shell.stdin.close()
         wait_for(lambda: shell.poll() is not None, "the end of the node and the service")
     finally:
