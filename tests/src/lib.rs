@@ -8,6 +8,7 @@ pub mod agent;
 pub mod attacks;
 pub mod browser;
 pub mod bucket;
+pub mod calls;
 pub mod chancery;
 pub mod cluster;
 pub mod collector;

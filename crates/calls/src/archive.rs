@@ -49,13 +49,14 @@ pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
                  another call log",
             ));
         }
-        let header = Header::decode(&file);
-        if (header.zip(Header::decode(&copy))).is_some_and(|(new, old)| new.node != old.node) {
-            return Err(conflict(OTHER_LOG));
-        }
         if last != 0 && number > last {
-            let head = head_of(&copy)?;
+            let (header, head) = (Header::decode(&file), head_of(&copy)?);
             if number > last + 1 || header.is_some_and(|header| header.previous != head) {
+                if (header.zip(Header::decode(&copy)))
+                    .is_some_and(|(new, old)| new.node != old.node)
+                {
+                    return Err(conflict(OTHER_LOG));
+                }
                 // If the node still has the previous segment, the archive shows the damage.
                 let is_deleted = !segment_path(from, last).exists();
                 archived.missed = archived.missed.or(is_deleted.then_some((last, number - 1)));

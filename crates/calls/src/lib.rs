@@ -13,6 +13,16 @@
 mod archive;
 mod batch;
 mod files;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+#[allow(
+    missing_docs,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing
+)]
+pub mod fuzz_targets;
 mod index;
 mod limits;
 mod log;
@@ -20,6 +30,8 @@ mod page;
 mod query;
 mod search;
 mod segment;
+#[cfg(test)]
+mod tests;
 mod verify;
 mod writer;
 

@@ -26,7 +26,7 @@ pub struct Damage {
 /// What a call log contains. A batch that was stored twice is counted twice.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verified {
-    /// The node that wrote the log.
+    /// The node that wrote the last segment.
     pub node: Option<u64>,
     /// The numbers of the first and the last segment.
     pub segments: Option<(u64, u64)>,
@@ -61,11 +61,10 @@ pub fn verify(directory: &Path) -> io::Result<Verified> {
         let (index, scan) = Index::build(&file, |part| verified.count(part))?;
         let mut damage = scan.damage;
         if let Some(header) = scan.header {
+            verified.node = Some(header.node);
             let last = verified.segments.map(|(_, last)| last);
             let what = if header.segment != segment {
                 Some("the file has another segment's contents")
-            } else if *verified.node.get_or_insert(header.node) != header.node {
-                Some("another node wrote this segment")
             } else if last.is_some_and(|last| last + 1 != segment) {
                 Some("the previous segment is missing")
             } else if last.is_some() && header.previous != verified.head {

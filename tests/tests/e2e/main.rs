@@ -9,6 +9,7 @@ mod abuse;
 mod activity;
 mod attacks;
 mod backups;
+mod call_log;
 mod certificates;
 mod cluster_faults;
 mod command_line;

@@ -4,6 +4,7 @@
 #![allow(clippy::cast_precision_loss)]
 
 mod agents;
+mod call_log;
 mod calls;
 mod cluster;
 mod https;
@@ -29,6 +30,8 @@ use crate::{
 };
 
 const ROUNDS: usize = 5;
+/// The size of the call log, unless `call-log` is given another.
+const CALLS: u64 = 10_000_000;
 const SHORT: [&str; 4] = ["--for", "3s", "--warm-up", "1s"];
 /// The page that explains the ratios which do not meet their bounds.
 const PROFILES: &str = "docs/decisions/0027-missed-benchmark-targets.md";
@@ -46,6 +49,13 @@ async fn main() -> ExitCode {
     };
     let (ratios, fleet) = match &*part {
         "calls" => by_one_node().await,
+        "call-log" => {
+            let Ok(calls) = arguments.next().map_or(Ok(CALLS), |calls| calls.parse()) else {
+                eprintln!("`call-log` takes a number of calls");
+                return ExitCode::from(2);
+            };
+            (call_log::with_calls(calls).await, Value::Null)
+        }
         "https" => (over_https().await, Value::Null),
         "signatures" => {
             let routed = vec![routed(&Cluster::of(3).await).await];
@@ -76,6 +86,8 @@ async fn measure_all(out: &Path) {
     ratios.extend(in_process().await);
     write(&ratios);
     ratios.extend(by_three_nodes().await);
+    write(&ratios);
+    ratios.extend(call_log::with_calls(CALLS).await);
     write(&ratios);
     ratios.extend(with_many_agents().await);
     write(&ratios);

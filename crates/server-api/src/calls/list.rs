@@ -6,7 +6,7 @@ use chancery_calls::Query;
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::{Caller, QuotaKey};
 use chancery_server_replica::parse;
-use chancery_wire::{peer::FindCallsRequest, v1};
+use chancery_wire::v1;
 use futures::future::join_all;
 use prost::Message as _;
 use tonic::Status;
@@ -54,9 +54,8 @@ impl Calls {
             (found.inspect_err(|error| warn!(%error, "cannot search the call log"))).ok()
         } else {
             let request = query.request().encode_to_vec().into();
-            let request = FindCallsRequest { from: 0, request };
-            let found = self.peers.ask(member.number, request, timeout).await;
-            found.and_then(|found| v1::ListCallsResponse::decode(found.response).ok())
+            let found = self.peers.find(member.number, request, timeout).await;
+            found.and_then(|found| v1::ListCallsResponse::decode(found).ok())
         };
         page.unwrap_or_else(|| v1::ListCallsResponse {
             unanswered_nodes: vec![member.name],

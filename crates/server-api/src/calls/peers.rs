@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use axum::body::Bytes;
-use chancery_consensus::{Consensus, PeerMessage};
+use chancery_consensus::Consensus;
 use chancery_credential::NodeNumber;
-use chancery_wire::peer::StoreCallsRequest;
+use chancery_wire::peer::{FindCallsRequest, StoreCallsRequest};
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -59,41 +59,45 @@ impl Peers {
         members.collect()
     }
 
-    /// Sends a message, unless the peer has been timing out.
-    pub(super) async fn ask<M: PeerMessage>(
-        &self,
-        peer: NodeNumber,
-        message: M,
-        timeout: Duration,
-    ) -> Option<M::Response> {
-        if self.failing.lock().get(&peer) == Some(&Failure::Slow) {
-            return None;
-        }
-        self.send(peer, message, timeout).await
+    fn is_slow(&self, peer: NodeNumber) -> bool {
+        self.failing.lock().get(&peer) == Some(&Failure::Slow)
     }
 
-    async fn send<M: PeerMessage>(
+    /// Asks a peer for its page, unless the peer has been timing out.
+    pub(super) async fn find(
         &self,
         peer: NodeNumber,
-        message: M,
+        request: Bytes,
         timeout: Duration,
-    ) -> Option<M::Response> {
-        let started = Instant::now();
-        let response = self.consensus.send(peer, message, timeout).await;
-        match &response {
-            Ok(_) => self.failing.lock().remove(&peer),
+    ) -> Option<Bytes> {
+        if self.is_slow(peer) {
+            return None;
+        }
+        let request = FindCallsRequest { from: 0, request };
+        match self.consensus.send(peer, request, timeout).await {
+            Ok(found) => Some(found.response),
             Err(error) => {
-                debug!(%peer, %error, "a peer did not store or search calls");
-                let is_slow = started.elapsed() > SLOW_FAILURE;
-                let failure = if is_slow {
-                    Failure::Slow
-                } else {
-                    Failure::Quick
-                };
-                self.failing.lock().insert(peer, failure)
+                debug!(%peer, %error, "a peer did not search its call log");
+                // The search may have been expensive. The next probe shows whether the peer hangs.
+                self.failing.lock().entry(peer).or_insert(Failure::Quick);
+                None
             }
+        }
+    }
+
+    async fn store(&self, peer: NodeNumber, batch: Bytes) -> bool {
+        let (request, started) = (StoreCallsRequest { from: 0, batch }, Instant::now());
+        let Err(error) = self.consensus.send(peer, request, STORE_TIMEOUT).await else {
+            self.failing.lock().remove(&peer);
+            return true;
         };
-        response.ok()
+        debug!(%peer, %error, "a peer did not store calls");
+        let failure = match started.elapsed() > SLOW_FAILURE {
+            true => Failure::Slow,
+            false => Failure::Quick,
+        };
+        self.failing.lock().insert(peer, failure);
+        false
     }
 
     /// Finds out which of the failing peers are back.
@@ -106,7 +110,7 @@ impl Peers {
         let is_member = |peer: &NodeNumber| members.iter().any(|it| it.number == *peer);
         self.failing.lock().retain(|peer, _| is_member(peer));
         failing.retain(is_member);
-        let probe = |peer| self.send(peer, StoreCallsRequest::default(), STORE_TIMEOUT);
+        let probe = |peer| self.store(peer, Bytes::new());
         join_all(failing.into_iter().map(probe)).await;
     }
 
@@ -122,7 +126,7 @@ impl Peers {
         let mut voters: Vec<_> = voters.map(|member| member.number).collect();
         let majority = voters.len() / 2 + 1;
         let is_voter = voters.contains(&own);
-        voters.retain(|voter| *voter != own);
+        voters.retain(|voter| *voter != own && !self.is_slow(*voter));
         {
             // Each node prefers the voters that follow it, which spreads the copies evenly.
             let failing = self.failing.lock();
@@ -145,17 +149,14 @@ impl Peers {
         candidates: &mut std::vec::IntoIter<NodeNumber>,
         wanted: usize,
     ) -> usize {
-        let store = |peer: NodeNumber| {
-            let batch = batch.clone();
-            self.ask(peer, StoreCallsRequest { from: 0, batch }, STORE_TIMEOUT)
-        };
+        let store = |peer: NodeNumber| self.store(peer, batch.clone());
         let mut storing = FuturesUnordered::new();
         for peer in candidates.take(wanted) {
             storing.push(store(peer));
         }
         let mut copies = 0;
-        while let Some(response) = storing.next().await {
-            if response.is_some() {
+        while let Some(is_stored) = storing.next().await {
+            if is_stored {
                 copies += 1;
             } else if let Some(peer) = candidates.next() {
                 storing.push(store(peer));

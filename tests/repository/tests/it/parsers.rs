@@ -31,6 +31,8 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "parse",
         Not("splits at `=`, and hands both parts to libraries"),
     ),
+    ("calls/src/index.rs", "decode", By("call_index")),
+    ("calls/src/segment.rs", "decode", By("call_segment")),
     ("client/src/pin.rs", "ClusterId", Not("two numbers")),
     (
         "client/src/admin/unary.rs",

@@ -20,7 +20,7 @@ pub enum FirstRelease {
 use FirstRelease::{Ignores, MustNotSee, Reads};
 
 /// The kinds, by their paths with `#` for a number.
-pub const KINDS: [(&str, FirstRelease); 22] = [
+pub const KINDS: [(&str, FirstRelease); 24] = [
     ("node.toml", Reads),
     ("request.json", Reads),
     ("admission.json", Reads),
@@ -43,6 +43,8 @@ pub const KINDS: [(&str, FirstRelease); 22] = [
     ("records/#.seg.zst", MustNotSee),
     ("records/sums/#.sum.zst", Ignores),
     ("records/activity", Ignores),
+    ("calls/#.calls", Ignores),
+    ("calls/#.index", Ignores),
 ];
 
 /// The files of a RocksDB database.

@@ -11,6 +11,7 @@ use std::{
 use chancery_client::v1::subject::Subject;
 use chancery_tests::{
     agent::{Agent, add_owner, mint},
+    calls,
     chancery::Build,
     cluster::Cluster,
     network::Network,
@@ -238,6 +239,9 @@ async fn roll_back_and_forth(release: Release) {
         values(&rollback.cluster, &this, &put, &PROFILE);
     }
     rollback.write().await;
+    let reported = calls::batch(1, vec![calls::entry(&rollback.billing.id, "", "pay.send")]);
+    let operator = rollback.cluster.operator();
+    calls::report(&operator, &reported).await.unwrap();
     let keys = rollback.persistent_keys().await;
 
     let mut ignored = [BTreeMap::new(), BTreeMap::new()];
@@ -254,6 +258,16 @@ async fn roll_back_and_forth(release: Release) {
         }
         assert_same_state(&rollback.cluster, &[0, 1]).await;
         rollback.read(build).await;
+        let listed = this.run(
+            &rollback.cluster.path(),
+            &[&["calls"][..], &PROFILE].concat(),
+        );
+        let (text, expected) = match is_rollback {
+            true => (listed.stderr, "older release"),
+            false => (listed.stdout, "total calls: 1"),
+        };
+        let text = String::from_utf8(text).unwrap();
+        assert!(text.contains(expected), "{text}");
         assert_eq!(rollback.persistent_keys().await, keys);
         rollback.write().await;
     }

@@ -9,7 +9,6 @@ use std::time::SystemTime;
 use chancery_client::{Client, Error, v1};
 use chancery_credential::TokenId;
 use clap::{Args, ValueEnum};
-use tonic::Code;
 
 use self::{
     notes::Notes,
@@ -150,7 +149,7 @@ async fn read(
 
 fn failure(error: Error) -> Failure {
     match error {
-        Error::Refused(refusal) if refusal.code == Code::Unimplemented => {
+        Error::Refused(refusal) if refusal.reason == "METHOD_NOT_IN_TABLE" => {
             Failure::refused("the node runs an older release, which has no call log")
                 .next("upgrade the nodes, or name an upgraded node with --endpoint")
         }

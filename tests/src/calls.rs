@@ -1,0 +1,82 @@
+//! Reports of calls, sent without the SDK's reporter.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use chancery_client::{
+    Client, Error, Idempotence,
+    v1::{self, call_service_client::CallServiceClient},
+};
+
+use crate::agent::AUDIENCE;
+
+/// Milliseconds since the Unix epoch.
+#[must_use]
+pub fn now_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    now.as_millis().try_into().unwrap()
+}
+
+/// One accepted call of `tool` by `agent` at [`AUDIENCE`], just now.
+#[must_use]
+pub fn entry(agent: &str, token_id: &str, tool: &str) -> v1::TokenCalls {
+    v1::TokenCalls {
+        token: Some(v1::CallToken {
+            audience: AUDIENCE.to_owned(),
+            token_id: token_id.to_owned(),
+            subject: agent.to_owned(),
+            ..v1::CallToken::default()
+        }),
+        calls: vec![v1::CallCount {
+            time_ms: now_ms(),
+            count: 1,
+            method: "tools/call".to_owned(),
+            tool: tool.to_owned(),
+            outcome: v1::CallOutcome::Accepted.into(),
+            ..v1::CallCount::default()
+        }],
+    }
+}
+
+/// The batch with this number.
+#[must_use]
+pub fn batch(sequence: u64, tokens: Vec<v1::TokenCalls>) -> v1::ReportCallsRequest {
+    v1::ReportCallsRequest {
+        process: 1,
+        sequence,
+        time_ms: now_ms(),
+        tokens,
+        dropped: 0,
+    }
+}
+
+/// Sends a batch.
+///
+/// # Errors
+/// The client's.
+pub async fn report(
+    client: &Client,
+    batch: &v1::ReportCallsRequest,
+) -> Result<v1::ReportCallsResponse, Error> {
+    let send = |attempt| {
+        let batch = batch.clone();
+        async move { CallServiceClient::new(attempt).report_calls(batch).await }
+    };
+    client.call(Idempotence::Repeatable, send).await
+}
+
+/// All pages of a search, as one response.
+///
+/// # Panics
+/// When a page fails.
+pub async fn list(client: &Client, mut request: v1::ListCallsRequest) -> v1::ListCallsResponse {
+    let mut all = client.list_calls(request.clone()).await.unwrap();
+    while !all.next_page_token.is_empty() {
+        request.page_token = all.next_page_token;
+        let page = client.list_calls(request.clone()).await.unwrap();
+        all.records.extend(page.records);
+        all.unanswered_nodes.extend(page.unanswered_nodes);
+        all.next_page_token = page.next_page_token;
+    }
+    all.unanswered_nodes.dedup();
+    all
+}
