@@ -48,6 +48,61 @@ checked_text! {
     Audience, check, AudienceError
 }
 
+impl Audience {
+    /// The spelling of this URL that one of `patterns` matches, or else this one. URL libraries
+    /// lower the case of the scheme and host, drop a default port and add `/` as the path, none of
+    /// which changes the URL (RFC 3986 §6.2.2.1, §6.2.3).
+    #[must_use]
+    pub fn spelt_as_in<'a>(&self, patterns: impl IntoIterator<Item = &'a AudiencePattern>) -> Self {
+        let mut other = None;
+        for pattern in patterns {
+            if pattern.matches(self) {
+                return self.clone();
+            }
+            if let (None, Pattern::Exact(text)) = (&other, &pattern.0)
+                && normalized_url(text)
+                    .is_some_and(|url| Some(url) == normalized_url(self.as_str()))
+            {
+                other = text.parse().ok();
+            }
+        }
+        other.unwrap_or_else(|| self.clone())
+    }
+
+    /// A hint to append to a refusal of this audience, if one of `known` is nearly the same.
+    /// Otherwise it is empty.
+    #[must_use]
+    pub fn near_miss_hint(
+        &self,
+        known: impl IntoIterator<Item = impl Into<AudiencePattern>>,
+    ) -> String {
+        let own = AudiencePattern::from(self.clone());
+        let mut known = known.into_iter().map(Into::<AudiencePattern>::into);
+        let near = known.find(|it| !it.matches(self) && it.may_overlap(&own));
+        near.map_or_else(String::new, |near| {
+            format!(
+                " (did you mean `{near}`? audiences are compared exactly, including case, port and \
+                 trailing slash)"
+            )
+        })
+    }
+}
+
+/// `None` for anything but an HTTP URL without user information.
+fn normalized_url(text: &str) -> Option<String> {
+    let (scheme, rest) = text.split_once("://")?;
+    let scheme = scheme.to_ascii_lowercase();
+    let default_port = match &*scheme {
+        "http" => ":80",
+        "https" => ":443",
+        _ => return None,
+    };
+    let (host, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    let host = host.strip_suffix(default_port).unwrap_or(host);
+    let path = path.strip_prefix('/').unwrap_or(path);
+    (!host.contains('@')).then(|| format!("{scheme}://{}/{path}", host.to_ascii_lowercase()))
+}
+
 /// The audiences that a grant covers: a single one, all that begin with a prefix that ends in `/`
 /// or `:` (written with a `*` after it), or all (`*`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -129,6 +184,34 @@ impl fmt::Display for AudiencePattern {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_same_url_is_respelt_and_a_near_miss_gets_a_hint() {
+        let granted = [
+            "https://a",
+            "https://b/v1",
+            "https://c",
+            "https://c/",
+            "urn:d",
+        ];
+        let granted = granted.map(|text| text.parse::<AudiencePattern>().unwrap());
+        for (asked, spelt, is_near) in [
+            ("https://a/", "https://a", true),
+            ("HTTPS://B:443/v1", "https://b/v1", true),
+            ("https://c/", "https://c/", true),
+            ("https://b/v1/", "https://b/v1/", true),
+            ("https://b/V1", "https://b/V1", true),
+            ("urn:D", "urn:D", true),
+            ("https://a//", "https://a//", true),
+            ("https://a:80", "https://a:80", false),
+            ("http://a", "http://a", false),
+        ] {
+            let asked: Audience = asked.parse().unwrap();
+            assert_eq!(asked.spelt_as_in(&granted).as_str(), spelt);
+            let hint = asked.near_miss_hint(granted.clone());
+            assert_eq!(hint.contains("did you mean"), is_near, "{asked}");
+        }
+    }
 
     #[test]
     fn patterns_overlap_however_the_same_service_is_spelt() {

@@ -24,8 +24,9 @@ pub enum Reason {
     },
     /// `aud` is not the expected one.
     #[error(
-        "the token is for {aud}, not for {expected}: mint a token for the audience that you are \
-         calling"
+        "the token is for {aud}, not for {expected}{}: mint a token for the audience that you are \
+         calling",
+        aud.near_miss_hint([expected.clone()])
     )]
     WrongAudience {
         /// The token's `aud`.

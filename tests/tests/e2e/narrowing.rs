@@ -206,7 +206,7 @@ async fn oauth_parameters(scene: &Scene) {
         ),
         (DETAILS, GRANT_TYPES, details),
         (&subject_token, &[SocketForm, SocketFormOfGet], json!({})),
-        ("may_act=boss", SOCKET, json!({})),
+        ("may_act=boss", &forms, json!({})),
     ];
     let refused = [
         "scopes=ledger:read",
@@ -219,6 +219,8 @@ async fn oauth_parameters(scene: &Scene) {
         &other_type,
         &assertion,
         "actor_token=a.b.c",
+        "may_act=a+b",
+        "mayAct=boss",
         "expires_in=5",
         "ttl=5",
         "dpop_jkt=0ZcOCORZNYy-DWpqq30jZyJGHTN0d2HglBV3uiguA4I",

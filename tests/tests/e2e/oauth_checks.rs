@@ -61,7 +61,7 @@ async fn a_token_from_one_node_is_active_at_all_until_its_agent_is_stopped() {
             again.body
         );
     }
-    // An agent is told nothing about tokens.
+    // A suspended agent is told nothing about tokens.
     let curious = ask(&cluster, 0, Some(&client), "/oauth/introspect", "token=x").await;
     assert!(curious.status >= 400, "{}", curious.body);
     let history = json(&home, &["history", "--profile", "profile"]);

@@ -41,7 +41,7 @@ const OPTIONS: [(&str, &str); 7] = [
 ];
 
 /// An example of each form of `tool=`, and the calls that it allows.
-const TOOL_LIMITS: [(&str, &str); 6] = [
+const TOOL_LIMITS: [(&str, &str); 7] = [
     ("search", "Any call of the tool `search`."),
     (
         "files.*",
@@ -54,6 +54,10 @@ const TOOL_LIMITS: [(&str, &str); 6] = [
     (
         "pay.send(currency=EUR|USD)",
         "Calls whose argument `currency` is one of those values.",
+    ),
+    (
+        "pay.send(payment.amount<=5)",
+        "Calls whose argument `payment` is an object with a member `amount` of at most 5.",
     ),
     (
         "pay.send(action:send|refund)",

@@ -11,6 +11,12 @@ use super::request::OauthRequest;
 impl OauthRequest {
     /// The client, authorized for a method of the API.
     pub(super) async fn client(&mut self, method: &'static str) -> Result<Caller, Status> {
+        let id = self.authenticate().await?;
+        self.authorize(method, id).await
+    }
+
+    /// Checks that the client proves a key. Returns the client ID that it sent.
+    pub(super) async fn authenticate(&mut self) -> Result<Option<String>, Status> {
         let basic = self.basic()?;
         let (basic_id, password) = basic.unzip();
         let password = self.form.take("client_secret").or(password);
@@ -31,6 +37,15 @@ impl OauthRequest {
                  assertion (private_key_jwt)",
             ));
         }
+        Ok(id)
+    }
+
+    /// The client that was authenticated and calls itself `id`, authorized for a method of the API.
+    pub(super) async fn authorize(
+        &self,
+        method: &'static str,
+        id: Option<String>,
+    ) -> Result<Caller, Status> {
         let caller = (self.caller).authorized_for(method, &self.connection, &self.headers);
         let caller = caller.await?;
         match id {

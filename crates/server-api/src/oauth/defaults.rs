@@ -16,6 +16,17 @@ fn grants(agent: &AgentEntry, directory: &Directory, now_s: u64) -> Vec<Grant> {
         .collect()
 }
 
+/// The spelling of a requested URL that the agent has a grant for, if there is one.
+pub(super) fn as_granted(
+    audience: &Audience,
+    agent: &AgentEntry,
+    directory: &Directory,
+    now_s: u64,
+) -> Audience {
+    let grants = grants(agent, directory, now_s);
+    audience.spelt_as_in(grants.iter().map(|grant| &grant.audience))
+}
+
 /// The only service that an agent may call, if its grants name one.
 pub(super) fn only_audience(
     agent: &AgentEntry,

@@ -7,6 +7,7 @@ use axum::{
     extract::State,
     response::{IntoResponse, Response},
 };
+use chancery_authority::Principal;
 use chancery_credential::{Claims, Scopes, UnverifiedToken};
 use chancery_machine::SystemClock;
 use chancery_revocation::Clock;
@@ -25,6 +26,8 @@ use super::{
 use crate::revocation::checker::Judgement;
 
 const VERIFY: &str = "/chancery.v1.TokenService/Verify";
+/// What an agent must be allowed to call. It learns only about its own tokens.
+const WHO_AM_I: &str = "/chancery.v1.PrincipalService/WhoAmI";
 /// What a client accepts that wants the answer signed.
 const SIGNED: &str = "application/token-introspection+jwt";
 
@@ -32,7 +35,7 @@ pub(super) async fn serve(
     State(context): State<Arc<OauthContext>>,
     mut request: OauthRequest,
 ) -> Response {
-    let caller = match request.client(VERIFY).await {
+    let caller = match client(&mut request).await {
         Ok(caller) => caller,
         Err(refusal) => return request.answer(Err::<Response, _>(refusal)),
     };
@@ -49,6 +52,18 @@ pub(super) async fn serve(
         }
     }
     request.answer(outcome.map(Json))
+}
+
+async fn client(request: &mut OauthRequest) -> Result<Caller, Status> {
+    let id = request.authenticate().await?;
+    request.caller.check_rejections_of(&request.connection)?;
+    let (replica, key) = (&request.context.replica, request.connection.account());
+    let principal = replica.find(|| replica.consensus.directory().principal(key.as_ref()?));
+    let method = match principal.await? {
+        Some(Principal::Agent(_)) => WHO_AM_I,
+        _ => VERIFY,
+    };
+    request.authorize(method, id).await
 }
 
 /// The answer as a statement of this cluster to the client, which it can keep as evidence (RFC 9701).
@@ -112,6 +127,11 @@ async fn introspect(
     let Ok(unverified) = UnverifiedToken::parse(token.trim()) else {
         return Ok(inactive());
     };
+    if let Identity::Agent { id, .. } = &caller.identity
+        && id != unverified.claims().acting_agent()
+    {
+        return Ok(inactive());
+    }
     // What a service is told about tokens for others would tell it whom an agent talks to.
     let audience = &unverified.claims().aud;
     match context.checker.may_judge(caller, audience).await {

@@ -11,7 +11,7 @@ const API_ONLY: &str = "to apply this restriction, request the token with `chanc
      TokenService.Mint";
 
 /// Parameters that narrow a token here, at other OAuth servers or in the gRPC API, each with a remedy.
-const NARROWING: [(&[&str], &str); 8] = [
+const NARROWING: [(&[&str], &str); 9] = [
     (&["scope"], "send the scopes in the form parameter `scope`"),
     (
         &["resource", "audience", "aud"],
@@ -30,6 +30,10 @@ const NARROWING: [(&[&str], &str); 8] = [
         "omit the parameter, and authenticate as the acting agent",
     ),
     (
+        &["may_act"],
+        "send the next agent in the form parameter `may_act` of a token request",
+    ),
+    (
         &["assertion"],
         "send the parameter in the form, with grant_type \
          urn:ietf:params:oauth:grant-type:jwt-bearer",
@@ -40,7 +44,6 @@ const NARROWING: [(&[&str], &str); 8] = [
     ),
     (
         &[
-            "may_act",
             "expires_in",
             "requested_expires_in",
             "ttl",

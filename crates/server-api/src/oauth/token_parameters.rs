@@ -1,6 +1,8 @@
 //! The parameters of a request to the token endpoint.
 
-use chancery_credential::{Algorithm, Audience, KeyId, Restrictions, Scopes, ToolCalls};
+use chancery_credential::{
+    Algorithm, Audience, AudiencePattern, KeyId, Restrictions, Scopes, SpiffeId, ToolCalls,
+};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_minting::tokens::{Bearer, TokenRequest};
 use tonic::{Code, Status};
@@ -8,7 +10,7 @@ use tonic::{Code, Status};
 use super::{
     OauthContext, authorization_details,
     client::invalid_client,
-    defaults::{only_audience, scopes_for},
+    defaults::{as_granted, only_audience, scopes_for},
     form::invalid,
     narrowing::refuse_ignored,
     request::OauthRequest,
@@ -23,6 +25,8 @@ pub(super) struct TokenParameters {
     scopes: Option<Scopes>,
     /// Empty: the request sets no limits of its own.
     tool_calls: Vec<ToolCalls>,
+    /// The agent that may exchange the token.
+    may_act: Option<SpiffeId>,
     /// The key that a proof shows (RFC 9449).
     key: Option<KeyId>,
 }
@@ -60,6 +64,9 @@ impl TokenParameters {
         let details = request.form.take(authorization_details::PARAMETER);
         let tool_calls = details.as_deref().map(authorization_details::parse);
         let tool_calls = tool_calls.transpose()?.unwrap_or_default();
+        let may_act = request.form.take("may_act");
+        let may_act = may_act.map(|name| next_agent(&request.context, &name));
+        let may_act = may_act.transpose()?;
         let kind = request.form.take("requested_token_type");
         if kind.is_some_and(|kind| kind != ACCESS_TOKEN && !kind.ends_with(":jwt")) {
             return Err(invalid(
@@ -87,6 +94,7 @@ impl TokenParameters {
             audience,
             scopes,
             tool_calls,
+            may_act,
             key: key.transpose()?,
         })
     }
@@ -104,7 +112,13 @@ impl TokenParameters {
             let remedy = "ask a registrar whether the client's key was replaced";
             invalid_client("the client's key no longer belongs to an agent", remedy)
         })?;
-        let audience = self.audience.clone().or(former.audience);
+        let audience = match (&self.audience, former.audience) {
+            (Some(named), Some(subject)) => {
+                Some(named.spelt_as_in([&AudiencePattern::from(subject)]))
+            }
+            (Some(named), None) => Some(as_granted(named, &agent, directory, now_s)),
+            (None, subject) => subject,
+        };
         let audience = audience.or_else(|| only_audience(&agent, directory, now_s));
         let audience = audience.ok_or_else(|| {
             invalid_target(
@@ -143,11 +157,25 @@ impl TokenParameters {
             },
             narrowed: Restrictions {
                 key: self.key,
+                may_act: self.may_act.clone(),
                 tool_calls: self.tool_calls.clone(),
                 ..Restrictions::default()
             },
         })
     }
+}
+
+fn next_agent(context: &OauthContext, name: &str) -> Result<SpiffeId, Status> {
+    let id = match name.starts_with("spiffe://") {
+        true => name.parse().ok(),
+        false => context.replica.agent_named(name),
+    };
+    id.ok_or_else(|| {
+        invalid(
+            "`may_act` is not the name or SPIFFE ID of an agent",
+            "set `may_act` to the agent that may exchange the token, such as `researcher`",
+        )
+    })
 }
 
 fn no_scope() -> Status {

@@ -223,6 +223,11 @@ const TOKEN_FIELDS: Fields = &[
          9396).",
     ),
     (
+        "may_act",
+        false,
+        "The name or SPIFFE ID of the agent that may exchange the new token.",
+    ),
+    (
         "subject_token",
         false,
         "The token of the agent or person that the client acts for. Required in a token exchange.",

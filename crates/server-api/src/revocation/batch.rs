@@ -14,7 +14,7 @@ use tonic::Status;
 use super::{
     check_metrics::count_checks,
     check_stream::StreamPacer,
-    checker::{Checker, alarm, other_audience},
+    checker::{Checker, alarm},
     facts::StatedFacts,
 };
 use crate::stream_refusal::refusal;
@@ -124,7 +124,7 @@ async fn recheck_audiences(
             Err(proved
                 .clone()
                 .err()
-                .unwrap_or_else(|| other_audience(&audience)))
+                .unwrap_or_else(|| checker.other_audience(caller, &audience)))
         };
         if let Some(stated) = stated.get_mut(at) {
             *stated = read;
@@ -199,7 +199,8 @@ impl ParsedCredential {
                 let presented = checker.read_token(&token)?;
                 let audience = &presented.claims().aud;
                 if !checker.serves_audience(caller, audience) {
-                    let (refused, audience) = (other_audience(audience), audience.clone());
+                    let (refused, audience) =
+                        (checker.other_audience(caller, audience), audience.clone());
                     drop(presented);
                     set_aside(token, audience);
                     return Err(refused);

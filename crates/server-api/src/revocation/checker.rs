@@ -166,7 +166,7 @@ impl Checker {
     ) -> Result<(), Status> {
         let serves_it = || self.serves_audience(caller, audience).then_some(());
         let found = self.replica.find(serves_it).await?;
-        found.ok_or_else(|| other_audience(audience))
+        found.ok_or_else(|| self.other_audience(caller, audience))
     }
 
     /// The same, as far as this node knows now.
@@ -178,15 +178,20 @@ impl Checker {
         let service = (caller.evidence.key()).and_then(|key| directory.principal(key));
         service.is_some_and(|service| service.audiences().contains(audience))
     }
-}
 
-pub(super) fn other_audience(audience: &Audience) -> Status {
-    refuse(
-        Code::PermissionDenied,
-        "OTHER_AUDIENCE",
-        format!("the service is not registered for audience `{audience}`"),
-        "verify only tokens for the audiences that the service is registered with",
-    )
+    /// The refusal for a service that does not serve `audience`.
+    pub(super) fn other_audience(&self, caller: &Caller, audience: &Audience) -> Status {
+        let directory = self.replica.consensus.directory();
+        let service = (caller.evidence.key()).and_then(|key| directory.principal(key));
+        let served = service.iter().flat_map(|service| service.audiences());
+        let hint = audience.near_miss_hint(served.cloned());
+        refuse(
+            Code::PermissionDenied,
+            "OTHER_AUDIENCE",
+            format!("the service is not registered for audience `{audience}`{hint}"),
+            "verify only tokens for the audiences that the service is registered with",
+        )
+    }
 }
 
 fn counted<T>(judgement: Judgement<T>) -> Judgement<T> {

@@ -307,7 +307,18 @@ pub(super) fn find_grant(
             Err(missing) => closest = closest.max(missing),
         }
     }
-    narrow.ok_or_else(|| closest.refusal(wanted))
+    narrow.ok_or_else(|| {
+        let terms = &agent.terms;
+        let own = terms.grants.iter().map(|grant| grant.audience.clone());
+        let of_sets = (terms.grant_sets.iter()).flat_map(|name| audiences_of(name, directory));
+        closest.refusal(wanted, own.chain(of_sets))
+    })
+}
+
+fn audiences_of(name: &GrantSetName, directory: &Directory) -> Vec<AudiencePattern> {
+    let set = directory.grant_set(name);
+    let grants = set.iter().flat_map(|set| set.record.grants.iter());
+    grants.map(|grant| grant.audience.clone()).collect()
 }
 
 fn find_in_set(
@@ -341,7 +352,7 @@ pub(super) fn find_for_person(
         Some(set) => find_in_set(wanted, &set, now),
         None => Err(GrantMismatch::Audience),
     };
-    found.map_err(|missing| missing.refusal(wanted))
+    found.map_err(|missing| missing.refusal(wanted, audiences_of(name, directory)))
 }
 
 /// What keeps a grant from covering a request. The later ones are closer to what was wanted.
@@ -383,7 +394,11 @@ fn missing(wanted: &TokenRequest, grant: &Grant, now: u64) -> Option<GrantMismat
 }
 
 impl GrantMismatch {
-    fn refusal(self, wanted: &TokenRequest) -> MintRefusal {
+    fn refusal(
+        self,
+        wanted: &TokenRequest,
+        granted: impl IntoIterator<Item = AudiencePattern>,
+    ) -> MintRefusal {
         let audience = wanted.audience.to_string();
         let not_granted = |missing: String| MintRefusal::NotGranted {
             audience: audience.clone(),
@@ -391,7 +406,10 @@ impl GrantMismatch {
             missing,
         };
         match self {
-            Self::Audience => not_granted("there is no grant for this audience".to_owned()),
+            Self::Audience => not_granted(format!(
+                "there is no grant for this audience{}",
+                wanted.audience.near_miss_hint(granted)
+            )),
             Self::Scope(scope) => not_granted(format!("the scope `{scope}` is not granted")),
             Self::ToolCalls(excess) => MintRefusal::ToolCallsNotGranted { audience, excess },
             Self::Delegation => MintRefusal::DelegationNotGranted(audience),

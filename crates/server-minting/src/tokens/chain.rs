@@ -22,8 +22,8 @@ pub enum NotDelegated {
         "a JWT-SVID proves the caller's own identity, and cannot be obtained by token exchange"
     )]
     Svid,
-    #[error("the subject token is for a different audience, `{0}`")]
-    Audience(String),
+    #[error("the subject token is for a different audience, `{audience}`{hint}")]
+    Audience { audience: String, hint: String },
     #[error("the subject token does not have the scope `{0}`")]
     Scope(String),
     #[error("the subject token does not allow these tool calls")]
@@ -50,8 +50,8 @@ fn may_act(named: &Option<SpiffeId>) -> String {
     match named {
         Some(other) => format!("the token names `{other}` in `may_act`"),
         None => {
-            "the token has no `may_act` claim, and the caller did not prove possession of the key \
-             that the token is bound to"
+            "the token has no `may_act` claim, and is neither the caller's own bearer token nor \
+             bound to a key that the caller proved possession of"
                 .to_owned()
         }
     }
@@ -65,7 +65,7 @@ impl NotDelegated {
             Self::MayNotAct(_) => "MAY_NOT_ACT",
             Self::ForOneRequest => "SUBJECT_TOKEN_FOR_ONE_REQUEST",
             Self::Svid => "SVID_NOT_DELEGATED",
-            Self::Audience(_) => "AUDIENCE_NOT_DELEGATED",
+            Self::Audience { .. } => "AUDIENCE_NOT_DELEGATED",
             Self::Scope(_) => "SCOPE_NOT_DELEGATED",
             Self::ToolCalls => "TOOL_CALLS_NOT_DELEGATED",
             Self::Bearer => "BEARER_NOT_DELEGATED",
@@ -86,7 +86,7 @@ impl NotDelegated {
                 "get a subject token that is not bound to a request, and exchange that token"
             }
             Self::Svid => "mint the JWT-SVID directly, without a subject token",
-            Self::Audience(_) | Self::Scope(_) | Self::ToolCalls => {
+            Self::Audience { .. } | Self::Scope(_) | Self::ToolCalls => {
                 "request only what the subject token allows, or get a subject token that allows \
                  more"
             }
@@ -146,7 +146,10 @@ fn narrow(claims: &mut Claims, parent: &Claims, wanted: &TokenRequest) -> Result
         return Err(NotDelegated::ForOneRequest);
     }
     if claims.aud != parent.aud {
-        return Err(NotDelegated::Audience(parent.aud.to_string()));
+        return Err(NotDelegated::Audience {
+            audience: parent.aud.to_string(),
+            hint: claims.aud.near_miss_hint([parent.aud.clone()]),
+        });
     }
     if let Some(scope) = (claims.scope.iter()).find(|scope| !parent.scope.contains(scope)) {
         return Err(NotDelegated::Scope(scope.to_string()));

@@ -60,7 +60,11 @@ impl<C: Clock + Clone> Minter<C> {
                 is_proved,
             } => {
                 let may_act = parent.restrictions().may_act.as_ref() == Some(requester.agent);
-                if !is_proved && !may_act {
+                // A stolen bearer token is of no use here without the key of its own agent.
+                let is_own_bearer = parent.is_bearer()
+                    && !parent.restrictions().svid
+                    && parent.acting_agent() == requester.agent;
+                if !is_proved && !is_own_bearer && !may_act {
                     let named = parent.restrictions().may_act.clone();
                     return Err(NotDelegated::MayNotAct(named).into());
                 }

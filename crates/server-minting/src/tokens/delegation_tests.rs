@@ -367,7 +367,8 @@ fn check_grant(claims: &Claims, grant: &Grant) {
 /// Whether a token is within the one that was exchanged for it.
 fn check_within(claims: &Claims, parent: &Claims, agent: usize) {
     let (own, former) = (claims.restrictions(), parent.restrictions());
-    assert!(former.may_act == Some(id(agent)) || is_bound_to(parent, agent));
+    let is_own_bearer = parent.is_bearer() && *parent.acting_agent() == id(agent);
+    assert!(former.may_act == Some(id(agent)) || is_bound_to(parent, agent) || is_own_bearer);
     assert!(claims.aud == parent.aud && claims.exp <= parent.exp && claims.sub == parent.sub);
     assert!(
         claims

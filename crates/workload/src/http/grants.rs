@@ -55,6 +55,16 @@ impl Grants {
         }
     }
 
+    /// The spelling of a requested URL that the agent has a grant for, if there is one.
+    pub(super) fn as_granted(&self, audience: &Audience) -> Audience {
+        audience.spelt_as_in(self.0.iter().map(|grant| &grant.audience))
+    }
+
+    /// See [`Audience::near_miss_hint`].
+    pub(super) fn near_miss_hint(&self, audience: &Audience) -> String {
+        audience.near_miss_hint(self.0.iter().map(|grant| grant.audience.clone()))
+    }
+
     /// The audience of the grants that are valid now, if they name exactly one.
     pub(super) fn only_audience(&self, now_s: u64) -> Option<Audience> {
         let is_for_tokens = |grant: &Grant| !grant.audience.to_string().starts_with("dns:");
@@ -142,7 +152,7 @@ impl Grant {
 
 impl NotGranted {
     /// The answer to the program, which asked as `agent`.
-    pub(super) fn problem(&self, agent: &str, audience: &Audience) -> Problem {
+    pub(super) fn problem(&self, agent: &str, audience: &Audience, grants: &Grants) -> Problem {
         // People copy the command, so a program must not end the quotation.
         let named = match audience.as_str() {
             url if url.contains('\'') => "URL",
@@ -160,7 +170,8 @@ impl NotGranted {
             Self::Audience => Problem::bad_request(
                 "invalid_target",
                 format!(
-                    "the agent has no grant for `{audience}`; check the URL, or {}",
+                    "the agent has no grant for `{audience}`{}; check the URL, or {}",
+                    grants.near_miss_hint(audience),
                     allow("SCOPE")
                 ),
             ),

@@ -126,11 +126,10 @@ impl Tokens {
 
 impl OfAgent {
     async fn get(&self, wanted: &TokenRequest<'_>) -> Result<IssuedToken, Problem> {
-        let audience = self.audience(wanted)?;
-        let scopes = match self.scopes(&audience, wanted) {
-            Ok(scopes) => scopes,
+        let (audience, scopes) = match self.granted(wanted)? {
+            (audience, Ok(scopes)) => (audience, scopes),
             // Perhaps it was granted since.
-            Err(_) => self.newer_scopes(&audience, wanted).await?,
+            (_, Err(_)) => self.granted_now(wanted).await?,
         };
         let request = wanted.message(&audience, &scopes, &self.agent.who.trust_domain);
         let minted = if wanted.transaction.is_some() {
@@ -144,7 +143,7 @@ impl OfAgent {
         };
         match minted {
             Ok(minted) => Ok(IssuedToken { minted, scopes }),
-            Err(error) => Err(self.problem(error, &audience, wanted).await),
+            Err(error) => Err(self.problem(error, wanted).await),
         }
     }
 
@@ -179,40 +178,39 @@ impl OfAgent {
         })
     }
 
-    /// As at a node, a person's token can be exchanged without `resource` if there is only one choice.
-    fn audience(&self, wanted: &TokenRequest<'_>) -> Result<Audience, Problem> {
-        let only = || self.grants.lock().only_audience(SystemClock.now().wall);
-        let audience = wanted.audience.clone().or_else(only);
-        audience.ok_or_else(missing_resource)
-    }
-
-    fn scopes(&self, audience: &Audience, wanted: &TokenRequest<'_>) -> Result<Scopes, NotGranted> {
-        let grants = self.grants.lock().clone();
-        grants.scopes(audience, wanted.scopes.as_ref(), SystemClock.now().wall)
-    }
-
-    /// By the grants as they are now.
-    async fn newer_scopes(
+    /// The audience to request, and the scopes that the grants which were last read allow for it.
+    fn granted(
         &self,
-        audience: &Audience,
         wanted: &TokenRequest<'_>,
-    ) -> Result<Scopes, Problem> {
+    ) -> Result<(Audience, Result<Scopes, NotGranted>), Problem> {
+        let (grants, now_s) = (self.grants.lock().clone(), SystemClock.now().wall);
+        let audience = match &wanted.audience {
+            Some(named) => grants.as_granted(named),
+            // As at a node, a person's token needs no `resource` if there is only one choice.
+            None => grants.only_audience(now_s).ok_or_else(missing_resource)?,
+        };
+        let scopes = grants.scopes(&audience, wanted.scopes.as_ref(), now_s);
+        Ok((audience, scopes))
+    }
+
+    /// The same by the grants as they are now.
+    async fn granted_now(&self, wanted: &TokenRequest<'_>) -> Result<(Audience, Scopes), Problem> {
         self.read_grants().await.map_err(|error| problem(&error))?;
-        let why = match self.scopes(audience, wanted) {
-            Ok(scopes) => return Ok(scopes),
-            Err(why) => why,
+        let (audience, why) = match self.granted(wanted)? {
+            (audience, Ok(scopes)) => return Ok((audience, scopes)),
+            (audience, Err(why)) => (audience, why),
         };
         // The grants that were read omit suspended grant sets. Only a mint tells of those.
         if !matches!(why, NotGranted::Patterns(_)) {
             let scopes = wanted.scopes.clone().unwrap_or_default();
-            let request = bearer_request(audience, &scopes);
+            let request = bearer_request(&audience, &scopes);
             if let Err(Error::Refused(refusal)) = self.recent(None, request, None).await
                 && is_stop(&refusal)
             {
                 return Err(problem(&Error::Refused(refusal)));
             }
         }
-        Err(why.problem(self.name(), audience))
+        Err(why.problem(self.name(), &audience, &self.grants.lock()))
     }
 
     /// One program reads them for all that wait.
@@ -229,14 +227,9 @@ impl OfAgent {
     }
 
     /// Why there is no token. What the cluster did not grant is said in the terms of the program.
-    async fn problem(
-        &self,
-        error: Error,
-        audience: &Audience,
-        wanted: &TokenRequest<'_>,
-    ) -> Problem {
+    async fn problem(&self, error: Error, wanted: &TokenRequest<'_>) -> Problem {
         if matches!(error.reason(), Some("NOT_GRANTED" | "BEARER_NOT_GRANTED"))
-            && let Err(problem) = self.newer_scopes(audience, wanted).await
+            && let Err(problem) = self.granted_now(wanted).await
         {
             return problem;
         }

@@ -78,6 +78,12 @@ pub struct RunArgs {
     /// call to a node suspends the instance.
     #[arg(long)]
     exclusive: bool,
+    /// Write no token files; the program gets its tokens from `CHANCERY_SOCKET`
+    ///
+    /// By default, a token is minted for every grant before the program starts, so every grant
+    /// counts as used. With this option, only the tokens that the program requests are minted.
+    #[arg(long)]
+    no_token_files: bool,
     /// Terminate the program when the agent is suspended, and exit with code 3
     ///
     /// The program and its descendants get SIGTERM within about ten seconds, and SIGKILL after the
@@ -153,7 +159,7 @@ async fn run_in(
 ) -> Result<ExitStatus, Failure> {
     let of = args.instance_of();
     let prepared = tokio::select! {
-        prepared = CredentialRenewer::prepare(&of, instance, &args.dns_names, number, output) => prepared?,
+        prepared = CredentialRenewer::prepare(&of, instance, args, number, output) => prepared?,
         // Nothing was started yet.
         signal = signals.next() => return Ok(ExitStatus::from_raw(signal.as_raw())),
     };

@@ -20,6 +20,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    RunArgs,
     certificate_files::CertificateFiles,
     home::{Instance, InstanceDir},
     identity::EnrolmentOptions,
@@ -59,7 +60,7 @@ impl CredentialRenewer {
     pub(super) async fn prepare(
         of: &EnrolmentOptions,
         instance: &Instance,
-        dns_names: &[String],
+        args: &RunArgs,
         number: &Arc<AtomicU64>,
         output: Output,
     ) -> Result<Self, Failure> {
@@ -68,10 +69,10 @@ impl CredentialRenewer {
         let (holder, who) = InstanceSession::begin(of, instance, &agent, output).await?;
         number.store(who.instance, Ordering::Relaxed);
         let client = holder.client.clone();
-        let mut tokens = TokenFiles::in_directory(home.join("tokens"))?;
+        let mut tokens = TokenFiles::in_directory(home.join("tokens"), !args.no_token_files)?;
         tokens.follow(&client, &who, output);
         tokens.write().await?;
-        let mut certificate = CertificateFiles::in_home(home, dns_names.to_vec())?;
+        let mut certificate = CertificateFiles::in_home(home, args.dns_names.clone())?;
         certificate.write(&client).await?;
         Ok(Self {
             endpoint: Endpoint::open(&agent)?,

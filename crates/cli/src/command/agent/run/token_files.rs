@@ -19,6 +19,8 @@ const MAX_NAME: usize = 100;
 /// The tokens of a program.
 pub struct TokenFiles {
     directory: PathBuf,
+    /// If not, nothing is minted or written.
+    is_enabled: bool,
     files: Vec<TokenFile>,
     /// The grants that the files are for, and those that have none.
     grants: Vec<v1::Grant>,
@@ -33,10 +35,11 @@ struct TokenFile {
 }
 
 impl TokenFiles {
-    pub fn in_directory(directory: PathBuf) -> Result<Self, Failure> {
+    pub fn in_directory(directory: PathBuf, is_enabled: bool) -> Result<Self, Failure> {
         create_private_directory(&directory)?;
         Ok(Self {
             directory,
+            is_enabled,
             files: Vec::new(),
             grants: Vec::new(),
         })
@@ -58,7 +61,7 @@ impl TokenFiles {
         let counts =
             |grant: &&v1::Grant| grant.from <= now_s && (grant.until == 0 || now_s < grant.until);
         let grants: Vec<_> = who.grants.iter().filter(counts).cloned().collect();
-        if self.grants != grants {
+        if self.is_enabled && self.grants != grants {
             self.grants = grants;
             self.change_grants(client, output);
         }
