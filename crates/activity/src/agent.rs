@@ -11,6 +11,8 @@ use crate::{
 
 /// The most things of one kind that are remembered. Beyond them the one that was used longest ago goes.
 const MAX_THINGS: usize = 32;
+/// More grants than an agent can hold, with its grant sets. An evicted grant would look unused.
+const MAX_GRANTS: usize = 1_024;
 /// Refused requests count together within this time.
 const PROBING_S: u64 = 600;
 
@@ -29,15 +31,31 @@ pub struct AgentActivity {
     pub uses: Vec<Use>,
     /// How much it mints.
     pub pace: Pace,
+    /// The same figures for the agent's calls, in which `minted` counts accepted calls.
+    pub calls: Option<Box<AgentActivity>>,
+    /// Like `calls`, for the calls of other agents with tokens that this one delegated.
+    pub delegated_calls: Option<Box<AgentActivity>>,
     /// The requests that were refused lately.
-    probing: Probing,
+    pub(crate) probing: Probing,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Probing {
+pub(crate) struct Probing {
     since: u64,
-    refused: u64,
+    pub refused: u64,
     audiences: BTreeSet<ArcStr>,
+}
+
+impl Probing {
+    pub(crate) fn add(&mut self, at: u64, refused: u64) {
+        if at.saturating_sub(self.since) >= PROBING_S {
+            *self = Self {
+                since: at,
+                ..Self::default()
+            };
+        }
+        self.refused = self.refused.saturating_add(refused);
+    }
 }
 
 impl AgentActivity {
@@ -67,23 +85,21 @@ impl AgentActivity {
                 silent_days: silent / crate::DAY_S,
             });
         }
-        self.last = self.last.max(uses.at);
-        self.minted = self.minted.saturating_add(requests);
-        self.pace.add(uses.at, requests);
+        self.count(uses.at, requests);
         for thing in uses.things() {
             self.add_use(thing, uses.at, requests, notice);
         }
     }
 
+    pub(crate) fn count(&mut self, at: u64, count: u64) {
+        self.last = self.last.max(at);
+        self.minted = self.minted.saturating_add(count);
+        self.pace.add(at, count);
+    }
+
     fn add_refused(&mut self, uses: &Uses, requests: u64, notice: &mut dyn FnMut(Signal)) {
         let probing = &mut self.probing;
-        if uses.at.saturating_sub(probing.since) >= PROBING_S {
-            *probing = Probing {
-                since: uses.at,
-                ..Probing::default()
-            };
-        }
-        probing.refused = probing.refused.saturating_add(requests);
+        probing.add(uses.at, requests);
         if probing.audiences.len() < signal::MANY_AUDIENCES {
             probing.audiences.extend(uses.audience.clone());
         }
@@ -96,7 +112,7 @@ impl AgentActivity {
         }
     }
 
-    fn add_use(
+    pub(crate) fn add_use(
         &mut self,
         thing: UsedResource,
         at: u64,
@@ -140,20 +156,31 @@ impl AgentActivity {
     }
 
     fn insert(&mut self, new: Use) {
-        if self.of(new.thing.kind).count() >= MAX_THINGS {
-            let oldest = self.of(new.thing.kind).min_by_key(|known| known.last);
+        let kind = new.thing.kind;
+        if let Err(place) = (self.uses).binary_search_by(|known| known.thing.cmp(&new.thing)) {
+            self.uses.insert(place, new);
+        }
+        let most = match kind {
+            Kind::Grant => MAX_GRANTS,
+            _ => MAX_THINGS,
+        };
+        if self.of(kind).count() > most {
+            let oldest = self.of(kind).min_by_key(|known| known.last);
             let oldest = oldest.map(|known| known.thing.clone());
             self.uses
                 .retain(|known| Some(&known.thing) != oldest.as_ref());
         }
-        if let Err(place) = (self.uses).binary_search_by(|known| known.thing.cmp(&new.thing)) {
-            self.uses.insert(place, new);
-        }
     }
 
-    /// When it last got a token, or asked for one.
+    /// If audiences may have been evicted, a time after which none of those was used.
+    pub(crate) fn evicted_audiences_until(&self) -> Option<u64> {
+        let oldest = self.of(Kind::Audience).map(|known| known.last).min();
+        oldest.filter(|_| self.of(Kind::Audience).count() >= MAX_THINGS)
+    }
+
+    /// When it was last active, or first asked for a token.
     pub(crate) fn touched(&self) -> u64 {
-        self.last.max(self.first)
+        self.last_active().max(self.first)
     }
 
     /// Drops what a clock said that was ahead.
@@ -163,6 +190,9 @@ impl AgentActivity {
             (used.first, used.last) = (used.first.min(now), used.last.min(now));
         }
         self.pace.forget_after(now);
+        for calls in self.calls.iter_mut().chain(&mut self.delegated_calls) {
+            calls.forget_after(now);
+        }
     }
 
     /// Takes over what another node knows better. Both counted the same requests, so the larger number counts.
@@ -174,6 +204,14 @@ impl AgentActivity {
         self.minted = self.minted.max(other.minted);
         self.refused = self.refused.max(other.refused);
         self.pace.merge(&other.pace);
+        for (own, theirs) in [
+            (&mut self.calls, other.calls),
+            (&mut self.delegated_calls, other.delegated_calls),
+        ] {
+            if let Some(theirs) = theirs {
+                own.get_or_insert_default().merge(*theirs);
+            }
+        }
         for theirs in other.uses {
             let place = (self.uses).binary_search_by(|known| known.thing.cmp(&theirs.thing));
             match place.ok().and_then(|place| self.uses.get_mut(place)) {

@@ -1,7 +1,7 @@
-//! An agent's mint rate. It is compared only with the agent's own peak of the last four weeks,
-//! because agents follow no daily schedule and differ from each other.
+//! An agent's rate of mints or calls. It is compared only with the agent's own peak of the last four
+//! weeks, because agents follow no daily schedule and differ from each other.
 
-use crate::DAY_S;
+use crate::{DAY_S, HOUR_S};
 
 /// A stretch of time in which tokens are counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +23,7 @@ impl RateWindow {
     pub const fn seconds(self) -> u64 {
         match self {
             Self::Minutes => 300,
-            Self::Hour => 3_600,
+            Self::Hour => HOUR_S,
             Self::Day => DAY_S,
         }
     }
@@ -112,11 +112,15 @@ impl Spans {
 pub struct Pace {
     /// By the length of the span, as in [`RateWindow::ALL`].
     pub spans: [Spans; 3],
+    /// The five-minute peak as it was when the previous span and the present span began, for the
+    /// hour and for the day.
+    pub earlier_peaks: [[u32; 2]; 2],
 }
 
 impl Pace {
     /// Counts tokens that were minted at a time, seconds since the Unix epoch.
     pub fn add(&mut self, at: u64, minted: u64) {
+        self.earlier_peaks = self.earlier_peaks_at(at);
         for (spans, span) in self.spans.iter_mut().zip(RateWindow::ALL) {
             spans.advance(span, at);
             spans.minted = spans.minted.saturating_add(minted);
@@ -140,6 +144,32 @@ impl Pace {
         busiest.map_or(0, u64::from)
     }
 
+    /// The five-minute peak without a burst that may be going on: the peak before yesterday or, if
+    /// nothing is known from then, before the previous hour. 0 if nothing is known from then either.
+    #[must_use]
+    pub fn usual_peak(&self, now: u64) -> u64 {
+        match self.earlier_peaks_at(now) {
+            [[peak, _], [0, _]] | [_, [peak, _]] => u64::from(peak),
+        }
+    }
+
+    /// What `earlier_peaks` will be at a time, if nothing is counted until then.
+    fn earlier_peaks_at(&self, at: u64) -> [[u32; 2]; 2] {
+        let minutes = RateWindow::Minutes;
+        let peak = self.busiest(minutes).max(self.of(minutes).minted);
+        let peak = u32::try_from(peak).unwrap_or(u32::MAX);
+        let shift = |span: RateWindow, [previous, present]: [u32; 2]| {
+            let spans_later = (at / span.seconds()).saturating_sub(self.of(span).now);
+            match spans_later {
+                0 => [previous, present],
+                1 => [present, peak],
+                _ => [peak, peak],
+            }
+        };
+        let [hour, day] = self.earlier_peaks;
+        [shift(RateWindow::Hour, hour), shift(RateWindow::Day, day)]
+    }
+
     fn of(&self, span: RateWindow) -> Spans {
         let [minutes, hour, day] = self.spans;
         match span {
@@ -160,6 +190,13 @@ impl Pace {
 
     /// Takes over what another node knows better.
     pub fn merge(&mut self, other: &Self) {
+        let hour = |pace: &Self| pace.of(RateWindow::Hour).now;
+        let at = hour(self).max(hour(other)).saturating_mul(HOUR_S);
+        self.earlier_peaks = self.earlier_peaks_at(at);
+        let own_peaks = self.earlier_peaks.as_flattened_mut().iter_mut();
+        for (own, theirs) in own_peaks.zip(other.earlier_peaks_at(at).as_flattened()) {
+            *own = (*own).max(*theirs);
+        }
         let pairs = self.spans.iter_mut().zip(&other.spans);
         pairs.for_each(|(own, theirs)| own.merge(theirs));
     }

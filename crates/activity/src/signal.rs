@@ -24,6 +24,9 @@ pub(crate) const UNKNOWN_KEY: &str = "UNKNOWN_KEY";
 /// The refusals of what nobody granted.
 pub(crate) const NOT_ALLOWED: [&str; 2] = ["NOT_GRANTED", "TOOL_CALLS_NOT_GRANTED"];
 
+const CALL_PACE: &str = "call-pace";
+const REFUSED_CALLS: &str = "refused-calls";
+
 /// How sure a signal is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
@@ -46,6 +49,22 @@ pub enum Signal {
         busiest: u64,
         /// How much more that is.
         level: Level,
+    },
+    /// It made more calls than in its busiest period of four weeks.
+    CallPace {
+        /// The length of the period.
+        span: RateWindow,
+        /// The accepted calls.
+        calls: u64,
+        /// The previous peak.
+        busiest: u64,
+        /// How far the peak was exceeded.
+        level: Level,
+    },
+    /// Services refused many of its calls.
+    RefusedCalls {
+        /// How many within ten minutes.
+        refused: u64,
     },
     /// It uses something for the first time, after two weeks without anything new.
     New(UsedResource),
@@ -108,14 +127,38 @@ pub(crate) fn of_pace(agent: &AgentActivity, now: u64) -> Option<Signal> {
     signals.max_by_key(Signal::level)
 }
 
+/// Applies the rules for mints to an agent's calls.
+pub(crate) fn of_call_pace(calls: &AgentActivity, now: u64) -> Option<Signal> {
+    match of_pace(calls, now)? {
+        Signal::Pace {
+            span,
+            minted,
+            busiest,
+            level,
+        } => Some(Signal::CallPace {
+            span,
+            calls: minted,
+            busiest,
+            level,
+        }),
+        _ => None,
+    }
+}
+
 impl Signal {
+    /// Whether the signal with this [name](Self::name) rests on what services report.
+    #[must_use]
+    pub fn rests_on_reports(name: &str) -> bool {
+        matches!(name, CALL_PACE | REFUSED_CALLS)
+    }
+
     /// How sure it is.
     #[must_use]
     pub const fn level(&self) -> Level {
         match self {
-            Self::Pace { level, .. } => *level,
+            Self::Pace { level, .. } | Self::CallPace { level, .. } => *level,
             Self::Probing { .. } | Self::FormerKey { .. } | Self::TwoPlaces { .. } => Level::Alert,
-            Self::New(_) | Self::Woke { .. } => Level::Notice,
+            Self::New(_) | Self::Woke { .. } | Self::RefusedCalls { .. } => Level::Notice,
         }
     }
 
@@ -124,7 +167,8 @@ impl Signal {
     pub const fn strength(&self) -> u64 {
         match self {
             Self::Pace { minted, .. } => *minted,
-            Self::Probing { refused } => *refused,
+            Self::CallPace { calls, .. } => *calls,
+            Self::Probing { refused } | Self::RefusedCalls { refused } => *refused,
             Self::New(_) | Self::FormerKey { .. } | Self::TwoPlaces { .. } => 1,
             Self::Woke { silent_days } => *silent_days,
         }
@@ -135,6 +179,8 @@ impl Signal {
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Pace { .. } => "pace",
+            Self::CallPace { .. } => CALL_PACE,
+            Self::RefusedCalls { .. } => REFUSED_CALLS,
             Self::New(thing) => match thing.kind {
                 crate::Kind::Audience => "new-audience",
                 crate::Kind::Grant => "new-grant",
@@ -162,6 +208,18 @@ impl Signal {
                 "minted {minted} tokens within {}; its peak in the last four weeks was {busiest}",
                 span.as_str()
             ),
+            Self::CallPace {
+                span,
+                calls,
+                busiest,
+                ..
+            } => format!(
+                "made {calls} calls within {}; its peak in the last four weeks was {busiest}",
+                span.as_str()
+            ),
+            Self::RefusedCalls { refused } => {
+                format!("made {refused} calls that services refused within ten minutes")
+            }
             Self::New(thing) => format!(
                 "used the {} `{}` for the first time",
                 thing.kind.as_str(),

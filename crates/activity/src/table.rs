@@ -9,7 +9,10 @@ use std::{
 use arcstr::ArcStr;
 use chancery_credential::{InstanceNumber, SpiffeId};
 
-use crate::{AgentActivity, Kind, Signal, UsedResource, addresses::Instances, signal};
+use crate::{
+    AgentActivity, CallKind, Calls, HOUR_S, Kind, Reporting, Reports, Signal, UsedResource,
+    addresses::Instances, signal,
+};
 
 /// As many requests as one agent made in the same way since the last report.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,6 +119,15 @@ fn by_audience(report: &[Uses]) -> ByAudience<'_> {
     all
 }
 
+fn calls_by_audience(report: &[Calls], kind: CallKind) -> ByAudience<'_> {
+    let mut all = ByAudience::new();
+    for calls in report.iter().filter(|calls| calls.kind == kind) {
+        let of_agent = all.entry(&calls.agent).or_default();
+        *of_agent.entry(&calls.audience).or_default() += u64::from(calls.count);
+    }
+    all
+}
+
 /// The service that an agent got most tokens for, and their part of all, percent.
 fn most(sums: &BTreeMap<&ArcStr, u64>) -> Option<(ArcStr, u64)> {
     let all: u64 = sums.values().sum();
@@ -132,13 +144,16 @@ pub struct Activity {
     /// The revision of the cluster's state at some times: it tells how old a registration is.
     revisions: BTreeMap<u64, u64>,
     instances: Instances,
+    /// The audiences whose calls are reported.
+    pub reporting: Reporting,
 }
 
-const HOUR_S: u64 = 3_600;
 /// 400 days of hours, and the last hour.
 const MAX_REVISIONS: usize = 11_000;
 /// The most agents that are remembered, at about a kilobyte each. Beyond them those go that were silent for longest.
 const MAX_AGENTS: usize = 250_000;
+/// The agents that remain after an eviction. Calls add no agent beyond them, so they cause none.
+const KEPT_AGENTS: usize = MAX_AGENTS * 9 / 10;
 
 impl Activity {
     /// Adds what a node reports, and returns what agents never did before. `now`: seconds since the Unix epoch.
@@ -183,6 +198,46 @@ impl Activity {
             }
         }
         noticed
+    }
+
+    /// Adds calls that services reported, and returns the anomalies among them. They change no
+    /// figure or signal that is based on mints. `now`: seconds since the Unix epoch.
+    pub fn add_calls(&mut self, report: &[Calls], now: u64) -> Vec<Noticed> {
+        let mut signals = BTreeMap::new();
+        for calls in report {
+            let at = calls.at.min(now);
+            if calls.kind == CallKind::Accepted {
+                let reports = Reports {
+                    first: at,
+                    last: at,
+                    lost: 0,
+                };
+                self.reporting.add(&calls.audience, reports);
+            }
+            if self.agents.len() >= KEPT_AGENTS && !self.agents.contains_key(&calls.agent) {
+                self.reporting.note_loss(&calls.audience, at);
+                continue;
+            }
+            let agent = self.agents.entry(calls.agent.clone()).or_default();
+            agent.add_calls(calls, at);
+            if let Some(signal) = agent.call_signal(calls.kind, now) {
+                signals.insert((&calls.agent, signal.name()), (signal, calls.kind));
+            }
+        }
+        let (mut accepted, mut refused) = (None, None);
+        let noticed = signals.into_iter().map(|((agent, _), (signal, kind))| {
+            let sums = match kind {
+                CallKind::Refused => &mut refused,
+                _ => &mut accepted,
+            };
+            let sums = sums.get_or_insert_with(|| calls_by_audience(report, kind));
+            Noticed {
+                agent: agent.clone(),
+                signal,
+                mostly: sums.get(agent).and_then(most),
+            }
+        });
+        noticed.collect()
     }
 
     /// Takes over what another node, or a former process, knows better. `now`: seconds since the Unix epoch.
@@ -254,11 +309,12 @@ impl Activity {
     /// Makes room: for instances, and if there are too many agents. `now`: seconds since the Unix epoch.
     pub fn make_room(&mut self, now: u64) {
         self.instances.forget(now);
+        self.reporting.forget_silent(now);
         if self.agents.len() <= MAX_AGENTS {
             return;
         }
         let mut last: Vec<u64> = self.agents.values().map(AgentActivity::touched).collect();
-        let over = last.len() - MAX_AGENTS * 9 / 10;
+        let over = last.len() - KEPT_AGENTS;
         let (_, oldest, _) = last.select_nth_unstable(over);
         let oldest = *oldest;
         self.forget_before(oldest + 1);

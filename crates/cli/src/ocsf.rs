@@ -67,7 +67,8 @@ pub fn detection_finding(finding: &v1::Finding, changed: Option<SystemTime>) -> 
     };
     if let (Some(tokens), Some(until_ms)) = (finding.slowed_to, finding.slowed_until_ms) {
         let until = Moment::format(until_ms);
-        let slowed = format!("throttled to {tokens} tokens per five minutes, until {until}");
+        let slowed =
+            format!("throttled to {tokens} tokens or calls per five minutes, until {until}");
         attributes.insert("status_detail".to_owned(), slowed.into());
     }
     // A finding about many agents names none.
@@ -105,6 +106,8 @@ fn about(agent: &str) -> [(String, Value); 3] {
 fn title(signal: &str) -> &str {
     match signal {
         "pace" => "Agent minted tokens far faster than its recent peak",
+        "call-pace" => "Agent made calls far faster than its recent peak",
+        "refused-calls" => "Services refused many of the agent's calls",
         "new-audience" => "Agent used a service for the first time",
         "new-grant" => "Agent used a grant for the first time",
         "new-key" => "Agent used a key for the first time",

@@ -3,9 +3,10 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
-use chancery_activity::{AgentActivity, Kind, Level, Noticed, RateWindow, Signal};
+use chancery_activity::{AgentActivity, Kind, Level, Noticed, Signal};
 use chancery_authority::{
-    Actor, Command, Evidence, FINDINGS_SINCE, FindingSpec, MAX_FINDING_BYTES, Slowing, State,
+    Actor, Command, Evidence, FINDINGS_SINCE, FindingRecord, FindingSpec, IDLE, MAX_FINDING_BYTES,
+    MAX_FINDINGS, Slowing, State,
 };
 use chancery_consensus::{Consensus, HistoryQuery, Proposal};
 use chancery_credential::{Revision, SpiffeId};
@@ -21,9 +22,11 @@ const TOGETHER_S: u64 = 600;
 const MANY: usize = 20;
 /// The most findings that are raised at a time.
 const AT_ONCE: usize = 50;
+/// The quota of findings that rest on services' reports: how many are raised at a time, and how
+/// many may be open.
+const REPORTED_AT_ONCE: usize = 5;
+const MAX_OPEN_REPORTED: usize = 128;
 const SLOWED_FOR: Duration = Duration::from_secs(3_600);
-/// An agent that is slowed may always mint so many tokens within five minutes.
-const LEAST_TOKENS: u64 = 10;
 const PROPOSAL_WAIT: Duration = Duration::from_secs(2);
 const DAY_S: u64 = 86_400;
 
@@ -61,7 +64,14 @@ impl Detector {
         let is_news = |spec: &FindingSpec| {
             consensus.read_state(|state| state.said_before(spec, state.calendar_ms()).is_none())
         };
-        for mut spec in specs.into_iter().filter(is_news).take(AT_ONCE) {
+        let is_within_quota = |spec: &FindingSpec| {
+            consensus.read_state(|state| has_room(state.findings().map(|it| &**it), spec))
+        };
+        let (reported, observed): (Vec<_>, Vec<_>) =
+            (specs.into_iter()).partition(|spec| Signal::rests_on_reports(&spec.signal));
+        let observed = observed.into_iter().filter(is_news).take(AT_ONCE);
+        let reported = reported.into_iter().filter(is_news).filter(is_within_quota);
+        for mut spec in observed.chain(reported.take(REPORTED_AT_ONCE)) {
             if let Some(agent) = &spec.agent
                 && let Some(changed) = changed_lately(consensus, agent, now).await
                 && spec.what.len() + changed.len() <= MAX_FINDING_BYTES
@@ -107,6 +117,21 @@ impl Detector {
         }
         specs
     }
+}
+
+/// Whether a finding that rests on services' reports fits into their quota, and would evict only a
+/// closed finding that exempts no idle agent.
+fn has_room<'a>(findings: impl Iterator<Item = &'a FindingRecord>, spec: &FindingSpec) -> bool {
+    let (mut kept, mut open_reported, mut is_open) = (0, 0, false);
+    for known in findings {
+        let is_closed = known.closed.is_some();
+        kept += usize::from(!is_closed || *known.signal == *IDLE);
+        if !is_closed && Signal::rests_on_reports(&known.signal) {
+            open_reported += 1;
+            is_open |= known.agent == spec.agent && known.signal == spec.signal;
+        }
+    }
+    kept < MAX_FINDINGS && (is_open || spec.agent.is_none() || open_reported < MAX_OPEN_REPORTED)
 }
 
 /// Who changed an agent's registration within the last day: that may be why it does something new.
@@ -158,6 +183,7 @@ fn of_one(noticed: &Noticed, agent: &AgentActivity, now: u64) -> FindingSpec {
         end -= 1;
     }
     what.truncate(end);
+    // A service's reports never cause a throttle.
     let is_pace = matches!(noticed.signal, Signal::Pace { .. });
     let is_alert = noticed.signal.level() == Level::Alert;
     FindingSpec {
@@ -167,7 +193,7 @@ fn of_one(noticed: &Noticed, agent: &AgentActivity, now: u64) -> FindingSpec {
         what: what.into(),
         strength: noticed.signal.strength(),
         slow: (is_pace && is_alert).then(|| Slowing {
-            tokens: agent.pace.busiest(RateWindow::Minutes).max(LEAST_TOKENS),
+            tokens: agent.usual_limit(now),
             lasts_ms: SLOWED_FOR.as_millis() as u64,
         }),
         hold: false,
@@ -219,6 +245,9 @@ pub(crate) async fn propose(consensus: &Consensus, spec: FindingSpec) {
 
 #[cfg(test)]
 mod tests {
+    use chancery_activity::RateWindow;
+    use chancery_authority::ClosedFinding;
+
     use super::*;
 
     fn noticed(agent: usize) -> Noticed {
@@ -248,7 +277,7 @@ mod tests {
             "minted 900 tokens within an hour; its peak in the last four weeks was 100; 97 % were for \
              https://ledger.example"
         );
-        assert_eq!(few[0].slow.unwrap().tokens, LEAST_TOKENS);
+        assert_eq!(few[0].slow.unwrap().tokens, 10);
         let many = judge.specs(
             &known,
             (3..40).map(|it| (1_100, noticed(it))).collect(),
@@ -261,5 +290,60 @@ mod tests {
             (&fleet.agent, fleet.strength, fleet.slow),
             (&None, 40, None)
         );
+    }
+
+    fn call_alert(agent: usize) -> Noticed {
+        Noticed {
+            signal: Signal::CallPace {
+                span: RateWindow::Hour,
+                calls: 900,
+                busiest: 100,
+                level: Level::Alert,
+            },
+            ..noticed(agent)
+        }
+    }
+
+    #[test]
+    fn reported_calls_throttle_nobody_and_hide_no_mint_alert() {
+        let (mut detector, known) = (Detector::default(), AgentsActivity::default());
+        let one = detector.specs(&known, vec![(1_000, call_alert(0))], 1_000);
+        assert_eq!((&*one[0].signal, one[0].slow), ("call-pace", None));
+        let flood = (0..500).map(call_alert).chain([noticed(0)]);
+        let specs = detector.specs(&known, flood.map(|it| (1_000, it)).collect(), 1_000);
+        let [fleet, mints] = &specs[..] else {
+            panic!("{specs:?}");
+        };
+        assert_eq!((&*fleet.signal, &fleet.agent), ("call-pace", &None));
+        assert!(mints.agent.is_some() && mints.slow.is_some());
+    }
+
+    #[test]
+    fn findings_from_reports_have_a_quota_and_evict_no_open_finding() {
+        let open = |noticed: Noticed| FindingRecord {
+            number: Revision(1),
+            agent: Some(noticed.agent),
+            signal: noticed.signal.name().into(),
+            is_alert: true,
+            what: "".into(),
+            strength: 1,
+            raised_ms: 0,
+            slowed: None,
+            slowed_by_nodes_ms: None,
+            closed: None,
+            held_ms: None,
+        };
+        let spec = |agent| of_one(&call_alert(agent), &AgentActivity::default(), 0);
+        let reported: Vec<_> = (0..MAX_OPEN_REPORTED).map(call_alert).map(open).collect();
+        let observed: Vec<_> = (0..MAX_FINDINGS).map(noticed).map(open).collect();
+        assert!(has_room(reported.iter(), &spec(0)), "an update");
+        for mut findings in [reported, observed] {
+            assert!(!has_room(findings.iter(), &spec(5_000)));
+            findings[0].closed = Some(ClosedFinding {
+                at_ms: 0,
+                safe: false,
+            });
+            assert!(has_room(findings.iter(), &spec(5_000)));
+        }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use chancery_activity::Activity;
+use chancery_activity::{Activity, AgentActivity};
 use chancery_authority::{AgentRecord, FindingSpec, IDLE, State};
 use chancery_consensus::Consensus;
 use chancery_credential::{SpiffeId, Subject};
@@ -56,7 +56,7 @@ impl IdleAgents {
     }
 }
 
-/// An agent that got no token for so long.
+/// An agent that has had no token and no accepted call for so long.
 struct Idle {
     agent: SpiffeId,
     idle_s: u64,
@@ -101,7 +101,7 @@ impl Idle {
 fn of_many(agents: usize, days: u64) -> FindingSpec {
     let what = format!(
         "{agents} agents are idle, and will be suspended, a few per day, after {days} days \
-         without a token: `chancery activity` lists them"
+         without a token or a call: `chancery activity` lists them"
     );
     FindingSpec {
         agent: None,
@@ -114,7 +114,7 @@ fn of_many(agents: usize, days: u64) -> FindingSpec {
     }
 }
 
-/// The agents that are not suspended and got no token for `least_s`.
+/// The agents that are not suspended, and have had no token and no accepted call for `least_s`.
 fn idle(consensus: &Consensus, known: &AgentsActivity, now: u64, least_s: u64) -> Vec<Idle> {
     let by = now.saturating_sub(least_s);
     let since = known.read(Activity::since);
@@ -137,7 +137,7 @@ fn idle(consensus: &Consensus, known: &AgentsActivity, now: u64, least_s: u64) -
             for (agent, is_held) in page {
                 let last = table
                     .agent(&agent.id)
-                    .map_or(0, |known| known.last)
+                    .map_or(0, AgentActivity::last_active)
                     .max(since);
                 // Whoever changed a registration wants it.
                 if !is_held && last <= by && table.was_registered_by(agent.changed_at.0, by) {

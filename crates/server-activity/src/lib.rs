@@ -1,6 +1,6 @@
-//! Cluster-wide agent activity, at most a few seconds old. Every node reports its mints and
-//! refusals to all other nodes, so all keep the same table. A node that starts, or that missed a
-//! report, fetches the whole table from another node.
+//! Cluster-wide agent activity, at most a few seconds old. Every node reports its mints, its
+//! refusals and the calls that services reported to it to all other nodes, so all keep the same
+//! table. A node that starts, or that missed a report, fetches the whole table from another node.
 //!
 //! The table is locked only briefly, and never by a thread that consensus needs: reports from other
 //! nodes wait in a queue.
@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
+mod calls;
 mod file;
 mod findings;
 mod idle;
@@ -34,13 +35,19 @@ use chancery_credential::{KeyThumbprint, NodeNumber, SpiffeId};
 use chancery_machine::SystemClock;
 use chancery_records::Recorder;
 use chancery_revocation::{BootTime, Clock as _};
-use chancery_wire::peer as pb;
+use chancery_wire::{peer as pb, v1};
 use futures::future::join_all;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
-use self::{findings::Detector, idle::IdleAgents, outbox::Outbox, unknown_keys::UnknownKeys};
+use self::{
+    calls::{CallReport, CallSums},
+    findings::Detector,
+    idle::IdleAgents,
+    outbox::Outbox,
+    unknown_keys::UnknownKeys,
+};
 
 const REPORT_EVERY: Duration = Duration::from_secs(3);
 /// How long another node has to take the reports, or to give a page of its table.
@@ -79,6 +86,8 @@ pub struct AgentsActivity {
     /// What agents never did before, until the leader has seen it.
     noticed: Mutex<Vec<Noticed>>,
     strangers: Mutex<UnknownKeys>,
+    /// The calls that services reported to this node since the last look.
+    calls: Mutex<CallSums>,
     /// The cluster's time at the last look, seconds since the Unix epoch. No single clock can change it much.
     now: AtomicU64,
 }
@@ -92,6 +101,12 @@ impl AgentsActivity {
     /// Notes that a key called which nobody has registered.
     pub fn note_unknown(&self, key: KeyThumbprint, address: IpAddr) {
         self.strangers.lock().add(key, address);
+    }
+
+    /// Counts a batch of calls. Call it once per batch, at the node that accepted the batch from a
+    /// service, and only with audiences that the service may report for.
+    pub fn add_calls(&self, batch: &v1::ReportCallsRequest) {
+        self.calls.lock().add(batch);
     }
 
     /// Seconds since the Unix epoch.
@@ -114,6 +129,7 @@ impl AgentsActivity {
             if self.is_new(from, &report) {
                 let uses = report.uses.iter().filter_map(messages::read_uses);
                 self.add(&uses.collect::<Vec<_>>());
+                self.add_call_report(&messages::read_calls(&report.calls));
             }
         }
     }
@@ -146,9 +162,30 @@ impl AgentsActivity {
         self.noticed.lock().extend(noticed);
     }
 
+    /// Moves the calls that services reported to this node into the table, and returns them.
+    fn take_calls(&self, is_registered: impl Fn(&SpiffeId) -> bool) -> CallReport {
+        let sums = std::mem::take(&mut *self.calls.lock());
+        let report = sums.into_report(self.now(), is_registered);
+        self.add_call_report(&report);
+        report
+    }
+
+    fn add_call_report(&self, report: &CallReport) {
+        let now = self.now();
+        for part in report.calls.chunks(outbox::ROWS) {
+            let noticed = self.table.write().add_calls(part, now);
+            self.noticed.lock().extend(noticed);
+        }
+        for audience in &report.incomplete {
+            self.table.write().reporting.note_loss(audience, now);
+        }
+    }
+
     /// Adds what was done since the last look, when the node stops. Others ask for it once the node is back.
     pub fn add_last(&self, recorder: &Recorder) {
         self.add(&recorder.take_uses());
+        // The registry is not available here, and an agent that has minted is in the table.
+        self.take_calls(|id| self.read(|table| table.agent(id).is_some()));
     }
 
     /// Follows what happens, here and elsewhere. Never returns.
@@ -180,8 +217,9 @@ impl AgentsActivity {
             let mut uses = recorder.take_uses();
             uses.extend(unknown_keys::former_keys(&self, now_s));
             self.add(&uses);
+            let calls = self.take_calls(|id| consensus.read_state(|it| it.agent(id).is_some()));
             let peers = other_members(&consensus);
-            *self.own.lock() = (process, outbox.add(&uses, &peers));
+            *self.own.lock() = (process, outbox.add(&uses, &calls, &peers));
             self.take_waiting();
             let noticed = std::mem::take(&mut *self.noticed.lock());
             judge.raise(&consensus, &self, noticed, now_s).await;
@@ -225,18 +263,19 @@ impl AgentsActivity {
 
     /// Merges the whole table of another node. Returns whether it came whole.
     async fn fetch(&self, consensus: &Consensus, peer: NodeNumber) -> bool {
-        let mut after = String::new();
+        let (mut after, mut times) = (String::new(), None);
         loop {
             let request = pb::ShareActivityRequest {
                 agents_after: Some(after.clone()),
                 ..pb::ShareActivityRequest::default()
             };
             let answer = consensus.send(peer, request, ANSWER_LIMIT).await;
-            let Ok(page) = answer else {
+            let Ok(mut page) = answer else {
                 return false;
             };
             if after.is_empty() {
                 self.note_included(peer, &page);
+                times = page.times.take();
             }
             let agents = page.agents.iter().filter_map(messages::read_agent);
             let (agents, now) = (agents.collect::<Vec<_>>(), self.now());
@@ -245,11 +284,15 @@ impl AgentsActivity {
                 for (id, agent) in agents {
                     table.merge(id, agent, now);
                 }
-                messages::read_times(page.times.as_ref(), &mut table);
             }
             match page.agents.last() {
                 Some(last) if page.more => after.clone_from(&last.agent),
-                last => return last.is_some() || !page.more,
+                None if page.more => return false,
+                _ => {
+                    // Not earlier: with a part of the table, the other agents would look unused.
+                    messages::read_times(times.as_ref(), &mut self.table.write(), now);
+                    return true;
+                }
             }
         }
     }
@@ -325,7 +368,7 @@ impl AgentsActivity {
         );
         let now = SystemClock.now().wall;
         let mut table = self.table.write();
-        messages::read_times(saved.times.as_ref(), &mut table);
+        messages::read_times(saved.times.as_ref(), &mut table, now);
         for (id, agent) in saved.agents {
             table.merge(id, agent, now);
         }

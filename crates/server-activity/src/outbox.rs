@@ -9,13 +9,14 @@ use chancery_activity::Uses;
 use chancery_credential::NodeNumber;
 use chancery_wire::peer as pb;
 
-use crate::messages;
+use crate::{calls::CallReport, messages};
 
 /// The most rows of one report.
-const ROWS: usize = 4_000;
+pub(crate) const ROWS: usize = 4_000;
 /// The most reports, and rows of them, that are kept for a node. It asks for the whole table when some are missing.
 const KEPT: usize = 100;
 const KEPT_ROWS: usize = 50_000;
+const KEPT_CALL_ROWS: usize = 200_000;
 
 type Queue = VecDeque<Arc<pb::ShareActivityRequest>>;
 
@@ -36,26 +37,25 @@ impl Outbox {
     }
 
     /// Adds what happened, for each of `peers`. An empty report says that nothing did. Returns the number of the last one.
-    pub(crate) fn add(&mut self, uses: &[Uses], peers: &[NodeNumber]) -> u64 {
+    pub(crate) fn add(&mut self, uses: &[Uses], calls: &CallReport, peers: &[NodeNumber]) -> u64 {
         self.queues.retain(|peer, _| peers.contains(peer));
-        let mut parts: Vec<&[Uses]> = uses.chunks(ROWS).collect();
-        if parts.is_empty() {
-            parts.push(&[]);
-        }
-        for part in parts {
+        let calls = messages::calls(calls);
+        let parts = uses.len().max(calls.len()).div_ceil(ROWS).max(1);
+        let (mut uses, mut calls) = (uses.iter().map(messages::uses), calls.into_iter());
+        for _ in 0..parts {
             self.number += 1;
             let report = Arc::new(pb::ShareActivityRequest {
                 process: self.process,
                 number: self.number,
-                uses: part.iter().map(messages::uses).collect(),
+                uses: uses.by_ref().take(ROWS).collect(),
+                calls: calls.by_ref().take(ROWS).collect(),
                 ..pb::ShareActivityRequest::default()
             });
             for peer in peers {
                 let queue = self.queues.entry(*peer).or_default();
                 queue.push_back(Arc::clone(&report));
-                let mut rows: usize = queue.iter().map(|report| report.uses.len()).sum();
-                while queue.len() > KEPT || rows > KEPT_ROWS {
-                    rows -= queue.pop_front().map_or(rows, |report| report.uses.len());
+                while is_too_long(queue) {
+                    queue.pop_front();
                 }
             }
         }
@@ -65,4 +65,10 @@ impl Outbox {
     pub(crate) fn queues(&mut self) -> impl Iterator<Item = (&NodeNumber, &mut Queue)> {
         self.queues.iter_mut()
     }
+}
+
+fn is_too_long(queue: &Queue) -> bool {
+    let uses: usize = queue.iter().map(|report| report.uses.len()).sum();
+    let calls: usize = queue.iter().map(|report| report.calls.len()).sum();
+    queue.len() > KEPT || uses > KEPT_ROWS || calls > KEPT_CALL_ROWS
 }

@@ -28,7 +28,7 @@ fn minted(known: &AgentsActivity, agent: usize) -> u64 {
 fn reports(count: usize) -> Vec<pb::ShareActivityRequest> {
     let mut outbox = Outbox::new(7);
     for _ in 0..count {
-        outbox.add(&[uses(1, 10)], &[NODE]);
+        outbox.add(&[uses(1, 10)], &CallReport::default(), &[NODE]);
     }
     let queues = outbox.queues().flat_map(|(_, queue)| queue.clone());
     queues.map(|report| report.as_ref().clone()).collect()

@@ -1,4 +1,4 @@
-//! `chancery activity`: agents' recent token use.
+//! `chancery activity`: agents' recent tokens and calls.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -22,11 +22,14 @@ const LATE_MS: u64 = 15_000;
 /// Arguments of `activity`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without AGENT, this lists every agent with the time of its last token, its token counts for the
-current hour and day, and its busiest hour and day in the last four weeks. With AGENT, it shows
-what that agent has used, and which of the agent's grants and keys were never used.
+Without AGENT, this lists every agent with the time of its last token and call, its counts for the
+current hour and day, and its busiest hour and day of minting in the last four weeks. With AGENT,
+it shows what that agent has used, and which of the agent's grants and keys were never used.
 
-Nodes share their token counts with each other every few seconds. For exact counts over 400 days,
+Calls are counted if a service accepted and reported them. Where CALLS REPORTED is `no`, only the
+tokens show whether a grant is in use.
+
+Nodes share their counts with each other every few seconds. For exact token counts over 400 days,
 run `chancery records sums` on each node's issuance log.")]
 pub struct ActivityArgs {
     /// Agent name (`billing`) or full SPIFFE ID [default: all agents]
@@ -34,7 +37,7 @@ pub struct ActivityArgs {
     /// Show only the agents of this owner
     #[arg(long, conflicts_with = "agent")]
     owner: Option<String>,
-    /// Show only agents that have minted no token for this long, such as 90d
+    /// Show only agents that have had no token and no accepted call for this long, such as 90d
     #[arg(long, value_name = "DURATION", conflicts_with = "agent")]
     unused: Option<DurationArg>,
     #[command(flatten)]
@@ -54,7 +57,18 @@ struct AgentView {
     busiest_hour: u64,
     busiest_day: u64,
     refused: u64,
+    calls: Option<CallsView>,
     uses: Vec<UseView>,
+}
+
+#[derive(Serialize)]
+struct CallsView {
+    last: Option<String>,
+    hour: u64,
+    day: u64,
+    busiest_hour: u64,
+    busiest_day: u64,
+    refused: u64,
 }
 
 #[derive(Serialize)]
@@ -65,9 +79,14 @@ struct UseView {
     last: Option<String>,
     minted: u64,
     held: bool,
+    /// `None` if no call is known, and none would have been reported.
+    calls: Option<u64>,
+    last_call: Option<String>,
+    /// `None` for what is not called: a key, a network or a delegator.
+    calls_reported: Option<bool>,
 }
 
-const COLUMNS: [Column; 8] = [
+const COLUMNS: [Column; 11] = [
     ("agent", "/agent"),
     ("owners", "/owners"),
     ("last token", "/last"),
@@ -76,13 +95,25 @@ const COLUMNS: [Column; 8] = [
     ("busiest hour", "/busiest_hour"),
     ("busiest day", "/busiest_day"),
     ("refused", "/refused"),
+    ("last call", "/calls/last"),
+    ("calls this hour", "/calls/hour"),
+    ("calls today", "/calls/day"),
 ];
-const USE_COLUMNS: [Column; 5] = [
+/// The further columns for a single agent.
+const CALL_COLUMNS: [Column; 3] = [
+    ("calls in busiest hour", "/calls/busiest_hour"),
+    ("calls on busiest day", "/calls/busiest_day"),
+    ("calls refused", "/calls/refused"),
+];
+const USE_COLUMNS: [Column; 8] = [
     ("kind", "/kind"),
     ("name", "/name"),
     ("last used", "/last"),
     ("first used", "/first"),
     ("tokens", "/minted"),
+    ("calls", "/calls"),
+    ("last call", "/last_call"),
+    ("calls reported", "/calls_reported"),
 ];
 
 pub async fn run(args: &ActivityArgs, output: Output) -> Result<(), Failure> {
@@ -130,7 +161,7 @@ pub async fn run(args: &ActivityArgs, output: Output) -> Result<(), Failure> {
         .collect();
     if !late.is_empty() {
         output.note_always(&format!(
-            "recent tokens from these nodes are not counted, because they have not reported: {}",
+            "recent tokens and calls from these nodes are not counted, because they have not reported: {}",
             late.join(", ")
         ));
     }
@@ -151,11 +182,15 @@ fn show(args: &ActivityArgs, agents: &[AgentView], output: Output) -> Result<(),
                 .next("run `chancery agent list` to see the registered agents"),
         );
     };
-    output.record(agent, &COLUMNS)?;
+    output.record(agent, &[&COLUMNS[..], &CALL_COLUMNS].concat())?;
     if output.is_json() {
         return Ok(());
     }
-    output.list(&agent.uses, &USE_COLUMNS)
+    output.list(&agent.uses, &USE_COLUMNS)?;
+    if agent.calls.is_none() {
+        output.note("\nno service has reported a call by this agent");
+    }
+    Ok(())
 }
 
 impl AgentView {
@@ -170,13 +205,25 @@ impl AgentView {
             busiest_hour: agent.busiest_hour,
             busiest_day: agent.busiest_day,
             refused: agent.refused,
-            uses: agent.uses.into_iter().map(UseView::of).collect(),
+            calls: agent.calls.map(|calls| CallsView {
+                last: instant(calls.last_at),
+                hour: calls.hour,
+                day: calls.day,
+                busiest_hour: calls.busiest_hour,
+                busiest_day: calls.busiest_day,
+                refused: calls.refused,
+            }),
+            uses: (agent.uses.into_iter())
+                .filter(|used| used.kind != "reporting")
+                .map(UseView::of)
+                .collect(),
         }
     }
 }
 
 impl UseView {
     fn of(used: v1::AgentUse) -> Self {
+        let is_called = matches!(used.kind.as_str(), "audience" | "grant");
         Self {
             kind: used.kind,
             name: used.name,
@@ -184,6 +231,46 @@ impl UseView {
             last: used.last_at.and_then(instant),
             minted: used.minted,
             held: used.held,
+            calls: (used.calls > 0 || used.calls_reported).then_some(used.calls),
+            last_call: used.last_call_at.and_then(instant),
+            calls_reported: is_called.then_some(used.calls_reported),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn no_calls_are_told_apart_from_unreported_calls() {
+        let entry = |kind: &str, calls_reported| v1::AgentUse {
+            kind: kind.to_owned(),
+            calls_reported,
+            ..v1::AgentUse::default()
+        };
+        let shown = json!(AgentView::of(v1::AgentActivity {
+            calls: Some(v1::CallActivity::default()),
+            uses: vec![
+                entry("grant", true),
+                entry("grant", false),
+                entry("key", false),
+                entry("reporting", true),
+            ],
+            ..v1::AgentActivity::default()
+        }));
+        for (_, pointer) in COLUMNS.iter().chain(&CALL_COLUMNS) {
+            assert!(shown.pointer(pointer).is_some(), "{pointer}");
+        }
+        let uses = shown["uses"].as_array().unwrap().iter();
+        let calls: Vec<_> = uses
+            .map(|it| [&it["calls"], &it["calls_reported"]])
+            .collect();
+        assert_eq!(
+            json!(calls),
+            json!([[0, true], [null, false], [null, null]])
+        );
     }
 }

@@ -29,17 +29,17 @@ const FOLLOW_EVERY: Duration = Duration::from_secs(2);
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "\
-Anomaly detection compares each agent's mint rate with that agent's busiest periods in the last
-four weeks. It also reports when an agent uses a service, grant, key or network for the first
-time. An agent's rate is evaluated only after the agent has been known for a week.
+Anomaly detection compares each agent's rates of mints and calls with that agent's busiest periods
+in the last four weeks. It also reports many refused calls, and when an agent uses a service,
+grant, key or network for the first time. A rate is evaluated only after a week of observation.
 
 A finding is either an alert, which is rarely a false positive, or a notice, which is worth
 checking. A closed finding is not raised again for an hour (a week with `close --safe`), unless
 the activity doubles.
 
-With `chancery settings set --slow-on-alert true`, an agent whose rate raises an alert is
+With `chancery settings set --slow-on-alert true`, an agent whose mint rate raises an alert is
 automatically throttled to its usual rate for an hour. At most five agents an hour are throttled
-this way. Their tokens stay valid."
+this way. Their tokens stay valid. Findings about calls never throttle an agent."
 )]
 pub struct FindingsArgs {
     #[command(subcommand)]
@@ -87,6 +87,14 @@ pub struct CloseArgs {
 /// Arguments of `slow`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+The limit applies twice: to the tokens that the agent mints at each node, and to the calls at each
+enforcement point with tokens that name the agent as subject or actor. A call over the limit gets
+429 with Retry-After. Verifiers of earlier releases do not throttle calls.
+
+The default limit is the agent's usual peak: its most tokens or calls in five minutes of the last
+four weeks, and at least 10. Today and yesterday (UTC) are left out, so that a burst does not
+count. For an agent without older activity, only this hour and the previous one are left out.
+
 To lift the throttle early, run `chancery resume agent NAME`. `chancery findings` lists active
 throttles.")]
 pub struct SlowArgs {
@@ -95,9 +103,9 @@ pub struct SlowArgs {
     /// How long to throttle the agent, from 1m to 7d
     #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
     lasts: DurationArg,
-    /// Maximum number of tokens per five minutes on each node, 1 to 1000000 [default: the agent's
-    /// count in its busiest five minutes of the last four weeks]
-    #[arg(long, value_name = "TOKENS", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    /// Limit per five minutes, for tokens at each node and for calls at each enforcement point, 1
+    /// to 1000000 [default: the agent's usual peak]
+    #[arg(long, visible_alias = "limit", alias = "tokens", value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     to: Option<u64>,
     #[command(flatten)]
     order: WriteArgs,
@@ -132,12 +140,17 @@ const COLUMNS: [Column; 7] = [
 struct SlowView {
     agent: String,
     tokens: u64,
+    calls: u64,
     committed: CommittedView,
 }
 
-const SLOW_COLUMNS: [Column; 4] = [
+const SLOW_COLUMNS: [Column; 5] = [
     ("agent", "/agent"),
-    ("tokens within five minutes", "/tokens"),
+    ("tokens per five minutes, at each node", "/tokens"),
+    (
+        "calls per five minutes, at each enforcement point",
+        "/calls",
+    ),
     ("state", "/committed/reached"),
     ("consistency token", "/committed/consistency_token"),
 ];
@@ -231,6 +244,16 @@ async fn close_finding(args: &CloseArgs, output: Output) -> Result<(), Failure> 
     committed.print(&format!("finding {}", args.number), output)
 }
 
+/// Whether an agent is throttled. `false` if that cannot be read.
+pub async fn is_throttled(client: &Client, agent: &str) -> bool {
+    let listed = client.list_findings(v1::ListFindingsRequest::default());
+    let now_ms = Moment::Ago(Duration::ZERO).milliseconds(SystemTime::now());
+    let throttles = |finding: &v1::Finding| {
+        finding.agent == agent && finding.slowed_until_ms.is_some_and(|until| until > now_ms)
+    };
+    (listed.await).is_ok_and(|listed| listed.findings.iter().any(throttles))
+}
+
 pub async fn slow(args: &SlowArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let order = args.order.order()?;
@@ -244,9 +267,16 @@ pub async fn slow(args: &SlowArgs, output: Output) -> Result<(), Failure> {
     let view = SlowView {
         agent: request.agent,
         tokens: slowed.tokens,
+        calls: slowed.tokens,
         committed: order.committed(slowed.committed).await?,
     };
     output.record(&view, &SLOW_COLUMNS)?;
+    if args.to.is_none() {
+        output.note(
+            "\nthe limit is the agent's usual peak, or 10 if none is known yet; to change it, run \
+             the command again with --to N",
+        );
+    }
     output.note(&format!(
         "\nnext: to lift the throttle early, run `chancery resume agent {} --reason TEXT`",
         view.agent

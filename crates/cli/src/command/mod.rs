@@ -184,7 +184,7 @@ pub enum Command {
     Findings(findings::FindingsArgs),
     /// List, approve or decline pending changes (two-person approval)
     Approve(approve::ApproveArgs),
-    /// Throttle an agent for a time; its tokens stay valid
+    /// Throttle an agent's mints and calls for a time; its tokens stay valid
     ///
     /// For a permanent limit in tokens a second, use `chancery agent update AGENT --rate N`.
     Slow(findings::SlowArgs),

@@ -7,7 +7,7 @@ use chancery_client::{
 use clap::Args;
 use serde::Serialize;
 
-use super::stop_agent::known_agent;
+use super::{findings::is_throttled, stop_agent::known_agent};
 use crate::{
     caller::{agent_id, agent_id_to_stop},
     cluster::ClusterArgs,
@@ -93,6 +93,9 @@ struct VerbView {
     /// The suspensions that a resumption ended.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lifted: Vec<LiftedView>,
+    /// `lifted`, if a resumption ended a throttle.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    throttle: Option<&'static str>,
     /// Whether the subject can mint new tokens now.
     may_mint_anew: bool,
     /// Where it is an agent, too.
@@ -100,9 +103,10 @@ struct VerbView {
     committed: CommittedView,
 }
 
-const COLUMNS: [Column; 9] = [
+const COLUMNS: [Column; 10] = [
     ("warning", "/warning"),
     ("subject", "/subject"),
+    ("throttle", "/throttle"),
     ("its tokens", "/held"),
     ("agents created from it", "/derived_agents"),
     ("can mint again", "/may_mint_anew"),
@@ -122,6 +126,7 @@ const UNKNOWN: Tokens = (
     "dead for good",
 );
 const RESUMED: Tokens = ("stay revoked", "stays dead");
+const UNCHANGED: Tokens = ("unchanged", "stays dead");
 const REVOKED: Tokens = ("revoked", "dead");
 
 const PERSON: &str = "check the spelling and case of the name: Chancery keeps no list of people, \
@@ -261,6 +266,10 @@ async fn resume_subject(
         Some(Subject::Agent(id)) => Some(id.clone()),
         _ => None,
     };
+    let was_throttled = match &agent {
+        Some(agent) => is_throttled(&client, agent).await,
+        None => false,
+    };
     let request = v1::ResumeRequest {
         meta: order.meta(),
         subject: Some(subject),
@@ -278,7 +287,10 @@ async fn resume_subject(
         _ => named.to_string(),
     };
     let mut view = VerbView::new(name, RESUMED, answer.may_mint_anew, committed, output);
-    if answer.was_not_suspended {
+    view.throttle = was_throttled.then_some("lifted");
+    if answer.was_not_suspended && was_throttled {
+        view.held = held(UNCHANGED, output);
+    } else if answer.was_not_suspended {
         view.warn(
             "there was nothing to resume, because nothing is suspended under this name; `chancery \
              history --command SUSPEND` lists past suspensions",
@@ -298,7 +310,7 @@ async fn resume_subject(
             each.collect::<Vec<_>>().join(" and ")
         ));
     }
-    if let Some(agent) = agent.filter(|_| answer.may_mint_anew) {
+    if let Some(agent) = agent.filter(|_| answer.may_mint_anew && !answer.was_not_suspended) {
         note_instances(&client, &agent, output).await;
     }
     if !still_stopped.is_empty() {
@@ -384,6 +396,7 @@ impl VerbView {
             other_clusters: Vec::new(),
             derived_agents: None,
             lifted: Vec::new(),
+            throttle: None,
             may_mint_anew,
             elsewhere: FederatedStatus::default(),
             committed,

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use chancery_activity::{Activity, AgentActivity, Kind, RateWindow, UsedResource};
+use chancery_activity::{Activity, AgentActivity, CallEvidence, Kind, RateWindow, UsedResource};
 use chancery_authority::{AgentRecord, State};
-use chancery_credential::{Grant, OwnerName, SpiffeId};
+use chancery_credential::{AudiencePattern, Grant, OwnerName, SpiffeId};
 use chancery_records::GrantUsed;
 use chancery_server_activity::AgentsActivity;
 use chancery_server_listener::{caller::QuotaKey, scheduler::FairScheduler};
@@ -19,6 +19,9 @@ use crate::{
 
 /// The agents on a page that are looked at, whether or not they are listed.
 const MAX_LOOKED_AT: usize = 1_000;
+/// The `kind` of an entry whose `first_at` and `last_at` are the period in which the calls under the
+/// grant of the same `name` were reported.
+const REPORTING: &str = "reporting";
 
 /// The `ActivityService` of a node.
 pub(crate) struct Activities {
@@ -83,9 +86,12 @@ impl ActivityService for Activities {
         // An agent that was registered since then is new, and not unused.
         let by = now.saturating_sub(unused_s);
         agents.retain(|agent| {
-            let is_older = |table: &Activity| table.was_registered_by(agent.registered_at, by);
-            let last = agent.last_at.unwrap_or(0).max(since);
-            unused_s == 0 || last <= by && self.activity.read(is_older)
+            let is_unused = |table: &Activity| {
+                let known = agent.agent.parse().ok().and_then(|id| table.agent(&id));
+                let last = known.map_or(0, AgentActivity::last_active).max(since);
+                last <= by && table.was_registered_by(agent.registered_at, by)
+            };
+            unused_s == 0 || self.activity.read(is_unused)
         });
         Ok(Response::new(v1::ListActivityResponse {
             consistency_token: self.replica.token_for(revision),
@@ -117,12 +123,22 @@ impl Activities {
             busiest_hour: known.pace.busiest(RateWindow::Hour),
             busiest_day: known.pace.busiest(RateWindow::Day),
             refused: known.refused,
-            calls: None,
+            calls: known.calls.as_deref().map(|calls| v1::CallActivity {
+                last_at: calls.last,
+                hour: calls.pace.present(RateWindow::Hour, now),
+                day: calls.pace.present(RateWindow::Day, now),
+                busiest_hour: calls.pace.busiest(RateWindow::Hour),
+                busiest_day: calls.pace.busiest(RateWindow::Day),
+                refused: calls.refused,
+            }),
             changed_by: (self.activity)
                 .read(|table| table.reached_by(agent.record.changed_at.0))
                 .filter(|_| has_uses),
             uses: match has_uses {
-                true => uses(&known, &agent.held),
+                true => uses(&known, &agent.held, |pattern| {
+                    (self.activity)
+                        .read(|table| known.call_evidence(pattern, &table.reporting, now))
+                }),
                 false => Vec::new(),
             },
         }
@@ -176,7 +192,11 @@ fn held(state: &State, record: &AgentRecord) -> Vec<UsedResource> {
 }
 
 /// What an agent used, and what it holds and never used.
-fn uses(known: &AgentActivity, held: &[UsedResource]) -> Vec<v1::AgentUse> {
+fn uses(
+    known: &AgentActivity,
+    held: &[UsedResource],
+    evidence: impl Fn(&AudiencePattern) -> CallEvidence,
+) -> Vec<v1::AgentUse> {
     let mut uses: BTreeMap<&UsedResource, v1::AgentUse> = BTreeMap::new();
     let entry = |thing: &UsedResource| v1::AgentUse {
         kind: thing.kind.as_str().to_owned(),
@@ -195,7 +215,39 @@ fn uses(known: &AgentActivity, held: &[UsedResource]) -> Vec<v1::AgentUse> {
         entry.last_at = Some(used.last);
         entry.minted = used.minted;
     }
-    uses.into_values().collect()
+    let mut periods = Vec::new();
+    for (thing, entry) in &mut uses {
+        let Some(evidence) = audiences_of(thing).as_ref().map(&evidence) else {
+            continue;
+        };
+        entry.calls_reported = evidence.reported.is_some();
+        // A call does not name its grant, so it counts for each matching grant that has been used.
+        if entry.minted > 0 {
+            (entry.calls, entry.last_call_at) = (evidence.calls, evidence.last_call);
+        }
+        if let Some((since, until)) = evidence.reported
+            && thing.kind == Kind::Grant
+        {
+            periods.push(v1::AgentUse {
+                kind: REPORTING.to_owned(),
+                name: entry.name.clone(),
+                first_at: Some(since),
+                last_at: Some(until),
+                calls_reported: true,
+                ..v1::AgentUse::default()
+            });
+        }
+    }
+    uses.into_values().chain(periods).collect()
+}
+
+/// The audiences that an audience or a grant stands for.
+fn audiences_of(thing: &UsedResource) -> Option<AudiencePattern> {
+    match thing.kind {
+        // The name may begin with that of a grant set, and a pattern contains no space.
+        Kind::Audience | Kind::Grant => thing.name.rsplit(' ').next()?.parse().ok(),
+        Kind::Key | Kind::Network | Kind::Delegator => None,
+    }
 }
 
 fn optional<T>(field: &'static str, text: &str) -> Result<Option<T>, Status>

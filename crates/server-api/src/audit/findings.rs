@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use chancery_activity::RateWindow;
 use chancery_authority::{Command, FindingRecord, Slowing, State};
 use chancery_credential::{Revision, SpiffeId};
 use chancery_server_activity::AgentsActivity;
@@ -13,8 +12,6 @@ use tonic::{Request, Response, Status};
 use crate::split;
 
 const SLOWED_FOR: Duration = Duration::from_secs(3_600);
-/// An agent that is slowed to its usual pace may always mint so many tokens within five minutes.
-const LEAST_TOKENS: u64 = 10;
 
 /// The `FindingService` of a node.
 pub(crate) struct Findings {
@@ -74,11 +71,10 @@ impl FindingService for Findings {
             None => SLOWED_FOR,
         };
         let tokens = match message.tokens {
-            0 => self.activity.read(|table| {
-                let known = table.agent(&agent);
-                let usual = known.map_or(0, |agent| agent.pace.busiest(RateWindow::Minutes));
-                usual.max(LEAST_TOKENS)
-            }),
+            0 => {
+                let known = self.activity.read(|table| table.agent(&agent).cloned());
+                known.unwrap_or_default().usual_limit(self.activity.now())
+            }
             tokens => tokens,
         };
         let slow = Slowing {

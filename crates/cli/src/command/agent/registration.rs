@@ -163,6 +163,9 @@ pub struct AgentView {
     owners: Vec<String>,
     /// Whether the agent itself is suspended.
     suspended: bool,
+    /// Whether any suspension stops the agent: `yes`, `no`, or `partly` if only grant sets are
+    /// suspended.
+    suspension: &'static str,
     /// The suspensions that affect the agent: its own, and those of its templates, owners and grant sets.
     kept_down_by: Vec<String>,
     /// The templates that it was created from, the nearest first.
@@ -185,7 +188,7 @@ pub const COLUMNS: [Column; 13] = [
     ("id", "/id"),
     ("template", "/templates"),
     ("owners", "/owners"),
-    ("suspended", "/suspended"),
+    ("suspended", "/suspension"),
     ("suspended by", "/kept_down_by"),
     ("grants", "/grants"),
     ("grant sets", "/grant_sets"),
@@ -201,7 +204,7 @@ pub const COLUMNS: [Column; 13] = [
 pub const LIST_COLUMNS: [Column; 6] = [
     ("id", "/id"),
     ("owners", "/owners"),
-    ("suspended", "/suspended"),
+    ("suspended", "/suspension"),
     ("suspended by", "/kept_down_by"),
     ("expires", "/expires_at"),
     ("description", "/description"),
@@ -223,6 +226,15 @@ impl From<v1::Agent> for AgentView {
         } = agent.spec.unwrap_or_default();
         let rate = limits.map_or(0, |limits| limits.rate);
         let is_itself = |subject: &v1::Subject| matches!(&subject.subject, Some(v1::subject::Subject::Agent(other)) if *other == id);
+        let is_grant_set =
+            |it: &v1::Subject| matches!(it.subject, Some(v1::subject::Subject::GrantSet(_)));
+        let suspension = if agent.suspended || !agent.suspensions.iter().all(is_grant_set) {
+            "yes"
+        } else if agent.suspensions.is_empty() {
+            "no"
+        } else {
+            "partly"
+        };
         let kept_down_by = agent.suspensions.into_iter().map(|subject| {
             if is_itself(&subject) {
                 "itself".to_owned()
@@ -236,6 +248,7 @@ impl From<v1::Agent> for AgentView {
             id,
             owners,
             suspended: agent.suspended,
+            suspension,
             grants: grants.into_iter().map(GrantView::from).collect(),
             grant_sets,
             rate,
@@ -249,5 +262,29 @@ impl From<v1::Agent> for AgentView {
             changed_at: agent.changed_at,
             key_thumbprints: agent.key_thumbprints,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use v1::subject::Subject;
+
+    use super::*;
+
+    #[test]
+    fn the_suspended_column_reflects_every_suspension() {
+        let shown = |subject: Option<Subject>| {
+            let suspension = subject.map(|it| v1::Subject { subject: Some(it) });
+            let view = AgentView::from(v1::Agent {
+                suspensions: suspension.into_iter().collect(),
+                ..v1::Agent::default()
+            });
+            assert!(!view.suspended);
+            let (_, pointer) = LIST_COLUMNS.iter().find(|it| it.0 == "suspended").unwrap();
+            serde_json::json!(view).pointer(pointer).cloned().unwrap()
+        };
+        assert_eq!(shown(None), "no");
+        assert_eq!(shown(Some(Subject::Owner("a".to_owned()))), "yes");
+        assert_eq!(shown(Some(Subject::GrantSet("a".to_owned()))), "partly");
     }
 }

@@ -86,8 +86,8 @@ pub(super) struct ChangeArgs {
     /// the previous list, and `none` clears it. Initially empty
     #[arg(long, value_name = "AUDIENCE")]
     sensitive: Vec<String>,
-    /// Automatically suspend an agent that has minted no token for this many days, until an
-    /// operator resumes it. At most 3650; 0 disables this. Initially 0
+    /// Automatically suspend an agent that has had no token and no accepted call for this many
+    /// days, until an operator resumes it. At most 3650; 0 disables this. Initially 0
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u64).range(..=3_650))]
     hold_idle_days: Option<u64>,
 }

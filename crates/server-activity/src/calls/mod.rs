@@ -1,0 +1,151 @@
+//! Sums the calls that services report to this node, until they are added to the table.
+
+use std::collections::{BTreeSet, HashMap};
+
+use chancery_activity::{CallKind, Calls};
+use chancery_credential::SpiffeId;
+use chancery_wire::{reasons, v1};
+
+/// The memory for the sums of callers, and again for those of delegators. The budgets are separate
+/// because most delegators can be people, who are filtered out later.
+const MAX_BYTES: usize = 16 << 20;
+/// The approximate size of a sum without its names.
+const SUM_BYTES: usize = 128;
+/// The most sums of one agent.
+const MAX_SUMS_OF_AGENT: usize = 128;
+const MAX_INCOMPLETE_AUDIENCES: usize = 10_000;
+/// Refusals that are caused by the cluster or the enforcement point, and not by the agent.
+const OUTAGES: [&str; 6] = [
+    reasons::STALE,
+    reasons::OVERLOADED,
+    reasons::REVISION_UNKNOWN,
+    "CLUSTER_RESTORED",
+    "ISSUER_UNKNOWN",
+    "OWNER_UNREACHABLE",
+];
+
+/// The calls that one node received in a few seconds.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct CallReport {
+    pub calls: Vec<Calls>,
+    /// The audiences for which calls were lost.
+    pub incomplete: BTreeSet<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct CallSums {
+    callers: Sums,
+    delegators: Sums,
+    incomplete: BTreeSet<String>,
+}
+
+#[derive(Default)]
+struct Sums {
+    of_agent: HashMap<SpiffeId, Vec<Sum>>,
+    bytes: usize,
+}
+
+struct Sum {
+    audience: String,
+    kind: CallKind,
+    count: u32,
+}
+
+impl CallSums {
+    pub(crate) fn add(&mut self, batch: &v1::ReportCallsRequest) {
+        for entry in &batch.tokens {
+            let Some(token) = &entry.token else {
+                continue;
+            };
+            let is_complete = self.add_token(token, &entry.calls) && batch.dropped == 0;
+            if !is_complete
+                && self.incomplete.len() < MAX_INCOMPLETE_AUDIENCES
+                && !self.incomplete.contains(&token.audience)
+            {
+                self.incomplete.insert(token.audience.clone());
+            }
+        }
+    }
+
+    /// Returns whether there was room for all accepted calls.
+    fn add_token(&mut self, token: &v1::CallToken, calls: &[v1::CallCount]) -> bool {
+        let (mut accepted, mut refused, mut blocked) = (0_u32, 0_u32, 0_u32);
+        for call in calls {
+            let sum = match call.outcome() {
+                v1::CallOutcome::Accepted => &mut accepted,
+                v1::CallOutcome::Refused if is_caused_by_agent(&call.reason) => &mut refused,
+                _ => &mut blocked,
+            };
+            *sum = sum.saturating_add(call.count);
+        }
+        let mut chain = token.actors.iter().chain([&token.subject]);
+        let caller = chain.next().unwrap_or(&token.subject);
+        let audience = &token.audience;
+        let mut is_complete = (self.callers).add(caller, audience, CallKind::Accepted, accepted);
+        (self.callers).add(caller, audience, CallKind::Refused, refused);
+        (self.callers).add(caller, audience, CallKind::Blocked, blocked);
+        for agent in chain.filter(|agent| *agent != caller) {
+            is_complete &= (self.delegators).add(agent, audience, CallKind::Delegated, accepted);
+        }
+        is_complete
+    }
+
+    /// The calls of registered agents, as received at `now`, in seconds since the Unix epoch.
+    pub(crate) fn into_report(
+        self,
+        now: u64,
+        is_registered: impl Fn(&SpiffeId) -> bool,
+    ) -> CallReport {
+        let agents = (self.callers.of_agent.into_iter()).chain(self.delegators.of_agent);
+        let registered = agents.filter(|(agent, _)| is_registered(agent));
+        let calls = registered.flat_map(|(agent, sums)| {
+            sums.into_iter().map(move |sum| Calls {
+                agent: agent.clone(),
+                audience: sum.audience.into(),
+                kind: sum.kind,
+                count: sum.count,
+                at: now,
+            })
+        });
+        CallReport {
+            calls: calls.collect(),
+            incomplete: self.incomplete,
+        }
+    }
+}
+
+impl Sums {
+    /// Returns whether there was room.
+    fn add(&mut self, agent: &str, audience: &str, kind: CallKind, count: u32) -> bool {
+        if count == 0 || agent.is_empty() {
+            return true;
+        }
+        let known = self.of_agent.get_mut(agent).map_or(&mut [][..], |it| it);
+        let is_same = |sum: &&mut Sum| sum.kind == kind && sum.audience == audience;
+        if let Some(sum) = known.iter_mut().find(is_same) {
+            sum.count = sum.count.saturating_add(count);
+            return true;
+        }
+        if known.len() >= MAX_SUMS_OF_AGENT || self.bytes >= MAX_BYTES {
+            return false;
+        }
+        if let Ok(id) = agent.parse::<SpiffeId>() {
+            self.bytes += SUM_BYTES + agent.len() + audience.len();
+            let sums = self.of_agent.entry(id);
+            sums.or_insert_with(|| Vec::with_capacity(1)).push(Sum {
+                audience: audience.to_owned(),
+                kind,
+                count,
+            });
+        }
+        true
+    }
+}
+
+/// Refusals after a suspension or a revocation are expected, and are no anomaly.
+fn is_caused_by_agent(reason: &str) -> bool {
+    !(reason.ends_with("_REVOKED") || reason.ends_with("_SUSPENDED") || OUTAGES.contains(&reason))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,134 @@
+use chancery_activity::{Activity, AgentActivity};
+use chancery_credential::NodeNumber;
+use v1::CallOutcome::{Accepted, Refused, Throttled};
+
+use super::*;
+use crate::{AgentsActivity, messages, outbox::Outbox};
+
+const LEDGER: &str = "https://ledger.example";
+const NOW: u64 = 1_800_000_000;
+
+fn id(name: &str) -> SpiffeId {
+    format!("spiffe://example.org/{name}").parse().unwrap()
+}
+
+/// `chain`: the subject, then the actors.
+fn batch(chain: &[&str], calls: &[(v1::CallOutcome, &str, u32)]) -> v1::ReportCallsRequest {
+    let mut chain = chain.iter().map(|name| id(name).to_string());
+    let token = v1::CallToken {
+        audience: LEDGER.to_owned(),
+        subject: chain.next().unwrap_or_default(),
+        actors: chain.collect(),
+        ..v1::CallToken::default()
+    };
+    let calls = calls.iter().map(|(outcome, reason, count)| v1::CallCount {
+        count: *count,
+        outcome: (*outcome).into(),
+        reason: (*reason).to_owned(),
+        ..v1::CallCount::default()
+    });
+    v1::ReportCallsRequest {
+        tokens: vec![v1::TokenCalls {
+            token: Some(token),
+            calls: calls.collect(),
+        }],
+        ..v1::ReportCallsRequest::default()
+    }
+}
+
+#[test]
+fn calls_count_for_the_caller_and_as_delegated_for_the_other_agents() {
+    let mut sums = CallSums::default();
+    let calls = [
+        (Accepted, "", 7),
+        (Refused, "TOOL_CALL_NOT_ALLOWED", 2),
+        (Refused, "AGENT_REVOKED", 10),
+        (Refused, "STALE", 20),
+        (Throttled, "AGENT_THROTTLED", 30),
+    ];
+    sums.add(&batch(&["person", "worker", "planner"], &calls));
+    sums.add(&batch(&["worker"], &[(Accepted, "", 1)]));
+    sums.add(&batch(&[], &[(Refused, "MALFORMED", 50)]));
+    let report = sums.into_report(NOW, |agent| *agent != id("person"));
+    let counted = report.calls.iter();
+    let counted: Vec<_> = counted
+        .map(|it| (it.agent.clone(), it.kind, it.count))
+        .collect();
+    let expected = [
+        (id("worker"), CallKind::Accepted, 8),
+        (id("worker"), CallKind::Refused, 2),
+        (id("worker"), CallKind::Blocked, 60),
+        (id("planner"), CallKind::Delegated, 7),
+    ];
+    assert_eq!(counted, expected);
+    assert!(report.incomplete.is_empty());
+    assert_eq!(messages::read_calls(&messages::calls(&report)), report);
+}
+
+#[test]
+fn memory_is_bounded_and_a_loss_is_reported() {
+    let mut sums = CallSums::default();
+    let padding = "x".repeat(2_000);
+    for number in 0..10_000 {
+        let person = format!("{padding}{number}");
+        sums.add(&batch(&[&person, "worker"], &[(Accepted, "", 1)]));
+    }
+    assert!(sums.delegators.of_agent.len() < MAX_BYTES / 2_000);
+    sums.add(&batch(&["other"], &[(Accepted, "", 1)]));
+    let report = sums.into_report(NOW, |agent| *agent == id("other"));
+    assert_eq!(report.calls.len(), 1);
+    assert!(report.incomplete.contains(LEDGER));
+}
+
+#[test]
+fn calls_reach_peers_and_the_file_only_in_fields_that_are_not_mints() {
+    let (known, peer) = (AgentsActivity::default(), AgentsActivity::default());
+    known.now.store(NOW, std::sync::atomic::Ordering::Relaxed);
+    peer.now.store(NOW, std::sync::atomic::Ordering::Relaxed);
+    known.table.write().known_since(1);
+    known.add_calls(&v1::ReportCallsRequest {
+        dropped: 1,
+        ..batch(&["planner", "worker"], &[(Accepted, "", 7)])
+    });
+    let mut outbox = Outbox::new(7);
+    outbox.add(&[], &known.take_calls(|_| true), &[NodeNumber(2)]);
+    for report in outbox.queues().flat_map(|(_, queue)| queue.clone()) {
+        assert_eq!(report.uses, []);
+        peer.share(NodeNumber(1), report.as_ref().clone());
+        peer.share(NodeNumber(1), report.as_ref().clone());
+    }
+    peer.take_waiting();
+
+    let (page, mut loaded) = (known.page(None), Activity::default());
+    messages::read_times(page.times.as_ref(), &mut loaded, NOW);
+    for message in &page.agents {
+        assert_eq!((message.last, message.minted), (0, 0));
+        assert!(message.used.is_empty() && message.spans.iter().all(|it| it.minted == 0));
+        let (id, agent) = messages::read_agent(message).unwrap();
+        assert_eq!(known.read(|it| it.agent(&id).cloned()), Some(agent.clone()));
+        loaded.merge(id, agent, NOW);
+    }
+    for table in [&loaded, &*peer.table.read()] {
+        let count = |calls: Option<&AgentActivity>| calls.map(|it| it.minted);
+        let counts = |name| {
+            let agent = table.agent(&id(name)).unwrap();
+            [&agent.calls, &agent.delegated_calls].map(|it| count(it.as_deref()))
+        };
+        assert_eq!(counts("worker"), [Some(7), None]);
+        assert_eq!(counts("planner"), [None, Some(7)]);
+        assert_eq!(table.reporting.period(LEDGER, NOW), Some((NOW + 1, NOW)));
+    }
+}
+
+#[test]
+fn the_usual_limit_is_saved_and_is_the_peak_in_a_file_of_an_earlier_release() {
+    let (mut agent, now) = (AgentActivity::default(), NOW + 600);
+    agent.pace.add(NOW - 3 * 86_400, 40);
+    agent.pace.add(NOW, 900);
+    agent.pace.add(now, 1);
+    let mut message = messages::agent(&id("a"), &agent);
+    let limit = |message: &_| messages::read_agent(message).unwrap().1.usual_limit(now);
+    assert_eq!(limit(&message), 40);
+    message.spans.truncate(3);
+    assert_eq!(limit(&message), 900);
+}
