@@ -19,13 +19,14 @@ const say = (text) => {
 };
 
 /**
- * Puts new content in the place of the old, and the keyboard back to the link on which it was.
+ * Puts new content in the place of the old, and the keyboard back to the link or table on which it was.
  * @param {Element} old
  * @param {Element} fresh
  */
 const replace = (old, fresh) => {
   const focused = document.activeElement;
   const href = focused && old.contains(focused) ? focused.getAttribute('href') : null;
+  const label = focused && old.contains(focused) ? focused.getAttribute('aria-label') : null;
   const scrolled = [...old.querySelectorAll('.scroll')].map((region) => region.scrollLeft);
   old.replaceChildren(...fresh.childNodes);
   old.querySelectorAll('.scroll').forEach((region, position) => {
@@ -34,6 +35,9 @@ const replace = (old, fresh) => {
   if (href !== null) {
     const links = [...old.querySelectorAll('a')];
     links.find((link) => link.getAttribute('href') === href)?.focus({ preventScroll: true });
+  } else if (label !== null) {
+    const regions = [...old.querySelectorAll('div')];
+    regions.find((region) => region.getAttribute('aria-label') === label)?.focus({ preventScroll: true });
   }
 };
 

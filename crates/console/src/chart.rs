@@ -44,7 +44,7 @@ pub(crate) struct Mark {
 struct Point {
     at: u64,
     minted: f64,
-    refused: f64,
+    refused: Option<f64>,
     samples: f64,
 }
 
@@ -57,25 +57,28 @@ impl Chart {
         let window = windows.find(|window| known <= *window).unwrap_or(REACH_S);
         let begin = now.saturating_sub(window);
         let points = points(samples, begin, window);
-        let most = points.iter().map(|it| it.minted.max(it.refused));
-        let most = most.fold(0.0, f64::max);
-        let top = round_up(most);
+        let most = points
+            .iter()
+            .map(|it| it.minted.max(it.refused.unwrap_or(0.0)));
+        let top = round_up(whole(most.fold(0.0, f64::max).ceil()));
         let x = |at: u64| WIDTH * seconds(at.saturating_sub(begin)) / seconds(window);
-        let line = |value: fn(&Point) -> f64| path(&points, window, x, |it| value(it) / top);
+        let line = |value: fn(&Point) -> Option<f64>| {
+            path(&points, window, x, |it| Some(value(it)? / top as f64))
+        };
         let marks = changes.iter().filter(|(at, _)| (begin..=now).contains(at));
         let last = points.last().copied().unwrap_or_default();
         Some(Self {
             reach: span(window),
-            top: grouped(whole(top)),
+            top: grouped(top),
             summary: format!(
                 "Over the last {}: a peak of {} mints a second; currently {} mints and {} \
                  refusals a second",
                 span(known),
                 grouped(whole(points.iter().map(|it| it.minted).fold(0.0, f64::max))),
                 grouped(whole(last.minted)),
-                grouped(whole(last.refused)),
+                grouped(whole(last.refused.unwrap_or(0.0))),
             ),
-            minted: line(|it| it.minted),
+            minted: line(|it| Some(it.minted)),
             refused: line(|it| it.refused),
             marks: marks
                 .map(|(at, what)| Mark {
@@ -102,7 +105,10 @@ fn points(samples: &[Sample], begin: u64, window: u64) -> Vec<Point> {
         if let Some(point) = points.last_mut() {
             point.samples += 1.0;
             point.minted += (sample.minted - point.minted) / point.samples;
-            point.refused += (sample.refused - point.refused) / point.samples;
+            if let Some(refused) = sample.refused {
+                let mean = point.refused.get_or_insert(refused);
+                *mean += (refused - *mean) / point.samples;
+            }
         }
     }
     points
@@ -113,29 +119,29 @@ fn path(
     points: &[Point],
     window: u64,
     x: impl Fn(u64) -> f64,
-    height: impl Fn(&Point) -> f64,
+    height: impl Fn(&Point) -> Option<f64>,
 ) -> String {
     let gap = GAP_S.max(2 * window / POINTS);
     let mut path = String::new();
     let mut before = None;
     for point in points {
+        let Some(height) = height(point) else {
+            continue;
+        };
         let is_near = before.is_some_and(|before| point.at - before <= gap);
         let step = if is_near { 'L' } else { 'M' };
-        let y = HEIGHT * (1.0 - height(point));
+        let y = HEIGHT * (1.0 - height);
         let _ = write!(path, "{step}{:.1} {y:.1}", x(point.at));
         before = Some(point.at);
     }
     path
 }
 
-/// The next of 10, 20, 50, 100 and so on.
-fn round_up(value: f64) -> f64 {
-    let mut top = 10.0;
-    let mut steps = [2.0, 2.5, 2.0].into_iter().cycle();
-    while top < value && top < 1e12 {
-        top *= steps.next().unwrap_or(2.0);
-    }
-    top
+/// The lowest of 1, 2, 5, 10, 20 and so on that is at least `value`.
+pub(crate) fn round_up(value: u64) -> u64 {
+    let powers = (0..=u64::MAX.ilog10()).map(|exponent| 10_u64.pow(exponent));
+    let mut tops = powers.flat_map(|power| [1, 2, 5].map(|digit| power.saturating_mul(digit)));
+    tops.find(|top| *top >= value).unwrap_or(u64::MAX)
 }
 
 #[expect(clippy::cast_precision_loss, reason = "times of some hours")]
@@ -162,7 +168,7 @@ mod tests {
         Sample {
             at,
             minted,
-            refused: 1.0,
+            refused: Some(1.0),
         }
     }
 

@@ -2,12 +2,20 @@
 
 use std::time::Duration;
 
-use chancery_client::{Client, RetryPolicy, v1};
+use chancery_client::{Client, Error, RetryPolicy, reasons, v1};
 
-use crate::problem::Problem;
+use crate::{problem::Problem, text::grouped};
 
 /// A page without an answer says so rather than keep somebody waiting.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// The timeout for one attempt to read the call log, for which a node waits for its peers.
+const CALL_LOG_TIMEOUT: Duration = Duration::from_secs(4);
+/// The gRPC status code with which a node of an earlier release answers an unknown method.
+const UNIMPLEMENTED: i32 = 12;
+/// The largest page of most lists.
+const PAGE_SIZE: u32 = 1_000;
+/// The number of operators and services that are read.
+const MAX_PRINCIPALS: usize = 10_000;
 
 /// The cluster, as the operator may read it.
 #[derive(Debug, Clone)]
@@ -54,7 +62,10 @@ impl Cluster {
             ..v1::ListActivityRequest::default()
         };
         let found = self.activity(request).await?.agents.into_iter().next();
-        found.ok_or_else(|| Problem::new(format!("No agent `{agent}` is registered."), ""))
+        found.ok_or_else(|| Problem {
+            reason: reasons::AGENT_UNKNOWN.to_owned(),
+            ..Problem::new(format!("No agent `{agent}` is registered."), "")
+        })
     }
 
     pub(crate) async fn agents(
@@ -87,6 +98,7 @@ impl Cluster {
 
     pub(crate) async fn owners(&self, after: &str) -> Result<v1::ListOwnersResponse, Problem> {
         let request = v1::ListOwnersRequest {
+            page_size: PAGE_SIZE,
             page_token: after.to_owned(),
             ..v1::ListOwnersRequest::default()
         };
@@ -96,7 +108,65 @@ impl Cluster {
     pub(crate) async fn history(
         &self,
         request: v1::ListHistoryRequest,
-    ) -> Result<Vec<v1::HistoryEntry>, Problem> {
-        Ok(self.reads.list_history(request).await?.entries)
+    ) -> Result<v1::ListHistoryResponse, Problem> {
+        Ok(self.reads.list_history(request).await?)
+    }
+
+    pub(crate) async fn calls(
+        &self,
+        request: v1::ListCallsRequest,
+    ) -> Result<v1::ListCallsResponse, Problem> {
+        let client = self.reads.with_retry(RetryPolicy {
+            try_timeout: CALL_LOG_TIMEOUT,
+            ..RetryPolicy::default()
+        });
+        match client.list_calls(request).await {
+            Err(Error::Refused(refusal)) if i32::from(refusal.code) == UNIMPLEMENTED => {
+                Err(Problem::new(
+                    "The node that answered runs a release without a call log.",
+                    "Upgrade all nodes to see calls.",
+                ))
+            }
+            answer => Ok(answer?),
+        }
+    }
+
+    pub(crate) async fn grant_set(&self, name: &str) -> Result<v1::GrantSet, Problem> {
+        let request = v1::GetGrantSetRequest {
+            name: name.to_owned(),
+            ..v1::GetGrantSetRequest::default()
+        };
+        let found = self.reads.get_grant_set(request).await?;
+        Ok(found.grant_set.unwrap_or_default())
+    }
+
+    pub(crate) async fn pending(&self) -> Result<Vec<v1::PendingCommand>, Problem> {
+        let request = v1::ListPendingRequest::default();
+        Ok(self.reads.list_pending(request).await?.commands)
+    }
+
+    pub(crate) async fn identity_providers(&self) -> Result<Vec<v1::PlatformStatus>, Problem> {
+        let request = v1::ListPlatformsRequest::default();
+        Ok(self.reads.list_platforms(request).await?.platforms)
+    }
+
+    /// The operators and services, and a sentence if there are too many to read.
+    pub(crate) async fn principals(&self) -> Result<(Vec<v1::Principal>, Option<String>), Problem> {
+        let mut request = v1::ListPrincipalsRequest {
+            page_size: PAGE_SIZE,
+            ..v1::ListPrincipalsRequest::default()
+        };
+        let mut principals = Vec::new();
+        while principals.len() < MAX_PRINCIPALS {
+            let page = self.reads.list_principals(request.clone()).await?;
+            principals.extend(page.principals);
+            if page.next_page_token.is_empty() {
+                return Ok((principals, None));
+            }
+            request.page_token = page.next_page_token;
+        }
+        let read = grouped(principals.len() as u64);
+        let note = format!("Only the first {read} operators and services were read.");
+        Ok((principals, Some(note)))
     }
 }

@@ -19,6 +19,16 @@ impl Fields {
     pub(crate) fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", |value| value.trim())
     }
+
+    /// A link to the same page with some fields changed. Empty fields are left out.
+    pub(crate) fn with(&self, changes: &[(&str, &str)]) -> String {
+        let fields = self.0.iter().map(|(name, it)| (name.as_str(), it.as_str()));
+        let mut fields: BTreeMap<_, _> = fields.collect();
+        fields.extend(changes.iter().copied());
+        fields.retain(|_, value| !value.is_empty());
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        format!("?{}", query.extend_pairs(fields).finish())
+    }
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Fields {

@@ -4,7 +4,7 @@
 //! ```text
 //! browser ─► access: cookie check ─► pages ─► cluster: calls of the public API
 //!                                     ├ pulse: polls the nodes every few seconds
-//!                                     ├ survey: finds an owner's agents that need attention
+//!                                     ├ scan: reads agents and logs in the background
 //!                                     └ actions: retries an operator's commands
 //! ```
 
@@ -12,15 +12,23 @@
 
 mod access;
 mod actions;
+mod agent_state;
+mod calls;
 mod chart;
 mod cluster;
 mod delegation;
 mod fields;
+mod grant;
+mod mint_history;
 mod pages;
+mod people;
 mod problem;
 mod pulse;
+mod ranking;
+mod scan;
 mod search;
 mod survey;
+mod table;
 mod text;
 
 use std::{
@@ -33,8 +41,7 @@ use chancery_client::Client;
 use tokio::net::TcpListener;
 
 use self::{
-    access::Access, actions::Actions, cluster::Cluster, pages::Context, pulse::Pulse,
-    survey::Surveys,
+    access::Access, actions::Actions, cluster::Cluster, pages::Context, pulse::Pulse, scan::Scans,
 };
 
 /// The console of one operator. Clones are the same console.
@@ -50,7 +57,11 @@ impl Console {
         Self(Arc::new(Context {
             access: Access::at(at),
             pulse: Pulse::new(cluster.clone(), nodes),
-            surveys: Surveys::default(),
+            surveys: Scans::default(),
+            rankings: Scans::default(),
+            call_scans: Scans::default(),
+            mint_scans: Scans::default(),
+            suspension_scans: Scans::default(),
             actions: Actions::default(),
             cluster,
         }))

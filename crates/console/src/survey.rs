@@ -3,34 +3,25 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use chancery_client::v1;
-use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use crate::{
+    agent_state,
     cluster::Cluster,
     problem::Problem,
+    scan::{Partial, Scanned},
     text::{AgentLink, counted, grouped, now, span},
 };
 
 const DAY_S: u64 = 86_400;
 /// An agent that got no token for so long may not be needed any more.
 const IDLE_S: u64 = 60 * DAY_S;
-/// A registration that ends within this time is told.
-const ENDS_SOON_S: u64 = 14 * DAY_S;
 /// How many agents are listed. All are counted.
 const LISTED: usize = 100;
 const CALL: u32 = 1_000;
-/// The owners whose surveys are kept.
-const KEPT: usize = 32;
-/// A survey is made anew after this time at the earliest, and after ten times as long as it took.
-const FRESH: Duration = Duration::from_secs(10);
-/// How long a page waits for a survey that has just begun.
-const PATIENCE: Duration = Duration::from_millis(700);
 
 /// An agent, and why it needs somebody.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,104 +35,28 @@ pub(crate) struct FlaggedAgent {
 pub(crate) struct Survey {
     pub(crate) agents: usize,
     pub(crate) needing: usize,
-    /// The first of them.
-    pub(crate) listed: Vec<FlaggedAgent>,
-    pub(crate) is_whole: bool,
-    /// Why the rest is not known.
-    pub(crate) problem: Option<Problem>,
+    /// The most urgent of them.
+    pub(crate) listed: BTreeMap<(Urgency, String), FlaggedAgent>,
 }
 
-/// The newest survey of an owner.
-struct Slot {
-    latest: watch::Sender<Arc<Survey>>,
-    /// When the next one may begin.
-    due: Mutex<Instant>,
-}
-
-/// The surveys of the owners that somebody looks at.
-#[derive(Default)]
-pub(crate) struct Surveys(Mutex<BTreeMap<String, Arc<Slot>>>);
-
-impl Surveys {
-    /// The newest survey, which may not be whole yet.
-    pub(crate) async fn of(&self, cluster: &Cluster, owner: &str) -> Arc<Survey> {
-        let slot = self.slot(owner);
-        if slot.begins() {
-            let (cluster, owner, slot) = (cluster.clone(), owner.to_owned(), Arc::clone(&slot));
-            tokio::spawn(async move { slot.make(&cluster, &owner).await });
-        }
-        let mut surveys = slot.latest.subscribe();
-        let is_ready = |survey: &Arc<Survey>| survey.is_whole || survey.problem.is_some();
-        let _ = tokio::time::timeout(PATIENCE, surveys.wait_for(is_ready)).await;
-        slot.latest.borrow().clone()
-    }
-
-    fn slot(&self, owner: &str) -> Arc<Slot> {
-        let mut slots = self.0.lock();
-        if slots.len() >= KEPT && !slots.contains_key(owner) {
-            slots.clear();
-        }
-        let new = || {
-            Arc::new(Slot {
-                latest: watch::Sender::default(),
-                due: Mutex::new(Instant::now()),
-            })
-        };
-        Arc::clone(slots.entry(owner.to_owned()).or_insert_with(new))
-    }
-}
-
-impl Slot {
-    /// Whether the caller has to make the next survey.
-    fn begins(&self) -> bool {
-        let mut due = self.due.lock();
-        let now = Instant::now();
-        let begins = *due <= now;
-        if begins {
-            *due = now + Duration::from_secs(3_600);
-        }
-        begins
-    }
-
-    async fn make(&self, cluster: &Cluster, owner: &str) {
-        let begun = Instant::now();
-        let had_one = self.latest.borrow().is_whole;
-        let mut survey = Survey::default();
-        let mut listed = BTreeMap::new();
-        let looked = look(cluster, owner, &mut survey, &mut listed, |survey| {
-            if !had_one {
-                self.latest.send_replace(Arc::new(survey.clone()));
-            }
-        });
-        match looked.await {
-            Ok(()) => survey.is_whole = true,
-            Err(problem) => survey.problem = Some(problem),
-        }
-        survey.listed = listed.into_values().collect();
-        self.latest.send_replace(Arc::new(survey));
-        *self.due.lock() = Instant::now() + FRESH.max(begun.elapsed() * 10);
-    }
-}
-
-async fn look(
-    cluster: &Cluster,
-    owner: &str,
-    survey: &mut Survey,
-    listed: &mut BTreeMap<(Urgency, String), FlaggedAgent>,
-    progress: impl Fn(&Survey),
-) -> Result<(), Problem> {
+pub(crate) async fn scan(
+    cluster: Cluster,
+    owner: String,
+    partial: Partial<Survey>,
+) -> Result<Survey, Problem> {
+    let mut survey = Survey::default();
     let findings = cluster.findings(false).await?;
     let found: BTreeSet<_> = findings.into_iter().map(|finding| finding.agent).collect();
     let mut after = String::new();
     loop {
         let request = v1::ListRequest {
-            owner: owner.to_owned(),
+            owner: owner.clone(),
             page_size: CALL,
             page_token: after.clone(),
             ..v1::ListRequest::default()
         };
         let page = cluster.agents(request).await?;
-        let idle = idle(cluster, owner, after, &page.next_page_token).await?;
+        let idle = idle(&cluster, &owner, after, &page.next_page_token).await?;
         for agent in page.agents {
             let spec = agent.spec.as_ref();
             let id = spec.map(|spec| spec.id.clone()).unwrap_or_default();
@@ -155,16 +70,16 @@ async fn look(
                 agent: AgentLink(id.clone()),
                 why: needs.iter().map(|(_, why)| why.clone()).collect(),
             };
-            listed.insert((*urgency, id), needing);
-            if listed.len() > LISTED {
-                listed.pop_last();
+            survey.listed.insert((*urgency, id), needing);
+            if survey.listed.len() > LISTED {
+                survey.listed.pop_last();
             }
         }
         if page.next_page_token.is_empty() {
-            return Ok(());
+            return Ok(survey);
         }
         after = page.next_page_token;
-        progress(survey);
+        partial.publish(|| survey.clone())?;
     }
 }
 
@@ -199,7 +114,7 @@ async fn idle(
 
 /// What somebody has to look at first comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Urgency {
+pub(crate) enum Urgency {
     Finding,
     Suspended,
     Ends,
@@ -214,7 +129,6 @@ fn needs(
     now: u64,
 ) -> Vec<(Urgency, String)> {
     let ends = agent.spec.as_ref().map_or(0, |spec| spec.expires_at);
-    let left = ends.saturating_sub(now);
     let unused = match last {
         Some(None) => Some("never used".to_owned()),
         Some(Some(last)) if now.saturating_sub(*last) >= IDLE_S => {
@@ -224,20 +138,20 @@ fn needs(
     };
     let needs = [
         is_found.then(|| (Urgency::Finding, "has an open finding".to_owned())),
-        (agent.suspended).then(|| (Urgency::Suspended, "is suspended".to_owned())),
-        (ends != 0 && left <= ENDS_SOON_S)
-            .then(|| (Urgency::Ends, format!("expires in {}", span(left)))),
+        agent_state::is_suspended(agent).then(|| (Urgency::Suspended, "is suspended".to_owned())),
+        agent_state::expiry(ends, now).map(|badge| (Urgency::Ends, badge.1)),
         unused.map(|why| (Urgency::Unused, why)),
     ];
     needs.into_iter().flatten().collect()
 }
 
-impl Survey {
+impl Scanned<Survey> {
     /// `3 of 214 agents need attention`.
     pub(crate) fn sentence(&self) -> String {
-        let agents = counted(self.agents, "agent", "agents");
-        match (self.needing, self.is_whole) {
-            _ if self.agents == 0 => "There are no agents".to_owned(),
+        let agents = counted(self.value.agents, "agent", "agents");
+        match (self.value.needing, self.is_complete) {
+            (_, true) if self.value.agents == 0 => "There are no agents".to_owned(),
+            (_, false) if self.value.agents == 0 => "The agents are being checked".to_owned(),
             (0, true) => format!("None of {agents} needs attention"),
             (1, true) => format!("1 of {agents} needs attention"),
             (needing, true) => format!("{} of {agents} need attention", grouped(needing as u64)),
@@ -286,11 +200,14 @@ mod tests {
 
     #[test]
     fn the_sentence_says_how_much_is_known() {
-        let survey = |agents, needing, is_whole| Survey {
-            agents,
-            needing,
-            is_whole,
-            ..Survey::default()
+        let survey = |agents, needing, is_complete| Scanned {
+            value: Survey {
+                agents,
+                needing,
+                ..Survey::default()
+            },
+            is_complete,
+            ..Scanned::default()
         };
         for (survey, sentence) in [
             (survey(214, 3, true), "3 of 214 agents need attention"),

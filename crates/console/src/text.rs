@@ -110,6 +110,12 @@ pub(crate) fn short(id: &str) -> &str {
     path.map_or(id, |(_, path)| path)
 }
 
+/// The address of a page with one query parameter.
+pub(crate) fn href(path: &str, name: &str, value: &str) -> String {
+    let value: String = form_urlencoded::byte_serialize(value.as_bytes()).collect();
+    format!("{path}?{name}={value}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -25,9 +25,8 @@ use crate::{
 /// Arguments of `console`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The console shows current problems for on-call staff, the agents that need each owner's
-attention, and the details of each agent. It calls the cluster with your key, so it has your
-permissions.
+The console shows current problems, agents and their recent calls, people, services, nodes, pending
+approvals and the audit log. It calls the cluster with your key, so it has your permissions.
 
 The command prints a single-use link that signs one browser in. Press Enter for another link, or
 Ctrl-C to stop the console.

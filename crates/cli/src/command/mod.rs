@@ -192,7 +192,7 @@ pub enum Command {
     Activity(activity::ActivityArgs),
     /// Review an owner's agents, and remove their unused grants
     Review(review::ReviewArgs),
-    /// Open the web console for findings, owners and agents
+    /// Open the web console for agents, calls, approvals and the audit log
     Console(console::ConsoleArgs),
     /// Search, verify, summarize and archive a node's issuance log
     #[command(subcommand)]

@@ -37,12 +37,20 @@ pub(crate) enum OperatorAction {
     Safe {
         finding: u64,
     },
+    /// Executes a change that waits for two-person approval.
+    Approve {
+        pending: u64,
+    },
+    Decline {
+        pending: u64,
+    },
 }
 
 impl OperatorAction {
     /// What a link or a form names. `None`: nothing that exists.
     pub(crate) fn of(fields: &Fields) -> Option<Self> {
         let agent = fields.get("agent").to_owned();
+        let pending = fields.get("pending").parse().ok();
         let order = match fields.get("action") {
             "slow" => {
                 let seconds = fields.get("seconds").parse().unwrap_or(HOUR_S);
@@ -54,16 +62,26 @@ impl OperatorAction {
                 let finding = fields.get("finding").parse().ok()?;
                 return Some(Self::Safe { finding });
             }
+            "approve" => return pending.map(|pending| Self::Approve { pending }),
+            "decline" => return pending.map(|pending| Self::Decline { pending }),
             _ => return None,
         };
         (!order.agent().is_empty()).then_some(order)
     }
 
-    /// The agent that it is about; empty for a finding.
+    /// The agent that it is about; empty for a finding or a pending change.
     pub(crate) fn agent(&self) -> &str {
         match self {
             Self::Slow { agent, .. } | Self::Suspend { agent } | Self::Resume { agent } => agent,
-            Self::Safe { .. } => "",
+            Self::Safe { .. } | Self::Approve { .. } | Self::Decline { .. } => "",
+        }
+    }
+
+    /// The number of the pending change that it approves or declines.
+    pub(crate) const fn pending(&self) -> Option<u64> {
+        match self {
+            Self::Approve { pending } | Self::Decline { pending } => Some(*pending),
+            _ => None,
         }
     }
 
@@ -74,6 +92,8 @@ impl OperatorAction {
             Self::Suspend { .. } => "suspend",
             Self::Resume { .. } => "resume",
             Self::Safe { .. } => "safe",
+            Self::Approve { .. } => "approve",
+            Self::Decline { .. } => "decline",
         }
     }
 
@@ -83,6 +103,8 @@ impl OperatorAction {
             Self::Suspend { agent } => format!("Suspend {}", short(agent)),
             Self::Resume { agent } => format!("Resume {}", short(agent)),
             Self::Safe { finding } => format!("Close finding {finding} as safe"),
+            Self::Approve { pending } => format!("Approve change {pending}"),
+            Self::Decline { pending } => format!("Decline change {pending}"),
         }
     }
 
@@ -90,9 +112,9 @@ impl OperatorAction {
     pub(crate) const fn effect(&self) -> &'static str {
         match self {
             Self::Slow { .. } => {
-                "The agent's tokens stay valid. For the duration below, each node limits the \
-                 agent to the mint rate of its busiest five minutes in the last four weeks. Its \
-                 usual workload is not affected."
+                "The agent's tokens stay valid. For the duration below, the agent is limited to \
+                 the rate of its busiest five minutes in the last four weeks: its mints at each \
+                 node, and its calls at each enforcement point."
             }
             Self::Suspend { .. } => {
                 "All of the agent's tokens are permanently revoked, and it cannot mint new ones \
@@ -108,6 +130,8 @@ impl OperatorAction {
                  the anomaly doubles in size. If the agent was throttled because of this finding, \
                  the throttle ends."
             }
+            Self::Approve { .. } => "The change takes effect at once, exactly as it was sent.",
+            Self::Decline { .. } => "The change is discarded. Its sender can send it again.",
         }
     }
 
@@ -145,7 +169,8 @@ impl OperatorAction {
                 };
                 let slowed = client.slow_agent(request).until_answered(waits);
                 Ok(format!(
-                    "{} is limited to {} tokens per five minutes at each node, for {}.",
+                    "{} is limited to {} tokens at each node, and as many calls at each enforcement \
+                     point, per five minutes. The throttle lasts {}.",
                     short(agent),
                     grouped(slowed.await?.tokens),
                     span(*seconds)
@@ -200,6 +225,20 @@ impl OperatorAction {
                 let closed = client.close_finding(request).until_answered(waits);
                 closed.await?;
                 Ok(format!("Finding {finding} is closed as safe."))
+            }
+            Self::Approve { pending } => {
+                let number = *pending;
+                let approved = client.approve(v1::ApproveRequest { meta, number });
+                approved.until_answered(waits).await?;
+                Ok(format!(
+                    "Change {pending} is approved and has been applied."
+                ))
+            }
+            Self::Decline { pending } => {
+                let number = *pending;
+                let declined = client.decline(v1::DeclineRequest { meta, number });
+                declined.until_answered(waits).await?;
+                Ok(format!("Change {pending} is declined."))
             }
         };
         done.map(Progress::Done)

@@ -1,28 +1,33 @@
-//! The page of one agent: its grants, activity and delegations.
+//! The page of one agent: its state, calls, grants and delegations.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use askama::Template;
 use axum::{extract::State, response::Response};
-use chancery_client::v1::{self, subject::Subject};
+use chancery_client::v1;
+use futures::future::try_join_all;
 use http::StatusCode;
 
 use super::{
     Context,
-    changes::Change,
+    calls::RecentCalls,
     frame::{Frame, Nothing},
     on_call::Finding,
-    page,
+    page, person,
 };
 use crate::{
+    agent_state,
+    cluster::Cluster,
     delegation::{self, Delegator},
     fields::Fields,
+    grant,
     problem::Problem,
+    table::{Badge, Cell, Table},
     text::{When, grouped, short, span},
 };
 
-/// How many changes and findings are listed.
-const LISTED: u32 = 20;
+/// How many findings are listed.
+const LISTED: usize = 20;
 
 #[derive(Template)]
 #[template(path = "agent.html")]
@@ -31,21 +36,25 @@ struct Agent {
     id: String,
     description: String,
     owners: Vec<String>,
+    badges: Vec<Badge>,
+    /// Why the operator cannot throttle, suspend or resume it.
+    denied: Option<String>,
     /// What keeps it from getting tokens: `it`, `owner payments`.
     suspended: Vec<String>,
     is_suspended: bool,
     ends: Option<When>,
+    has_ended: bool,
+    calls: RecentCalls,
     pace: Pace,
-    grants: Vec<Used>,
-    audiences: Vec<Used>,
-    keys: Vec<Used>,
-    networks: Vec<Used>,
+    grants: Table,
+    audiences: Table,
+    keys: Table,
+    networks: Table,
     acts_for: Vec<Delegator>,
     instances: Result<Vec<Instance>, Problem>,
     findings: Result<Vec<Finding>, Problem>,
     slowed_until: Option<When>,
-    /// Absent for an operator who may not read them.
-    changes: Option<Result<Vec<Change>, Problem>>,
+    changes: Table,
 }
 
 /// How much it mints.
@@ -58,16 +67,6 @@ struct Pace {
     refused: String,
 }
 
-/// Something that it used or could use.
-struct Used {
-    name: String,
-    /// Of a grant: what it may do.
-    scopes: String,
-    last: Option<When>,
-    minted: String,
-    held: bool,
-}
-
 struct Instance {
     number: u64,
     description: String,
@@ -76,64 +75,71 @@ struct Instance {
 }
 
 pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) -> Response {
-    let frame = context.frame(short(fields.get("id"))).await;
-    match read(&context, frame, fields.get("id")).await {
-        Ok(agent) => page(StatusCode::OK, &agent),
-        Err(nothing) => {
-            let status = match nothing.problem.is_unknown() {
-                true => StatusCode::NOT_FOUND,
-                false => StatusCode::BAD_GATEWAY,
-            };
-            page(status, &*nothing)
+    let id = fields.get("id");
+    let (frame, agent, activity) = tokio::join!(
+        context.frame(short(id)),
+        context.cluster.agent(id),
+        context.cluster.activity_of(id),
+    );
+    match (agent, activity) {
+        (Ok(agent), Ok(activity)) => page(
+            StatusCode::OK,
+            &read(&context, frame, agent, activity).await,
+        ),
+        (Err(problem), _) | (_, Err(problem)) if problem.is_unknown() => {
+            person::show(&context, frame, id).await
+        }
+        (Err(problem), _) | (_, Err(problem)) => {
+            page(StatusCode::BAD_GATEWAY, &Nothing { frame, problem })
         }
     }
 }
 
-async fn read(context: &Context, frame: Frame, id: &str) -> Result<Agent, Box<Nothing>> {
-    let (cluster, now) = (&context.cluster, frame.now);
-    let history = async {
-        let request = v1::ListHistoryRequest {
-            about: format!("agent:{id}"),
-            page_size: LISTED,
-            ..v1::ListHistoryRequest::default()
-        };
-        match frame.may_audit() {
-            true => Some(cluster.history(request).await),
-            false => None,
-        }
-    };
-    let (agent, activity, findings, instances, history) = tokio::join!(
-        cluster.agent(id),
-        cluster.activity_of(id),
+async fn read(
+    context: &Context,
+    frame: Frame,
+    agent: v1::Agent,
+    activity: v1::AgentActivity,
+) -> Agent {
+    let (cluster, now, id) = (&context.cluster, frame.now, activity.agent.as_str());
+    let spec = agent.spec.clone().unwrap_or_default();
+    let (findings, instances, terms, calls, changes) = tokio::join!(
         cluster.findings(true),
         cluster.instances(id),
-        history
+        grant_terms(cluster, &spec),
+        context.calls_of(id, now),
+        context.changes_of(&frame, id),
     );
-    let (agent, activity) = match (agent, activity) {
-        (Ok(agent), Ok(activity)) => (agent, activity),
-        (Err(problem), _) | (_, Err(problem)) => return Err(Box::new(Nothing { frame, problem })),
-    };
     let uses_of = |id: String| async move {
         // One that is registered no more acts for nobody.
         let found = cluster.activity_of(&id).await;
         found.map(|found| found.uses).unwrap_or_default()
     };
     let acts_for = delegation::tree(id, &activity.uses, now, uses_of).await;
-    let spec = agent.spec.unwrap_or_default();
+    let all_findings = findings.as_deref().unwrap_or_default();
+    let badges = agent_state::badges(&agent, all_findings, now);
+    let slowed_until = agent_state::throttled_until(id, all_findings, now);
     let findings = findings.map(|findings| {
         let findings = findings.into_iter().filter(|finding| finding.agent == id);
         let findings = findings.map(|finding| Finding::of(finding, now));
-        findings.take(LISTED as usize).collect::<Vec<_>>()
+        findings.take(LISTED).collect::<Vec<_>>()
     });
-    let scopes = scopes(&spec.grants);
-    let used = |kind| used(&activity.uses, kind, &scopes, now);
-    Ok(Agent {
+    let no_terms = Terms::new();
+    let used = |label, terms: &Terms| used(&activity.uses, label, terms, now);
+    Agent {
         id: id.to_owned(),
+        badges,
+        denied: match frame.may_respond() {
+            true => frame.outside_team(&spec.owners),
+            false => Some(frame.lacks("throttle, suspend and resume agents", "responder")),
+        },
         description: spec.description,
         owners: spec.owners,
-        suspended: agent.suspensions.into_iter().filter_map(name).collect(),
+        suspended: agent_state::suspensions(&agent),
         is_suspended: agent.suspended,
         ends: (spec.expires_at != 0).then(|| When::at(spec.expires_at, now)),
+        has_ended: spec.expires_at <= now,
+        calls,
         pace: Pace {
             last: activity.last_at.map(|at| When::at(at, now)),
             hour: grouped(activity.minted_hour),
@@ -142,63 +148,60 @@ async fn read(context: &Context, frame: Frame, id: &str) -> Result<Agent, Box<No
             busiest_day: grouped(activity.busiest_day),
             refused: grouped(activity.refused),
         },
-        grants: used("grant"),
-        audiences: used("audience"),
-        keys: used("key"),
-        networks: used("network"),
+        grants: terms.map_or_else(Table::from, |terms| used("Grant", &terms)),
+        audiences: used("Audience", &no_terms),
+        keys: used("Key", &no_terms).without("Calls"),
+        networks: used("Network", &no_terms).without("Calls"),
         acts_for,
         instances: instances.map(|found| found.instances.into_iter().map(Instance::of).collect()),
-        slowed_until: (findings.iter().flatten())
-            .filter(|finding| finding.closed.is_none())
-            .find_map(|finding| finding.slowed_until.clone()),
+        slowed_until: slowed_until.map(|until| When::at(until, now)),
         findings,
-        changes: history.map(|history| {
-            let changes = history?.into_iter();
-            Ok(changes.map(|entry| Change::of(entry, now)).collect())
-        }),
+        changes,
         frame,
-    })
-}
-
-/// What a suspension covers.
-fn name(subject: v1::Subject) -> Option<String> {
-    Some(match subject.subject? {
-        Subject::Agent(_) => "the agent itself".to_owned(),
-        Subject::Owner(owner) => format!("its owner {owner}"),
-        Subject::GrantSet(set) => format!("its grant set {set}"),
-        Subject::Everything(_) => "everything".to_owned(),
-    })
-}
-
-/// The scopes of an agent's own grants, by their audiences.
-fn scopes(grants: &[v1::Grant]) -> BTreeMap<&str, String> {
-    let mut scopes: BTreeMap<&str, String> = BTreeMap::new();
-    for grant in grants {
-        let audience = match grant.audience.as_str() {
-            "" => &grant.limited_audience,
-            audience => audience,
-        };
-        let of_audience = scopes.entry(audience).or_default();
-        if !of_audience.is_empty() {
-            of_audience.push_str(", ");
-        }
-        of_audience.push_str(&grant.scopes.join(" "));
     }
-    scopes
 }
 
-/// What is used most recently comes first, and what never was last.
-fn used(uses: &[v1::AgentUse], kind: &str, scopes: &BTreeMap<&str, String>, now: u64) -> Vec<Used> {
+/// The scopes and limits of grants, by the names that `AgentUse` has for them.
+type Terms = BTreeMap<String, Vec<String>>;
+
+/// The terms of an agent's own grants and of those in its grant sets.
+async fn grant_terms(cluster: &Cluster, spec: &v1::AgentSpec) -> Result<Terms, Problem> {
+    let sets = try_join_all(spec.grant_sets.iter().map(|name| cluster.grant_set(name))).await?;
+    let shared = sets
+        .iter()
+        .map(|set| (format!("{}: ", set.name), &set.grants));
+    let mut terms = Terms::new();
+    for (prefix, grants) in shared.chain([(String::new(), &spec.grants)]) {
+        for grant in grants {
+            let name = format!("{prefix}{}", grant::audience(grant));
+            terms.entry(name).or_default().push(grant::terms(grant));
+        }
+    }
+    Ok(terms)
+}
+
+/// The uses of one kind, most recent first.
+fn used(uses: &[v1::AgentUse], label: &'static str, terms: &Terms, now: u64) -> Table {
+    let kind = label.to_lowercase();
+    let last = |used: &v1::AgentUse| used.last_at.max(used.last_call_at);
     let mut uses: Vec<_> = uses.iter().filter(|used| used.kind == kind).collect();
-    uses.sort_by_key(|used| std::cmp::Reverse(used.last_at));
-    let view = |used: &v1::AgentUse| Used {
-        scopes: scopes.get(used.name.as_str()).cloned().unwrap_or_default(),
-        name: used.name.clone(),
-        last: used.last_at.map(|at| When::at(at, now)),
-        minted: grouped(used.minted),
-        held: used.held,
+    uses.sort_by_key(|used| std::cmp::Reverse(last(used)));
+    let row = |used: &v1::AgentUse| {
+        let mut name = Cell::text(&used.name);
+        if matches!(kind.as_str(), "grant" | "key") && !used.held {
+            name = name.and(Cell::faint("(removed)"));
+        }
+        let lines = terms.get(&used.name).into_iter().flatten();
+        let is_reported = used.calls_reported || used.calls > 0;
+        vec![
+            lines.fold(name, Cell::line),
+            Cell::time_or(last(used), now, "no recorded use"),
+            Cell::number(used.minted),
+            Cell::number_or(is_reported.then_some(used.calls), "not reported"),
+        ]
     };
-    uses.into_iter().map(view).collect()
+    let headings = [label, "Last used", "Tokens", "Calls"];
+    Table::new(label, &headings, uses.into_iter().map(row))
 }
 
 impl Instance {

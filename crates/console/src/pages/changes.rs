@@ -1,29 +1,29 @@
-//! Renders audit log entries as a list.
+//! Renders audit log entries as a table.
 
 use chancery_client::v1;
 
-use crate::text::{AgentLink, When};
+use super::{Context, frame::Frame};
+use crate::{
+    pulse::Level,
+    table::{Cell, Table},
+    text::href,
+};
 
-/// A command that somebody sent.
-pub(super) struct Change {
-    pub(super) at: When,
-    pub(super) who: String,
-    /// `suspend agent`
-    pub(super) what: String,
-    pub(super) agents: Vec<AgentLink>,
-    /// What else it is about: `owner payments`.
-    pub(super) about: Vec<String>,
-    pub(super) reason: String,
-    /// Why it was refused; empty when it was carried out.
-    pub(super) refused: String,
+/// The number of objects that are shown for one command, which may register a whole fleet.
+const OBJECTS: usize = 3;
+/// The number of characters of a command's parameters that are shown.
+const DETAILS: usize = 160;
+/// The number of entries on the page of an agent or a person.
+const RECENT: u32 = 20;
+
+/// `REGISTER_AGENT` as `register agent`.
+pub(super) fn spoken(command: &str) -> String {
+    command.to_lowercase().replace('_', " ")
 }
 
-/// How much of what a command is about is shown: a fleet is registered at once.
-const ABOUT: usize = 3;
-
-/// `SUSPEND` as people say it.
-fn spoken(command: &str) -> String {
-    command.to_lowercase().replace('_', " ")
+/// An operator's name, or the kind and name of another sender.
+pub(super) fn sender(actor: &str) -> &str {
+    actor.strip_prefix("operator:").unwrap_or(actor)
 }
 
 /// `suspend: agent:spiffe://example.org/billing`
@@ -35,29 +35,55 @@ pub(super) fn brief(entry: &v1::HistoryEntry) -> String {
     }
 }
 
-impl Change {
-    pub(super) fn of(entry: v1::HistoryEntry, now: u64) -> Self {
-        let count = entry.about.len();
-        let (mut agents, mut about) = (Vec::new(), Vec::new());
-        for subject in entry.about.into_iter().take(ABOUT) {
-            match subject.split_once(':') {
-                Some(("agent", id)) => agents.push(AgentLink(id.to_owned())),
-                Some((kind, name)) => about.push(format!("{kind} {name}")),
-                None => about.push(subject),
-            }
+pub(super) fn table(entries: &[v1::HistoryEntry], now: u64) -> Table {
+    let headings = ["When", "Who", "Command", "Target", "Reason"];
+    let rows = entries.iter().map(|entry| row(entry, now));
+    Table::new("Changes", &headings, rows).if_empty("No changes.")
+}
+
+fn row(entry: &v1::HistoryEntry, now: u64) -> Vec<Cell> {
+    let mut command = Cell::text(spoken(&entry.command));
+    if entry.rejection == "SECOND_PERSON_NEEDED" {
+        command = command.and(Cell::badge(Level::Warning, "needed approval"));
+    } else if !entry.done {
+        command = command.and(Cell::badge(Level::Fault, "refused"));
+        command = command.line(spoken(&entry.rejection));
+    }
+    let objects = entry.about.iter().take(OBJECTS).map(|it| Cell::object(it));
+    let hidden = entry.about.len().saturating_sub(OBJECTS);
+    let hidden = (hidden > 0).then(|| Cell::faint(format!("and {hidden} more")));
+    let mut details: String = entry.details.chars().take(DETAILS).collect();
+    if details.len() < entry.details.len() {
+        details.push('…');
+    }
+    vec![
+        Cell::time(entry.log_time_ms / 1_000, now),
+        Cell::link(href("/audit", "actor", &entry.actor), sender(&entry.actor)),
+        command,
+        Cell::list(objects.chain(hidden)).line(details),
+        Cell::text(&entry.reason),
+    ]
+}
+
+impl Context {
+    /// The latest changes to an agent or a person.
+    pub(super) async fn changes_of(&self, frame: &Frame, id: &str) -> Table {
+        if !frame.may_audit() {
+            return Table::message(frame.lacks("read the audit log", "auditor"));
         }
-        if count > ABOUT {
-            about.push(format!("and {} more", count - ABOUT));
-        }
-        let who = entry.actor.strip_prefix("operator:");
-        Self {
-            at: When::at(entry.log_time_ms / 1_000, now),
-            who: who.unwrap_or(&entry.actor).to_owned(),
-            what: spoken(&entry.command),
-            agents,
+        let about = format!("agent:{id}");
+        let more = href("/audit", "about", &about);
+        let request = v1::ListHistoryRequest {
             about,
-            reason: entry.reason,
-            refused: spoken(&entry.rejection),
+            page_size: RECENT,
+            ..v1::ListHistoryRequest::default()
+        };
+        match self.cluster.history(request).await {
+            Ok(page) if page.next_page_token.is_empty() => table(&page.entries, frame.now),
+            Ok(page) => table(&page.entries, frame.now)
+                .if_empty("No recent changes.")
+                .next(Some(more), "Older changes"),
+            Err(problem) => problem.into(),
         }
     }
 }

@@ -14,8 +14,22 @@ use super::{Context, page};
 use crate::{
     problem::Problem,
     pulse::{Level, Nodes, Who},
+    table::Table,
     text::now,
 };
+
+/// The paths and titles of the pages in the navigation bar.
+const PAGES: [(&str, &str); 9] = [
+    ("/", "On call"),
+    ("/agents", "Agents"),
+    ("/owners", "Owners"),
+    ("/people", "People"),
+    ("/services", "Services"),
+    ("/calls", "Calls"),
+    ("/nodes", "Nodes"),
+    ("/approvals", "Approvals"),
+    ("/audit", "Audit log"),
+];
 
 /// The parts that all pages have.
 pub(super) struct Frame {
@@ -66,6 +80,42 @@ impl Frame {
     /// Whether the operator may read what others did.
     pub(super) fn may_audit(&self) -> bool {
         self.who.is(Role::Auditor)
+    }
+
+    /// Whether the operator may approve or decline some pending changes.
+    pub(super) fn may_approve(&self) -> bool {
+        self.who.is(Role::Registrar) || self.who.is(Role::Keeper)
+    }
+
+    /// Why the operator may not list the `operators` or `services`.
+    pub(super) fn cannot_list(&self, principals: &str) -> Option<String> {
+        let what = format!("list {principals}");
+        (!self.may_approve() && !self.may_audit())
+            .then(|| self.lacks(&what, "registrar, admin or auditor"))
+    }
+
+    /// Why the operator's team may not act on an agent with these owners.
+    pub(super) fn outside_team(&self, owners: &[String]) -> Option<String> {
+        let team = self.who.team(Role::Responder);
+        (!team.is_empty() && !owners.iter().any(|owner| team.contains(owner))).then(|| {
+            format!(
+                "Your responder role is limited to the agents of {}, so you cannot act on this one.",
+                team.join(", ")
+            )
+        })
+    }
+
+    /// The SPIFFE ID for a name that somebody typed, which may be only its path.
+    pub(super) fn spiffe_id(&self, name: &str) -> String {
+        match name.is_empty() || name.starts_with("spiffe://") {
+            true => name.to_owned(),
+            false => format!("spiffe://{}/{name}", self.who.trust_domain),
+        }
+    }
+
+    /// The path and title of each page in the navigation bar, and whether it is this page.
+    pub(super) fn navigation(&self) -> [(&'static str, &'static str, bool); PAGES.len()] {
+        PAGES.map(|(path, title)| (path, title, title == self.title))
     }
 
     /// Why the operator may not do something that needs a role.
@@ -123,6 +173,39 @@ impl Message {
 impl IntoResponse for Message {
     fn into_response(self) -> Response {
         page(StatusCode::OK, &self)
+    }
+}
+
+/// A page that consists of tables, each with an optional heading.
+#[derive(Template)]
+#[template(path = "tables.html")]
+pub(super) struct Tables {
+    frame: Frame,
+    introduction: String,
+    tables: Vec<(&'static str, Table)>,
+}
+
+impl Tables {
+    pub(super) fn page(
+        frame: Frame,
+        introduction: impl Into<String>,
+        tables: Vec<(&'static str, Table)>,
+    ) -> Response {
+        let view = Self {
+            frame,
+            introduction: introduction.into(),
+            tables,
+        };
+        page(StatusCode::OK, &view)
+    }
+
+    pub(super) fn one(
+        frame: Frame,
+        introduction: impl Into<String>,
+        table: Result<Table, Problem>,
+    ) -> Response {
+        let table = table.unwrap_or_else(Table::from);
+        Self::page(frame, introduction, vec![("", table)])
     }
 }
 

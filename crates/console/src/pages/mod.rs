@@ -2,12 +2,19 @@
 
 mod agent;
 mod agents;
+mod approvals;
 mod assets;
+mod audit;
+mod calls;
 mod changes;
 mod frame;
+mod nodes;
 mod on_call;
 mod ordering;
 mod owners;
+mod people;
+mod person;
+mod services;
 
 use std::sync::Arc;
 
@@ -23,9 +30,13 @@ pub(crate) use self::{assets::is_asset, frame::Message};
 use crate::{
     access::{self, Access},
     actions::Actions,
+    calls::Calls,
     cluster::Cluster,
-    pulse::Pulse,
-    survey::Surveys,
+    people::Suspensions,
+    pulse::{Pulse, Sample},
+    ranking::Ranking,
+    scan::Scans,
+    survey::Survey,
 };
 
 /// What all pages are made from.
@@ -33,7 +44,11 @@ pub(crate) struct Context {
     pub(crate) access: Access,
     pub(crate) cluster: Cluster,
     pub(crate) pulse: Pulse,
-    pub(crate) surveys: Surveys,
+    pub(crate) surveys: Scans<Survey>,
+    pub(crate) rankings: Scans<Ranking>,
+    pub(crate) call_scans: Scans<Calls>,
+    pub(crate) mint_scans: Scans<Vec<Sample>>,
+    pub(crate) suspension_scans: Scans<Suspensions>,
     pub(crate) actions: Actions,
 }
 
@@ -44,6 +59,12 @@ pub(crate) fn routes(context: Arc<Context>) -> Router {
         .route("/owner", get(owners::one))
         .route("/agents", get(agents::show))
         .route("/agent", get(agent::show))
+        .route("/people", get(people::show))
+        .route("/services", get(services::show))
+        .route("/calls", get(calls::show))
+        .route("/nodes", get(nodes::show))
+        .route("/approvals", get(approvals::show))
+        .route("/audit", get(audit::show))
         .route("/order", get(ordering::ask).post(ordering::send))
         .route("/ordered", get(ordering::progress))
         .route(access::OPEN, get(access::open))

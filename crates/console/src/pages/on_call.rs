@@ -5,19 +5,17 @@ use std::{cmp::Reverse, sync::Arc};
 use askama::Template;
 use axum::{extract::State, response::Response};
 use chancery_client::v1;
+use futures::future::join_all;
 use http::StatusCode;
 
-use super::{
-    Context,
-    changes::{self, Change},
-    frame::Frame,
-    page,
-};
+use super::{Context, calls::RecentCalls, changes, frame::Frame, page};
 use crate::{
     chart::{Chart, whole},
     fields::Fields,
+    mint_history,
     problem::Problem,
-    pulse::REACH_S,
+    pulse::{REACH_S, Sample},
+    table::Table,
     text::{AgentLink, When, counted, grouped, sentence},
 };
 
@@ -35,9 +33,11 @@ struct OnCall {
     findings: Result<Vec<Finding>, Problem>,
     /// How many more findings there are than are shown.
     more: usize,
+    /// The number of changes that wait for approval.
+    pending: usize,
+    calls: RecentCalls,
     chart: Option<Chart>,
-    /// Absent for an operator who may not read them.
-    changes: Option<Result<Vec<Change>, Problem>>,
+    changes: Table,
 }
 
 /// Something that an agent never did before.
@@ -50,6 +50,8 @@ pub(super) struct Finding {
     pub(super) raised: When,
     pub(super) slowed_until: Option<When>,
     pub(super) closed: Option<When>,
+    /// Why the operator's team may not act on it.
+    outside_team: Option<String>,
 }
 
 impl Finding {
@@ -65,6 +67,7 @@ impl Finding {
                 .filter(|until| *until > now)
                 .map(|until| When::at(until, now)),
             closed: finding.closed_ms.map(|at| When::at(at / 1_000, now)),
+            outside_team: None,
         }
     }
 }
@@ -83,14 +86,25 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
             false => None,
         }
     };
-    let (findings, history) = tokio::join!(context.cluster.findings(false), history);
+    let (findings, history, pending, calls, samples) = tokio::join!(
+        context.cluster.findings(false),
+        history,
+        context.cluster.pending(),
+        context.calls(v1::ListCallsRequest::default()),
+        samples(&context, &frame),
+    );
     let changes = history.map(|history| {
         let by_people = |it: &v1::HistoryEntry| it.done && it.actor.starts_with("operator:");
-        history.map(|entries| entries.into_iter().filter(by_people).collect::<Vec<_>>())
+        history.map(|page| {
+            page.entries
+                .into_iter()
+                .filter(by_people)
+                .collect::<Vec<_>>()
+        })
     });
     let marks = changes.iter().flatten().flatten();
     let marks = marks.map(|it| (it.log_time_ms / 1_000, changes::brief(it)));
-    let chart = Chart::of(&context.pulse.samples(), &marks.collect::<Vec<_>>(), now);
+    let chart = Chart::of(&samples, &marks.collect::<Vec<_>>(), now);
     let load = context.pulse.beat().await.and_then(|beat| beat.load);
     let count = findings.as_ref().ok().map(Vec::len);
     let clauses = [
@@ -103,18 +117,62 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     } else {
         usize::MAX
     };
+    let mut findings = findings.map(|findings| by_harm(findings, shown, now));
+    if let Ok(findings) = &mut findings {
+        check_team(&context, &frame, findings).await;
+    }
     let view = OnCall {
         sentence: sentence(clauses.into_iter().flatten()),
-        findings: findings.map(|findings| by_harm(findings, shown, now)),
+        findings,
         more: count.unwrap_or(0).saturating_sub(shown),
+        pending: pending.map_or(0, |pending| pending.len()),
+        calls: RecentCalls::of(&calls, Table::default(), now),
         chart,
-        changes: changes.map(|changes| {
-            let changes = changes?.into_iter().take(CHANGES);
-            Ok(changes.map(|entry| Change::of(entry, now)).collect())
-        }),
+        changes: match changes {
+            Some(Ok(mut entries)) => {
+                entries.truncate(CHANGES);
+                changes::table(&entries, now)
+                    .next(Some("/audit".to_owned()), "Search the audit log")
+            }
+            Some(Err(problem)) => problem.into(),
+            None => Table::message(frame.lacks("read the audit log", "auditor")),
+        },
         frame,
     };
     page(StatusCode::OK, &view)
+}
+
+/// The load that the console has observed, preceded by what the audit log says about earlier mints.
+async fn samples(context: &Context, frame: &Frame) -> Vec<Sample> {
+    let observed = context.pulse.samples();
+    let begin = frame.now.saturating_sub(mint_history::REACH_S);
+    let end = observed.first().map_or(frame.now, |sample| sample.at);
+    if !frame.may_audit() || end <= begin {
+        return observed;
+    }
+    let scan = |_| mint_history::scan(context.cluster.clone());
+    let earlier = context.mint_scans.get(String::new(), scan).await;
+    let earlier = earlier.value.iter().copied();
+    let earlier = earlier.filter(|sample| (begin..end).contains(&sample.at));
+    earlier.chain(observed).collect()
+}
+
+/// Marks the findings about agents of other teams.
+async fn check_team(context: &Context, frame: &Frame, findings: &mut [Finding]) {
+    if frame.who.team(v1::Role::Responder).is_empty() {
+        return;
+    }
+    let mut checks = Vec::new();
+    for finding in findings {
+        checks.push(async move {
+            let Some(id) = &finding.agent else { return };
+            // If the lookup fails, the node decides.
+            if let Ok(agent) = context.cluster.agent(&id.0).await {
+                finding.outside_team = frame.outside_team(&agent.spec.unwrap_or_default().owners);
+            }
+        });
+    }
+    join_all(checks).await;
 }
 
 /// Alerts first, and the newest of them.

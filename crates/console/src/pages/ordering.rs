@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::{
     Context,
+    approvals::Pending,
     frame::{Frame, Nothing},
     page,
 };
@@ -20,7 +21,7 @@ use crate::{
     actions::{OperatorAction, Progress, SLOWED_FOR},
     fields::Fields,
     problem::Problem,
-    text::{AgentLink, When, grouped},
+    text::{AgentLink, When, grouped, href},
 };
 
 /// How long the page waits to say what the agent does. Whoever suspends it is in a hurry.
@@ -37,6 +38,12 @@ struct Asked {
     last: Option<When>,
     /// What was found; empty for an agent.
     finding: String,
+    /// The change to approve or decline.
+    pending: Option<Pending>,
+    /// Why the operator cannot do this.
+    denied: Option<String>,
+    /// Where cancelling leads.
+    back: String,
     /// What was wrong with the form.
     problem: Option<Problem>,
 }
@@ -101,18 +108,35 @@ fn link(order: &OperatorAction) -> Option<AgentLink> {
 
 async fn form(context: &Context, order: OperatorAction, problem: Option<Problem>) -> Response {
     let frame = context.frame(order.title()).await.still();
-    let (mut pace, mut last, mut finding) = (None, None, String::new());
-    if let OperatorAction::Safe { finding: number } = order {
-        let findings = context.cluster.findings(false).await.unwrap_or_default();
-        let found = findings
-            .into_iter()
-            .find(|finding| finding.number == number);
-        finding = found.map(|finding| finding.what).unwrap_or_default();
-    } else if let Ok(Ok(agent)) = timeout(LOOK_UP, context.cluster.activity_of(order.agent())).await
-    {
-        last = agent.last_at.map(|at| When::at(at, frame.now));
-        pace = Some(grouped(agent.minted_hour));
-    }
+    let (mut pace, mut last, mut finding, mut pending) = (None, None, String::new(), None);
+    let (denied, back) = if let Some(number) = order.pending() {
+        let found = pending_change(context, &frame, number).await;
+        let denied = match &found {
+            _ if !frame.may_approve() => Some(frame.lacks("do this", "registrar or admin")),
+            // Nobody may approve a change without seeing it.
+            Err(problem) => Some(problem.what.clone()),
+            Ok(change) => (change.is_own && matches!(order, OperatorAction::Approve { .. }))
+                .then(|| "You sent this change, so another operator must approve it.".to_owned()),
+        };
+        pending = found.ok();
+        (denied, "/approvals".to_owned())
+    } else {
+        let mut denied = (!frame.may_respond()).then(|| frame.lacks("do this", "responder"));
+        if let OperatorAction::Safe { finding: number } = order {
+            let findings = context.cluster.findings(false).await.unwrap_or_default();
+            let found = findings.into_iter().find(|it| it.number == number);
+            finding = found.map(|finding| finding.what).unwrap_or_default();
+            (denied, "/".to_owned())
+        } else {
+            let agent = timeout(LOOK_UP, context.cluster.activity_of(order.agent())).await;
+            if let Ok(Ok(agent)) = agent {
+                last = agent.last_at.map(|at| When::at(at, frame.now));
+                pace = Some(grouped(agent.minted_hour));
+                denied = denied.or_else(|| frame.outside_team(&agent.owners));
+            }
+            (denied, href("/agent", "id", order.agent()))
+        }
+    };
     let status = match problem {
         None => StatusCode::OK,
         Some(_) => StatusCode::UNPROCESSABLE_ENTITY,
@@ -124,9 +148,21 @@ async fn form(context: &Context, order: OperatorAction, problem: Option<Problem>
         pace,
         last,
         finding,
+        pending,
+        denied,
+        back,
         problem,
     };
     page(status, &asked)
+}
+
+async fn pending_change(context: &Context, frame: &Frame, number: u64) -> Result<Pending, Problem> {
+    let all = context.cluster.pending().await?;
+    let found = all.iter().find(|pending| pending.number == number);
+    found.map(|it| Pending::of(it, frame)).ok_or_else(|| {
+        let what = "This change is not pending. It may have been approved, declined or dropped.";
+        Problem::new(what, "")
+    })
 }
 
 async fn unknown(context: &Context) -> Response {

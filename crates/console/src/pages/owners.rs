@@ -5,89 +5,74 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{extract::State, response::Response};
 use chancery_client::v1;
-use futures::future::join_all;
 use http::StatusCode;
 
-use super::{Context, frame::Frame, page};
-use crate::{
-    cluster::Cluster,
-    fields::Fields,
-    problem::Problem,
-    search::{self, Found},
-    survey::Survey,
-    text::{AgentLink, When, grouped},
+use super::{
+    Context, agents,
+    frame::{Frame, Tables},
+    page,
 };
-
-#[derive(Template)]
-#[template(path = "owners.html")]
-struct Owners {
-    frame: Frame,
-    owners: Result<v1::ListOwnersResponse, Problem>,
-}
+use crate::{
+    fields::Fields,
+    pulse::Level,
+    scan::Scanned,
+    survey::{self, Survey},
+    table::{Cell, Table},
+    text::counted,
+};
 
 #[derive(Template)]
 #[template(path = "owner.html")]
 struct Owner {
     frame: Frame,
     name: String,
-    survey: Arc<Survey>,
-    agents: Result<(Vec<Row>, String), Problem>,
-}
-
-/// An agent, and how much of what it holds it uses.
-struct Row {
-    agent: AgentLink,
-    last: Option<When>,
-    minted_hour: String,
-    busiest_hour: String,
-    grants_used: usize,
-    grants_held: usize,
+    survey: Arc<Scanned<Survey>>,
+    age: Option<String>,
+    agents: Table,
 }
 
 pub(super) async fn all(State(context): State<Arc<Context>>, fields: Fields) -> Response {
     let owners = context.cluster.owners(fields.get("after"));
     let (frame, owners) = tokio::join!(context.frame("Owners"), owners);
-    page(StatusCode::OK, &Owners { frame, owners })
+    Tables::one(frame, "", owners.map(|owners| table(&owners, &fields)))
+}
+
+fn table(found: &v1::ListOwnersResponse, fields: &Fields) -> Table {
+    let row = |owner: &v1::Owner| {
+        let state = match owner.suspended {
+            true => Cell::badge(Level::Fault, "suspended"),
+            false => Cell::badge(Level::Well, "active"),
+        };
+        let description = Cell::faint(&owner.description);
+        vec![Cell::owner(&owner.name), state, description]
+    };
+    let next = &found.next_page_token;
+    let is_part = !next.is_empty() || !fields.get("after").is_empty();
+    let loaded = counted(found.owners.len(), "owner", "owners");
+    let note = is_part.then(|| format!("Sorting covers only the {loaded} that were loaded."));
+    let next = (!next.is_empty()).then(|| fields.with(&[("after", next), ("sort-from", "")]));
+    let rows = found.owners.iter().map(row);
+    Table::new("Owners", &["Owner", "State", "Description"], rows)
+        .if_empty("There are no owners. Add one with “chancery owner add”.")
+        .paged(fields, "sort")
+        .note(note)
+        .next(next, "More owners")
 }
 
 pub(super) async fn one(State(context): State<Arc<Context>>, fields: Fields) -> Response {
-    let (name, after) = (fields.get("name"), fields.get("after"));
+    let name = fields.get("name");
     let frame = context.frame(name).await;
+    let scan = |partial| survey::scan(context.cluster.clone(), name.to_owned(), partial);
     let (survey, agents) = tokio::join!(
-        context.surveys.of(&context.cluster, name),
-        rows(&context.cluster, name, after, frame.now),
+        context.surveys.get(name.to_owned(), scan),
+        agents::list(&context, &fields, name, frame.now),
     );
     let owner = Owner {
+        age: survey.age(frame.now),
         frame,
         name: name.to_owned(),
         survey,
-        agents,
+        agents: agents.map_or_else(Table::from, |table| table.without("Owners")),
     };
     page(StatusCode::OK, &owner)
-}
-
-/// A page of an owner's agents, and after which one the next begins.
-async fn rows(
-    cluster: &Cluster,
-    owner: &str,
-    after: &str,
-    now: u64,
-) -> Result<(Vec<Row>, String), Problem> {
-    let Found { agents, next, .. } = search::agents(cluster, owner, "", after).await?;
-    // A list does not say what each agent used.
-    let asked = agents.into_iter().map(|agent| async move {
-        let uses = cluster.activity_of(&agent.agent).await?.uses;
-        let held = uses.iter().filter(|used| used.held && used.kind == "grant");
-        let held: Vec<_> = held.collect();
-        Ok(Row {
-            last: agent.last_at.map(|at| When::at(at, now)),
-            minted_hour: grouped(agent.minted_hour),
-            busiest_hour: grouped(agent.busiest_hour),
-            grants_used: held.iter().filter(|used| used.last_at.is_some()).count(),
-            grants_held: held.len(),
-            agent: AgentLink(agent.agent),
-        })
-    });
-    let rows: Result<Vec<_>, Problem> = join_all(asked).await.into_iter().collect();
-    Ok((rows?, next))
 }

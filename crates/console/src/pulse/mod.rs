@@ -1,5 +1,5 @@
-//! Polls the nodes' status and load every few seconds while the console runs. Nodes keep no history
-//! of their load, so the console does.
+//! Polls the nodes' status and load every few seconds while the console runs. It keeps the load's
+//! history for the chart.
 
 mod state;
 
@@ -14,10 +14,12 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-pub(crate) use self::state::{Level, Nodes};
+pub(crate) use self::state::{Level, Nodes, SILENT_MS};
 use crate::{cluster::Cluster, problem::Problem, text::now};
 
 const EVERY: Duration = Duration::from_secs(5);
+/// A rate needs two polls, so the second one comes early.
+const SECOND_POLL: Duration = Duration::from_secs(1);
 /// How long one node may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// How far the chart reaches back, seconds.
@@ -37,7 +39,8 @@ pub(crate) struct Sample {
     /// Seconds since the Unix epoch.
     pub(crate) at: u64,
     pub(crate) minted: f64,
-    pub(crate) refused: f64,
+    /// Unknown for the time before the console started.
+    pub(crate) refused: Option<f64>,
 }
 
 /// Who the operator is, and what that allows.
@@ -46,12 +49,14 @@ pub(crate) struct Who {
     pub(crate) name: String,
     pub(crate) trust_domain: String,
     roles: Vec<v1::Role>,
+    operator: v1::Operator,
 }
 
 /// The newest answers.
 #[derive(Debug, Clone)]
 pub(crate) struct Beat {
     pub(crate) nodes: Nodes,
+    pub(crate) asked: Vec<Asked>,
     pub(crate) who: Result<Who, Problem>,
     /// Absent until two answers can be compared.
     pub(crate) load: Option<Sample>,
@@ -78,15 +83,36 @@ impl Who {
     }
 
     pub(crate) fn roles(&self) -> String {
-        let name = |role: &v1::Role| match role {
-            v1::Role::Registrar => "registrar",
-            v1::Role::Responder => "responder",
-            v1::Role::Keeper => "admin",
-            v1::Role::Auditor => "auditor",
-            v1::Role::Unspecified => "unknown role",
-        };
-        let names: Vec<_> = self.roles.iter().map(name).collect();
+        let names: Vec<_> = self.roles.iter().copied().map(role_name).collect();
         names.join(", ")
+    }
+
+    /// The owners to whose agents a role is limited. Empty if it applies to all agents.
+    pub(crate) fn team(&self, role: v1::Role) -> &[String] {
+        Self::team_of(&self.operator, role)
+    }
+
+    /// Like [`Self::team`], for any operator.
+    pub(crate) fn team_of(operator: &v1::Operator, role: v1::Role) -> &[String] {
+        let limit = operator.role_limits.iter().find(|it| it.role() == role);
+        match limit {
+            // Teams do not restrict the other roles.
+            _ if !matches!(role, v1::Role::Registrar | v1::Role::Responder) => &[],
+            Some(limit) => &limit.owners,
+            // A node of an earlier release reports one limit for all roles.
+            None if operator.role_limits.is_empty() => &operator.owners,
+            None => &[],
+        }
+    }
+}
+
+pub(crate) const fn role_name(role: v1::Role) -> &'static str {
+    match role {
+        v1::Role::Registrar => "registrar",
+        v1::Role::Responder => "responder",
+        v1::Role::Keeper => "admin",
+        v1::Role::Auditor => "auditor",
+        v1::Role::Unspecified => "unknown role",
     }
 }
 
@@ -97,6 +123,7 @@ impl From<v1::WhoAmIResponse> for Who {
             roles: who.roles().collect(),
             name: name.unwrap_or(&who.principal).to_owned(),
             trust_domain: who.trust_domain,
+            operator: who.operator.unwrap_or_default(),
         }
     }
 }
@@ -133,10 +160,10 @@ impl Pulse {
     /// Never ends.
     pub(crate) async fn keep_asking(&self) {
         let mut counted = BTreeMap::new();
-        let mut ticks = tokio::time::interval(EVERY);
+        let second = tokio::time::Instant::now() + SECOND_POLL;
+        let mut ticks = tokio::time::interval_at(second, EVERY);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            ticks.tick().await;
             let asked = join_all(
                 self.nodes
                     .iter()
@@ -157,9 +184,11 @@ impl Pulse {
             let asked: Vec<_> = asked.into_iter().map(|(asked, _)| asked).collect();
             self.beat.send_replace(Some(Arc::new(Beat {
                 nodes: Nodes::of(&asked),
+                asked,
                 who: who.map(Who::from),
                 load,
             })));
+            ticks.tick().await;
         }
     }
 }
@@ -203,10 +232,10 @@ fn load(
         let sum = sample.get_or_insert(Sample {
             at: now(),
             minted: 0.0,
-            refused: 0.0,
+            refused: None,
         });
         sum.minted += (new.minted - old.minted) / passed;
-        sum.refused += (new.refused - old.refused) / passed;
+        *sum.refused.get_or_insert(0.0) += (new.refused - old.refused) / passed;
     }
     sample
 }

@@ -8,7 +8,7 @@ use super::Asked;
 use crate::text::{counted, sentence};
 
 /// A leader hears from its peers several times a second.
-const SILENT_MS: u64 = 5_000;
+pub(crate) const SILENT_MS: u64 = 5_000;
 
 /// How much a condition matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

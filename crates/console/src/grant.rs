@@ -1,0 +1,145 @@
+//! Formats grants and identity provider rules as the command line accepts them.
+
+use chancery_client::v1;
+
+use crate::{pulse::role_name, text::When};
+
+pub(crate) fn audience(grant: &v1::Grant) -> &str {
+    match grant.audience.as_str() {
+        "" => &grant.limited_audience,
+        audience => audience,
+    }
+}
+
+/// Everything that a grant says except its audience: `pay:send ttl=60s tool=pay.send(amount<=50)`.
+pub(crate) fn terms(grant: &v1::Grant) -> String {
+    // Every field is named, so that a new one does not compile unless it is shown.
+    let v1::Grant {
+        audience: _,
+        limited_audience: _,
+        scopes,
+        max_ttl_seconds,
+        bearer,
+        from,
+        until,
+        depth,
+        tool_calls,
+    } = grant;
+    // Without the prefix, such a scope would look like a limit.
+    let scope = |scope: &String| match scope.contains('=') || scope == "bearer" {
+        true => format!("scope={scope}"),
+        false => scope.clone(),
+    };
+    let time = |name, at: u64| (at != 0).then(|| format!("{name}={}", When::at(at, 0).exact));
+    let mut words: Vec<_> = scopes.iter().map(scope).collect();
+    words.extend((*max_ttl_seconds != 0).then(|| format!("ttl={max_ttl_seconds}s")));
+    words.extend(bearer.then(|| "bearer".to_owned()));
+    words.extend(time("from", *from));
+    words.extend(time("until", *until));
+    words.extend(depth.map(|depth| format!("depth={depth}")));
+    words.extend(tool_calls.iter().map(tool_limit));
+    words.join(" ")
+}
+
+fn tool_limit(calls: &v1::ToolCalls) -> String {
+    let v1::ToolCalls {
+        tool,
+        actions,
+        locations,
+        arguments,
+    } = calls;
+    let mut limits = Vec::new();
+    for (name, values) in [("action", actions), ("location", locations)] {
+        limits.extend((!values.is_empty()).then(|| format!("{name}:{}", values.join("|"))));
+    }
+    for v1::ArgumentLimit {
+        name,
+        one_of,
+        minimum,
+        maximum,
+    } in arguments
+    {
+        if !one_of.is_empty() {
+            limits.push(format!("{name}={}", one_of.join("|")));
+            continue;
+        }
+        if *minimum > 0 || *maximum == u64::MAX {
+            limits.push(format!("{name}>={minimum}"));
+        }
+        if *maximum < u64::MAX {
+            limits.push(format!("{name}<={maximum}"));
+        }
+    }
+    match limits.is_empty() {
+        true => format!("tool={tool}"),
+        false => format!("tool={tool}({})", limits.join(",")),
+    }
+}
+
+/// The claims that a rule requires: `groups="staff" tid="t1"`.
+pub(crate) fn claims(rule: &v1::PlatformRule) -> String {
+    let claims = rule.claims.iter();
+    let mut claims: Vec<_> = claims.map(|(name, it)| format!("{name}={it:?}")).collect();
+    claims.sort();
+    claims.join(" ")
+}
+
+/// A rule of an identity provider, with everything that it gives.
+pub(crate) fn rule(rule: &v1::PlatformRule) -> String {
+    let mut words = vec![rule.agent.clone(), claims(rule)];
+    words.extend((!rule.like.is_empty()).then(|| format!("like={}", rule.like)));
+    if let Some(people) = &rule.people {
+        words.push(format!("grant-set={}", people.grant_set));
+        words.extend(people.agents.iter().map(|it| format!("agent={it}")));
+    }
+    if let Some(operators) = &rule.operators {
+        words.extend(
+            operators
+                .roles()
+                .map(|it| format!("role={}", role_name(it))),
+        );
+        words.extend(operators.owners.iter().map(|it| format!("owner={it}")));
+    }
+    words.retain(|word| !word.is_empty());
+    words.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_is_shown_with_all_its_limits() {
+        let amount = v1::ArgumentLimit {
+            name: "amount".to_owned(),
+            maximum: 50,
+            ..v1::ArgumentLimit::default()
+        };
+        let currency = v1::ArgumentLimit {
+            name: "currency".to_owned(),
+            one_of: vec!["EUR".to_owned(), "USD".to_owned()],
+            ..v1::ArgumentLimit::default()
+        };
+        let grant = v1::Grant {
+            limited_audience: "pay".to_owned(),
+            scopes: vec!["pay:send".to_owned(), "depth=0".to_owned()],
+            max_ttl_seconds: 60,
+            bearer: true,
+            until: 86_400,
+            depth: Some(1),
+            tool_calls: vec![v1::ToolCalls {
+                tool: "pay.send".to_owned(),
+                actions: vec!["send".to_owned()],
+                locations: Vec::new(),
+                arguments: vec![amount, currency],
+            }],
+            ..v1::Grant::default()
+        };
+        assert_eq!(audience(&grant), "pay");
+        assert_eq!(
+            terms(&grant),
+            "pay:send scope=depth=0 ttl=60s bearer until=1970-01-02T00:00:00Z depth=1 \
+             tool=pay.send(action:send,amount<=50,currency=EUR|USD)"
+        );
+    }
+}

@@ -1,0 +1,56 @@
+//! The page of an ID that no registered agent has: a person, a removed agent, or an agent of
+//! another trust domain. Calls, delegations and the audit log link to all of these.
+
+use askama::Template;
+use axum::response::Response;
+use http::StatusCode;
+
+use super::{
+    Context, calls::RecentCalls, changes::sender, frame::Frame, page, people::rules_table,
+};
+use crate::{people, table::Table, text::When};
+
+#[derive(Template)]
+#[template(path = "person.html")]
+struct Person {
+    frame: Frame,
+    id: String,
+    /// The rules that give a person this ID. `None` if there are none.
+    rules: Option<Table>,
+    /// Who suspended it, when and why.
+    suspension: Option<(String, When, String)>,
+    /// Why a suspension may not be shown.
+    caveat: Option<String>,
+    calls: RecentCalls,
+    changes: Table,
+}
+
+pub(super) async fn show(context: &Context, frame: Frame, id: &str) -> Response {
+    let (rules, (suspensions, caveat), calls, changes) = tokio::join!(
+        people::rules(&context.cluster),
+        context.suspensions(&frame),
+        context.calls_of(id, frame.now),
+        context.changes_of(&frame, id),
+    );
+    let rules = match rules {
+        Ok(mut rules) => {
+            rules.retain(|rule| rule.covers(id));
+            (!rules.is_empty()).then(|| rules_table(&rules))
+        }
+        Err(problem) => Some(problem.into()),
+    };
+    let suspension = suspensions.value.by_id.get(id).map(|entry| {
+        let at = When::at(entry.log_time_ms / 1_000, frame.now);
+        (sender(&entry.actor).to_owned(), at, entry.reason.clone())
+    });
+    let view = Person {
+        frame,
+        id: id.to_owned(),
+        rules,
+        suspension,
+        caveat,
+        calls,
+        changes,
+    };
+    page(StatusCode::OK, &view)
+}
