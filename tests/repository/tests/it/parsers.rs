@@ -83,8 +83,8 @@ const PARSERS: &[(&str, &str, Run)] = &[
         Not("the words of a `Rule`, with other options"),
     ),
     (
-        "cli/src/tool_calls.rs",
-        "ToolCalls",
+        "client/src/tool_limit.rs",
+        "ToolLimit",
         By("tool_calls_argument"),
     ),
     (
@@ -136,6 +136,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
         By("authorization_details"),
     ),
     ("server-api/src/oauth/form.rs", "parse", By("oauth_form")),
+    ("workload/src/http/calls.rs", "parse", By("local_calls")),
     (
         "workload/src/http/parameters.rs",
         "parse",
