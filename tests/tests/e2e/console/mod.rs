@@ -1,6 +1,9 @@
 //! `chancery console` in Debian's Chromium: `make console` installs it and runs these tests.
 
+mod pages;
+mod roles;
 pub mod served;
+mod traffic;
 
 use std::{fs, path::Path};
 
@@ -16,7 +19,7 @@ use chancery_tests::{
     until::until,
 };
 use chancery_wire::peer::ThingUsed;
-use served::{Console, press, sees, text};
+use served::{Console, cli, press, rows, sees, text};
 
 /// A text that would do something if it were no text.
 const MARKUP: &str = "<img src=x onerror=\"document.title='taken'\"><b>bold</b>";
@@ -104,6 +107,7 @@ async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alon
     let mut cluster = three_nodes().await;
     let billing = register_agents(&cluster).await;
     run_wild(&cluster, &billing).await;
+    traffic::report_an_hour(&cluster, 0).await;
     let console = Console::start(&cluster.path(), "profile");
     let browser = Browser::start();
 
@@ -118,6 +122,7 @@ async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alon
         (browser.value(line) == true).then_some(())
     })
     .await;
+    sees(&browser, "2,160 accepted").await;
     picture(&browser, "console-on-call.png");
 
     // The page says first what it will do, and asks for a reason.
@@ -141,6 +146,7 @@ async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alon
     ] {
         assert!(page.contains(text), "no `{text}` in {page}");
     }
+    sees(&browser, "2,160 accepted").await;
     browser.prefers("dark");
     let brightness = "getComputedStyle(document.body).backgroundColor.match(/\\d+/)[0] < 60";
     assert_eq!(browser.value(brightness), true);
@@ -183,10 +189,14 @@ async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alon
     );
 
     // The page says what is wrong with the cluster, and goes on by itself.
+    cluster.nodes[2].kill();
+    browser.open(&console.page("/nodes?sort=-state"));
+    sees(&browser, "unreachable").await;
+    assert_eq!(rows(&browser, 2)[0], "n3 unreachable");
     browser.open(&console.page("/"));
-    for position in [1, 2] {
-        cluster.nodes[position].kill();
-    }
+    let page = sees(&browser, "No answer from n3.").await;
+    assert!(page.contains("2,160 accepted"), "{page}");
+    cluster.nodes[1].kill();
     sees(&browser, "The cluster has no leader.").await;
     for position in [1, 2] {
         cluster.start(position);
@@ -255,6 +265,17 @@ async fn pages_are_quick_with_a_hundred_thousand_agents() {
         let agents = (begin..AGENTS.min(begin + 256)).map(spec).collect();
         register_fleet(&operator, agents).await.unwrap();
     }
+    cli(
+        &cluster,
+        "profile",
+        &[
+            "suspend",
+            "agent",
+            "fleet/worker-099998",
+            "--reason",
+            "a test",
+        ],
+    );
     let console = Console::start(&cluster.path(), "profile");
     let browser = Browser::start();
     browser.open(&console.link);
@@ -263,6 +284,18 @@ async fn pages_are_quick_with_a_hundred_thousand_agents() {
         ("/agents".to_owned(), "fleet/worker-000049"),
         (
             "/agents?find=worker-099999".to_owned(),
+            "fleet/worker-099999",
+        ),
+        (
+            "/agents?sort=-state".to_owned(),
+            "fleet/worker-099998\tsuspended",
+        ),
+        (
+            "/agents?sort=-calls-this-hour".to_owned(),
+            "All 100,000 agents were sorted.",
+        ),
+        (
+            "/audit?text=worker-099999".to_owned(),
             "fleet/worker-099999",
         ),
         (format!("/owner?name={OWNER}"), "fleet/worker-000049"),
@@ -278,5 +311,5 @@ async fn pages_are_quick_with_a_hundred_thousand_agents() {
         assert!(page.len() < 20_000, "{path} has {} bytes", page.len());
     }
     browser.open(&console.page(&format!("/owner?name={OWNER}")));
-    sees(&browser, "None of 100,000 agents needs attention").await;
+    sees(&browser, "1 of 100,000 agents needs attention").await;
 }

@@ -8,7 +8,8 @@ use std::{
 
 use chancery_tests::{
     browser::{Browser, ENTER, TAB},
-    chancery::binary,
+    chancery::{binary, succeed},
+    cluster::Cluster,
     until::until,
 };
 
@@ -64,6 +65,23 @@ impl Drop for Console {
 pub fn text(browser: &Browser) -> String {
     let text = browser.value("document.body.innerText");
     text.as_str().unwrap_or_default().to_owned()
+}
+
+/// The text of the first `columns` cells in each row of the page's first table.
+pub fn rows(browser: &Browser, columns: usize) -> Vec<String> {
+    let rows = browser.value(&format!(
+        "[...document.querySelector('tbody')?.rows ?? []].map((row) => [...row.cells]\
+         .slice(0, {columns}).map((cell) => cell.innerText).join(' ').replace(/\\s+/g, ' '))"
+    ));
+    serde_json::from_value(rows).unwrap()
+}
+
+/// Runs a command that must succeed, as the operator with this profile.
+pub fn cli(cluster: &Cluster, profile: &str, command: &[&str]) {
+    succeed(
+        &cluster.path(),
+        &[command, &["--profile", profile]].concat(),
+    );
 }
 
 /// Waits until the page says so by itself, and returns its text.

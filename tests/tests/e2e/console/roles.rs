@@ -1,0 +1,136 @@
+//! Two-person approval in the console, and what an operator of a team sees.
+
+use chancery_tests::{
+    agent::Agent,
+    browser::{Browser, ENTER},
+    chancery::{json, run},
+    cluster::Cluster,
+};
+
+use super::{
+    pages::follow_every_link,
+    picture,
+    served::{Console, cli, press, sees, text},
+};
+
+/// Adds an operator whose profile has the operator's name.
+fn add_operator(cluster: &Cluster, name: &str, options: &[&str]) {
+    cli(cluster, "profile", &["operator", "key", name]);
+    let key = format!("{name}/identity.pub");
+    let add = ["operator", "add", name, "--public-key", &key];
+    cli(cluster, "profile", &[&add[..], options].concat());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_operator_sees_what_a_change_gains_and_approves_it() {
+    if !Browser::is_installed() {
+        return;
+    }
+    let cluster = Cluster::of(1).await;
+    Agent::register(&cluster, "billing").await;
+    for name in ["carol", "dave"] {
+        add_operator(&cluster, name, &["--role", "admin", "--role", "registrar"]);
+    }
+    let settings = "settings set --second-person true --sensitive https://pay.example/*";
+    cli(&cluster, "profile", &Vec::from_iter(settings.split(' ')));
+    let grant = "https://pay.example/v1 pay:send tool=pay.send(amount<=50)";
+    for (agent, profile) in [("payer", "profile"), ("refunder", "carol")] {
+        let register = ["agent", "register", agent, "--owner", "payments"];
+        let options = [
+            "--grant",
+            grant,
+            "--reason",
+            "pays suppliers",
+            "--profile",
+            profile,
+        ];
+        let sent = run(&cluster.path(), &[&register[..], &options].concat());
+        assert_eq!(sent.status.code(), Some(3), "{sent:?}");
+    }
+    let pending = json(&cluster.path(), &["approve", "--profile", "profile"]);
+    let (others, own) = (&pending[0]["number"], &pending[1]["number"]);
+    let console = Console::start(&cluster.path(), "carol");
+    let browser = Browser::start();
+    browser.open(&console.link);
+    sees(&browser, "2 changes are waiting for approval").await;
+    follow_every_link(&browser, &console);
+
+    press(&browser, "Approvals");
+    let page = sees(&browser, "You sent this change, so another operator").await;
+    for text in ["sensitive", "pay:send tool=pay.send(amount<=50)"] {
+        assert!(page.contains(text), "no `{text}` in {page}");
+    }
+    let approvable = "document.querySelectorAll('[href*=\"action=approve\"]').length";
+    assert_eq!(browser.value(approvable), 1);
+    picture(&browser, "console-approvals.png");
+    for (action, outcome) in [
+        (format!("Approve change {others}"), "is approved"),
+        (format!("Decline change {own}"), "is declined"),
+    ] {
+        press(&browser, &action);
+        let page = sees(&browser, "Reason, for the audit log").await;
+        assert!(page.contains("pay.send(amount<=50)"), "{page}");
+        let _ = browser.value("document.getElementById('reason').focus()");
+        browser.types(&format!("checked{ENTER}"));
+        sees(&browser, outcome).await;
+        browser.open(&console.page("/approvals"));
+    }
+    sees(&browser, "No changes are waiting").await;
+    browser.open(&console.page("/agents"));
+    let page = text(&browser);
+    assert!(
+        page.contains("payer") && !page.contains("refunder"),
+        "{page}"
+    );
+    browser.open(&console.page(&format!("/order?action=approve&pending={own}")));
+    sees(&browser, "This change is not pending.").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_responder_of_a_team_is_told_what_the_role_and_the_team_exclude() {
+    if !Browser::is_installed() {
+        return;
+    }
+    const OUTSIDE: &str = "Your responder role is limited to the agents of support";
+    let cluster = Cluster::of(1).await;
+    let other = Agent::register(&cluster, "billing").await.id;
+    let own = Agent::register_for(&cluster, "helpdesk", "support")
+        .await
+        .id;
+    add_operator(
+        &cluster,
+        "ann",
+        &["--role", "responder", "--owner", "support"],
+    );
+    let slow = ["slow", "billing", "--tokens", "10", "--reason", "too fast"];
+    cli(&cluster, "profile", &slow);
+    let console = Console::start(&cluster.path(), "ann");
+    let browser = Browser::start();
+    browser.open(&console.link);
+    sees(&browser, "You are ann (responder)").await;
+    for (path, told, buttons) in [
+        ("/", OUTSIDE, 0),
+        (&format!("/agent?id={other}"), OUTSIDE, 0),
+        (&format!("/order?action=suspend&agent={other}"), OUTSIDE, 0),
+        (&format!("/agent?id={own}"), "Suspend", 2),
+        (
+            "/audit",
+            "You need the auditor role to read the audit log.",
+            0,
+        ),
+        ("/services", "admin or auditor role to list services.", 0),
+        ("/people", "admin or auditor role to list operators.", 0),
+        (
+            "/order?action=approve&pending=1",
+            "or admin role to do this.",
+            0,
+        ),
+    ] {
+        browser.open(&console.page(path));
+        let page = text(&browser);
+        assert!(page.contains(told), "no `{told}` in {page}");
+        let shown = "document.querySelectorAll('main button, main .button').length";
+        assert_eq!(browser.value(shown), buttons, "{path}");
+    }
+    follow_every_link(&browser, &console);
+}
