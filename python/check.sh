@@ -31,9 +31,9 @@ fi
 mcp2=$!
 trap 'wait; cat "$tools/mcp2.log"' EXIT
 bin=$tools/mcp1/bin
-"$bin/ruff" check . ../examples/python ../examples/quickstart
-"$bin/ruff" format --check . ../examples/python ../examples/quickstart
+"$bin/ruff" check . ../examples/python ../examples/python-delegation ../examples/quickstart
+"$bin/ruff" format --check . ../examples/python ../examples/python-delegation ../examples/quickstart
 "$bin/mypy" --cache-dir "$tools/mypy" src tests ../examples/python
-"$bin/mypy" --cache-dir "$tools/mypy" src ../examples/quickstart
+"$bin/mypy" --cache-dir "$tools/mypy" src ../examples/python-delegation ../examples/quickstart
 "$bin/pytest" --quiet
 wait "$mcp2"

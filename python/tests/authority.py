@@ -6,6 +6,7 @@ that serves `SOCKET PROFILE…`, if `chancery workload` is not to be used.
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import socket
@@ -15,6 +16,10 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import uvicorn
 
 ROOT = Path(__file__).parents[2]
 CHANCERY = os.environ.get("CHANCERY_BIN") or str(ROOT / "target/debug/chancery")
@@ -31,6 +36,22 @@ def wait_for(condition: Callable[[], object], what: str, seconds: float = 180) -
     while not condition():
         assert time.monotonic() < end, f"{what} did not happen in {seconds} s"
         time.sleep(0.02)
+
+
+@contextmanager
+def served(app: Any, url: str) -> Iterator[None]:
+    """Serves an app at the port of `url`, in a thread."""
+    port = urlsplit(url).port or 80
+    config = uvicorn.Config(app, port=port, log_level="warning", timeout_graceful_shutdown=1)
+    server = uvicorn.Server(config)
+    thread = threading.Thread(target=server.run, daemon=True)
+    thread.start()
+    wait_for(lambda: server.started or not thread.is_alive(), "the start of a server")
+    try:
+        yield
+    finally:
+        server.should_exit = True
+        thread.join()
 
 
 class Process:
@@ -107,6 +128,22 @@ class Authority:
         )
         assert done.returncode == 0, f"chancery {command}: {done.stderr}"
         return done.stdout
+
+    def calls(self, *filters: str) -> list[dict[str, Any]]:
+        """The entries of the call log."""
+        printed = self.run("calls", *filters, "--each", "--limit=0", "--output=json")
+        listed: list[dict[str, Any]] = json.loads(printed)
+        return listed
+
+    @contextmanager
+    def site(self, name: str, path: str = "") -> Iterator[tuple[str, Path]]:
+        """The URL of a new service, and the socket of its workload agent."""
+        url = f"http://127.0.0.1:{free_port()}{path}"
+        endpoint = Endpoint(self.directory / f"{name}.sock", self.service(name, url))
+        try:
+            yield url, endpoint.path
+        finally:
+            endpoint.end()
 
     def agent(self, name: str, grant: str) -> Agent:
         profile = self.directory / name

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+import fake_endpoint
 from authority import Agent, Authority, Endpoint, Process
 from shop import Shop
 
@@ -31,6 +32,13 @@ def shop(authority: Authority) -> Iterator[Shop]:
     yield Shop(authority.url, process, endpoint)
     process.end()
     endpoint.end()
+
+
+@pytest.fixture
+def endpoint(tmp_path: Path) -> Iterator[fake_endpoint.Endpoint]:
+    started = fake_endpoint.Endpoint(tmp_path / "workload.sock")
+    yield started
+    started.end()
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from starlette.responses import JSONResponse, StreamingResponse
 from starlette.routing import Route, WebSocketRoute
 from starlette.websockets import WebSocket
 
-from chancery import NotAllowed, caller, protect
+from chancery import caller, protect
 
 if TYPE_CHECKING:
     from authority import Endpoint, Process
@@ -82,10 +82,7 @@ async def slow(request: Request) -> JSONResponse:
 
 async def spend(request: Request) -> JSONResponse:
     arguments = await request.json()
-    try:
-        caller().check_tool("pay.send", arguments)
-    except NotAllowed as error:
-        return JSONResponse(str(error), 403)
+    caller().check_tool("pay.send", arguments)
     return JSONResponse("spent")
 
 

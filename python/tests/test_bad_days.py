@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import socket
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 import anyio
@@ -16,67 +12,9 @@ import pytest
 
 from chancery import Auth, Stopped, Unavailable, caller, protect
 from chancery._evidence import evidence
+from fake_endpoint import Endpoint, begin, line, say
 
 URL = "https://ledger.example/v1"
-Answer = Callable[[socket.socket, str], None]
-
-
-class Endpoint:
-    """Answers each connection by a function, which gets the path and the connection."""
-
-    def __init__(self, path: Path) -> None:
-        self.path = path
-        self.answer: Answer = in_force
-        self._listener = socket.socket(socket.AF_UNIX)
-        self._listener.bind(str(path))
-        self._listener.listen()
-        threading.Thread(target=self._serve, daemon=True).start()
-
-    def _serve(self) -> None:
-        while True:
-            try:
-                connection, _ = self._listener.accept()
-            except OSError:
-                return
-            threading.Thread(target=self._talk, args=(connection,), daemon=True).start()
-
-    def _talk(self, connection: socket.socket) -> None:
-        # The service may hang up at any time.
-        with connection, suppress(OSError):
-            path = connection.recv(65536).decode().split(" ")[1]
-            self.answer(connection, path)
-
-    def end(self) -> None:
-        self._listener.close()
-
-
-def say(connection: socket.socket, status: int, body: dict[str, Any]) -> None:
-    text = json.dumps(body)
-    head = f"HTTP/1.1 {status} -\r\ncontent-type: application/json\r\n"
-    connection.sendall(f"{head}content-length: {len(text)}\r\n\r\n{text}".encode())
-
-
-def in_force(connection: socket.socket, path: str) -> None:
-    """The token is in force until the service hangs up."""
-    begin(connection)
-    connection.recv(1)
-
-
-def begin(connection: socket.socket) -> None:
-    connection.sendall(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n")
-    line(connection, {"active": True, "sub": "spiffe://dev.internal/billing"})
-
-
-def line(connection: socket.socket, said: dict[str, Any]) -> None:
-    text = json.dumps(said) + "\n"
-    connection.sendall(f"{len(text):x}\r\n{text}\r\n".encode())
-
-
-@pytest.fixture
-def endpoint(tmp_path: Path) -> Iterator[Endpoint]:
-    started = Endpoint(tmp_path / "workload.sock")
-    yield started
-    started.end()
 
 
 def request(app: Any, path: str = "/", *, token: str = "a", **scope: Any) -> list[dict[str, Any]]:

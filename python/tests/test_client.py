@@ -13,7 +13,7 @@ import httpx
 import pytest
 
 from authority import Agent
-from chancery import Auth, ChanceryError, TokenRefused, Unavailable
+from chancery import Auth, ChanceryError, Stopped, TokenRefused, Unavailable
 from shop import Shop
 
 
@@ -89,15 +89,17 @@ def test_a_suspended_agent_is_told_so(shop: Shop, agent: Agent) -> None:
     # An endpoint listens before it has its identity, and a suspended agent gets none.
     assert Auth(shop.url, ["shop:read"]).token()
     agent.suspend()
-    with pytest.raises(TokenRefused) as refused:
+    with pytest.raises(Stopped) as refused:
         httpx.get(f"{shop.origin}/read", auth=Auth(shop.url), timeout=60)
-    assert refused.value.code == "access_denied"
+    assert isinstance(refused.value, TokenRefused)
+    assert (refused.value.code, refused.value.reason) == ("access_denied", "AGENT_SUSPENDED")
     assert "suspended" in str(refused.value)
 
 
 def test_a_scope_without_a_grant_is_named(shop: Shop, agent: Agent) -> None:
-    with pytest.raises(TokenRefused, match="shop:burn"):
+    with pytest.raises(TokenRefused, match="shop:burn") as refused:
         Auth(shop.url, ["tools:call", "shop:burn"]).token()
+    assert not isinstance(refused.value, Stopped)
 
 
 def test_a_restarting_endpoint_is_waited_for(shop: Shop, agent: Agent) -> None:

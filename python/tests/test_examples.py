@@ -1,9 +1,11 @@
-"""The examples in examples/python, on another port. They need version 1 of the MCP SDK."""
+"""The Python examples. The LangChain agent needs version 1 of the MCP SDK."""
 
 from __future__ import annotations
 
 import os
+import re
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 
 from authority import CHANCERY, ROOT, Authority, Process, free_port, wait_for
@@ -39,3 +41,22 @@ def test_a_langchain_agent_pays_until_it_is_stopped(authority: Authority, tmp_pa
         ask("suspended")
     finally:
         bank.terminate()
+
+
+def test_the_delegation_story_prints_what_its_readme_shows(tmp_path: Path) -> None:
+    example, home = ROOT / "examples/python-delegation", str(tmp_path / "story")
+    authority = Authority(tmp_path)
+    (tmp_path / "chancery").symlink_to(Path(CHANCERY).resolve())
+    env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "CHANCERY_PROFILE": f"{tmp_path}/c/profile"}
+    with ExitStack() as stack:
+        stack.callback(authority.node.end)
+        setup = Process(str(example / "setup.sh"), home, env=env, ready="agents are running")
+        stack.callback(setup.terminate)
+        story = Process(sys.executable, str(example / "story.py"), home, ready="The tool pays")
+        stack.callback(story.end)
+        authority.run("stop", "orchestrator")
+        story.wait()
+        wait_for(lambda: story.printed("stopped: ") or story.printed("Error"), "the last line")
+    shown = (example / "README.md").read_text().split("story.py ./story\n")[1].split("```")[0]
+    printed = "".join(story.output)
+    assert re.search(".+".join(map(re.escape, shown.split("..."))), printed), printed

@@ -13,6 +13,7 @@ from typing import Any
 import anyio
 import mcp
 import pytest
+from mcp.client.sse import sse_client
 
 from authority import Agent, wait_for
 from chancery import Auth
@@ -24,14 +25,19 @@ MODES = ["session"] if IS_FIRST_LINE else ["session", "stateless"]
 
 
 @asynccontextmanager
-async def connected(url: str, mode: str) -> AsyncIterator[Call]:
+async def connected(url: str, mode: str, auth: Auth | None = None) -> AsyncIterator[Call]:
     """What calls a tool of the server, in a session or as protocol version 2026-07-28 has it."""
-    if IS_FIRST_LINE:
+    auth = auth or Auth(url)
+    if mode == "sse":
+        async with sse_client(url, auth=auth) as streams, mcp.ClientSession(*streams) as session:
+            await session.initialize()
+            yield session.call_tool
+    elif IS_FIRST_LINE:
         import httpx
         from mcp.client.streamable_http import streamable_http_client
 
         async with (
-            httpx.AsyncClient(auth=Auth(url), timeout=60) as http,
+            httpx.AsyncClient(auth=auth, timeout=60) as http,
             streamable_http_client(url, http_client=http) as (read, write, _),
             mcp.ClientSession(read, write) as session,
         ):
@@ -40,7 +46,7 @@ async def connected(url: str, mode: str) -> AsyncIterator[Call]:
     else:
         how = "legacy" if mode == "session" else "auto"
         connect: Any = vars(mcp)["Client"]
-        async with connect(url, auth=Auth(url), mode=how) as client:
+        async with connect(url, auth=auth, mode=how) as client:
             yield client.call_tool
 
 

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from importlib.util import find_spec
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -14,6 +15,7 @@ import httpx
 import pytest
 
 from authority import CHANCERY, Authority, Process, free_port, wait_for
+from chancery import Auth
 from test_mcp import IS_FIRST_LINE, connected
 
 
@@ -31,7 +33,7 @@ def copy(name: str, directory: Path, url: str) -> Path:
 def serving(authority: Authority, name: str, directory: Path, url: str) -> Iterator[Process]:
     """Runs a sample as a registered service, under a workload agent."""
     copy(name, directory, url)
-    profile = str(authority.service(f"guide-{name}", url))
+    profile = str(authority.service(f"guide-{name}-{urlsplit(url).port}", url))
     uvicorn = ("-m", "uvicorn", f"--app-dir={directory}", f"--port={urlsplit(url).port}")
     command = (CHANCERY, "workload", profile, "--", sys.executable, *uvicorn, f"{name}:app")
     service = Process(*command, env={"PYTHONUNBUFFERED": "1"}, ready="Uvicorn running")
@@ -50,8 +52,34 @@ def test_the_client_calls_a_service(authority: Authority, tmp_path: Path) -> Non
             program = str(copy("call", tmp_path, url))
             Process(sys.executable, program, env=env, ready="guide-reader has 42").wait()
             assert httpx.get(f"{url}/balance").status_code == 401
+            if find_spec("aiohttp"):
+                clients = Process(sys.executable, str(copy("clients", tmp_path, url)), env=env)
+                clients.wait()
+                wait_for(lambda: "".join(clients.output).count("has 42") == 2, "both answers", 10)
     finally:
         agent.endpoint.end()
+
+
+@pytest.mark.skipif(not find_spec("fastapi"), reason="the sample needs FastAPI")
+def test_a_service_exchanges_its_callers_token(authority: Authority, tmp_path: Path) -> None:
+    url, front = f"http://127.0.0.1:{free_port()}/v1", f"http://127.0.0.1:{free_port()}"
+    grant = f"{url} ledger:read bearer"
+    asker = authority.agent("guide-asker", grant)
+    authority.agent("guide-front", grant).endpoint.end()
+    copy("front", tmp_path, url)
+    profiles = (authority.directory / "guide-front", authority.service("guide-front-service", url))
+    uvicorn = ("-m", "uvicorn", f"--app-dir={tmp_path}", f"--port={urlsplit(front).port}")
+    command = (CHANCERY, "workload", *map(str, profiles), "--", sys.executable, *uvicorn)
+    env = {"BACKEND": url.removesuffix("/v1")}
+    service = Process(*command, "front:app", env=env, ready="Uvicorn running")
+    try:
+        with serving(authority, "ledger", tmp_path, url):
+            auth = Auth(url, may_act="guide-front", origin=front, socket=asker.endpoint.path)
+            answer = httpx.get(f"{front}/v1/balance", auth=auth, timeout=60)
+            assert "guide-asker has 42" in answer.text
+    finally:
+        service.terminate()
+        asker.endpoint.end()
 
 
 @pytest.mark.skipif(IS_FIRST_LINE, reason="the sample needs version 2 of the MCP SDK")
@@ -75,6 +103,8 @@ def test_the_server_pays_until_its_caller_is_suspended(
             wait_for(lambda: bank.printed("paying invoice-1"), "the second payment")
             agent.suspend()
             assert paying.exception() or paying.result() != "paid"
+            client = str(copy("pay", tmp_path, url))
+            Process(sys.executable, client, ready="stopped: AGENT_SUSPENDED").wait()
         # The service exits only after the tool's thread has ended.
         assert not bank.printed("paying invoice-1999")
     finally:

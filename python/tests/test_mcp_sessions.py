@@ -15,8 +15,8 @@ import pytest
 from anyio.abc import TaskGroup
 
 from chancery import _work, protect
+from fake_endpoint import Endpoint, begin, line
 from shop import mcp_server
-from test_bad_days import Endpoint, begin, line
 
 URL = "http://127.0.0.1:8000/mcp"
 

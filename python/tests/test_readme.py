@@ -47,12 +47,12 @@ def test_the_agent_of_the_readme_calls_the_ledger_until_it_is_stopped(tmp_path: 
     try:
         for number, line in enumerate(transcript.splitlines()):
             if line.startswith("$ "):
-                assert "TokenRefused" not in log.read_text()
+                assert "Stopped" not in log.read_text()
                 print(f"{line[2:]}\necho 'ran {number}.'", file=shell.stdin, flush=True)
                 await_output(f"ran {number}.")
             else:
                 await_output(line)
-        assert "suspended" in log.read_text().split("TokenRefused")[-1]
+        assert "suspended" in log.read_text().split("Stopped")[-1]
         print("kill %1 %2; wait", file=shell.stdin, flush=True)
         shell.stdin.close()
         wait_for(lambda: shell.poll() is not None, "the end of the node and the service")

@@ -118,7 +118,9 @@ def test_a_token_limits_what_is_passed_to_a_tool(shop: Shop, authority: Authorit
         with httpx.Client(auth=auth, timeout=60) as client:
 
             def spend(**arguments: object) -> str:
-                return str(client.post(f"{shop.origin}/spend", json=arguments).json())
+                answer = client.post(f"{shop.origin}/spend", json=arguments)
+                assert answer.status_code == (200 if answer.json() == "spent" else 403)
+                return str(answer.json())
 
             assert spend(amount=100, currency="EUR", note="free") == "spent"
             assert "`amount`" in spend(amount=101, currency="EUR")

@@ -2,7 +2,7 @@
 
 from ._caller import Caller, caller
 from ._client import Auth
-from ._errors import ChanceryError, NotAllowed, Stopped, TokenRefused, Unavailable
+from ._errors import ChanceryError, NotAllowed, Stopped, Throttled, TokenRefused, Unavailable
 from ._server import protect
 
 __all__ = [
@@ -11,6 +11,7 @@ __all__ = [
     "ChanceryError",
     "NotAllowed",
     "Stopped",
+    "Throttled",
     "TokenRefused",
     "Unavailable",
     "caller",

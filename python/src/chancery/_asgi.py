@@ -21,7 +21,17 @@ log = logging.getLogger("chancery")
 class Refusal:
     """Answers a request, or a WebSocket's, as RFC 6750 and RFC 9728 want it."""
 
-    def __init__(self, scope: Scope, receive: Receive, send: Send, metadata_url: str) -> None:
+    def __init__(
+        self,
+        scope: Scope,
+        receive: Receive,
+        send: Send,
+        metadata_url: str,
+        cors: Callable[[ASGIApp], ASGIApp] | None,
+    ) -> None:
+        self._cors = cors
+        self.has_handshake = False
+        """Whether the app has already received the opening message of a WebSocket."""
         self._scope = scope
         self._receive = receive
         self._send = send
@@ -33,6 +43,10 @@ class Refusal:
 
     async def as_answered(self, answer: Answer) -> None:
         """Pass on what the endpoint says that the caller is to be told."""
+        if answer.status == 429:
+            wait = answer.headers.get("retry-after", "1")
+            await self.problem(429, "throttled", "the agent is throttled; try again later", wait)
+            return
         if answer.status not in (400, 401, 403):
             status = f"the workload agent returned {answer.status}"
             why = answer.json().get("error_description") or status
@@ -50,8 +64,17 @@ class Refusal:
     async def unknown(self, retry_after: str = "1") -> None:
         """Nothing can be known of the token at the moment, so it is not accepted."""
         description = "tokens cannot be checked at the moment; try again"
-        body = {"error": "temporarily_unavailable", "error_description": description}
-        await self.answer(503, body, [(b"retry-after", retry_after.encode("latin-1"))])
+        await self.problem(503, "temporarily_unavailable", description, retry_after)
+
+    async def not_allowed(self, description: str) -> None:
+        await self.problem(403, "tool_call_not_allowed", description)
+
+    async def problem(
+        self, status: int, code: str, description: str, retry_after: str = ""
+    ) -> None:
+        """Refuse without a challenge: a new token would not help."""
+        headers = [(b"retry-after", retry_after.encode("latin-1"))] if retry_after else []
+        await self.answer(status, {"error": code, "error_description": description}, headers)
 
     async def _refuse(self, status: int, code: str, description: str, challenge: str) -> None:
         comma = "," if "=" in challenge else ""
@@ -62,7 +85,8 @@ class Refusal:
     async def answer(self, status: int, body: dict[str, Any], headers: Headers) -> None:
         kind = "http"
         if self._scope["type"] == "websocket":
-            await self._receive()
+            if not self.has_handshake:
+                await self._receive()
             if "websocket.http.response" not in self._scope.get("extensions", {}):
                 # Before the connection is accepted, this is a 403.
                 await self._send({"type": "websocket.close", "code": 1008})
@@ -74,6 +98,10 @@ class Refusal:
             (b"content-length", str(len(text)).encode()),
             *headers,
         ]
-        start = {"type": f"{kind}.response.start", "status": status, "headers": all_headers}
-        await self._send(start)
-        await self._send({"type": f"{kind}.response.body", "body": text})
+
+        async def respond(scope: Scope, receive: Receive, send: Send) -> None:
+            await send({"type": f"{kind}.response.start", "status": status, "headers": all_headers})
+            await send({"type": f"{kind}.response.body", "body": text})
+
+        app = self._cors(respond) if self._cors else respond
+        await app(self._scope, self._receive, self._send)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 import sys
 import time
@@ -11,7 +12,8 @@ from typing import Any
 
 import anyio
 
-from ._errors import NotAllowed, Stopped
+from ._errors import NotAllowed, Stopped, not_allowed
+from ._reporter import NOT_ALLOWED, Report
 from ._tool_limits import refusal
 
 KEY = "chancery.caller"
@@ -19,12 +21,17 @@ KEY = "chancery.caller"
 current: ContextVar[Caller] = ContextVar(KEY)
 UNKNOWN_SECONDS = 5.0
 """How long work goes on while nothing can be known of the caller's token."""
+STALE = "STALE"
 
 
 class Caller:
     """The agent or person whose token came with a request."""
 
-    def __init__(self, claims: Mapping[str, Any]) -> None:
+    def __init__(
+        self, claims: Mapping[str, Any], token: str = "", report: Report | None = None
+    ) -> None:
+        self.token = token
+        """The token itself, to exchange it: `Auth(url, subject_token=caller().token)`."""
         self.claims = claims
         """All of the token's claims, as verified by the workload agent."""
         self.subject = str(claims.get("sub", ""))
@@ -35,6 +42,9 @@ class Caller:
         self.stopped = anyio.Event()
         """An event that is set when the token is revoked. Use `is_set()` or `await wait()`."""
         self._why = ""
+        self._reason = ""
+        self._report = report
+        self._refusal: NotAllowed | None = None
         self._line: socket.socket | None = None
         self._silent_since: float | None = None
 
@@ -47,10 +57,8 @@ class Caller:
         Call this before each step that cannot be undone. It also works in threads, and in code that
         blocks the event loop.
         """
-        if not self.stopped.is_set() and not self._why and self._line is not None:
-            self._why = self._look(self._line)
-        if self._why:
-            raise Stopped(f"{self.subject} may not continue: {self._why}")
+        if self._must_stop():
+            raise Stopped(f"{self.subject} may not continue: {self._why}", reason=self._reason)
 
     def check_tool(
         self,
@@ -60,40 +68,65 @@ class Caller:
         action: str | None = None,
         location: str | None = None,
     ) -> None:
-        """Raise `NotAllowed` if the token's tool call limits forbid this call."""
-        limits = self.claims.get("tool_calls", ())
-        if why := refusal(limits, tool, arguments, action, location):
-            raise NotAllowed(f"{self.subject} may not do this: {why}")
+        """Raise `NotAllowed` if the token's tool limits forbid this call.
 
-    def _look(self, line: socket.socket) -> str:
-        """What has come that a blocked event loop could not read."""
+        `protect` checks MCP's `tools/call` by itself, and turns this error into a 403.
+        """
+        why = refusal(self.claims.get("tool_calls", ()), tool, arguments, action, location)
+        if self._report is not None:
+            self._report.checked(tool, is_allowed=not why)
+        if why:
+            self._refusal = not_allowed(f"{self.subject} may not do this: {why}", NOT_ALLOWED)
+            raise self._refusal
+
+    def _note_refusal(self, error: NotAllowed) -> None:
+        """Report a refusal that a handler raised by itself."""
+        if self._report is not None and self._refusal is None:
+            self._report.checked("", is_allowed=False)
+        self._refusal = error
+
+    def _must_stop(self) -> bool:
+        if not self._why and self._line is not None:
+            reason = self._look(self._line)
+            if reason is not None:
+                self._note_stop(reason)
+        return bool(self._why)
+
+    def _look(self, line: socket.socket) -> str | None:
+        """The reason code of a stop that a blocked event loop could not read."""
         try:
             waiting = line.recv(4096, socket.MSG_PEEK | socket.MSG_DONTWAIT)
         except BlockingIOError:
             self._silent_since = None
-            return ""
+            return None
         except OSError:
             waiting = b""
         if b"{" in waiting:
-            return "its token was revoked"
+            reason = re.search(rb'"reason": ?"(\w+)"', waiting)
+            return reason[1].decode() if reason else ""
         # The endpoint is away. The event loop, if it runs, asks again.
         now = time.monotonic()
         self._silent_since = self._silent_since or now
-        if now - self._silent_since < UNKNOWN_SECONDS:
-            return ""
-        return "its token can no longer be verified"
+        return None if now - self._silent_since < UNKNOWN_SECONDS else STALE
 
     def _follow(self, line: socket.socket) -> None:
         self._close()
         self._line = line
 
-    def _stop(self, why: str) -> None:
-        self._why = self._why or why
-        self.stopped.set()
+    def _note_stop(self, reason: str, why: str = "") -> None:
+        if self._why:
+            return
+        self._reason = reason
+        if reason == STALE:
+            self._why = "its token can no longer be verified"
+        else:
+            self._why = why or "its token was revoked" + (f" ({reason})" if reason else "")
 
     def _end(self) -> None:
         """The request is over, and nobody hears of the token any more."""
-        self._why = self._why or "its request has ended"
+        self._note_stop("", "its request has ended")
+        if self._report is not None:
+            self._report.end()
         self._close()
 
     def _close(self) -> None:

@@ -1,19 +1,18 @@
-"""Adds tokens to the requests of httpx, httpx2 and the MCP clients that use them."""
+"""Adds tokens to the requests of httpx, httpx2, requests, aiohttp and the MCP clients."""
 
 from __future__ import annotations
 
-import os
 import time
-from collections.abc import AsyncGenerator, Generator, Iterable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
-from urllib.parse import urlsplit
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 import anyio
 
-from ._endpoint import Endpoint
-from ._errors import ChanceryError, TokenRefused, Unavailable, of_http_clients
-from ._http import Answer, Request
+from ._errors import ChanceryError, of_http_clients
+from ._request_binding import origin_of
+from ._retries import Retries
+from ._tokens import Target, TokenSource
 
 if TYPE_CHECKING:
     import httpx
@@ -24,108 +23,175 @@ if TYPE_CHECKING:
 else:
     _HttpAuth = type("_HttpAuth", tuple(of_http_clients("Auth")), {})
 
-PATIENCE = 10.0
-"""Seconds for an endpoint that restarts, has no identity yet, or reaches no node."""
+RequestT = TypeVar("RequestT")
+ResponseT = TypeVar("ResponseT")
 
 
-def words(scopes: str | Iterable[str]) -> str:
-    """Scopes as OAuth writes them, separated by spaces."""
-    return scopes if isinstance(scopes, str) else " ".join(scopes)
+class Auth(TokenSource, _HttpAuth):
+    """Puts a token for `url` into each request.
 
+    Pass it as `auth=` to httpx, requests or an MCP client, or in `middlewares=` to aiohttp. Each
+    request gets its token from the workload agent, which caches and renews tokens.
 
-class Auth(_HttpAuth):
-    """Puts a token for `url` into each request: `httpx.Client(auth=Auth("https://…"))`.
+    After a 401, the request is retried once with a new token. After a 429, it is retried when
+    `Retry-After` says. It is not retried if its body was a consumed stream, or if it may have been
+    processed before a redirect.
 
-    Each request gets its token from the workload agent, which caches and renews tokens. If the
-    service responds with 401, the request is retried once with a new token. It is not retried if
-    its body was a consumed stream, or if it may have been processed before a redirect.
-
-    `scopes` defaults to all scopes of the agent's grant for `url`. Requests may go only to the
-    origin of `url`. If you reach the service at a different origin, pass that as `origin`.
+    Args:
+        url: The service's URL. Requests may go only to its origin.
+        scopes: The default is all scopes of the agent's grant, or of `subject_token`.
+        subject_token: Act for the subject of this token: a person's ID token, or the token of an
+            agent that named this agent in `may_act`. A function is called for each request.
+        may_act: The agent that may exchange the token next, as a name or a SPIFFE ID.
+        tools: Limit the token to these tool calls, such as `["pay.send(amount<=50)"]`.
+        per_request: Mint a new token for each request, valid only for its method, URL and body.
+            With `"single_use"`, it is also valid only once.
+        max_wait: The most seconds that one call waits because the agent is throttled.
+        origin: Where the service is reached, if that is not the origin of `url`.
+        socket: The workload agent's socket. The default is `CHANCERY_SOCKET`.
     """
-
-    def __init__(
-        self,
-        url: str,
-        scopes: str | Iterable[str] = (),
-        *,
-        origin: str | None = None,
-        socket: str | os.PathLike[str] | None = None,
-    ) -> None:
-        self.url = url
-        self.scopes = words(scopes)
-        self._origin = _origin(origin or url)
-        self._socket = socket
-
-    def __repr__(self) -> str:
-        return f"Auth({self.url!r}, {self.scopes!r})"
-
-    def token(self, refused: str | None = None) -> str:
-        """Return a token for any HTTP client. To replace a rejected token, pass it as `refused`."""
-        end = time.monotonic() + PATIENCE
-        while True:
-            answer = Endpoint.at(self._socket).call(self._request(refused), patience=PATIENCE)
-            if (pause := _pause(answer, end)) is None:
-                return self._read(answer)
-            time.sleep(pause)
-
-    async def token_async(self, refused: str | None = None) -> str:
-        """The async version of `token`."""
-        end = time.monotonic() + PATIENCE
-        while True:
-            endpoint = Endpoint.at(self._socket)
-            answer = await endpoint.call_async(self._request(refused), patience=PATIENCE)
-            if (pause := _pause(answer, end)) is None:
-                return self._read(answer)
-            await anyio.sleep(pause)
 
     def auth_flow(self, request: Any) -> Generator[Any, Any, None]:
         return self.sync_auth_flow(request)
 
     def sync_auth_flow(self, request: Any) -> Generator[Any, Any, None]:
         with _about(request):
-            self._check(request)
-            token = self.token()
-        response = yield _with_token(request, token)
-        if _may_be_repeated(request, response):
-            with _about(request):
-                token = self.token(refused=token)
-            yield _with_token(request, token)
+            self._check_origin(str(request.url))
+            retries = self._retries()
+            while request is not None:
+                body = request.read() if self._per_request else b""
+                self._authorize(request, body, retries)
+                request = self._httpx_retry(request, (yield request), retries)
 
     async def async_auth_flow(self, request: Any) -> AsyncGenerator[Any, Any]:
         with _about(request):
-            self._check(request)
-            token = await self.token_async()
-        response = yield _with_token(request, token)
-        if _may_be_repeated(request, response):
-            with _about(request):
-                token = await self.token_async(refused=token)
-            yield _with_token(request, token)
+            self._check_origin(str(request.url))
+            retries = self._retries()
+            while request is not None:
+                body = await request.aread() if self._per_request else b""
+                await self._authorize_async(request, body, retries)
+                request = self._httpx_retry(request, (yield request), retries)
 
-    def _check(self, request: Any) -> None:
-        """A token must not reach a server that it is not for."""
-        if _origin(str(request.url)) != self._origin:
-            raise ChanceryError(
-                f"this client's token is for {self.url}, but the request goes to {request.url}: "
-                "use another client, or set the origin with Auth(url, origin=...)"
-            )
+    @overload
+    def __call__(self, request: RequestT, /) -> RequestT: ...
 
-    def _request(self, refused: str | None) -> Request:
-        fields = {"grant_type": "client_credentials", "resource": self.url}
-        fields |= {"scope": self.scopes} if self.scopes else {}
-        fields |= {"refused": refused} if refused else {}
-        return Request.form("/token", fields)
+    @overload
+    def __call__(
+        self, request: RequestT, handler: Callable[[RequestT], Awaitable[ResponseT]], /
+    ) -> Awaitable[ResponseT]: ...
 
-    def _read(self, answer: Answer) -> str:
-        said = answer.json()
-        token = said.get("access_token")
-        if answer.status == 200 and isinstance(token, str):
-            return token
-        code = str(said.get("error", ""))
-        status = f"the workload agent returned {answer.status}"
-        why = said.get("error_description") or code or status
-        kind = Unavailable if answer.status >= 500 else TokenRefused
-        raise kind(f"no token for {self.url}: {why}", code=code)
+    def __call__(self, request: Any, handler: Any = None, /) -> Any:
+        """The authentication handler of requests, and the client middleware of aiohttp."""
+        return self._requests(request) if handler is None else self._aiohttp(request, handler)
+
+    def _authorize(self, request: Any, body: bytes, retries: Retries) -> None:
+        if seconds := retries.pause():
+            time.sleep(seconds)
+        token = self._mint(retries, self._target_of(request, body), retries.refused)
+        request.headers["Authorization"] = f"Bearer {token}"
+
+    async def _authorize_async(self, request: Any, body: bytes, retries: Retries) -> None:
+        if seconds := retries.pause():
+            await anyio.sleep(seconds)
+        token = await self._mint_async(retries, self._target_of(request, body), retries.refused)
+        request.headers["Authorization"] = f"Bearer {token}"
+
+    def _target_of(self, request: Any, body: bytes) -> Target | None:
+        return Target(request.method, str(request.url), body) if self._per_request else None
+
+    def _should_retry(
+        self, sent: Any, status: int, headers: Any, retries: Retries, is_repeatable: bool
+    ) -> bool:
+        """Note the response to `sent`, which may be the result of a redirect to anywhere."""
+        scheme, _, token = sent.headers.get("Authorization", "").partition(" ")
+        if scheme != "Bearer" or origin_of(str(sent.url)) != self._origin:
+            return False
+        if status == 401 and is_repeatable:
+            retries.refused = token
+        elif status == 401:
+            # The next call replaces the token, and so learns of a stop.
+            self._refused = token
+        return retries.should_retry(status, headers) and is_repeatable
+
+    def _httpx_retry(self, request: Any, response: Any, retries: Retries) -> Any:
+        """The request to send next, if any. httpx has already followed redirects."""
+        sent = response.request
+        if self._per_request and sent is not request:
+            # It carried the token for the first URL. httpx limits the number of redirects.
+            retries.may_renew = True
+            request = sent
+        can = bool(self._per_request) or _is_repeatable(request, response)
+        is_due = self._should_retry(sent, response.status_code, response.headers, retries, can)
+        return request if is_due else None
+
+    def _requests(self, request: Any) -> Any:
+        """requests calls the hook for each hop, and removes the token when it leaves the origin."""
+        self._check_origin(request.url)
+        retries = self._retries()
+
+        def retry(response: Any, **options: Any) -> Any:
+            sent = response.request
+            retries.may_renew = True
+            can = isinstance(sent.body, (bytes, str, type(None)))
+            while self._should_retry(sent, response.status_code, response.headers, retries, can):
+                response.close()
+                self._authorize(sent, self._buffer(sent), retries)
+                response = response.connection.send(sent, **options)
+            return response
+
+        self._authorize(request, self._buffer(request), retries)
+        request.register_hook("response", retry)
+        return request
+
+    def _buffer(self, request: Any) -> bytes:
+        """Make the body of a request of requests the bytes that a per-request token is bound to."""
+        body = request.body
+        if not self._per_request or body is None:
+            return b""
+        if hasattr(body, "read"):
+            body = body.read()
+        parts = [body] if isinstance(body, (str, bytes, bytearray, memoryview)) else body
+        whole = b"".join(part.encode() if isinstance(part, str) else part for part in parts)
+        request.body = whole
+        request._body_position = None
+        request.headers.pop("Transfer-Encoding", None)
+        request.headers["Content-Length"] = str(len(whole))
+        return whole
+
+    async def _aiohttp(self, request: Any, handler: Any) -> Any:
+        """aiohttp calls this for each hop, and does not say whether it is a redirect."""
+        from aiohttp import BytesPayload
+
+        self._check_origin(str(request.url))
+        retries = self._retries()
+        body = b""
+        if self._per_request and request.body != b"":
+            if request.compress:
+                raise ValueError("per_request cannot bind to `compress=`: compress the body first")
+            body = await request.body.as_bytes()
+            if not isinstance(request.body, BytesPayload):
+                await request.update_body(body)
+        can = isinstance(request.body, (bytes, BytesPayload))
+        while True:
+            await self._authorize_async(request, body, retries)
+            response = await handler(request)
+            if not self._should_retry(request, response.status, response.headers, retries, can):
+                return response
+            response.release()
+
+
+def _is_repeatable(request: Any, response: Any) -> bool:
+    """Whether a request of httpx was refused before anything was done, and its body is in memory.
+
+    307 and 308 ask for the same request at another address, `/mcp/` for `/mcp`. Other redirects may
+    follow what was done already.
+    """
+    try:
+        request.content  # noqa: B018
+    except Exception:
+        return False
+    redirects = {former.status_code for former in response.history if former.is_redirect}
+    return redirects <= {307, 308}
 
 
 @contextmanager
@@ -136,40 +202,3 @@ def _about(request: Any) -> Iterator[None]:
     except ChanceryError as error:
         error.request = request
         raise
-
-
-def _pause(answer: Answer, end: float) -> float | None:
-    """How long to wait before asking again; None if the answer counts."""
-    left = end - time.monotonic()
-    return min(answer.retry_after, left) if answer.status == 503 and left > 0 else None
-
-
-def _with_token(request: Any, token: str) -> Any:
-    request.headers["Authorization"] = f"Bearer {token}"
-    return request
-
-
-def _may_be_repeated(request: Any, response: Any) -> bool:
-    """Whether the service refused the token before it did anything, and the body is in memory.
-
-    307 and 308 ask for the same request at another address, `/mcp/` for `/mcp`. Other redirects may
-    follow what was done already. httpx sends no token to another origin, and raises an error of its
-    own where the body is gone.
-    """
-    is_done = any(former.status_code not in (307, 308) for former in response.history)
-    if response.status_code != 401 or is_done or "authorization" not in response.request.headers:
-        return False
-    try:
-        request.content  # noqa: B018
-    except Exception:
-        return False
-    return True
-
-
-def _origin(url: str) -> tuple[str, str | None, int | None]:
-    parts = urlsplit(url)
-    if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise ValueError(
-            f"{url!r} is not a valid service URL: it must begin with https:// or http://"
-        )
-    return parts.scheme, parts.hostname, parts.port or {"http": 80, "https": 443}[parts.scheme]

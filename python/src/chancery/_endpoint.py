@@ -87,18 +87,27 @@ class Endpoint:
         pauses = self._pauses(patience)
         while True:
             try:
-                return self._try(request)
+                with self.connect(ANSWER_SECONDS) as connection:
+                    return self.exchange(connection, request)
             except OSError as error:
                 time.sleep(self._pause(error, pauses))
 
-    def _try(self, request: Request) -> Answer:
+    def connect(self, timeout: float) -> socket.socket:
+        connection = socket.socket(socket.AF_UNIX)
+        try:
+            connection.settimeout(timeout)
+            connection.connect(self.path)
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    def exchange(self, connection: socket.socket, request: Request) -> Answer:
+        """Ask once, without retries."""
         exchange = Exchange(request)
-        with socket.socket(socket.AF_UNIX) as stream:
-            stream.settimeout(ANSWER_SECONDS)
-            stream.connect(self.path)
-            stream.sendall(exchange.to_send)
-            while not exchange.is_complete:
-                exchange.receive(stream.recv(65536))
+        connection.sendall(exchange.to_send)
+        while not exchange.is_complete:
+            exchange.receive(connection.recv(65536))
         return exchange.answer
 
     async def call_async(self, request: Request, *, patience: float) -> Answer:

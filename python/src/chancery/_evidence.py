@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import hashlib
 import re
 import ssl
-from base64 import urlsafe_b64encode
 from typing import Any
 from urllib.parse import quote
 
 from ._asgi import Scope
+from ._request_binding import request_url, sha256
 
 LONGEST_TOKEN = 16_384
 ABSOLUTE_FORM = re.compile(r"https?://[^/]+", re.IGNORECASE)
@@ -20,9 +19,9 @@ class Unreadable(Exception):
     """The headers of the request cannot be understood."""
 
 
-def evidence(scope: Scope, origin: str) -> dict[str, Any]:
+def evidence(scope: Scope, origin: str, prefix: str = "") -> dict[str, Any]:
     """The fields of a request, as the endpoint's `/verify` wants them."""
-    found: dict[str, Any] = {}
+    found: dict[str, Any] = {"method": scope.get("method", "GET")}
     scheme, _, token = (_one(scope, "authorization") or "").partition(" ")
     if scheme.lower() in ("bearer", "dpop"):
         found["token"] = token.lstrip(" ")
@@ -33,12 +32,21 @@ def evidence(scope: Scope, origin: str) -> dict[str, Any]:
         proof = _one(scope, "dpop")
         if proof is None:
             raise Unreadable("the DPoP scheme needs a proof in the DPoP header")
-        found |= {"dpop": proof, "method": scope.get("method", "GET")}
-        found["url"] = origin + _path(scope)
+        found |= {"dpop": proof, "url": url_of(scope, origin, prefix)}
     if certificate := _certificate(scope):
-        digest = hashlib.sha256(certificate).digest()
-        found["certificate_sha256"] = urlsafe_b64encode(digest).rstrip(b"=").decode()
+        found["certificate_sha256"] = sha256(certificate)
     return found
+
+
+def url_of(scope: Scope, origin: str, prefix: str, query: bytes = b"") -> str:
+    """The URL that the client requested, before a proxy stripped `prefix` from its path."""
+    path = _path(scope)
+    path = path if is_below(path, prefix) else prefix + path
+    return request_url(origin, path, query.decode("latin-1"))
+
+
+def is_below(path: str, prefix: str) -> bool:
+    return f"{path}/".startswith(f"{prefix}/")
 
 
 def _path(scope: Scope) -> str:

@@ -8,15 +8,10 @@ from typing import Any
 
 import anyio
 
-from ._caller import UNKNOWN_SECONDS, Caller
+from ._caller import STALE, UNKNOWN_SECONDS, Caller
 from ._endpoint import Conversation, Endpoint
 from ._errors import Unavailable
 from ._http import Answer, Request
-
-REASONS = {
-    "STALE": "its token can no longer be verified",
-    "": "its token was revoked",
-}
 
 
 class Following:
@@ -24,14 +19,19 @@ class Following:
 
     def __init__(self, endpoint: Endpoint, question: dict[str, Any]) -> None:
         self._endpoint = endpoint
-        self._request = Request.json("/verify", question | {"follow": True})
+        self._question = question | {"follow": True}
         self._conversation: Conversation | None = None
 
-    async def ask(self) -> Answer:
-        """Whether the token is in force now. The body is the first line."""
+    async def ask(self, report: str = "deferred") -> Answer:
+        """Whether the token is valid now. The body is the first line.
+
+        With `deferred`, the caller of this method reports an accepted call. With `none`, this is no
+        call, but another check of running work.
+        """
         await self.aclose()
+        request = Request.json("/verify", self._question, ("chancery-report", report))
         self._conversation = await self._endpoint.open(
-            self._request, patience=UNKNOWN_SECONDS, first=True
+            request, patience=UNKNOWN_SECONDS, first=True
         )
         answer = self._conversation.answer
         if answer.status != 200:
@@ -45,27 +45,26 @@ class Following:
             caller._follow(self._conversation.handle())
 
     async def until_stopped(self, caller: Caller) -> str:
-        """Wait until the work has to end, and say why. A restarted endpoint is asked again."""
+        """Wait until the work has to end; return the reason code. A restart is survived."""
         while True:
             if self._conversation is None:
-                return REASONS["STALE"]
+                return STALE
             self.show(caller)
             try:
                 line = await self._conversation.line()
             except OSError:
                 line = None
             if line:
-                said = json.loads(line)
-                return REASONS.get(said.get("reason", ""), f"{REASONS['']} ({said['reason']})")
+                return str(json.loads(line).get("reason", ""))
             if not await self._ask_again():
-                return REASONS["STALE"]
+                return STALE
 
     async def _ask_again(self) -> bool:
         with anyio.move_on_after(UNKNOWN_SECONDS):
             while True:
                 await anyio.sleep(0.1)
                 try:
-                    answer = await self.ask()
+                    answer = await self.ask("none")
                 except Unavailable:
                     return False
                 if answer.status != 503:

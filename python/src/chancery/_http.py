@@ -20,15 +20,16 @@ class Request:
     target: str
     content_type: str = ""
     body: bytes = b""
+    headers: tuple[tuple[str, str], ...] = ()
 
     @classmethod
-    def form(cls, target: str, fields: dict[str, str]) -> Request:
+    def form(cls, target: str, fields: list[tuple[str, str]]) -> Request:
         body = urlencode(fields).encode()
         return cls("POST", target, "application/x-www-form-urlencoded", body)
 
     @classmethod
-    def json(cls, target: str, value: dict[str, Any]) -> Request:
-        return cls("POST", target, "application/json", json.dumps(value).encode())
+    def json(cls, target: str, value: dict[str, Any], *headers: tuple[str, str]) -> Request:
+        return cls("POST", target, "application/json", json.dumps(value).encode(), headers)
 
 
 @dataclass(repr=False)
@@ -47,12 +48,6 @@ class Answer:
             return {}
         return value if isinstance(value, dict) else {}
 
-    @property
-    def retry_after(self) -> float:
-        """Seconds that the endpoint asks to wait."""
-        value = self.headers.get("retry-after", "")
-        return float(value) if value.isdecimal() else 1.0
-
 
 class Exchange:
     """A request on its way: bytes out, bytes in."""
@@ -60,6 +55,7 @@ class Exchange:
     def __init__(self, request: Request) -> None:
         self._http = h11.Connection(h11.CLIENT)
         headers = [("host", "localhost"), ("content-length", str(len(request.body)))]
+        headers += request.headers
         if request.content_type:
             headers.append(("content-type", request.content_type))
         head = h11.Request(method=request.method, target=request.target, headers=headers)

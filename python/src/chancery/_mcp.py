@@ -12,6 +12,7 @@ import json
 import logging
 import sys
 from collections import OrderedDict
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -19,6 +20,8 @@ import anyio
 
 from ._asgi import ASGIApp, Headers, Message, Scope
 from ._caller import Caller
+from ._messages import JsonObject, parse
+from ._sse import EventStream
 
 log = logging.getLogger("chancery")
 LONGEST_BODY = 64 << 20
@@ -54,35 +57,29 @@ class CallIds:
 class SessionCalls:
     """The calls that one request brought into a session."""
 
-    def __init__(self, app: ASGIApp, scope: Scope, ids: CallIds) -> None:
+    def __init__(
+        self, app: ASGIApp, scope: Scope, ids: CallIds, events: EventStream | None
+    ) -> None:
         self._app = app
         self._scope = scope
         self._ids = ids
-        self._session = _header(scope["headers"], b"mcp-session-id")
-        self._body: bytearray | None = None
-        is_json = b"application/json" in _header(scope["headers"], b"content-type").lower()
-        if self._session and is_json and scope.get("method") == "POST":
-            self._body = bytearray()
+        self._events = events
+        self._session = events.key if events else _header(scope["headers"], b"mcp-session-id")
+        self.has_session = bool(self._session)
         # Whether the app has confirmed the session: any route can be sent its header.
-        self._is_session = False
+        self._is_session = events is not None
         self._is_stream = False
         self.running: dict[int, object] = {}
         """The ids of the calls that are not known to have ended."""
+        self.on_answered: Callable[[], None] = lambda: None
+        """Called when the session's event stream has answered all of them, or has ended."""
 
-    def on_receive(self, message: Message) -> None:
-        """Learn the ids of the calls. After `Ambiguous`, the app must not get the message."""
-        if self._body is None or message["type"] != "http.request":
+    def begin(self, calls: list[JsonObject]) -> None:
+        """Learn the ids of the calls. After `Ambiguous`, the app must not get them."""
+        if not self.has_session:
             return
-        self._body += message.get("body", b"")
-        if len(self._body) > LONGEST_BODY:
-            raise Ambiguous(f"the message is longer than {LONGEST_BODY >> 20} MiB")
-        if message.get("more_body"):
-            return
-        body, self._body = self._body, None
-        try:
-            calls = _messages(body) if body else []
-        except (ValueError, RecursionError):
-            raise Ambiguous("the message is not JSON") from None
+        if self._events and _header(self._scope["headers"], b"mcp-session-id"):
+            raise Ambiguous("the request names two sessions; send the header or the query")
         for call in calls:
             params = call.get("params")
             if call.get("method") == "notifications/cancelled" and isinstance(params, dict):
@@ -91,6 +88,8 @@ class SessionCalls:
                 key = self._key(call["id"])
                 self._ids.reserve(key)
                 self.running[key] = call["id"]
+        if self._events and self.running:
+            self._events.listeners[self._on_event] = None
 
     def on_send(self, message: Message) -> None:
         """Learn which calls have ended. A stream may be closed before its calls are answered."""
@@ -103,11 +102,20 @@ class SessionCalls:
             if not self._is_session or 400 <= message["status"] < 500:
                 self.release()
             return
-        body = bytes(message.get("body", b""))
+        self._note_answers(bytes(message.get("body", b"")), is_stream=self._is_stream)
+
+    def _on_event(self, part: bytes | None) -> None:
+        if part is not None:
+            self._note_answers(part, is_stream=True)
+        if part is None or not self.running:
+            self.release()
+            self.on_answered()
+
+    def _note_answers(self, body: bytes, *, is_stream: bool) -> None:
         events = (line[5:] for line in body.splitlines() if line.startswith(b"data:"))
-        for text in events if self._is_stream else [body]:
-            with suppress(ValueError, RecursionError):
-                for answer in filter(_is_final, _messages(text)):
+        for text in events if is_stream else [body]:
+            with suppress(ValueError):
+                for answer in filter(_is_final, parse(text)):
                     key = self._key(answer.get("id"))
                     if self.running.pop(key, None) is not None:
                         self._ids.running.discard(key)
@@ -116,6 +124,8 @@ class SessionCalls:
         """Forget the calls."""
         self._ids.running.difference_update(self.running)
         self.running.clear()
+        if self._events:
+            self._events.listeners.pop(self._on_event, None)
 
     async def cancel(self, why: str) -> bool:
         """Cancel the calls as their client would. Returns whether they run in a session."""
@@ -133,7 +143,9 @@ class SessionCalls:
 
     async def terminate(self) -> None:
         """Terminate the session as its client would, which cancels every call in it."""
-        if self._is_session and self.running:
+        if self._events and self.running:
+            self._events.close()
+        elif self._is_session and self.running:
             with anyio.move_on_after(DELIVERY_SECONDS, shield=True):
                 await self._request("DELETE", b"")
 
@@ -174,18 +186,13 @@ def _header(headers: Headers, name: bytes) -> bytes:
     return next((value for key, value in headers if key.lower() == name), b"")
 
 
-def _messages(text: bytes | bytearray) -> list[dict[str, Any]]:
-    said = json.loads(text)
-    return [one for one in (said if isinstance(said, list) else [said]) if isinstance(one, dict)]
-
-
 def _is_final(message: dict[str, Any]) -> bool:
     """Whether it answers a call, and not with a task that continues the work."""
     result = message.get("result")
     return "method" not in message and not (isinstance(result, dict) and "task" in result)
 
 
-def with_mcp_user(scope: Scope, caller: Caller, token: str) -> Scope:
+def with_mcp_user(scope: Scope, caller: Caller) -> Scope:
     """Tell the MCP SDK who calls, as its own authentication would.
 
     It then lets nobody else into the caller's session.
@@ -197,7 +204,7 @@ def with_mcp_user(scope: Scope, caller: Caller, token: str) -> Scope:
 
     claims: dict[str, Any] = dict(caller.claims)
     access = AccessToken(
-        token=token,
+        token=caller.token,
         client_id=str(claims.get("client_id") or caller.subject),
         scopes=sorted(caller.scopes),
         expires_at=claims.get("exp"),

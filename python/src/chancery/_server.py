@@ -4,24 +4,34 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 import anyio
 
-from ._asgi import ASGIApp, Receive, Refusal, Scope, Send
+from ._asgi import ASGIApp, Message, Receive, Refusal, Scope, Send
+from ._body import Body, Disconnected, TooLong
 from ._caller import Caller
-from ._client import words
+from ._cors import cors_of, is_preflight
 from ._endpoint import Endpoint
 from ._errors import Unavailable
-from ._evidence import Unreadable, evidence
+from ._evidence import Unreadable, evidence, is_below, url_of
 from ._following import Following
-from ._http import Request
+from ._http import Answer, Request
+from ._inspection import Inspection
 from ._mcp import with_mcp_user
+from ._reporter import Report, Reporter, reporter_for
+from ._request_binding import PerRequest, check_kind, is_request_bound, origin_of, sha256
+from ._tokens import words
 from ._work import Sessions, Work
 
 WELL_KNOWN = "/.well-known/oauth-protected-resource"
+BODY_SECONDS = 60.0
+"""How long the body of a request-bound token may take to arrive. No such token lives longer."""
 log = logging.getLogger("chancery")
 
 
@@ -30,6 +40,9 @@ def protect(
     url: str,
     scopes: str | Iterable[str] = (),
     *,
+    require: PerRequest | None = None,
+    check_tools: bool = True,
+    max_body: int = 4 << 20,
     public: Iterable[str] = (),
     socket: str | os.PathLike[str] | None = None,
 ) -> ASGIApp:
@@ -37,73 +50,161 @@ def protect(
 
     Use `protect(app, "https://…")` or `app.add_middleware(protect, url="https://…")`. Wrap the
     whole app, so that the middleware can also serve the protected resource metadata (RFC 9728).
-    Paths in `public` need no token.
 
     Inside the app, `caller()` returns the request's caller. If the caller's token is revoked, the
-    handling of that request is cancelled.
+    handling of that request is cancelled. Every call is reported to the call log.
+
+    Args:
+        app: The app to protect.
+        url: The URL by which clients know the service: the audience of its tokens.
+        scopes: The scopes that every token must have.
+        require: Accept only request-bound tokens, or only single-use ones.
+        check_tools: Check each MCP `tools/call` against the token's tool limits. Turn it off only
+            if every tool calls `caller().check_tool()`.
+        max_body: The most bytes of a body that are read ahead of the app, to check a request-bound
+            token or tool limits.
+        public: Paths that need no token.
+        socket: The workload agent's socket. The default is `CHANCERY_SOCKET`.
     """
-    return _Protect(app, url, words(scopes), frozenset(public), Endpoint.at(socket))
+    check_kind("require", require)
+    endpoint = Endpoint.at(socket)
+    return _Protect(
+        app=app,
+        url=url,
+        origin=origin_of(url),
+        scopes=words(scopes),
+        require=require,
+        check_tools=check_tools,
+        max_body=max_body,
+        public=frozenset(public),
+        endpoint=endpoint,
+        reporter=reporter_for(endpoint),
+    )
 
 
+@dataclass(eq=False)
 class _Protect:
-    def __init__(
-        self, app: ASGIApp, url: str, scopes: str, public: frozenset[str], endpoint: Endpoint
-    ) -> None:
-        parts = urlsplit(url)
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"{url!r} is not a valid service URL: it must begin with https://")
-        self._app = app
-        self._url = url
-        self._scopes = scopes
-        self._public = public
-        self._endpoint = endpoint
-        self._sessions = Sessions()
-        self._origin = f"{parts.scheme}://{parts.netloc}"
-        self._metadata_path = WELL_KNOWN + ("" if parts.path == "/" else parts.path)
+    app: ASGIApp
+    url: str
+    origin: str
+    scopes: str
+    require: PerRequest | None
+    check_tools: bool
+    max_body: int
+    public: frozenset[str]
+    endpoint: Endpoint
+    reporter: Reporter
+    sessions: Sessions = field(default_factory=Sessions)
+
+    @cached_property
+    def _cors(self) -> Callable[[ASGIApp], ASGIApp] | None:
+        return cors_of(self.app)
+
+    @cached_property
+    def _path(self) -> str:
+        path = urlsplit(self.url).path
+        return "" if path == "/" else path
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] not in ("http", "websocket"):
-            await self._app(scope, receive, send)
-        elif scope["path"] == self._metadata_path:
-            await self._tell_where_tokens_come_from(scope, receive, send)
-        elif scope["path"] in self._public:
-            await self._app(scope, receive, send)
-        else:
-            await self._serve(scope, receive, send)
-
-    async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
-        refuse = Refusal(scope, receive, send, f"{self._origin}{self._metadata_path}")
-        try:
-            question = {"resource": self._url, "scope": self._scopes}
-            question |= evidence(scope, self._origin)
-        except Unreadable as error:
-            await refuse(400, "invalid_request", str(error))
+            await self._lifespan(scope, receive, send)
             return
-        following = Following(self._endpoint, question)
+        # Servers differ in whether `path` includes `root_path`.
+        path, root = scope["path"], scope.get("root_path", "").rstrip("/")
+        paths = {path, path[len(root) :] or "/"} if is_below(path, root) else {path}
+        # A proxy that strips a prefix may route nothing else to this app.
+        prefix = quote(root) if is_below(self._path, quote(root)) else ""
+        metadata_url = f"{self.origin}{prefix}{WELL_KNOWN}{self._path}"
+        refuse = Refusal(scope, receive, send, metadata_url, self._cors)
+        if WELL_KNOWN + self._path in paths:
+            await self._serve_metadata(refuse)
+        elif paths & self.public:
+            await self.app(scope, receive, send)
+        elif self._cors and is_preflight(scope):
+            # The CORS middleware around the refusal answers in its place.
+            await refuse(401, "invalid_token", "the request has no token")
+        else:
+            with suppress(Disconnected):
+                await self._serve(scope, Body(scope, receive, self.max_body), send, refuse, prefix)
+
+    async def _lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """After SIGTERM, a server may end the process by that signal, with no exit handlers."""
+
+        async def flushing_receive() -> Message:
+            message = await receive()
+            if message["type"] == "lifespan.shutdown":
+                await anyio.to_thread.run_sync(self.reporter.flush)
+            return message
+
+        await self.app(scope, flushing_receive, send)
+
+    async def _serve(
+        self, scope: Scope, body: Body, send: Send, refuse: Refusal, prefix: str
+    ) -> None:
+        question = await self._question(scope, body, refuse, prefix)
+        if question is None:
+            return
+        following = Following(self.endpoint, question)
         try:
-            try:
-                answer = await following.ask()
-            except Unavailable as error:
-                log.error("a request was refused, since its token cannot be checked: %s", error)
-                await refuse.unknown()
+            answer = await self._verify(following, question, refuse)
+            if answer is None:
                 return
-            if answer.status != 200:
-                await refuse.as_answered(answer)
-                return
-            caller = Caller(answer.json())
-            scope = with_mcp_user(scope, caller, question["token"])
-            work = Work(self._app, self._sessions, following, caller)
-            await work.run(scope, receive, send, refuse)
+            token = question["token"]
+            report = Report(self.reporter, self.url, token, question["method"])
+            caller = Caller(answer.json(), token, report)
+            limits = caller.claims.get("tool_calls", ()) if self.check_tools else ()
+            inspection = Inspection(scope, body, limits, report)
+            work = Work(self.app, self.sessions, following, caller, inspection)
+            await work.run(with_mcp_user(scope, caller), body.receive, send, refuse)
         finally:
             with anyio.CancelScope(shield=True):
                 await following.aclose()
 
-    async def _tell_where_tokens_come_from(
-        self, scope: Scope, receive: Receive, send: Send
-    ) -> None:
-        refuse = Refusal(scope, receive, send, "")
+    async def _question(
+        self, scope: Scope, body: Body, refuse: Refusal, prefix: str
+    ) -> dict[str, Any] | None:
+        """The request to `/verify`; None if the caller has been refused."""
+        question: dict[str, Any] = {"resource": self.url, "scope": self.scopes}
+        question |= {"require": self.require} if self.require else {}
         try:
-            identity = await self._endpoint.call_async(Request("GET", "/identity"), patience=5)
+            question |= evidence(scope, self.origin, prefix)
+            if is_request_bound(question.get("token", "")):
+                question["url"] = url_of(scope, self.origin, prefix, scope.get("query_string", b""))
+                with anyio.fail_after(BODY_SECONDS):
+                    question["body_sha256"] = sha256(await body.read())
+        except Unreadable as error:
+            await refuse(400, "invalid_request", str(error))
+        except TooLong:
+            why = f"with a request-bound token, the body may have at most {self.max_body} bytes"
+            await refuse.problem(413, "invalid_request", why)
+        except TimeoutError:
+            await refuse.problem(408, "invalid_request", "the body did not arrive in time")
+        else:
+            return question
+        return None
+
+    async def _verify(
+        self, following: Following, question: dict[str, Any], refuse: Refusal
+    ) -> Answer | None:
+        """The token's claims; None if the caller has been refused."""
+        try:
+            answer = await following.ask()
+        except Unavailable as error:
+            log.error("a request was refused, since its token cannot be checked: %s", error)
+            await refuse.unknown()
+            return None
+        if answer.status == 200:
+            return answer
+        if answer.status == 422 and "body_sha256" in question and not self.require:
+            # An older workload agent knows no request-bound tokens. Retrying would not help.
+            await refuse(401, "invalid_token", "this request-bound token is not accepted")
+        else:
+            await refuse.as_answered(answer)
+        return None
+
+    async def _serve_metadata(self, refuse: Refusal) -> None:
+        try:
+            identity = await self.endpoint.call_async(Request("GET", "/identity"), patience=5)
         except Unavailable as error:
             log.error("cannot serve the protected resource metadata: %s", error)
             await refuse.unknown()
@@ -116,10 +217,10 @@ class _Protect:
             await refuse.unknown()
             return
         document: dict[str, Any] = {
-            "resource": self._url,
+            "resource": self.url,
             "authorization_servers": [issuer],
             "bearer_methods_supported": ["header"],
         }
-        if self._scopes:
-            document["scopes_supported"] = self._scopes.split()
+        if self.scopes:
+            document["scopes_supported"] = self.scopes.split()
         await refuse.answer(200, document, [(b"cache-control", b"max-age=300")])

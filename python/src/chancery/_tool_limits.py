@@ -1,53 +1,102 @@
-"""Checks tool calls against a token's `authorization_details` (RFC 9396)."""
+"""Checks tool calls against a token's `authorization_details` (RFC 9396).
+
+Every SDK reaches the decisions in tests/vectors/tool-calls.json.
+"""
 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+Limits = Sequence[Mapping[str, Any]]
+
+TOOL_NAME = re.compile(r"[!#-)+-\[\]-~]{1,128}")
+"""A scope-token (RFC 6749 §3.3) without `*`."""
+JSON_NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
+EXACT_BELOW = 2**53
+
 
 def refusal(
-    limits: Sequence[Mapping[str, Any]],
+    limits: Limits,
+    tool: str,
+    arguments: Mapping[str, Any],
+    action: str | None = None,
+    location: str | None = None,
+) -> str:
+    """The limit that forbids a call; empty if a limit allows the call, or there are no limits."""
+    why = ""
+    for limit in limits:
+        if not _matches(limit["tool"], tool):
+            continue
+        why = _excess(limit, tool, arguments, action, location)
+        if not why:
+            return ""
+    if limits and not why:
+        allowed = ", ".join(dict.fromkeys(limit["tool"] for limit in limits))
+        return f"the tool `{tool[:128]}` is not allowed: the token is limited to {allowed}"
+    return why
+
+
+def _excess(
+    limit: Mapping[str, Any],
     tool: str,
     arguments: Mapping[str, Any],
     action: str | None,
     location: str | None,
 ) -> str:
-    """What keeps a call from being allowed; empty if a limit allows it, or there is none."""
-    why = ""
-    for limit in limits:
-        if not _matches(str(limit.get("tool")), tool):
-            why = why or f"the tool `{tool}` is not allowed"
-        elif not _has(limit.get("actions"), action):
-            why = "this action is not allowed for the tool"
-        elif not _has(limit.get("locations"), location):
-            why = "the tool is not allowed at this location"
-        elif outside := [
-            name
-            for name, values in limit.get("arguments", {}).items()
-            if not _is_within(values, arguments.get(name))
-        ]:
-            why = f"the argument `{outside[0]}` is missing, or has a value that is not allowed"
-        else:
-            return ""
-    return why
+    for kind, named in (("action", action), ("location", location)):
+        allowed = limit.get(f"{kind}s")
+        if allowed and named not in allowed:
+            return f"the {kind} of `{tool}` must be one of {', '.join(allowed)}"
+    for name, values in limit.get("arguments", {}).items():
+        if not _has_at(values, name, arguments):
+            return f"the argument `{name}` of `{tool}` must be {_describe(values)}"
+    return ""
+
+
+def _describe(values: Mapping[str, Any]) -> str:
+    if "one_of" in values:
+        return f"one of {', '.join(values['one_of'])}"
+    return f"a number from {values['minimum']} to {values['maximum']}"
 
 
 def _matches(pattern: str, tool: str) -> bool:
-    prefix, star, _ = pattern.partition("*")
-    return tool.startswith(prefix) and (tool != prefix or not prefix) if star else tool == pattern
-
-
-def _has(allowed: Sequence[str] | None, named: str | None) -> bool:
-    return not allowed or named in allowed
-
-
-def _is_within(values: Mapping[str, Any], value: object) -> bool:
-    if "one_of" in values:
-        if isinstance(value, (bool, int, float)):
-            value = json.dumps(value)
-        return value in values["one_of"]
-    if isinstance(value, bool) or not isinstance(value, (int, float)):
+    if not TOOL_NAME.fullmatch(tool):
         return False
+    prefix, star, _ = pattern.partition("*")
+    return tool.startswith(prefix) and tool != prefix if star else tool == pattern
+
+
+def _has_at(values: Mapping[str, Any], path: str, arguments: object) -> bool:
+    """Whether `arguments` has an allowed value at `path`.
+
+    A dot is either part of a key or separates keys. A tool may read it either way, so every reading
+    whose first key exists must be allowed.
+    """
+    if not isinstance(arguments, Mapping):
+        return False
+    readings = [_has(values, arguments[path])] if path in arguments else []
+    for dot, character in enumerate(path):
+        if character == "." and path[:dot] in arguments:
+            readings.append(_has_at(values, path[dot + 1 :], arguments[path[:dot]]))
+    return bool(readings) and all(readings)
+
+
+def _has(values: Mapping[str, Any], value: object) -> bool:
+    listed = values.get("one_of", ())
+    if isinstance(value, bool):
+        return json.dumps(value) in listed
+    if not isinstance(value, (int, float)):
+        return isinstance(value, str) and value in listed
+    if "one_of" in values:
+        return any(_is_same_number(text, value) for text in listed)
     return bool(values["minimum"] <= value <= values["maximum"])
+
+
+def _is_same_number(text: str, number: float) -> bool:
+    """`1` and `1.0` are the same. From 2^53 on, floats are too coarse, and the digits count."""
+    if not JSON_NUMBER.fullmatch(text):
+        return False
+    return float(text) == number if abs(number) < EXACT_BELOW else text == json.dumps(number)

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 
 import anyio
 
 from ._asgi import ASGIApp, Message, Receive, Refusal, Scope, Send
 from ._caller import KEY, Caller, current
+from ._errors import NotAllowed, Stopped, find
 from ._following import Following
+from ._inspection import Inspection
 from ._mcp import Ambiguous, CallIds, SessionCalls
+from ._sse import EventStream, SessionKey, announced_session, session_key
 
 log = logging.getLogger("chancery")
 WIND_DOWN_SECONDS = 5.0
@@ -20,6 +24,7 @@ LEFT_ALONE_SECONDS = 3600.0
 MAX_LEFT_ALONE = 1000
 """Beyond this number, the oldest of them is cancelled early."""
 INVALID_REQUEST = -32600
+NO_LONGER_VALID = "the token is no longer valid"
 
 _tasks: set[asyncio.Task[None]] = set()
 
@@ -30,43 +35,56 @@ class Sessions:
     def __init__(self) -> None:
         self.ids = CallIds()
         self.left_alone: dict[Work, anyio.CancelScope] = {}
+        self.streams: dict[SessionKey | None, EventStream] = {}
 
 
 class Work:
     """One request that an app handles."""
 
     def __init__(
-        self, app: ASGIApp, sessions: Sessions, following: Following, caller: Caller
+        self,
+        app: ASGIApp,
+        sessions: Sessions,
+        following: Following,
+        caller: Caller,
+        inspection: Inspection,
     ) -> None:
         self._app = app
         self._sessions = sessions
         self._following = following
         self._caller = caller
+        self._inspection = inspection
+        self._work = anyio.CancelScope()
         self._has_begun = False
+        self._is_replaced = False
+        """Whether the app's response was replaced by a refusal."""
+        self._may_open_stream = False
+        self._stream: EventStream | None = None
         self._ambiguous: Ambiguous | None = None
 
     async def run(self, scope: Scope, receive: Receive, send: Send, refuse: Refusal) -> None:
         """Let the app answer; cancel it when the caller's token is revoked."""
         scope = {**scope, KEY: self._caller}
-        calls = SessionCalls(self._app, {**scope}, self._sessions.ids)
-        work = anyio.CancelScope()
+        self._may_open_stream = scope.get("method") == "GET"
+        query = scope.get("query_string", b"")
+        streams = self._sessions.streams
+        events = streams.get(session_key(self._caller, query)) if streams else None
+        calls = SessionCalls(self._app, {**scope}, self._sessions.ids, events)
 
         async def watched_receive() -> Message:
-            message = await receive()
-            try:
-                calls.on_receive(message)
-            except Ambiguous as error:
-                self._ambiguous = error
-                calls.release()
-                work.cancel()
-                await anyio.lowlevel.checkpoint()
-                return {"type": "http.disconnect"}
+            message = await self._receive(receive, send, calls)
+            refuse.has_handshake = True
             return message
 
         async def watched_send(message: Message) -> None:
-            self._has_begun = True
-            calls.on_send(message)
-            await send(message)
+            # A framework sends its 500 while it handles the exception, and then raises it again.
+            if message.get("status") == 500 and not self._has_begun:
+                error = sys.exc_info()[1] or self._caller._refusal
+                self._is_replaced = await self._refuse_for(error, refuse)
+            if not self._is_replaced:
+                self._has_begun = True
+                self._on_send(message, send, calls)
+                await send(message)
 
         # An app that blocks from its first step on lets no task begin that could do it.
         self._following.show(self._caller)
@@ -74,48 +92,101 @@ class Work:
         token = current.set(self._caller)
         try:
             async with anyio.create_task_group() as tasks:
-                tasks.start_soon(self._watch, calls, work)
+                tasks.start_soon(self._watch, calls)
                 try:
-                    with work:
-                        await self._app(scope, watched_receive, watched_send)
+                    with self._work:
+                        if await self._inspection.admit(refuse, events):
+                            await self._app(scope, watched_receive, watched_send)
+                        else:
+                            self._has_begun = True
                 except Exception as error:
                     failure = error
                 tasks.cancel_scope.cancel()
+            if failure is not None and not await self._refuse_for(failure, refuse):
+                raise failure
         finally:
             current.reset(token)
             await self._finish(calls)
-        if failure is not None:
-            raise failure
         if self._ambiguous and not self._has_begun:
             problem = {"code": INVALID_REQUEST, "message": str(self._ambiguous)}
             await refuse.answer(400, {"jsonrpc": "2.0", "id": None, "error": problem}, [])
-        elif work.cancelled_caught and not self._has_begun:
-            await refuse(401, "invalid_token", "the token is no longer valid")
+        elif self._work.cancelled_caught and not self._has_begun:
+            await refuse(401, "invalid_token", NO_LONGER_VALID)
 
-    async def _watch(self, calls: SessionCalls, work: anyio.CancelScope) -> None:
-        why = await self._following.until_stopped(self._caller)
-        self._stop(why)
+    async def _receive(self, receive: Receive, send: Send, calls: SessionCalls) -> Message:
+        message = await receive()
+        while message["type"] == "websocket.receive":
+            if await self._inspection.admit_frame(message, send):
+                return message
+            message = await receive()
+        try:
+            self._inspection.on_receive(message, calls)
+        except Ambiguous as error:
+            self._ambiguous = error
+            calls.release()
+            self._work.cancel()
+            await anyio.lowlevel.checkpoint()
+            return {"type": "http.disconnect"}
+        return message
+
+    def _on_send(self, message: Message, send: Send, calls: SessionCalls) -> None:
+        calls.on_send(message)
+        part = message.get("body")
+        if part and self._stream:
+            self._stream.publish(bytes(part))
+        elif part and self._may_open_stream:
+            self._may_open_stream = False
+            if key := announced_session(self._caller, part):
+                self._stream = EventStream(key, send, self._work.cancel)
+                self._sessions.streams[key] = self._stream
+
+    async def _refuse_for(self, error: BaseException | None, refuse: Refusal) -> bool:
+        """Answer for a handler that raised `NotAllowed`, or the `Stopped` of `check()`.
+
+        Returns whether the error is dealt with. After a response has begun, it must break it off.
+        """
+        refusal = find(NotAllowed, error)
+        if refusal:
+            self._caller._note_refusal(refusal)
+        elif not (find(Stopped, error) and self._caller._must_stop()):
+            return False
+        if self._has_begun:
+            return self._is_replaced
+        self._has_begun = True
+        if refusal:
+            await refuse.not_allowed(str(refusal))
+        else:
+            await refuse(401, "invalid_token", NO_LONGER_VALID)
+        return True
+
+    async def _watch(self, calls: SessionCalls) -> None:
+        why = self._stop(await self._following.until_stopped(self._caller))
         if await calls.cancel(why):
             await anyio.sleep(WIND_DOWN_SECONDS)
-        work.cancel()
+        self._work.cancel()
 
-    def _stop(self, why: str) -> None:
-        log.warning("work for %s was stopped: %s", self._caller.subject, why)
-        self._caller._stop(why)
+    def _stop(self, reason: str, why: str = "") -> str:
+        caller = self._caller
+        caller._note_stop(reason, why)
+        caller.stopped.set()
+        log.warning("work for %s was stopped: %s", caller.subject, caller._why)
+        return caller._why
 
     async def _finish(self, calls: SessionCalls) -> None:
         """The request has ended. Calls that it has not answered may run on in their session."""
+        if self._stream:
+            self._sessions.streams.pop(self._stream.key, None)
+            self._stream.publish(None)
         if calls.running and not self._caller.stopped.is_set():
             if self._leave_alone(calls):
                 return
-            await self._stop_unanswered(calls, "its request has ended")
+            await self._cancel_unanswered(calls, self._stop("", "its request has ended"))
         else:
             await calls.terminate()
         calls.release()
         self._caller._end()
 
-    async def _stop_unanswered(self, calls: SessionCalls, why: str) -> None:
-        self._stop(why)
+    async def _cancel_unanswered(self, calls: SessionCalls, why: str) -> None:
         # No answer can confirm it, and SDK 1 ignores a cancellation just before a call begins.
         with anyio.CancelScope(shield=True):
             if await calls.cancel(why):
@@ -133,13 +204,15 @@ class Work:
         if len(left_alone) >= MAX_LEFT_ALONE:
             left_alone.pop(next(iter(left_alone))).cancel()
         left_alone[self] = limit = anyio.move_on_after(LEFT_ALONE_SECONDS)
+        calls.on_answered = limit.cancel
 
         async def watch() -> None:
-            why = "its request has ended, and its token is no longer monitored"
+            reason, why = "", "its request has ended, and its token is no longer monitored"
             try:
                 with limit:
-                    why = await following.until_stopped(self._caller)
-                await self._stop_unanswered(calls, why)
+                    reason, why = await following.until_stopped(self._caller), ""
+                if calls.running:
+                    await self._cancel_unanswered(calls, self._stop(reason, why))
             finally:
                 left_alone.pop(self, None)
                 calls.release()

@@ -1,0 +1,238 @@
+"""Reports calls to the workload agent's `/calls` in batches, from a thread of its own.
+
+It needs only a call's token, and does not depend on how the token was verified. The thread runs
+only while calls are waiting. It is not a daemon, so the interpreter waits for it at exit, as do the
+workers of `multiprocessing`, which skip `atexit`.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import math
+import os
+import re
+import threading
+import time
+from collections import deque
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from ._endpoint import Endpoint
+from ._http import Request
+
+log = logging.getLogger("chancery")
+MAX_WAITING = 20_000
+MAX_MESSAGES = 100
+"""Further messages of one request count as dropped, so that no request fills the buffer."""
+MAX_BATCH_BYTES = 60_000
+TICK_SECONDS = 0.1
+OUTCOME_SECONDS = 0.5
+"""How long the report of a running call waits for its handler to name a tool or to refuse."""
+SEND_SECONDS = 5.0
+NOT_ALLOWED = "TOOL_CALL_NOT_ALLOWED"
+
+
+@dataclass(repr=False, eq=False)
+class Call:
+    """One call. It may be amended, under the reporter's lock, until it is taken for sending."""
+
+    resource: str
+    token: str
+    method: str
+    tool: str = ""
+    reason: str = ""
+    """Why it was refused; empty if it was accepted."""
+    time_ms: int = field(default_factory=lambda: time.time_ns() // 1_000_000)
+    due: float = field(default_factory=lambda: time.monotonic() + OUTCOME_SECONDS)
+    is_taken: bool = False
+
+    def entry(self) -> dict[str, Any]:
+        texts = {"method": self.method[:64], "tool": self.tool[:128], "reason": self.reason}
+        entry = {name: re.sub(r"[^!-~]", "?", text) for name, text in texts.items() if text}
+        outcome = "refused" if self.reason else "accepted"
+        return {"time_ms": self.time_ms, "outcome": outcome, **entry}
+
+
+class Reporter:
+    """The calls of this process that wait for one workload agent."""
+
+    def __init__(self, endpoint: Endpoint) -> None:
+        self._endpoint = endpoint
+        self.reset()
+
+    def reset(self) -> None:
+        """Start empty. After a fork, the waiting calls are the parent's to report."""
+        self.lock = threading.RLock()
+        self._sending = threading.Lock()
+        self._waiting: list[Call] = []
+        self._dropped = 0
+        self._is_running = False
+        self._is_failing = False
+
+    def add(self, call: Call) -> None:
+        with self.lock:
+            if len(self._waiting) >= MAX_WAITING:
+                self._dropped += 1
+                call.is_taken = True
+                return
+            self._waiting.append(call)
+            if not self._is_running:
+                # If no thread can be started, the next call tries again.
+                with suppress(RuntimeError):
+                    threading.Thread(target=self._run, name="chancery-calls", daemon=False).start()
+                    self._is_running = True
+
+    def drop(self, count: int) -> None:
+        with self.lock:
+            self._dropped += count
+
+    def flush(self, until: float = math.inf) -> None:
+        """Send the calls that are due by `until`."""
+        with self._sending:
+            with self.lock:
+                calls = deque(call for call in self._waiting if call.due <= until)
+                self._waiting = [call for call in self._waiting if call.due > until]
+                for call in calls:
+                    call.is_taken = True
+            while calls and self._send_batch(calls):
+                pass
+            with self.lock:
+                self._waiting[:0] = calls
+                self._dropped += len(self._waiting[MAX_WAITING:])
+                del self._waiting[MAX_WAITING:]
+
+    def _run(self) -> None:
+        while True:
+            time.sleep(TICK_SECONDS)
+            is_exiting = not threading.main_thread().is_alive()
+            self.flush(math.inf if is_exiting else time.monotonic())
+            with self.lock:
+                if is_exiting or not self._waiting:
+                    self._is_running = False
+                    return
+
+    def _send_batch(self, calls: deque[Call]) -> bool:
+        """Send the first calls. `/calls` is not idempotent: they stay only if nothing was sent."""
+        try:
+            connection = self._endpoint.connect(SEND_SECONDS)
+        except OSError as error:
+            return self._failed(error)
+        with connection:
+            count = len(calls)
+            tokens = _take_batch(calls)
+            with self.lock:
+                dropped, self._dropped = self._dropped, 0
+            request = Request.json("/calls", {"tokens": tokens, "dropped": dropped})
+            try:
+                answer = self._endpoint.exchange(connection, request)
+                # An older workload agent has no `/calls`.
+                if answer.status not in (204, 404):
+                    why = answer.json().get("error_description", "")
+                    raise ConnectionError(f"it returned {answer.status} {why}")
+            except OSError as error:
+                self.drop(dropped + count - len(calls))
+                return self._failed(error)
+        self._is_failing = False
+        return True
+
+    def _failed(self, error: OSError) -> bool:
+        if not self._is_failing:
+            log.warning("cannot report calls to %s: %s", self._endpoint.path, error)
+        self._is_failing = True
+        return False
+
+
+def _take_batch(calls: deque[Call]) -> list[dict[str, Any]]:
+    """Remove as many calls as fit into one request, and group them by token."""
+    groups: dict[tuple[str, str], dict[str, Any]] = {}
+    size = 0
+    while calls:
+        call = calls[0]
+        key, entry = (call.resource, call.token), call.entry()
+        size += len(json.dumps(entry)) + 2
+        group = groups.get(key)
+        if group is None:
+            group = {"resource": call.resource, "token": call.token, "calls": []}
+            size += len(json.dumps(group)) + 2
+        if groups and size > MAX_BATCH_BYTES:
+            break
+        groups.setdefault(key, group)["calls"].append(entry)
+        calls.popleft()
+    return list(groups.values())
+
+
+_reporters: dict[Endpoint, Reporter] = {}
+
+
+def reporter_for(endpoint: Endpoint) -> Reporter:
+    return _reporters.setdefault(endpoint, Reporter(endpoint))
+
+
+def _reset_all() -> None:
+    for reporter in _reporters.values():
+        reporter.reset()
+
+
+os.register_at_fork(after_in_child=_reset_all)
+
+
+class Report:
+    """The calls of one admitted request: one call, or one for each MCP message in it."""
+
+    def __init__(self, reporter: Reporter, resource: str, token: str, method: str) -> None:
+        self._reporter = reporter
+        self._first = Call(resource, token, method)
+        self._calls = [self._first]
+        reporter.add(self._first)
+
+    def await_body(self, seconds: float = math.inf) -> None:
+        """Hold the report while the body arrives, so that a slow body hides no tool."""
+        self._first.due = time.monotonic() + seconds
+
+    def name(self, messages: list[tuple[str, str]], reason: str = "") -> None:
+        """Note the method and the tool of each message in the body, and why it was refused."""
+        with self._reporter.lock:
+            first = self._first
+            first.due = time.monotonic() + OUTCOME_SECONDS
+            if first.is_taken:
+                self.add_frame(messages, reason)
+                return
+            first.method, first.tool = messages[0] if messages else (first.method, "")
+            first.reason = reason
+            self._calls += self._add(messages[1:], reason)
+
+    def add_frame(self, messages: list[tuple[str, str]], reason: str) -> None:
+        """Like `name`, for messages that are calls of their own, as on a WebSocket."""
+        if messages or reason:
+            with self._reporter.lock:
+                self._calls = self._add(messages or [(self._first.method, "")], reason)
+
+    def checked(self, tool: str, *, is_allowed: bool) -> None:
+        """Note a handler's decision. A refusal of a call that is already reported is added."""
+        with self._reporter.lock:
+            call = next((call for call in self._calls if call.tool == tool), self._calls[0])
+            if call.reason:
+                return
+            if not call.is_taken:
+                call.tool = call.tool or tool
+                if not is_allowed:
+                    call.tool, call.reason = tool or call.tool, NOT_ALLOWED
+            elif not is_allowed:
+                refused = self._add([(call.method, tool or call.tool)], NOT_ALLOWED)
+                self._calls[self._calls.index(call)] = refused[0]
+
+    def end(self) -> None:
+        """The outcome is final."""
+        with self._reporter.lock:
+            for call in (self._first, *self._calls):
+                call.due = 0.0
+
+    def _add(self, messages: list[tuple[str, str]], reason: str) -> list[Call]:
+        resource, token = self._first.resource, self._first.token
+        calls = [Call(resource, token, *message, reason) for message in messages[:MAX_MESSAGES]]
+        for call in calls:
+            self._reporter.add(call)
+        self._reporter.drop(len(messages) - len(calls))
+        return calls

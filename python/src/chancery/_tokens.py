@@ -1,0 +1,212 @@
+"""Gets tokens for one service from the workload agent."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
+from typing import NamedTuple
+from urllib.parse import urlsplit
+
+import anyio
+
+from ._endpoint import Endpoint
+from ._errors import ChanceryError, Stopped, Throttled, TokenRefused, Unavailable, find
+from ._http import Answer, Request
+from ._request_binding import PerRequest, check_kind, origin_of, request_url, sha256
+from ._retries import Retries, retry_after
+
+PATIENCE = 10.0
+"""Seconds for an endpoint that restarts, has no identity yet, or reaches no node."""
+
+
+class Target(NamedTuple):
+    """The request that a token is for."""
+
+    method: str
+    url: str
+    body: bytes
+
+
+def words(scopes: str | Iterable[str]) -> str:
+    """Scopes as OAuth writes them, separated by spaces."""
+    return scopes if isinstance(scopes, str) else " ".join(scopes)
+
+
+class TokenSource:
+    """The part of `Auth` that knows no HTTP client."""
+
+    def __init__(
+        self,
+        url: str,
+        scopes: str | Iterable[str] = (),
+        *,
+        subject_token: str | Callable[[], str] | None = None,
+        may_act: str | None = None,
+        tools: str | Iterable[str] | None = None,
+        per_request: PerRequest | None = None,
+        max_wait: float = 30.0,
+        origin: str | None = None,
+        socket: str | os.PathLike[str] | None = None,
+    ) -> None:
+        check_kind("per_request", per_request)
+        if not max_wait >= 0:
+            raise ValueError("max_wait must be a number of seconds, 0 or more")
+        self.url = url
+        self.scopes = words(scopes)
+        self._subject_token = subject_token
+        self._narrowing = [] if may_act is None else [_field("may_act", may_act)]
+        if tools is not None:
+            limits = [tools] if isinstance(tools, str) else list(tools)
+            self._narrowing += [_field("tool", limit) for limit in limits or [""]]
+        self._per_request = per_request
+        self._max_wait = max_wait
+        self._origin = origin_of(origin or url)
+        # The service knows itself by `url`, wherever it is reached.
+        is_http = urlsplit(url).scheme in ("http", "https")
+        self._service_origin = origin_of(url) if is_http else self._origin
+        self._socket = socket
+        self._latest: str | None = None
+        self._refused: str | None = None
+
+    def __repr__(self) -> str:
+        return f"Auth({self.url!r}, {self.scopes!r})"
+
+    def token(
+        self, refused: str | None = None, *, method: str = "", url: str = "", body: bytes = b""
+    ) -> str:
+        """Return a token for any HTTP client, or for the next agent.
+
+        To replace a rejected token, pass it as `refused`. With `per_request`, pass the `method`,
+        `url` and `body` of the request.
+        """
+        return self._mint(self._retries(), self._target(method, url, body), refused)
+
+    async def token_async(
+        self, refused: str | None = None, *, method: str = "", url: str = "", body: bytes = b""
+    ) -> str:
+        """The async version of `token`."""
+        return await self._mint_async(self._retries(), self._target(method, url, body), refused)
+
+    @asynccontextmanager
+    async def detect_stop(self) -> AsyncIterator[None]:
+        """Raise a plain `Stopped` if the block fails because of a stop.
+
+        MCP clients wrap errors in exception groups, and report a call that the server cancelled
+        with an error of their own. After such an error, this asks for a new token to find out.
+        """
+        try:
+            yield
+        except Stopped:
+            raise
+        except Exception as error:
+            stop = find(Stopped, error) or await self._probe()
+            if stop is None:
+                raise
+            raise Stopped(str(stop), code=stop.code, reason=stop.reason) from error
+
+    async def _probe(self) -> Stopped | None:
+        target = Target("GET", self._origin, b"") if self._per_request else None
+        with suppress(ChanceryError):
+            try:
+                await self._mint_async(Retries(None, 0), target, self._latest)
+            except Stopped as stop:
+                return stop
+        return None
+
+    def _target(self, method: str, url: str, body: bytes) -> Target | None:
+        if self._per_request and method and url:
+            self._check_origin(url)
+            return Target(method, url, body)
+        if self._per_request:
+            raise ValueError("a per-request token needs its request: pass method=, url= and body=")
+        if method or url or body:
+            raise ValueError("to bind a token to a request, use Auth(url, per_request=...)")
+        return None
+
+    def _check_origin(self, url: str) -> None:
+        """A token must not reach a server that it is not for."""
+        if origin_of(url) != self._origin:
+            raise ChanceryError(
+                f"this client's token is for {self.url}, but the request goes to {origin_of(url)}: "
+                "use another client, or set the origin with Auth(url, origin=...)"
+            )
+
+    def _subject(self) -> list[tuple[str, str]]:
+        source = self._subject_token
+        if source is None:
+            return []
+        return [_field("subject_token", source() if callable(source) else source)]
+
+    def _retries(self) -> Retries:
+        # A throttle may be on an agent in the subject token, and must not delay other subjects.
+        key = (Endpoint.at(self._socket).path, self.url, hash(tuple(self._subject())))
+        return Retries(key, self._max_wait)
+
+    def _mint(self, retries: Retries, target: Target | None, refused: str | None = None) -> str:
+        request, end = self._request(target, refused), time.monotonic() + PATIENCE
+        while True:
+            answer = Endpoint.at(self._socket).call(request, patience=PATIENCE)
+            if (pause := _pause(answer, end, retries)) is None:
+                return self._read(answer)
+            time.sleep(pause)
+
+    async def _mint_async(
+        self, retries: Retries, target: Target | None, refused: str | None = None
+    ) -> str:
+        request, end = self._request(target, refused), time.monotonic() + PATIENCE
+        while True:
+            answer = await Endpoint.at(self._socket).call_async(request, patience=PATIENCE)
+            if (pause := _pause(answer, end, retries)) is None:
+                return self._read(answer)
+            await anyio.sleep(pause)
+
+    def _request(self, target: Target | None, refused: str | None) -> Request:
+        fields = [("resource", self.url), *self._subject(), *self._narrowing]
+        fields += [("scope", self.scopes)] if self.scopes else []
+        if target is not None:
+            parts = urlsplit(target.url)
+            fields += [
+                ("request_method", target.method.upper()),
+                ("request_url", request_url(self._service_origin, parts.path, parts.query)),
+                ("request_body_sha256", sha256(target.body)),
+            ]
+            fields += [("single_use", "true")] if self._per_request == "single_use" else []
+        elif refused := refused or self._refused:
+            self._refused = None
+            fields.append(("refused", refused))
+        return Request.form("/token", fields)
+
+    def _read(self, answer: Answer) -> str:
+        said = answer.json()
+        token = said.get("access_token")
+        if answer.status == 200 and isinstance(token, str):
+            self._latest = token
+            return token
+        code, reason = str(said.get("error", "")), str(said.get("reason", ""))
+        status = f"the workload agent returned {answer.status}"
+        message = f"no token for {self.url}: {said.get('error_description') or code or status}"
+        if answer.status == 429:
+            seconds = retry_after(answer.headers) or 1.0
+            raise Throttled(message, code=code, reason=reason, retry_after=seconds)
+        if answer.status >= 500:
+            raise Unavailable(message, code=code, reason=reason)
+        kind = Stopped if said.get("stopped") is True else TokenRefused
+        raise kind(message, code=code, reason=reason)
+
+
+def _field(name: str, value: object) -> tuple[str, str]:
+    """The workload agent takes an empty parameter as omitted, and would return a wider token."""
+    if not isinstance(value, str) or not value:
+        raise ValueError(f"`{name}` is empty or is not a string: give it a value, or omit it")
+    return name, value
+
+
+def _pause(answer: Answer, end: float, retries: Retries) -> float | None:
+    """How long to wait before asking again; None if the answer counts."""
+    seconds = retry_after(answer.headers) or 1.0
+    if answer.status == 429:
+        return seconds if retries.spend(seconds) else None
+    left = end - time.monotonic()
+    return min(seconds, left) if answer.status == 503 and left > 0 else None

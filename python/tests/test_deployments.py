@@ -1,0 +1,87 @@
+"""`protect` behind a path prefix, and for browsers. The endpoint is imitated."""
+
+from __future__ import annotations
+
+import json
+from base64 import urlsafe_b64encode
+from typing import Any
+
+import pytest
+from fastapi import FastAPI
+from fastapi.middleware.cors import CORSMiddleware
+from starlette.testclient import TestClient
+
+from chancery import protect
+from fake_endpoint import Endpoint, say
+
+URL = "https://gateway.example/bank/mcp"
+BROWSER = {"origin": "https://app.example"}
+PREFLIGHT = BROWSER | {"access-control-request-method": "POST"}
+BOUND = urlsafe_b64encode(b'{"typ":"transaction+jwt"}').decode().rstrip("=") + ".a.b"
+
+
+def refusing(endpoint: Endpoint) -> FastAPI:
+    """An app with a handler for any method, and an endpoint that accepts no token."""
+    app = FastAPI()
+    app.api_route("/mcp", methods=["OPTIONS", "POST"])(lambda: pytest.fail("the handler ran"))
+    app.get("/health")(lambda: "ok")
+    endpoint.answer = lambda connection, path: say(
+        connection, 200 if path == "/identity" else 401, {"issuer": "https://a.example"}
+    )
+    return app
+
+
+@pytest.mark.parametrize("prefix", ["/bank", ""], ids=["in the path", "only in root_path"])
+def test_paths_are_relative_to_the_root_path(endpoint: Endpoint, prefix: str) -> None:
+    app = protect(refusing(endpoint), URL, public=["/health"], socket=endpoint.path)
+    client = TestClient(app, root_path="/bank")
+    assert client.get(f"{prefix}/health").status_code == 200
+    refused = client.post(f"{prefix}/mcp?a=%2F", headers={"authorization": f"Bearer {BOUND}"})
+    assert json.loads(endpoint.requests[-1].partition("\r\n\r\n")[2])["url"] == f"{URL}?a=%2F"
+    metadata = "/.well-known/oauth-protected-resource/bank/mcp"
+    assert f'"https://gateway.example/bank{metadata}"' in refused.headers["www-authenticate"]
+    assert client.get(prefix + metadata).json()["resource"] == URL
+
+
+@pytest.mark.parametrize("layout", ["protect outside", "both added", "both wrapped"])
+def test_the_apps_cors_policy_answers_a_preflight(endpoint: Endpoint, layout: str) -> None:
+    app: Any = refusing(endpoint)
+    policy: dict[str, Any] = {"allow_origins": [BROWSER["origin"]], "allow_methods": ["*"]}
+    if layout == "both wrapped":
+        app = CORSMiddleware(app, **policy)
+    else:
+        app.add_middleware(CORSMiddleware, **policy)
+    if layout == "both added":
+        app.add_middleware(protect, url=URL, socket=endpoint.path)
+    else:
+        app = protect(app, URL, socket=endpoint.path)
+    client = TestClient(app)
+    assert client.options("/mcp", headers=PREFLIGHT).is_success
+    assert not endpoint.requests
+    assert client.options("/mcp", headers=PREFLIGHT | {"origin": "null"}).status_code == 400
+    assert client.options("/mcp", headers=BROWSER).status_code == 401
+    refused = client.post("/mcp", headers=PREFLIGHT)
+    assert refused.status_code == 401
+    assert refused.headers["access-control-allow-origin"] == BROWSER["origin"]
+
+
+def test_a_preflight_never_reaches_a_handler(endpoint: Endpoint) -> None:
+    client = TestClient(protect(refusing(endpoint), URL, socket=endpoint.path))
+    assert client.options("/mcp", headers=PREFLIGHT).status_code == 401
+
+
+def test_a_request_bound_token_has_a_limit_on_its_body(endpoint: Endpoint) -> None:
+    app = protect(refusing(endpoint), URL, max_body=10, socket=endpoint.path)
+    client = TestClient(app, headers={"authorization": f"Bearer {BOUND}"})
+    assert client.post("/mcp", content=b"x" * 11).status_code == 413
+    assert not endpoint.requests
+
+
+@pytest.mark.parametrize(("require", "status"), [(None, 401), ("single_use", 503)])
+def test_an_older_workload_agent_accepts_no_request_bound_token(
+    endpoint: Endpoint, require: Any, status: int
+) -> None:
+    app = protect(refusing(endpoint), URL, require=require, socket=endpoint.path)
+    endpoint.answer = lambda connection, _: say(connection, 422, {})
+    answer = TestClient(app).post("/mcp", headers={"authorization": f"Bearer {BOUND}"})
+    assert answer.status_code == status

@@ -1,0 +1,134 @@
+"""What is reported to `/calls`, and when. The endpoint is imitated."""
+
+from __future__ import annotations
+
+import json
+import socket
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import anyio
+import pytest
+from fastapi import FastAPI, Request
+from starlette.testclient import TestClient
+
+from authority import wait_for
+from chancery import _endpoint, _reporter, caller, protect
+from chancery._reporter import Call, Reporter
+from fake_endpoint import Endpoint, begin, in_force, line
+
+URL = "https://bank.example"
+TOKEN = {"authorization": "Bearer a"}
+
+
+def test_a_running_call_is_reported_once_and_checked_again_silently(endpoint: Endpoint) -> None:
+    app = FastAPI()
+
+    def hang_up_once(connection: socket.socket, path: str) -> None:
+        endpoint.answer = in_force
+        begin(connection)
+
+    @app.post("/mcp")
+    async def run(request: Request) -> None:
+        await request.body()
+        await anyio.to_thread.run_sync(
+            wait_for, lambda: endpoint.calls() and len(endpoint.requests) == 2, "the report"
+        )
+
+    endpoint.answer = hang_up_once
+    message = {"method": "tools/call", "params": {"name": "pay é", "arguments": {"pin": "1234"}}}
+    with TestClient(protect(app, URL, socket=endpoint.path)) as client:
+        assert client.post("/mcp?secret", json=message, headers=TOKEN).is_success
+    (call,) = endpoint.calls()
+    assert call.pop("time_ms")
+    assert call == {"method": "tools/call", "tool": "pay??", "outcome": "accepted"}
+    first, second = endpoint.requests
+    assert "chancery-report: deferred" in first
+    assert "chancery-report: none" in second
+
+
+def test_a_refusal_after_the_report_is_reported_too(endpoint: Endpoint) -> None:
+    app = FastAPI()
+
+    def limited(connection: socket.socket, path: str) -> None:
+        begin(connection, tool_calls=[{"tool": "read"}])
+        connection.recv(1)
+
+    @app.get("/")
+    def run() -> None:
+        wait_for(endpoint.calls, "the report")
+        caller().check_tool("pay", {})
+
+    endpoint.answer = limited
+    with TestClient(protect(app, URL, socket=endpoint.path)) as client:
+        assert client.get("/", headers=TOKEN).status_code == 403
+    seen = [(call.get("tool"), call.get("reason")) for call in endpoint.calls()]
+    assert seen == [(None, None), ("pay", "TOOL_CALL_NOT_ALLOWED")]
+
+
+def test_stopped_from_a_handler_is_a_401(endpoint: Endpoint) -> None:
+    connections: list[socket.socket] = []
+
+    def remember(connection: socket.socket, path: str) -> None:
+        connections.append(connection)
+        in_force(connection, path)
+
+    app = FastAPI()
+
+    @app.get("/")
+    async def run() -> None:
+        line(connections[0], {"active": False, "reason": "AGENT_REVOKED"})
+        caller().check()
+
+    endpoint.answer = remember
+    client = TestClient(protect(app, URL, socket=endpoint.path))
+    assert client.get("/", headers=TOKEN).status_code == 401
+
+
+def test_calls_wait_for_the_endpoint_and_the_overflow_is_counted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_reporter, "MAX_WAITING", 3000)
+    reporter = Reporter(_endpoint.Endpoint.at(tmp_path / "late.sock"))
+    for number in range(3005):
+        reporter.add(Call(URL, f"{number // 20:1000}", "GET"))
+    reporter.flush()
+    endpoint = Endpoint(tmp_path / "late.sock")
+    reporter.flush()
+    endpoint.end()
+    assert len(endpoint.calls()) == 3000
+    assert sum(batch["dropped"] for batch in endpoint.reports) == 5
+    assert max(len(json.dumps(batch)) for batch in endpoint.reports) <= 65536
+
+
+@pytest.mark.parametrize(("status", "dropped"), [(404, 0), (500, 1)])
+def test_a_batch_is_never_sent_twice(endpoint: Endpoint, status: int, dropped: int) -> None:
+    reporter = Reporter(_endpoint.Endpoint.at(endpoint.path))
+    for endpoint.reports_status, method in ((status, "PUT"), (204, "GET")):
+        reporter.add(Call(URL, "a", method))
+        reporter.flush()
+    assert [call["method"] for call in endpoint.calls()] == ["PUT", "GET"]
+    assert endpoint.reports[-1]["dropped"] == dropped
+
+
+PROGRAM = """
+import math, multiprocessing, sys
+from chancery._endpoint import Endpoint
+from chancery._reporter import Call, reporter_for
+
+def report(method):
+    reporter_for(Endpoint.at(sys.argv[1])).add(Call("https://a.example", "a", method, due=math.inf))
+
+report("PARENT")
+worker = multiprocessing.get_context("fork").Process(target=report, args=["WORKER"])
+worker.start()
+worker.join()
+"""
+
+
+def test_a_process_and_its_fork_each_report_their_own_calls_at_exit(endpoint: Endpoint) -> None:
+    command: list[Any] = [sys.executable, "-c", PROGRAM, endpoint.path]
+    subprocess.run(command, check=True, timeout=120)
+    assert [call["method"] for call in endpoint.calls()] == ["WORKER", "PARENT"]
