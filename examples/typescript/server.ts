@@ -21,7 +21,4 @@ const bank = createMcpHandler(() => {
 });
 
 const guard = protect("http://localhost:8000/mcp", "tools:call");
-const serve = toNodeHandler(bank);
-createServer(async (request, response) => {
-  if (await guard(request, response)) await serve(request, response);
-}).listen(8000, "localhost");
+createServer(guard.wrap(toNodeHandler(bank))).listen(8000, "localhost");

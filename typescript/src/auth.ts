@@ -1,112 +1,165 @@
-import { setTimeout as pause } from "node:timers/promises";
-import { type Answer, Endpoint } from "./endpoint.ts";
-import { ChanceryError, TokenRefused, Unavailable } from "./errors.ts";
+import { holdBack, waitForTurn } from "./backoff.ts";
+import { Endpoint } from "./endpoint.ts";
+import { ChanceryError, Stopped } from "./errors.ts";
+import {
+  type BoundRequest,
+  type Mint,
+  mint,
+  subjectTokenOf,
+  type TokenOptions,
+  tokenOptions,
+} from "./minting.ts";
+import { boundUrl } from "./request-binding.ts";
+import { httpUrl, serviceUrl, words } from "./service.ts";
+import { retryAfterMs, type Signal, unlessAborted } from "./waiting.ts";
 
-const PATIENCE_MS = 10_000;
+const DEFAULT_MAX_WAIT_MS = 30_000;
 
-export interface AuthOptions {
+export interface AuthOptions extends TokenOptions {
   /** The origin at which you reach the service, if it differs from the origin of `url`. */
   origin?: string;
   /** The path of the workload agent's socket. Overrides CHANCERY_SOCKET. */
   socket?: string;
+  /** How long one call may wait in all while the agent is throttled. The default is 30 seconds. */
+  maxWaitMs?: number;
 }
+
+/** The options of `Auth.token`. They override those of the `Auth`. */
+export interface TokenRequest extends TokenOptions {
+  /** A token that the service has rejected, and that is to be replaced. */
+  refused?: string;
+  /** The request to bind the token to. Required with `perRequest`. */
+  request?: BoundRequest;
+  signal?: AbortSignal;
+}
+
+type Input = string | URL | Request;
 
 /**
  * A `fetch` that puts a token for `url` into each request.
  *
- * Each request gets its token from the workload agent, which caches and renews tokens. If the
- * service responds with 401, the request is retried once with a new token. It is not retried if its
- * body was a consumed stream, or if the 401 followed a redirect.
+ * Each request gets its token from the workload agent, which caches and renews tokens. After a 401, the
+ * request is retried once with a new token. After a 429, it is retried when `Retry-After` allows. It is
+ * not retried if its body was a consumed stream, or if the response followed a redirect.
  *
- * `scopes` defaults to all scopes of the agent's grant for `url`. Requests may go only to the
- * origin of `url`.
+ * `scopes` defaults to all scopes of the agent's grant for `url`, or to those of the subject token.
+ * Requests may go only to the origin of `url`.
  */
 export class Auth {
   readonly url: string;
   readonly scopes: string;
   readonly #origin: string;
   readonly #endpoint: Endpoint;
+  readonly #options: TokenOptions;
+  readonly #maxWaitMs: number;
 
   constructor(url: string | URL, scopes: string | readonly string[] = "", options: AuthOptions = {}) {
     this.url = String(url);
     this.scopes = words(scopes);
     this.#origin = serviceUrl(options.origin ?? this.url).origin;
     this.#endpoint = new Endpoint(options.socket);
+    this.#options = tokenOptions(options);
+    this.#maxWaitMs = options.maxWaitMs ?? DEFAULT_MAX_WAIT_MS;
+    if (typeof this.#maxWaitMs !== "number" || !(this.#maxWaitMs >= 0)) {
+      throw new TypeError("maxWaitMs must be a number of milliseconds, 0 or more");
+    }
   }
 
-  /** A drop-in replacement for `fetch`. You can also pass it to an MCP client's transport. */
-  readonly fetch = async (input: string | URL | Request, init: RequestInit = {}): Promise<Response> => {
-    const target = input instanceof Request ? input.url : String(input);
-    if (new URL(target).origin !== this.#origin) {
+  /**
+   * A drop-in replacement for `fetch`. You can also pass it to an MCP client's transport. Token options
+   * in `init` override those of the `Auth`.
+   */
+  readonly fetch = async (input: Input, init: RequestInit & TokenOptions = {}): Promise<Response> => {
+    const url = input instanceof Request ? input.url : String(input);
+    if (new URL(url).origin !== this.#origin) {
       throw new ChanceryError(
-        `this fetch has tokens for ${this.url}, but the request goes to ${target}: use another Auth, ` +
+        `this fetch has tokens for ${this.url}, but the request goes to ${url}: use another Auth, ` +
           "or set the origin with new Auth(url, scopes, { origin })",
       );
     }
     const signal = init.signal === undefined && input instanceof Request ? input.signal : init.signal;
-    const token = await unlessAborted(this.token(), signal);
-    const response = await fetch(input, withToken(input, init, token));
-    // After a redirect the service has done what it was asked for, and another page answers 401.
-    if (response.status !== 401 || response.redirected || !canBeRepeated(input, init)) return response;
-    await response.body?.cancel();
-    const another = await unlessAborted(this.token(token), signal);
-    return fetch(input, withToken(input, init, another));
+    const options = tokenOptions(init, this.#options);
+    if (!options.perRequest) return this.#send(input, init, await this.#mintOf(options, signal), signal);
+
+    // The bytes that are hashed must be the bytes that are sent, including a form's random boundary.
+    const request = new Request(input, init);
+    const body = request.body && new Uint8Array(await unlessAborted(request.arrayBuffer(), signal));
+    const wanted = await this.#mintOf(options, signal, { method: request.method, url, body: body ?? "" });
+    return this.#send(input, { ...init, headers: request.headers, body }, wanted, signal);
   };
 
-  /** Returns a token for any HTTP client. To replace a rejected token, pass it as `refused`. */
-  async token(refused?: string): Promise<string> {
-    const body = new URLSearchParams({ grant_type: "client_credentials", resource: this.url });
-    if (this.scopes) body.set("scope", this.scopes);
-    if (refused) body.set("refused", refused);
-    const end = Date.now() + PATIENCE_MS;
+  /** Returns a token for any HTTP client. A string is short for `{ refused }`. */
+  async token(refusedOrOptions?: string | TokenRequest): Promise<string> {
+    const given = typeof refusedOrOptions === "string" ? { refused: refusedOrOptions } : refusedOrOptions;
+    const { refused, request, signal }: TokenRequest = given ?? {};
+    const options = tokenOptions(given ?? {}, this.#options);
+    if (options.perRequest && !request) {
+      throw new TypeError("with perRequest, name the request: token({ request: { method, url, body } })");
+    }
+    const wanted = await this.#mintOf(options, signal, request);
+    return mint(this.#endpoint, { ...wanted, refused }, performance.now() + this.#maxWaitMs, signal);
+  }
+
+  async #mintOf(options: TokenOptions, signal: Signal, request?: BoundRequest): Promise<Mint> {
+    return {
+      ...options,
+      resource: this.url,
+      scopes: this.scopes,
+      subjectToken: await unlessAborted(subjectTokenOf(options), signal),
+      request: request && this.#asTheServiceSees(request),
+      refused: undefined,
+    };
+  }
+
+  /** A service takes the origin from its own URL, wherever the client reaches it. */
+  #asTheServiceSees(request: BoundRequest): BoundRequest {
+    const { origin, pathname, search } = serviceUrl(String(request.url));
+    const own = (origin === this.#origin && httpUrl(this.url)?.origin) || origin;
+    return { ...request, method: request.method.toUpperCase(), url: boundUrl(own, pathname + search) };
+  }
+
+  async #send(input: Input, init: RequestInit, wanted: Mint, signal: Signal): Promise<Response> {
+    const deadline = performance.now() + this.#maxWaitMs;
+    const isRepeatable = canBeRepeated(input, init);
+    // A throttle may apply to one of the agents that this one acts for, and not to the others.
+    const key = [this.#endpoint.path, this.url, this.#origin, wanted.subjectToken].join(" ");
+    let refused: string | undefined;
     for (;;) {
-      const answer = await this.#endpoint.ask({ method: "POST", path: "/token", body }, PATIENCE_MS);
-      const left = end - Date.now();
-      if (answer.status !== 503 || left <= 0) return this.#read(answer);
-      await pause(Math.min(Number(answer.headers["retry-after"] ?? 1) * 1000 || 1000, left));
+      await waitForTurn(key, deadline, signal);
+      const token = await mint(this.#endpoint, { ...wanted, refused }, deadline, signal);
+      const response = await fetch(input, withToken(input, init, token));
+      // After a redirect the service has done what it was asked for, and another page has answered.
+      if (response.redirected) return response;
+      if (response.status === 429) {
+        const waitMs = retryAfterMs(response.headers.get("retry-after"));
+        if (waitMs === undefined || holdBack(key, waitMs) > deadline || !isRepeatable) return response;
+      } else if (response.status === 401 && refused === undefined) {
+        refused = token;
+        if (!isRepeatable) return this.#unlessStopped(response, { ...wanted, refused }, signal);
+      } else {
+        return response;
+      }
+      await response.body?.cancel();
     }
   }
 
-  #read({ status, said }: Answer): string {
-    if (status === 200 && typeof said.access_token === "string") return said.access_token;
-    const code = String(said.error ?? "");
-    const why = said.error_description ?? (code || `the workload agent returned ${status}`);
-    const Kind = status >= 500 ? Unavailable : TokenRefused;
-    throw new Kind(`no token for ${this.url}: ${why}`, code);
+  /** Returns a 401 whose request cannot be repeated, unless a stop is the cause. */
+  async #unlessStopped(response: Response, wanted: Mint, signal: Signal): Promise<Response> {
+    const failure = await mint(this.#endpoint, wanted, 0, signal).catch((error: unknown) => error);
+    signal?.throwIfAborted();
+    if (!(failure instanceof Stopped)) return response;
+    await response.body?.cancel();
+    throw failure;
   }
 }
 
-/** Scopes as OAuth writes them, separated by spaces. */
-export function words(scopes: string | readonly string[]): string {
-  return typeof scopes === "string" ? scopes : scopes.join(" ");
-}
-
-export function serviceUrl(url: string): URL {
-  const parsed = URL.canParse(url) ? new URL(url) : undefined;
-  if (parsed?.protocol !== "https:" && parsed?.protocol !== "http:") {
-    throw new TypeError(`${JSON.stringify(url)} is not a valid service URL: it must begin with https://`);
-  }
-  return parsed;
-}
-
-function withToken(input: string | URL | Request, init: RequestInit, token: string): RequestInit {
+function withToken(input: Input, init: RequestInit, token: string): RequestInit {
   const headers = new Headers(init.headers ?? (input instanceof Request ? input.headers : undefined));
   headers.set("authorization", `Bearer ${token}`);
   return { ...init, headers };
 }
 
-/** What is waited for, or the reason of the signal: as `fetch` itself ends. */
-function unlessAborted<T>(awaited: Promise<T>, signal?: AbortSignal | null): Promise<T> {
-  if (!signal) return awaited;
-  return new Promise((resolve, reject) => {
-    const abort = () => reject(signal.reason);
-    if (signal.aborted) abort();
-    signal.addEventListener("abort", abort, { once: true });
-    awaited.then(resolve, reject).finally(() => signal.removeEventListener("abort", abort));
-  });
-}
-
-function canBeRepeated(input: string | URL | Request, init: RequestInit): boolean {
+function canBeRepeated(input: Input, init: RequestInit): boolean {
   if (init.body == null) return !(input instanceof Request && input.body);
   const { body } = init;
   return typeof body === "string" || !(Symbol.asyncIterator in Object(body));

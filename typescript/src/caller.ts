@@ -1,6 +1,12 @@
 import { NotAllowed, Stopped } from "./errors.ts";
 import { refusal, type ToolCall } from "./tool-limits.ts";
 
+/** @internal Learns what a handler does with a request. */
+export interface Observer {
+  usesTool(tool: string): void;
+  refuses(reason: string, tool?: string): void;
+}
+
 /** The agent or person whose token came with a request. */
 export class Caller {
   /** All of the token's claims, as verified by the workload agent. */
@@ -11,6 +17,8 @@ export class Caller {
   readonly actors: readonly string[];
   readonly scopes: ReadonlySet<string>;
   readonly #abort: AbortController;
+  #token = "";
+  #observer: Observer | undefined;
   #hasEnded = false;
 
   constructor(claims: Record<string, unknown>, abort = new AbortController()) {
@@ -25,6 +33,11 @@ export class Caller {
     );
   }
 
+  /** The caller's token. To act on the caller's behalf, pass it to `Auth` as `subjectToken`. */
+  get token(): string {
+    return this.#token;
+  }
+
   /** Aborted as soon as the token is revoked. Pass it to every operation that the request awaits. */
   get signal(): AbortSignal {
     return this.#abort.signal;
@@ -32,6 +45,8 @@ export class Caller {
 
   /** Throws `Stopped` if the token is no longer valid. Call it before each step that cannot be undone. */
   check(): void {
+    const { reason } = this.signal;
+    if (reason instanceof Stopped && reason.reason) this.#observer?.refuses(reason.reason);
     this.signal.throwIfAborted();
     if (this.#hasEnded) throw this.#stopped("its request has ended");
   }
@@ -39,12 +54,23 @@ export class Caller {
   /** Throws `NotAllowed` if the token's tool call limits forbid this call. */
   checkTool(call: ToolCall): void {
     const why = refusal(this.claims.tool_calls, call);
-    if (why) throw new NotAllowed(`${this.subject} may not do this: ${why}`);
+    if (why) {
+      const error = new NotAllowed(`${this.subject} may not do this: ${why}`);
+      this.#observer?.refuses(error.reason, call.tool);
+      throw error;
+    }
+    this.#observer?.usesTool(call.tool);
   }
 
   /** @internal */
-  stop(why: string): void {
-    this.#abort.abort(this.#stopped(why));
+  admit(token: string, observer: Observer): void {
+    this.#token = token;
+    this.#observer = observer;
+  }
+
+  /** @internal */
+  stop(why: string, reason = ""): void {
+    this.#abort.abort(this.#stopped(why, reason));
   }
 
   /** @internal The response has been sent. */
@@ -52,8 +78,8 @@ export class Caller {
     this.#hasEnded = true;
   }
 
-  #stopped(why: string): Stopped {
-    return new Stopped(`${this.subject} may not continue: ${why}`);
+  #stopped(why: string, reason = ""): Stopped {
+    return new Stopped(`${this.subject} may not continue: ${why}`, "", reason);
   }
 }
 

@@ -14,6 +14,7 @@ const MAX_ANSWER = 1 << 20;
 export interface Question {
   method: "GET" | "POST";
   path: string;
+  headers?: Record<string, string>;
   body?: URLSearchParams | Record<string, unknown>;
 }
 
@@ -83,10 +84,10 @@ export class Endpoint {
     }
   }
 
-  #send({ method, path, body }: Question): Promise<IncomingMessage> {
+  #send({ method, path, body, headers: given }: Question): Promise<IncomingMessage> {
     const text = body instanceof URLSearchParams ? body.toString() : JSON.stringify(body ?? "");
     const type = body instanceof URLSearchParams ? "x-www-form-urlencoded" : "json";
-    const headers = body ? { "content-type": `application/${type}` } : {};
+    const headers = { ...given, ...(body && { "content-type": `application/${type}` }) };
     return new Promise((resolve, reject) => {
       const sent = request({ socketPath: this.path, agent: false, method, path, headers });
       sent.setTimeout(ANSWER_MS, () =>

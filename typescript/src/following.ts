@@ -3,6 +3,7 @@ import type { ServerResponse } from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
 import { Caller } from "./caller.ts";
 import type { Answer, Conversation, Endpoint, Question } from "./endpoint.ts";
+import { isRequestBound } from "./request-binding.ts";
 
 /** How long work goes on while nothing can be known of its caller's token. */
 const UNKNOWN_MS = 5000;
@@ -11,6 +12,8 @@ const LEFT_ALONE_MS = 3_600_000;
 /** Beyond this number of such tokens, the work of the oldest is stopped early. */
 const MAX_LEFT_ALONE = 1000;
 const leftAlone = new Set<Following>();
+/** Those of them that are request-bound. One client can send thousands, so they are given up first. */
+const leftAloneBound = new Set<Following>();
 
 /** A question about a token, whose connection stays open while work goes on. */
 export class Following {
@@ -20,6 +23,7 @@ export class Following {
   readonly #abort = new AbortController();
   #conversation: Conversation | undefined;
   #isOver = false;
+  #isRequestBound = false;
   /** The first caller. All share its signal. */
   #caller: Caller | undefined;
   #openResponses = 0;
@@ -33,9 +37,10 @@ export class Following {
     this.#log = log;
   }
 
-  /** Whether the token is in force now. */
-  async ask(): Promise<Answer> {
-    this.#conversation = await this.#endpoint.converse(this.#question, UNKNOWN_MS);
+  /** Whether the token is valid. `report` says if the service will report this as a call. */
+  async ask(report: "deferred" | "none"): Promise<Answer> {
+    const question = { ...this.#question, headers: { "chancery-report": report } };
+    this.#conversation = await this.#endpoint.converse(question, UNKNOWN_MS);
     // The service and the work itself keep the process, and not that somebody listens.
     this.#conversation.unref();
     return this.#conversation.answer;
@@ -52,6 +57,7 @@ export class Following {
       return existing;
     }
     shared.set(token, this);
+    this.#isRequestBound = isRequestBound(token);
     this.#unshare = () => shared.delete(token);
     setMaxListeners(0, this.#abort.signal);
     return this;
@@ -62,17 +68,18 @@ export class Following {
     const caller = new Caller(claims, this.#abort);
     if (!this.#caller) {
       this.#caller = caller;
-      void this.#untilStopped().then((why) => {
+      void this.#untilStopped().then((reason) => {
         if (this.#isOver) return;
+        const why = reason === "STALE" ? STALE : `its token was revoked (${reason})`;
         this.#log(`work for ${caller.subject} was stopped: ${why}`);
-        this.#stop(why);
+        this.#stop(why, reason);
       });
     }
     this.#openResponses += 1;
-    leftAlone.delete(this);
-    clearTimeout(this.#timer);
+    this.#forget();
     response.once("close", () => {
-      if (response.writableFinished) caller.end();
+      // MCP's SSE transport acknowledges a message with 202, and then runs the tool.
+      if (response.writableFinished && !(this.#unshare && response.statusCode === 202)) caller.end();
       this.#openResponses -= 1;
       if (this.#openResponses > 0 || this.#isOver) return;
       if (response.writableFinished && !this.#unshare) this.close();
@@ -86,28 +93,35 @@ export class Following {
     this.#isOver = true;
     this.#conversation?.close();
     this.#unshare?.();
+    this.#forget();
+  }
+
+  #stop(why: string, reason = ""): void {
+    this.close();
+    this.#caller?.stop(why, reason);
+  }
+
+  #forget(): void {
     leftAlone.delete(this);
+    leftAloneBound.delete(this);
     clearTimeout(this.#timer);
   }
 
-  #stop(why: string): void {
-    this.close();
-    this.#caller?.stop(why);
-  }
-
   #leaveAlone(): void {
-    const [oldest] = leftAlone;
+    const [oldest] = leftAloneBound.size > 0 ? leftAloneBound : leftAlone;
     if (oldest && leftAlone.size >= MAX_LEFT_ALONE) oldest.#stop(UNFOLLOWED);
     leftAlone.add(this);
+    if (this.#isRequestBound) leftAloneBound.add(this);
     this.#timer = setTimeout(() => this.#stop(UNFOLLOWED), LEFT_ALONE_MS).unref();
   }
 
+  /** Returns the reason code. */
   async #untilStopped(): Promise<string> {
     while (!this.#isOver) {
       const said = await this.#conversation?.next().catch(() => undefined);
-      if (said) return said.reason === "STALE" ? STALE : `its token was revoked (${said.reason})`;
+      if (said) return String(said.reason);
       // The endpoint restarted, unless the work is over.
-      if (!this.#isOver && !(await this.#askAgain())) return STALE;
+      if (!this.#isOver && !(await this.#askAgain())) return "STALE";
     }
     return "";
   }
@@ -116,7 +130,7 @@ export class Following {
     const end = Date.now() + UNKNOWN_MS;
     while (!this.#isOver && Date.now() < end) {
       await pause(100);
-      const answer = await this.ask().catch(() => undefined);
+      const answer = await this.ask("none").catch(() => undefined);
       if (this.#isOver) this.#conversation?.close();
       if (answer?.status !== 503) return answer?.status === 200;
       this.#conversation?.close();

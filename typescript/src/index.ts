@@ -1,5 +1,7 @@
-export { Auth, type AuthOptions } from "./auth.ts";
+export { Auth, type AuthOptions, type TokenRequest } from "./auth.ts";
 export { Caller, caller } from "./caller.ts";
-export { ChanceryError, NotAllowed, Stopped, TokenRefused, Unavailable } from "./errors.ts";
-export { type Guard, type ProtectOptions, protect } from "./protect.ts";
+export { ChanceryError, NotAllowed, Stopped, Throttled, TokenRefused, Unavailable } from "./errors.ts";
+export type { BoundRequest, TokenOptions } from "./minting.ts";
+export { type Guard, type Handler, type ProtectOptions, protect, type WrappingGuard } from "./protect.ts";
+export type { PerRequest } from "./request-binding.ts";
 export type { ToolCall } from "./tool-limits.ts";

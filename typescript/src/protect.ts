@@ -1,20 +1,32 @@
-import { createHash } from "node:crypto";
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { TLSSocket } from "node:tls";
-import { serviceUrl, words } from "./auth.ts";
-import { Caller } from "./caller.ts";
-import { type Answer, Endpoint, type Question } from "./endpoint.ts";
-import { Unavailable } from "./errors.ts";
-import { Following } from "./following.ts";
+import { Admission, type Policy } from "./admission.ts";
+import { Cors } from "./cors.ts";
+import { Endpoint } from "./endpoint.ts";
+import { NotAllowed, Stopped, Unavailable } from "./errors.ts";
+import { pathOf } from "./evidence.ts";
+import { Metadata, metadataDocument } from "./metadata.ts";
+import { checkPerRequest, type PerRequest } from "./request-binding.ts";
+import { Misconfigured, Refusal, send, unavailable } from "./responses.ts";
+import { serviceUrl, words } from "./service.ts";
 
-const WELL_KNOWN = "/.well-known/oauth-protected-resource";
-const LONGEST_TOKEN = 16_384;
-/** Scheme and host in a request target (RFC 9112 §3.2.2). Like `Host`, they prove nothing. */
-const ABSOLUTE_FORM = /^https?:\/\/[^/]+\/?/i;
+/** The MCP SDK's own limit. */
+const DEFAULT_MAX_BODY_BYTES = 4 << 20;
+/** Node streams buffer less than 1 GiB, and strings hold half of that. */
+const LARGEST_MAX_BODY_BYTES = 256 << 20;
 
 export interface ProtectOptions {
   /** Paths that need no token. */
   public?: readonly string[];
+  /** Accept only tokens that are bound to their request, or only single-use ones. */
+  require?: PerRequest;
+  /** Set it to `false` if every MCP tool calls `checkTool` itself. */
+  checkTools?: boolean;
+  /** The largest body that is read to check a request-bound token or tool limits. The default is 4 MiB. */
+  maxBodyBytes?: number;
+  /** The path prefix that a reverse proxy removes from requests, such as `/bank`. */
+  rootPath?: string;
+  /** The origins of the web pages that may call the service, or `["*"]`. */
+  corsOrigins?: readonly string[];
   /** The path of the workload agent's socket. Overrides CHANCERY_SOCKET. */
   socket?: string;
   /** Receives details that callers do not see: why a token could not be checked, and whose work stopped. */
@@ -31,6 +43,16 @@ export type Guard = (
   next?: (error?: unknown) => void,
 ) => Promise<boolean>;
 
+export type Handler = (request: IncomingMessage, response: ServerResponse) => unknown;
+
+export interface WrappingGuard extends Guard {
+  /**
+   * Returns a listener for `createServer` that calls `handler` for admitted requests. If the handler throws
+   * `NotAllowed` or `Stopped`, the response is 403.
+   */
+  wrap(handler: Handler): Handler;
+}
+
 /**
  * Lets only requests with a token for `url` and `scopes` pass: `app.use(protect(url, scopes))`.
  *
@@ -42,9 +64,9 @@ export function protect(
   url: string | URL,
   scopes: string | readonly string[] = "",
   options: ProtectOptions = {},
-): Guard {
-  const protection = new Protection(serviceUrl(String(url)), String(url), words(scopes), options);
-  return async (request, response, next) => {
+): WrappingGuard {
+  const protection = new Protection(String(url), words(scopes), options);
+  const guard: Guard = async (request, response, next) => {
     try {
       const mayPass = await protection.judge(request, response);
       if (mayPass) next?.();
@@ -55,196 +77,90 @@ export function protect(
       return false;
     }
   };
+  const wrap: WrappingGuard["wrap"] = (handler) => async (request, response) => {
+    try {
+      if (await guard(request, response)) await handler(request, response);
+    } catch (error) {
+      answerRefusal(response, error);
+    }
+  };
+  return Object.assign(guard, { wrap });
 }
 
-class Unreadable extends Error {}
+/** Answers a handler's `NotAllowed` or `Stopped`, and throws any other error. */
+function answerRefusal(response: ServerResponse, thrown: unknown): void {
+  // Node's APIs wrap the reason of a signal in an `AbortError`.
+  const error = thrown instanceof Error && thrown.name === "AbortError" ? thrown.cause : thrown;
+  if (!(error instanceof NotAllowed || error instanceof Stopped)) throw thrown;
+  const body = { error: error.code || "access_denied", error_description: error.message };
+  if (!response.headersSent)
+    send(response, error.status, error instanceof NotAllowed ? error.headers : {}, body);
+  else if (!response.writableEnded) response.destroy();
+}
 
 class Protection {
-  readonly #resource: string;
-  readonly #scopes: string;
-  readonly #origin: string;
-  readonly #metadataPath: string;
+  readonly #policy: Policy;
   readonly #public: ReadonlySet<string>;
   readonly #endpoint: Endpoint;
-  readonly #log: (message: string) => void;
-  /** The tokens of MCP requests that are being followed. */
-  readonly #ofMcp = new Map<string, Following>();
+  readonly #metadata: Metadata;
+  readonly #cors: Cors;
+  readonly #admission: Admission;
 
-  constructor(url: URL, resource: string, scopes: string, options: ProtectOptions) {
-    this.#resource = resource;
-    this.#scopes = scopes;
-    this.#origin = url.origin;
-    this.#metadataPath = WELL_KNOWN + (url.pathname === "/" ? "" : url.pathname);
+  constructor(resource: string, scopes: string, options: ProtectOptions) {
+    const url = serviceUrl(resource);
+    const { require, checkTools = true, maxBodyBytes = DEFAULT_MAX_BODY_BYTES } = options;
+    const rootPath = (options.rootPath ?? "").replace(/\/$/, "");
+    checkPerRequest("require", require);
+    if (!Number.isInteger(maxBodyBytes) || maxBodyBytes < 1 || maxBodyBytes > LARGEST_MAX_BODY_BYTES) {
+      throw new TypeError(`maxBodyBytes must be a whole number from 1 to ${LARGEST_MAX_BODY_BYTES}`);
+    }
+    if (rootPath && new URL(rootPath, url.origin).pathname !== rootPath) {
+      throw new TypeError(`rootPath must be a path such as "/bank", not ${JSON.stringify(rootPath)}`);
+    }
+    const log = options.log ?? ((message) => console.error(`chancery: ${message}`));
+    this.#policy = { resource, scopes, base: url.origin + rootPath, require, checkTools, maxBodyBytes, log };
     this.#public = new Set(options.public);
     this.#endpoint = new Endpoint(options.socket);
-    this.#log = options.log ?? ((message) => console.error(`chancery: ${message}`));
+    this.#metadata = new Metadata(url, rootPath);
+    this.#cors = new Cors(options.corsOrigins ?? [], log);
+    this.#admission = new Admission(this.#endpoint, this.#policy);
   }
 
   async judge(request: IncomingMessage, response: ServerResponse): Promise<boolean> {
-    const path = pathOf(request);
-    if (this.#public.has(path)) return true;
+    if (this.#public.has(pathOf(request))) return true;
+    const wantsMetadata = this.#metadata.isAskedFor(request);
+    if (this.#cors.handle(request, response, wantsMetadata)) return false;
     try {
-      if (path === this.#metadataPath) {
-        await this.#tellWhereTokensComeFrom(response);
-        return false;
+      if (!wantsMetadata) {
+        await this.#admission.admit(request, response);
+        return true;
       }
-      return await this.#admit(request, response);
+      const document = await metadataDocument(this.#endpoint, this.#policy.resource, this.#policy.scopes);
+      send(response, 200, { "cache-control": "max-age=300" }, document);
     } catch (error) {
-      if (error instanceof Unreadable) {
-        const challenge = `Bearer error="invalid_request", error_description="${error.message}"`;
-        this.#refuse(response, 400, challenge, "invalid_request", error.message);
-      } else if (error instanceof Unavailable) {
-        this.#logUnchecked(error.message);
-        unknown(response);
-      } else {
-        throw error;
-      }
-      return false;
+      const failure = wantsMetadata
+        ? "cannot serve the protected resource metadata"
+        : "a request was refused, since its token cannot be checked";
+      this.#refuse(request, response, this.#refusalOf(error, failure));
     }
+    return false;
   }
 
-  async #admit(request: IncomingMessage, response: ServerResponse): Promise<boolean> {
-    const shown = evidence(request, this.#origin);
-    const body = { resource: this.#resource, scope: this.#scopes, follow: true, ...shown };
-    const question: Question = { method: "POST", path: "/verify", body };
-    const following = new Following(this.#endpoint, question, this.#log);
-    const answer = await following.ask();
-    if (answer.status !== 200) {
-      following.close();
-      this.#passOn(response, answer);
-      return false;
+  #refusalOf(error: unknown, failure: string): Refusal | NotAllowed {
+    if (error instanceof Refusal || error instanceof NotAllowed) return error;
+    if (!(error instanceof Unavailable || error instanceof Misconfigured)) throw error;
+    this.#policy.log(`${failure}: ${error.message}`);
+    if (error instanceof Unavailable) return unavailable();
+    return new Refusal(500, "server_error", "the service cannot check this request: see the service's log");
+  }
+
+  #refuse(request: IncomingMessage, response: ServerResponse, refusal: Refusal | NotAllowed): void {
+    const headers = { ...refusal.headers };
+    const challenge = headers["www-authenticate"];
+    if (challenge) {
+      const where = `resource_metadata="${this.#metadata.location(request)}"`;
+      headers["www-authenticate"] = `${challenge}${challenge.includes("=") ? "," : ""} ${where}`;
     }
-    const token = shown.token ?? "";
-    let caller: Caller;
-    // The client may have hung up during the check: nothing tells of that any more.
-    if (response.closed) {
-      following.close();
-      caller = new Caller(answer.said);
-      caller.stop("its client disconnected");
-    } else {
-      const follower = mayBeMcp(request) ? following.shareIn(this.#ofMcp, token) : following;
-      caller = follower.callerOf(response, answer.said);
-    }
-    Object.assign(request, { auth: authInfo(caller, token) });
-    return true;
+    send(response, refusal.status, headers, { error: refusal.code, error_description: refusal.message });
   }
-
-  #passOn(response: ServerResponse, { status, headers, said }: Answer): void {
-    if (![400, 401, 403].includes(status)) {
-      this.#logUnchecked(String(said.error_description ?? `the workload agent returned ${status}`));
-      unknown(response, headers["retry-after"]);
-      return;
-    }
-    const challenge = headers["www-authenticate"] ?? "Bearer";
-    const description = String(said.error_description ?? "");
-    this.#refuse(response, status, challenge, String(said.error ?? "invalid_token"), description);
-  }
-
-  #logUnchecked(why: string): void {
-    this.#log(`a request was refused, since its token cannot be checked: ${why}`);
-  }
-
-  #refuse(response: ServerResponse, status: number, challenge: string, error: string, why: string): void {
-    const where = `resource_metadata="${this.#origin}${this.#metadataPath}"`;
-    const comma = challenge.includes("=") ? "," : "";
-    const headers = { "www-authenticate": `${challenge}${comma} ${where}` };
-    send(response, status, headers, { error, error_description: why });
-  }
-
-  async #tellWhereTokensComeFrom(response: ServerResponse): Promise<void> {
-    const { said } = await this.#endpoint.ask({ method: "GET", path: "/identity" }, 5000);
-    if (!said.issuer) {
-      const why = said.error_description ?? "the workload agent does not know the cluster's issuer yet";
-      this.#log(`cannot serve the protected resource metadata: ${why}`);
-      unknown(response);
-      return;
-    }
-    send(
-      response,
-      200,
-      { "cache-control": "max-age=300" },
-      {
-        resource: this.#resource,
-        authorization_servers: [said.issuer],
-        bearer_methods_supported: ["header"],
-        ...(this.#scopes && { scopes_supported: this.#scopes.split(" ") }),
-      },
-    );
-  }
-}
-
-/**
- * Whether an MCP server would take the request. Its tools can outlive the response, and a client can
- * arrange that: by reusing a request id, with a batch, or by deleting its session. Streamable HTTP
- * requires the `Accept` header, and the older SSE transport names its session in the query.
- */
-function mayBeMcp({ method, headers, url }: IncomingMessage): boolean {
-  return method === "POST" && (/text\/event-stream/i.test(headers.accept ?? "") || isInSseSession(url));
-}
-
-function isInSseSession(url = ""): boolean {
-  return new URLSearchParams(url.replace(/^[^?]*/, "")).has("sessionId");
-}
-
-/** What a request shows for its caller: a token, and the key that the token may be bound to. */
-function evidence(request: IncomingMessage, origin: string): Record<string, string> {
-  const found: Record<string, string> = {};
-  const authorization = one(request, "authorization") ?? "";
-  const [, scheme = "", token] = /^([^ ]+) *(.*)$/.exec(authorization) ?? [];
-  if (/^(bearer|dpop)$/i.test(scheme)) {
-    if (!token || token.length > LONGEST_TOKEN) {
-      throw new Unreadable("the Authorization header has no token, or one that is too long");
-    }
-    found.token = token;
-  }
-  // With the Bearer scheme a proof is ignored, so a bound token is refused (RFC 9449 §7.2).
-  if (/^dpop$/i.test(scheme)) {
-    const proof = one(request, "dpop");
-    if (proof === undefined) throw new Unreadable("the DPoP scheme needs a proof in the DPoP header");
-    const path = pathOf(request).replace(ABSOLUTE_FORM, "/");
-    // Anything else would continue the host of the origin that it is appended to.
-    if (!path.startsWith("/")) throw new Unreadable("the request target is not a path");
-    Object.assign(found, { dpop: proof, method: request.method ?? "GET", url: origin + path });
-  }
-  const certificate = request.socket instanceof TLSSocket && request.socket.getPeerCertificate().raw;
-  if (certificate) {
-    found.certificate_sha256 = createHash("sha256").update(certificate).digest("base64url");
-  }
-  return found;
-}
-
-function one(request: IncomingMessage, name: string): string | undefined {
-  const values = request.headersDistinct[name] ?? [];
-  if (values.length > 1) throw new Unreadable(`the ${name} header was sent twice`);
-  if (/[^\t -~]/.test(values[0] ?? "")) throw new Unreadable(`the ${name} header is not ASCII`);
-  return values[0]?.trim();
-}
-
-/** What MCP servers pass to their tools. */
-function authInfo(caller: Caller, token: string): object {
-  const { client_id, exp, aud } = caller.claims;
-  return {
-    token,
-    clientId: String(client_id ?? caller.subject),
-    scopes: [...caller.scopes],
-    ...(typeof exp === "number" && { expiresAt: exp }),
-    ...(typeof aud === "string" && URL.canParse(aud) && { resource: new URL(aud) }),
-    extra: { caller },
-  };
-}
-
-/** The path that was asked for, also where Express has mounted the guard below another one. */
-function pathOf(request: IncomingMessage & { originalUrl?: string }): string {
-  return (request.originalUrl ?? request.url ?? "/").replace(/\?.*$/s, "");
-}
-
-function unknown(response: ServerResponse, retryAfter = "1"): void {
-  const error_description = "tokens cannot be checked at the moment; try again";
-  const body = { error: "temporarily_unavailable", error_description };
-  send(response, 503, { "retry-after": retryAfter }, body);
-}
-
-function send(response: ServerResponse, status: number, headers: object, body: object): void {
-  response.writeHead(status, { "content-type": "application/json", ...headers });
-  response.end(JSON.stringify(body));
 }

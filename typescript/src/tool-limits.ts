@@ -10,46 +10,89 @@ export interface ToolCall {
   location?: string;
 }
 
+type Values = { one_of: string[] } | { minimum: number; maximum: number };
+
 interface Limit {
   tool: string;
   actions?: string[];
   locations?: string[];
-  arguments?: Record<string, { one_of: string[] } | { minimum: number; maximum: number }>;
+  arguments?: Record<string, Values>;
 }
 
-/** What keeps a call from being allowed; nothing if one of the limits allows it, or none is set. */
+/** A tool's name has the syntax of a scope. */
+const TOOL_NAME = /^[!#-)+-[\]-~]{1,128}$/;
+const JSON_NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$/;
+
+export function hasLimits(limits: unknown): boolean {
+  return Array.isArray(limits) && limits.length > 0;
+}
+
+/** Why the call is not allowed. Empty if one of the limits allows it, or if there are none. */
 export function refusal(limits: unknown, call: ToolCall): string {
   let why = "";
   for (const limit of (limits ?? []) as Limit[]) {
-    const outside = Object.entries(limit.arguments ?? {}).find(
-      ([name, values]) =>
-        !isWithin(values, Object.hasOwn(call.arguments, name) ? call.arguments[name] : null),
-    );
-    if (!matches(limit.tool, call.tool)) why ||= `the tool \`${call.tool}\` is not allowed`;
-    else if (!has(limit.actions, call.action)) why = "this action is not allowed for the tool";
-    else if (!has(limit.locations, call.location)) why = "the tool is not allowed at this location";
-    else if (outside) why = `the argument \`${outside[0]}\` is missing, or has a value that is not allowed`;
-    else return "";
+    if (!matches(limit.tool, call.tool)) {
+      why ||= `the tool \`${call.tool.slice(0, 128)}\` is not allowed`;
+      continue;
+    }
+    why = excess(limit, call);
+    if (!why) break;
   }
   return why;
 }
 
+function excess(limit: Limit, call: ToolCall): string {
+  if (!has(limit.actions, call.action)) return "this action is not allowed for the tool";
+  if (!has(limit.locations, call.location)) return "the tool is not allowed at this location";
+  for (const [name, values] of Object.entries(limit.arguments ?? {})) {
+    if (isWithinAt(values, name, call.arguments)) continue;
+    const allowed =
+      "one_of" in values
+        ? `one of ${values.one_of.join(", ")}`
+        : `a number from ${values.minimum} to ${values.maximum}`;
+    return `the argument \`${name}\` is missing, or has a value that is not allowed: it must be ${allowed}`;
+  }
+  return "";
+}
+
 function matches(pattern: string, tool: string): boolean {
+  if (!TOOL_NAME.test(tool)) return false;
   if (!pattern.endsWith("*")) return tool === pattern;
   const prefix = pattern.slice(0, -1);
-  return tool.startsWith(prefix) && (tool !== prefix || !prefix);
+  return tool.startsWith(prefix) && tool !== prefix;
 }
 
 function has(allowed: string[] | undefined, named: string | undefined): boolean {
   return !allowed?.length || (named !== undefined && allowed.includes(named));
 }
 
-function isWithin(
-  values: { one_of: string[] } | { minimum: number; maximum: number },
-  value: unknown,
-): boolean {
-  if ("one_of" in values) {
-    return ["string", "number", "boolean"].includes(typeof value) && values.one_of.includes(String(value));
+/**
+ * Whether `object` has an allowed value at `path`. A dot is either part of a key or separates keys. A
+ * tool may read it either way, so every reading whose first key exists must be allowed.
+ */
+function isWithinAt(values: Values, path: string, object: unknown): boolean {
+  if (!isObject(object)) return false;
+  const readings = Object.hasOwn(object, path) ? [isWithin(values, object[path])] : [];
+  for (const { index } of path.matchAll(/\./g)) {
+    const key = path.slice(0, index);
+    if (Object.hasOwn(object, key)) readings.push(isWithinAt(values, path.slice(index + 1), object[key]));
   }
-  return typeof value === "number" && values.minimum <= value && value <= values.maximum;
+  return readings.length > 0 && readings.every(Boolean);
+}
+
+function isWithin(values: Values, value: unknown): boolean {
+  if (!("one_of" in values)) {
+    return typeof value === "number" && values.minimum <= value && value <= values.maximum;
+  }
+  if (typeof value === "number") return values.one_of.some((text) => isSameNumber(text, value));
+  return (typeof value === "string" || typeof value === "boolean") && values.one_of.includes(String(value));
+}
+
+/** From 2^53 on, floats are too coarse to compare, and the digits must be the same. */
+function isSameNumber(text: string, value: number): boolean {
+  return JSON_NUMBER.test(text) && (Math.abs(value) < 2 ** 53 ? Number(text) === value : text === `${value}`);
+}
+
+export function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
 }

@@ -5,7 +5,8 @@
 
 import assert from "node:assert/strict";
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
-import { mkdtempSync, rmSync } from "node:fs";
+import { generateKeyPairSync, sign } from "node:crypto";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -61,13 +62,30 @@ export class Authority {
   }
 
   /** An agent and its socket. */
-  async agent(grant: string, ttl = "2s"): Promise<{ name: string; socket: string; endpoint: ChildProcess }> {
-    const name = `agent-${this.#agents++}`;
+  async agent(grant: string, ttl = "2s", name = `agent-${this.#agents++}`) {
     this.run("agent", "key", this.#at(name));
     const key = this.#at(`${name}/identity.pub`);
     const more = ["--grant", `${grant} bearer ttl=${ttl}`, "--public-key", key];
     this.run("agent", "register", name, "--owner=payments", ...more);
     return { name, ...(await this.endpoint(name)) };
+  }
+
+  /** Adds an identity provider whose users `agent` may act for. Returns the file with Ann's ID token. */
+  signIn(grant: string, agent: string): string {
+    const { publicKey, privateKey } = generateKeyPairSync("ed25519");
+    const iss = "https://login.example.com";
+    const iat = Math.floor(Date.now() / 1000);
+    const input = [{ alg: "EdDSA" }, { iss, aud: "app", sub: "ann", iat, exp: iat + 600 }]
+      .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"))
+      .join(".");
+    const signature = sign(null, Buffer.from(input), privateKey).toString("base64url");
+    writeFileSync(this.#at("ann.jwt"), `${input}.${signature}\n`);
+    writeFileSync(this.#at("jwks.json"), JSON.stringify({ keys: [publicKey.export({ format: "jwk" })] }));
+    this.run("grant-set", "put", "staff", "--grant", `${grant} bearer`);
+    const people = `--people=people/{sub} grant-set=staff agent=${agent}`;
+    const keys = `--key-set=${this.#at("jwks.json")}`;
+    this.run("platform", "people", "company", `--issuer=${iss}`, "--audience=app", people, keys);
+    return this.#at("ann.jwt");
   }
 
   /** The directory with the profile and the key of an agent. */

@@ -3,40 +3,14 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
-import { createServer, type IncomingMessage, request, type Server, type ServerResponse } from "node:http";
-import { tmpdir } from "node:os";
+import { request, type Server, type ServerResponse } from "node:http";
 import { join } from "node:path";
-import { after, test } from "node:test";
+import { test } from "node:test";
 import { Auth, protect } from "../src/index.ts";
 import { freePort, until } from "./authority.ts";
+import { endpoint, serve } from "./fakes.ts";
 
-const directory = mkdtempSync(join(tmpdir(), "chancery-"));
-const servers: Server[] = [];
 const URL_OF_SERVICE = "https://ledger.example/v1";
-
-after(() => {
-  for (const server of servers) {
-    server.close();
-    server.closeAllConnections();
-  }
-  rmSync(directory, { recursive: true });
-});
-
-type Answer = (request: IncomingMessage, response: ServerResponse) => unknown;
-
-async function serve(at: string | number, answer: Answer): Promise<Server> {
-  const server = createServer((request, response) => void answer(request, response));
-  servers.push(server);
-  await once(typeof at === "string" ? server.listen(at) : server.listen(at, "127.0.0.1"), "listening");
-  return server;
-}
-
-/** An endpoint that answers like this. Returns its socket. */
-async function endpoint(answer: Answer): Promise<{ socket: string; server: Server }> {
-  const socket = join(directory, `${servers.length}.sock`);
-  return { socket, server: await serve(socket, answer) };
-}
 
 /** The first line about a token in force; the connection stays open. */
 function isInForce(response: ServerResponse): void {
@@ -46,7 +20,9 @@ function isInForce(response: ServerResponse): void {
 
 test("a client that hangs up during the check leaves no connection behind", async () => {
   const questions: ServerResponse[] = [];
-  const { socket, server } = await endpoint((_, response) => questions.push(response));
+  const { socket, server } = await endpoint((request, response) =>
+    request.url === "/verify" ? questions.push(response) : response.writeHead(404).end(),
+  );
   const port = await freePort();
   const guard = protect(URL_OF_SERVICE, "", { socket, log: () => {} });
   let admitted = 0;

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import { after, before, test } from "node:test";
-import { Auth, caller, protect, TokenRefused, Unavailable } from "../src/index.ts";
+import { Auth, caller, protect, Stopped, TokenRefused, Unavailable } from "../src/index.ts";
 import { Authority, freePort } from "./authority.ts";
 
 const authority = new Authority();
@@ -22,8 +22,8 @@ before(async () => {
     if (request.url === "/health") return void response.end("well");
     let size = 0;
     for await (const chunk of request) size += chunk.length;
-    const { subject, claims } = caller(request);
-    response.end(JSON.stringify({ subject, jti: claims.jti, size }));
+    const { subject, actors, claims } = caller(request);
+    response.end(JSON.stringify({ subject, actors, jti: claims.jti, size }));
   };
   server = createServer((request, response) => void serve(request, response)).listen(port, "127.0.0.1");
 });
@@ -77,12 +77,34 @@ test("a refused request is sent again with another token, unless its body is gon
   strict.closeAllConnections();
 });
 
+test("a service that is an agent acts for its caller", async (context) => {
+  const first = await authority.agent(`${url} shop:read`, "5m");
+  const { name, socket } = await authority.agent(`${url} shop:read`, "5m");
+  const relay = createServer(
+    protect(url, "", { socket: service }).wrap(async (request, response) => {
+      const onward = new Auth(url, "", { socket, subjectToken: caller(request).token });
+      response.end(await (await onward.fetch(url)).text());
+    }),
+  );
+  context.after(() => relay.close());
+  const port = await freePort();
+  await new Promise<void>((resolve) => relay.listen(port, "127.0.0.1", resolve));
+  const origin = `http://127.0.0.1:${port}`;
+  const answer = await new Auth(url, "", { socket: first.socket, origin, mayAct: name }).fetch(origin);
+  const { subject, actors } = (await answer.json()) as Record<string, unknown>;
+  assert.deepEqual(
+    [subject, actors],
+    [`spiffe://dev.internal/${first.name}`, [`spiffe://dev.internal/${name}`]],
+  );
+});
+
 test("a suspended agent is told so", async () => {
   const { name, socket } = await authority.agent(`${url} shop:read`);
   authority.suspend(name);
   await assert.rejects(new Auth(url, "", { socket }).fetch(url), (error) => {
     assert(error instanceof TokenRefused);
-    assert.equal(error.code, "access_denied");
+    assert(error instanceof Stopped);
+    assert.deepEqual([error.code, error.reason], ["access_denied", "AGENT_SUSPENDED"]);
     return true;
   });
 });

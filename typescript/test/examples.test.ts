@@ -18,10 +18,12 @@ after(async () => {
 });
 
 /** Starts an example, with `port` in place of its own. Returns what it prints. */
-function start(name: string, port: number, socket: string): () => string {
+function start(name: string, port: number, socket: string, ...more: string[]): () => string {
   const copy = join(examples, `on-${port}-${name}`);
   writeFileSync(copy, readFileSync(join(examples, name), "utf8").replaceAll(/8000|8080/g, String(port)));
-  const program = spawn(process.execPath, [copy], { env: { ...process.env, CHANCERY_SOCKET: socket } });
+  const program = spawn(process.execPath, [copy, ...more], {
+    env: { ...process.env, CHANCERY_SOCKET: socket },
+  });
   programs.push(program);
   let printed = "";
   for (const output of [program.stdout, program.stderr]) output.on("data", (data) => (printed += data));
@@ -53,4 +55,34 @@ test("an agent pays until it is stopped", async () => {
   assert.ok(!bank().includes("payment 10 for"), bank());
   const refused = start("agent.ts", port, agent.socket);
   await until(() => refused().includes("suspended"), "a refusal");
+});
+
+test("Ann's task passes through three agents until the first is suspended", async () => {
+  const port = await freePort();
+  const url = `http://localhost:${port}`;
+  const sockets: string[] = [];
+  for (const name of ["orchestrator", "researcher", "tool"]) {
+    sockets.push((await authority.agent(`${url} shop:buy`, "5m", name)).socket);
+  }
+  const ann = authority.signIn(`${url} shop:buy`, "orchestrator");
+  const printed = start("delegate.ts", port, "", ann, ...sockets, await authority.service(url, "shop"));
+  const hasEnded = () => programs.at(-1)?.exitCode !== null;
+  await until(() => printed().includes("working until") || hasEnded(), "the transfers");
+  authority.suspend("orchestrator");
+  await until(() => printed().includes("stopped: ") || hasEnded(), "the stop");
+  const lines = printed().replaceAll("spiffe://dev.internal/", "").split("\n");
+  const story = [
+    "people/ann through tool, researcher, orchestrator",
+    "50 EUR with a reusable token: 401",
+    "50 EUR with a single-use token: 200",
+    "500 EUR with a single-use token: 403",
+    "first use of one token: 200",
+    "second use of one token: 401",
+  ];
+  assert.deepEqual(
+    lines.filter((line) => story.includes(line)),
+    story,
+    printed(),
+  );
+  assert.match(printed(), /^stopped: [A-Z_]+$/m);
 });

@@ -8,12 +8,14 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Client as Client2, StreamableHTTPClientTransport as Transport2 } from "@modelcontextprotocol/client";
 import { toNodeHandler } from "@modelcontextprotocol/node";
 import { Client } from "@modelcontextprotocol/sdk/client/index.js";
+import { SSEClientTransport } from "@modelcontextprotocol/sdk/client/sse.js";
 import { StreamableHTTPClientTransport } from "@modelcontextprotocol/sdk/client/streamableHttp.js";
 import { McpServer } from "@modelcontextprotocol/sdk/server/mcp.js";
+import { SSEServerTransport } from "@modelcontextprotocol/sdk/server/sse.js";
 import { StreamableHTTPServerTransport } from "@modelcontextprotocol/sdk/server/streamableHttp.js";
 import { createMcpHandler, McpServer as McpServer2 } from "@modelcontextprotocol/server";
 import express from "express";
-import { Auth, caller, protect } from "../src/index.ts";
+import { Auth, caller, protect, Stopped } from "../src/index.ts";
 import { Authority, freePort, until } from "./authority.ts";
 
 const authority = new Authority();
@@ -36,6 +38,13 @@ async function pay(context: object) {
   return { content: [{ type: "text" as const, text: "paid" }] };
 }
 
+/** Checks its caller after the SSE transport has answered the request. */
+async function balance(context: object) {
+  await pause(50);
+  caller(context).check();
+  return { content: [{ type: "text" as const, text: "42" }] };
+}
+
 /** An MCP server of the first line, whose tools run in a session. */
 function sessions(): express.Handler {
   const open = new Map<string, StreamableHTTPServerTransport>();
@@ -48,6 +57,7 @@ function sessions(): express.Handler {
       });
       const mcp = new McpServer({ name: "shop", version: "1" });
       mcp.registerTool("pay", { description: "Pay" }, pay);
+      mcp.registerTool("balance", {}, balance);
       await mcp.connect(opened as Parameters<typeof mcp.connect>[0]);
       transport = opened;
     }
@@ -59,10 +69,25 @@ function second(): express.Handler {
   const handler = createMcpHandler(() => {
     const mcp = new McpServer2({ name: "shop", version: "1" });
     mcp.registerTool("pay", { description: "Pay" }, pay);
+    mcp.registerTool("balance", {}, balance);
     return mcp;
   });
   const serve = toNodeHandler(handler);
   return (request, response) => void serve(request, response, request.body);
+}
+
+function sse(): express.Handler {
+  const open = new Map<unknown, SSEServerTransport>();
+  return async (request, response) => {
+    if (request.method === "POST")
+      return open.get(request.query.sessionId)?.handlePostMessage(request, response);
+    const transport = new SSEServerTransport("/sse", response);
+    open.set(transport.sessionId, transport);
+    const mcp = new McpServer({ name: "shop", version: "1" });
+    mcp.registerTool("pay", { description: "Pay" }, pay);
+    mcp.registerTool("balance", {}, balance);
+    await mcp.connect(transport);
+  };
 }
 
 before(async () => {
@@ -71,9 +96,11 @@ before(async () => {
   url = `http://127.0.0.1:${port}/mcp`;
   const socket = await authority.service(url);
   const app = express();
-  app.use(protect(url, "tools:call", { socket, log: () => {} }), express.json());
+  app.use(protect(url, "tools:call", { socket, log: () => {} }));
+  // Without a body parser, the transports read the stream that `protect` has looked at.
   app.all("/mcp", sessions());
   app.all("/second", second());
+  app.all("/sse", sse());
   await new Promise<void>((resolve) => {
     server = app.listen(port, "127.0.0.1", () => resolve());
   });
@@ -97,6 +124,11 @@ const lines = {
     await client.connect(new Transport2(new URL("/second", url), { fetch }));
     return client;
   },
+  "1 over SSE": async (fetch: typeof globalThis.fetch) => {
+    const client = new Client({ name: "test", version: "1" });
+    await client.connect(new SSEClientTransport(new URL("/sse", url), { fetch }));
+    return client;
+  },
 };
 
 for (const [line, connect] of Object.entries(lines)) {
@@ -112,7 +144,22 @@ for (const [line, connect] of Object.entries(lines)) {
     await until(() => ended.has(subject), "the end of the payments");
     assert((payments.get(subject) ?? 0) < before + 5);
     assert.match(await answer, /may not continue|aborted/);
+    await assert.rejects(client.callTool({ name: "pay" }), Stopped);
+    // Over SSE, the SDK replaces any error while connecting with its own.
+    const again = connect(new Auth(url, "", { socket }).fetch);
+    await assert.rejects(again, line.includes("SSE") ? /suspended/ : Stopped);
     await client.close().catch(() => {});
+  });
+
+  test(`only the tools in a single-use token run, SDK ${line}`, async (context) => {
+    const { name, socket } = await authority.agent(`${url} tools:call`, "5m");
+    const client = await connect(
+      new Auth(url, "", { socket, tools: ["balance"], perRequest: "single_use" }).fetch,
+    );
+    context.after(() => client.close());
+    assert.deepEqual((await client.callTool({ name: "balance" })).content, [{ type: "text", text: "42" }]);
+    await assert.rejects(client.callTool({ name: "pay" }), /the tool `pay` is not allowed/);
+    assert(!payments.has(`spiffe://dev.internal/${name}`));
   });
 
   test(`a tool stops although its client has hung up, SDK ${line}`, async () => {

@@ -12,6 +12,7 @@ install_go
 # Before the node starts: from then on, programs trust only the cluster's root.
 cd "$work"
 "$here/packages.sh" >packages.log 2>&1 || fail "the packages could not be installed: $(cat packages.log)"
+"$here/npm-git.sh" >npm-git.log 2>&1 || fail "npm could not install from a Git URL: $(cat npm-git.log)"
 
 # shellcheck disable=SC2046
 set -- $(free_ports 7)

@@ -1,0 +1,81 @@
+// Extracts from a request what the workload agent needs to verify its token.
+
+import type { IncomingMessage } from "node:http";
+import { TLSSocket } from "node:tls";
+import type { Body } from "./body.ts";
+import { boundUrl, isRequestBound, sha256 } from "./request-binding.ts";
+import { Misconfigured, malformed } from "./responses.ts";
+
+const LONGEST_TOKEN = 16_384;
+/** Scheme and host in a request target (RFC 9112 §3.2.2). Like `Host`, they prove nothing. */
+const ABSOLUTE_FORM = /^https?:\/\/[^/?]+\/?/i;
+
+/** Members of a request to `/verify`. */
+export interface Evidence {
+  method: string;
+  token?: string;
+  url?: string;
+  dpop?: string;
+  body_sha256?: string;
+  certificate_sha256?: string;
+}
+
+/** `base` is the URL that clients see for the app's root, without a final slash. */
+export async function evidence(request: IncomingMessage, body: Body, base: string, maxBodyBytes: number) {
+  const found: Evidence = { method: request.method ?? "GET" };
+  const authorization = one(request, "authorization") ?? "";
+  const [, scheme = "", token] = /^([^ ]+) *(.*)$/.exec(authorization) ?? [];
+  if (/^(bearer|dpop)$/i.test(scheme)) {
+    if (!token || token.length > LONGEST_TOKEN) {
+      throw malformed("the Authorization header has no token, or one that is too long");
+    }
+    found.token = token;
+  }
+  // With the Bearer scheme a proof is ignored, so a bound token is refused (RFC 9449 §7.2).
+  if (/^dpop$/i.test(scheme)) {
+    const proof = one(request, "dpop");
+    if (proof === undefined) throw malformed("the DPoP scheme needs a proof in the DPoP header");
+    found.dpop = proof;
+    found.url = base + originForm(pathOf(request));
+  }
+  const certificate = request.socket instanceof TLSSocket && request.socket.getPeerCertificate().raw;
+  if (certificate) found.certificate_sha256 = sha256(certificate);
+  if (found.token && isRequestBound(found.token)) {
+    found.url = boundUrl(base, originForm(targetOf(request)));
+    found.body_sha256 = sha256(body.isConsumed ? keptBytes(request) : await body.whole(maxBodyBytes));
+  }
+  return found;
+}
+
+/** The path that was asked for, also where Express has mounted the guard below another one. */
+export function pathOf(request: IncomingMessage): string {
+  return targetOf(request).replace(/\?.*$/s, "");
+}
+
+function targetOf(request: IncomingMessage & { originalUrl?: string }): string {
+  return request.originalUrl ?? request.url ?? "/";
+}
+
+function originForm(target: string): string {
+  const path = target.replace(ABSOLUTE_FORM, "/");
+  // Anything else would continue the host of the origin that it is appended to.
+  if (!path.startsWith("/")) throw malformed("the request target is not a path");
+  return path;
+}
+
+/** The bytes of a consumed body, where `express.raw()` and serverless platforms keep them. */
+function keptBytes({ rawBody, body }: IncomingMessage & { rawBody?: unknown; body?: unknown }): Buffer {
+  const bytes = [rawBody, body].find(Buffer.isBuffer);
+  if (bytes) return bytes;
+  throw new Misconfigured(
+    "its token is bound to the bytes of its body, which an earlier middleware has consumed: " +
+      "put protect() before express.json() and other body parsers",
+  );
+}
+
+function one(request: IncomingMessage, name: string): string | undefined {
+  const values = request.headersDistinct[name] ?? [];
+  if (values.length > 1) throw malformed(`the ${name} header was sent twice`);
+  if (/[^\t -~]/.test(values[0] ?? "")) throw malformed(`the ${name} header is not ASCII`);
+  return values[0]?.trim();
+}

@@ -1,0 +1,118 @@
+// Gets tokens from the workload agent's `/token`.
+
+import type { Answer, Endpoint } from "./endpoint.ts";
+import { Stopped, Throttled, TokenRefused, Unavailable } from "./errors.ts";
+import { checkPerRequest, type PerRequest, sha256 } from "./request-binding.ts";
+import { retryAfterMs, type Signal, unlessAborted, waitUntil } from "./waiting.ts";
+
+const UNAVAILABLE_MS = 10_000;
+
+/** Which token to get. */
+export interface TokenOptions {
+  /**
+   * Act for the subject of this token: a person's ID token or access token, or another agent's token
+   * that names this agent in `may_act`. A function is called for each request.
+   */
+  subjectToken?: string | (() => string | Promise<string>);
+  /** The agent that may exchange the token, as a name or a SPIFFE ID. */
+  mayAct?: string;
+  /** The only tool calls that the token allows, such as `pay.send(amount<=50,currency=EUR)`. */
+  tools?: readonly string[];
+  /** Get a new token for each request, which is valid only for that method, URL and body. */
+  perRequest?: PerRequest;
+}
+
+/** The request that a token is bound to. */
+export interface BoundRequest {
+  method: string;
+  url: string | URL;
+  body?: string | Uint8Array;
+}
+
+export interface Mint extends Omit<TokenOptions, "subjectToken"> {
+  resource: string;
+  scopes: string;
+  subjectToken: string | undefined;
+  request: BoundRequest | undefined;
+  refused: string | undefined;
+}
+
+/**
+ * Returns `defaults` with the token options in `overrides` applied. An empty value is an error where
+ * ignoring it would yield a wider token than the program asked for.
+ */
+export function tokenOptions(overrides: TokenOptions, defaults: TokenOptions = {}): TokenOptions {
+  const { subjectToken, mayAct, tools, perRequest } = overrides;
+  if ("subjectToken" in overrides && typeof subjectToken !== "function") checkSubjectToken(subjectToken);
+  if (tools !== undefined && !(Array.isArray(tools) && tools.length > 0 && tools.every(isText))) {
+    throw new TypeError('tools must list at least one tool limit, such as ["pay.send(amount<=50)"]');
+  }
+  checkPerRequest("perRequest", perRequest);
+  return {
+    ...defaults,
+    ...(subjectToken && { subjectToken }),
+    ...(mayAct !== undefined && { mayAct }),
+    ...(tools && { tools: [...tools] }),
+    ...(perRequest && { perRequest }),
+  };
+}
+
+export async function subjectTokenOf({ subjectToken }: TokenOptions): Promise<string | undefined> {
+  return typeof subjectToken === "function" ? checkSubjectToken(await subjectToken()) : subjectToken;
+}
+
+function checkSubjectToken(token: unknown): string {
+  if (isText(token)) return token.trim();
+  throw new TypeError("subjectToken is not a token: pass one, or omit the option to act as the agent itself");
+}
+
+function isText(value: unknown): value is string {
+  return typeof value === "string" && value.trim() !== "";
+}
+
+/** Gets a token. A throttled mint is retried if that is possible before `deadline`. */
+export async function mint(endpoint: Endpoint, wanted: Mint, deadline: number, signal: Signal) {
+  const question = { method: "POST", path: "/token", body: parameters(wanted) } as const;
+  let outageEnd: number | undefined;
+  for (;;) {
+    signal?.throwIfAborted();
+    const asked = performance.now();
+    const answer = await unlessAborted(endpoint.ask(question, UNAVAILABLE_MS), signal);
+    const { status, headers, said } = answer;
+    if (status === 200 && typeof said.access_token === "string") return said.access_token;
+    const waitMs = retryAfterMs(headers["retry-after"]) ?? 1000;
+    const now = performance.now();
+    if (status === 503) outageEnd ??= asked + UNAVAILABLE_MS;
+    if (status === 429 && now + waitMs <= deadline) await waitUntil(now + waitMs, signal);
+    else if (status === 503 && outageEnd && now < outageEnd) {
+      await waitUntil(Math.min(now + waitMs, outageEnd), signal);
+    } else throw failure(wanted.resource, answer, waitMs);
+  }
+}
+
+function parameters(wanted: Mint): URLSearchParams {
+  const form = new URLSearchParams({ resource: wanted.resource });
+  if (wanted.scopes) form.set("scope", wanted.scopes);
+  if (wanted.subjectToken) form.set("subject_token", wanted.subjectToken);
+  if (wanted.mayAct) form.set("may_act", wanted.mayAct);
+  for (const tool of wanted.tools ?? []) form.append("tool", tool);
+  if (wanted.request) {
+    form.set("request_method", wanted.request.method);
+    form.set("request_url", String(wanted.request.url));
+    form.set("request_body_sha256", sha256(wanted.request.body ?? ""));
+    if (wanted.perRequest === "single_use") form.set("single_use", "true");
+  } else if (wanted.refused) {
+    form.set("refused", wanted.refused);
+  }
+  return form;
+}
+
+function failure(resource: string, { status, said }: Answer, waitMs: number): Error {
+  const code = String(said.error ?? "");
+  const reason = String(said.reason ?? "");
+  const why = said.error_description ?? (code || `the workload agent returned ${status}`);
+  const message = `no token for ${resource}: ${why}`;
+  if (status === 429) return new Throttled(message, code, reason, Math.ceil(waitMs / 1000));
+  if (status >= 500) return new Unavailable(message, code, reason);
+  return new (said.stopped === true ? Stopped : TokenRefused)(message, code, reason);
+}

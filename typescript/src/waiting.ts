@@ -1,0 +1,35 @@
+// A client's waits: how long they are, and how a signal ends them.
+
+import { setTimeout as pause } from "node:timers/promises";
+
+export type Signal = AbortSignal | null | undefined;
+
+/** Keeps a `Retry-After` of 0 from causing a busy loop. */
+const MIN_WAIT_MS = 100;
+const MAX_TIMER_MS = 2 ** 31 - 1;
+
+/** The wait that a `Retry-After` header asks for (RFC 9110 §10.2.3), if the header is valid. */
+export function retryAfterMs(header: string | null | undefined): number | undefined {
+  const text = header ?? "";
+  const wait = /^\d+(\.\d+)?$/.test(text) ? Number(text) * 1000 : Date.parse(text) - Date.now();
+  return Number.isFinite(wait) ? Math.max(wait, MIN_WAIT_MS) : undefined;
+}
+
+/** Settles as `awaited` does, or rejects with the signal's reason, as `fetch` does. */
+export function unlessAborted<T>(awaited: Promise<T>, signal: Signal): Promise<T> {
+  if (!signal) return awaited;
+  return new Promise((resolve, reject) => {
+    const abort = () => reject(signal.reason);
+    if (signal.aborted) abort();
+    signal.addEventListener("abort", abort, { once: true });
+    awaited.then(resolve, reject).finally(() => signal.removeEventListener("abort", abort));
+  });
+}
+
+/** Waits until `performance.now()` reaches `time`, or rejects with the signal's reason. */
+export async function waitUntil(time: number, signal: Signal): Promise<void> {
+  while (performance.now() < time) {
+    const left = Math.min(Math.ceil(time - performance.now()), MAX_TIMER_MS);
+    await pause(left, undefined, signal ? { signal } : {}).catch(() => signal?.throwIfAborted());
+  }
+}
