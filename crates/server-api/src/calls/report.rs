@@ -110,6 +110,7 @@ impl Calls {
     /// Runs once for a report that this node accepts from its reporter: not for a peer's copy, and
     /// not for a retry that this node has seen. `report` has only the entries that are recorded.
     fn count_first_acceptance(&self, report: &v1::ReportCallsRequest, calls: u64) {
+        self.activity.add_calls(report);
         counter!("chancery_calls_reported_total").increment(calls);
         counter!("chancery_calls_lost_total", "cause" => "reporter").increment(report.dropped);
     }

@@ -130,7 +130,12 @@ impl Running {
             records,
             records_heads: Arc::new(records_heads),
             activity: activity.clone(),
-            calls: Arc::new(Calls::new(replica.clone(), scheduler.clone(), calls)),
+            calls: Arc::new(Calls::new(
+                replica.clone(),
+                scheduler.clone(),
+                calls,
+                activity.clone(),
+            )),
             records_directory: config.data_dir.join(RECORDS_DIRECTORY),
             single_use: single_use.clone(),
         };
