@@ -281,7 +281,8 @@ impl Summary {
         let length = 4 * (end - start) as usize;
         let entries = read_at(index, self.entries_at() + 4 * start, length)?;
         let matching = entries.chunks_exact(4).filter_map(|mut entry| {
-            (entry.get_u16() == term.remainder()).then(|| usize::from(entry.get_u16()))
+            let (remainder, frame) = (entry.get_u16(), entry.get_u16());
+            (remainder == term.remainder()).then_some(usize::from(frame))
         });
         Ok(matching.collect())
     }

@@ -109,6 +109,19 @@ impl AgentsActivity {
         self.calls.lock().add(batch);
     }
 
+    /// Notes the use that a copy of another node's batch shows. That node counts the calls, but it
+    /// may crash before it has shared them, and a review would then miss the use.
+    pub fn add_copied_calls(&self, tokens: &[v1::TokenCalls]) {
+        let mut sums = self.calls.lock();
+        tokens.iter().for_each(|entry| sums.add_copy(entry));
+    }
+
+    /// Notes that calls to these audiences may be missing.
+    pub fn note_lost_calls<'a>(&self, audiences: impl IntoIterator<Item = &'a str>) {
+        let mut sums = self.calls.lock();
+        audiences.into_iter().for_each(|it| sums.note_loss(it));
+    }
+
     /// Seconds since the Unix epoch.
     pub fn now(&self) -> u64 {
         match self.now.load(Ordering::Relaxed) {

@@ -58,7 +58,7 @@ async fn calls_are_listed_once_after_retries_and_the_loss_of_a_node() {
     let batches = Vec::from_iter(
         (1..=4).map(|sequence| batch(sequence, vec![entry(BILLING, TOKEN, "pay.send"); 250])),
     );
-    let with_two_copies = async |node, batch: &v1::ReportCallsRequest| {
+    let with_two_copies = async |node: usize, batch: &v1::ReportCallsRequest| {
         // A busy machine can make a peer miss its timeout. A retry elsewhere adds a copy.
         let copies = report(&nodes[node % 3], batch).await.unwrap().copies;
         assert!((1..=2).contains(&copies), "{copies}");
@@ -160,10 +160,11 @@ async fn reports_are_checked_searched_followed_and_archived() {
         assert_eq!(calls(&cluster, options)["total"], total, "{options}");
     }
     let cut = calls(&cluster, "--limit 2");
-    assert_eq!(
-        (&cut["truncated"], &cut["gaps"][0]["count"]),
-        (&json!(true), &json!(7))
-    );
+    assert_eq!(cut["truncated"], true);
+    let gaps = cut["gaps"].as_array().unwrap().iter();
+    let mut gaps = Vec::from_iter(gaps.map(|gap| gap["count"].as_u64().unwrap()));
+    gaps.sort_unstable();
+    assert_eq!(gaps, [1, 7], "the foreign call, and the dropped ones");
     let each = &calls(&cluster, "--each --tool pay.read")[0];
     assert_eq!(
         (&each["agent"], &each["on_behalf_of"]),

@@ -95,8 +95,8 @@ The default limit is the agent's usual peak: its most tokens or calls in five mi
 four weeks, and at least 10. Today and yesterday (UTC) are left out, so that a burst does not
 count. For an agent without older activity, only this hour and the previous one are left out.
 
-To lift the throttle early, run `chancery resume agent NAME`. `chancery findings` lists active
-throttles.")]
+To lift the throttle early, run `chancery resume agent NAME --reason TEXT`. `chancery findings`
+lists active throttles.")]
 pub struct SlowArgs {
     /// Agent name (`billing`) or full SPIFFE ID
     agent: String,

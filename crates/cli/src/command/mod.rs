@@ -188,6 +188,7 @@ pub enum Command {
     /// Throttle an agent's mints and calls for a time; its tokens stay valid
     ///
     /// For a permanent limit in tokens a second, use `chancery agent update AGENT --rate N`.
+    #[command(visible_alias = "throttle")]
     Slow(findings::SlowArgs),
     /// Show the calls that an agent, a person or a token made to services
     Calls(calls::CallsArgs),

@@ -50,23 +50,28 @@ impl Throttles {
         *agents = next;
     }
 
-    /// Counts a call against every throttled agent in `chain`, or against none of them.
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.any.load(Ordering::Relaxed)
+    }
+
+    /// Counts `count` calls against every throttled agent in `chain`, or against none of them.
     ///
     /// # Errors
-    /// The time until all of them may make another call.
+    /// The time until all of them may make that many calls, if a burst can be so large.
     pub(crate) fn take<'a>(
         &self,
         chain: impl Iterator<Item = &'a SpiffeId>,
+        count: u32,
         now: impl FnOnce() -> Now,
     ) -> Result<(), Duration> {
-        if !self.any.load(Ordering::Relaxed) {
+        if self.is_empty() || count == 0 {
             return Ok(());
         }
         let now = now();
         let mut agents = self.agents.lock();
         let (mut wait, mut counted) = (0, Vec::new());
         for agent in chain {
-            match agents.get(agent).and_then(|it| it.after_call(now)) {
+            match agents.get(agent).and_then(|it| it.after_calls(count, now)) {
                 Some(Ok(full_at)) => counted.push((agent, full_at)),
                 Some(Err(own)) => wait = own.max(wait),
                 None => {}
@@ -85,14 +90,17 @@ impl Throttles {
 }
 
 impl Throttle {
-    /// `full_at` after one more call, or else the nanoseconds to wait. `None` if the throttle has
+    /// `full_at` after `count` more calls, or else the nanoseconds to wait. `None` if the throttle has
     /// ended.
-    fn after_call(&self, now: Now) -> Option<Result<u64, u64>> {
+    fn after_calls(&self, count: u32, now: Now) -> Option<Result<u64, u64>> {
         let now_ms = now.wall.saturating_mul(1_000);
         let active = self.limits.iter().filter(|(_, until)| *until > now_ms);
         let (calls, until_ms) = active.min()?;
         let cost = PERIOD_NS / calls;
-        let full_at = self.full_at.max(now.boot.0).saturating_add(cost);
+        let full_at = self
+            .full_at
+            .max(now.boot.0)
+            .saturating_add(cost.saturating_mul(count.into()));
         let left = (until_ms - now_ms).saturating_mul(1_000_000);
         Some(
             match (full_at - now.boot.0).saturating_sub(BURST_NS.max(cost)) {
@@ -125,7 +133,7 @@ mod tests {
             wall: second,
             boot: BootTime(second * 1_000_000_000),
         };
-        let taken = throttles.take(chain.iter(), now);
+        let taken = throttles.take(chain.iter(), 1, now);
         taken.err().unwrap_or_default().as_secs()
     }
 

@@ -193,8 +193,41 @@ impl Verifier {
         agents: impl IntoIterator<Item = &'a SpiffeId>,
     ) -> Result<(), Rejected> {
         self.calls().start();
-        let taken = (self.calls().throttles).take(agents.into_iter(), || self.0.clock.now());
+        let taken = (self.calls().throttles).take(agents.into_iter(), 1, || self.0.clock.now());
         taken.map_err(|retry_after| Rejected::Throttled { retry_after })
+    }
+
+    /// Counts `count` further calls within an admitted request, such as the messages of a WebSocket,
+    /// against the throttles of the agents in its token. The token may have expired since. A refusal
+    /// is recorded.
+    ///
+    /// # Errors
+    /// [`Rejected::Throttled`] if not all of the calls are allowed, or [`Rejected::Unsure`] if the
+    /// token's signature cannot be verified for `audience`.
+    pub fn throttle_token(
+        &self,
+        audience: &Audience,
+        token: &str,
+        count: u32,
+    ) -> Result<(), Rejected> {
+        self.calls().start();
+        if self.calls().throttles.is_empty() {
+            return Ok(());
+        }
+        let signed = self.signed(token, audience).ok_or(Rejected::Unsure)?;
+        let claims = signed.claims();
+        let chain = [&claims.sub].into_iter().chain(&claims.act);
+        let taken = (self.calls().throttles).take(chain, count, || self.0.clock.now());
+        taken.map_err(|retry_after| {
+            let rejected = Rejected::Throttled { retry_after };
+            let entry = Entry {
+                count,
+                outcome: CallOutcome::Throttled,
+                ..Entry::now("", "").refused(rejected.code())
+            };
+            self.record(audience, Some(&signed), entry);
+            rejected
+        })
     }
 
     /// Reports calls that [`admit`](Self::admit) did not record. They name an agent only if `token`

@@ -57,18 +57,32 @@ impl CallSums {
             let Some(token) = &entry.token else {
                 continue;
             };
-            let is_complete = self.add_token(token, &entry.calls) && batch.dropped == 0;
-            if !is_complete
-                && self.incomplete.len() < MAX_INCOMPLETE_AUDIENCES
-                && !self.incomplete.contains(&token.audience)
-            {
-                self.incomplete.insert(token.audience.clone());
+            if !self.add_token(token, &entry.calls, true) {
+                self.note_loss(&token.audience);
             }
         }
     }
 
+    /// Notes which audiences an agent has used, and leaves the counting to another node.
+    pub(crate) fn add_copy(&mut self, entry: &v1::TokenCalls) {
+        if let Some(token) = &entry.token {
+            self.add_token(token, &entry.calls, false);
+        }
+    }
+
+    pub(crate) fn note_loss(&mut self, audience: &str) {
+        if self.incomplete.len() < MAX_INCOMPLETE_AUDIENCES && !self.incomplete.contains(audience) {
+            self.incomplete.insert(audience.to_owned());
+        }
+    }
+
     /// Returns whether there was room for all accepted calls.
-    fn add_token(&mut self, token: &v1::CallToken, calls: &[v1::CallCount]) -> bool {
+    fn add_token(
+        &mut self,
+        token: &v1::CallToken,
+        calls: &[v1::CallCount],
+        is_counted: bool,
+    ) -> bool {
         let (mut accepted, mut refused, mut blocked) = (0_u32, 0_u32, 0_u32);
         for call in calls {
             let sum = match call.outcome() {
@@ -78,6 +92,9 @@ impl CallSums {
             };
             *sum = sum.saturating_add(call.count);
         }
+        let counted = |count: u32| (is_counted && count > 0).then_some(count);
+        let accepted = (accepted > 0).then_some(counted(accepted).unwrap_or(0));
+        let (refused, blocked) = (counted(refused), counted(blocked));
         let mut chain = token.actors.iter().chain([&token.subject]);
         let caller = chain.next().unwrap_or(&token.subject);
         let audience = &token.audience;
@@ -116,10 +133,10 @@ impl CallSums {
 
 impl Sums {
     /// Returns whether there was room.
-    fn add(&mut self, agent: &str, audience: &str, kind: CallKind, count: u32) -> bool {
-        if count == 0 || agent.is_empty() {
+    fn add(&mut self, agent: &str, audience: &str, kind: CallKind, count: Option<u32>) -> bool {
+        let Some(count) = count.filter(|_| !agent.is_empty()) else {
             return true;
-        }
+        };
         let known = self.of_agent.get_mut(agent).map_or(&mut [][..], |it| it);
         let is_same = |sum: &&mut Sum| sum.kind == kind && sum.audience == audience;
         if let Some(sum) = known.iter_mut().find(is_same) {

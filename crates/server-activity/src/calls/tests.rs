@@ -66,6 +66,24 @@ fn calls_count_for_the_caller_and_as_delegated_for_the_other_agents() {
 }
 
 #[test]
+fn a_copy_shows_that_an_audience_was_used_and_counts_nothing() {
+    let (known, peer) = (AgentsActivity::default(), AgentsActivity::default());
+    known.now.store(NOW, std::sync::atomic::Ordering::Relaxed);
+    peer.now.store(NOW, std::sync::atomic::Ordering::Relaxed);
+    let copy = batch(&["worker"], &[(Accepted, "", 7), (Refused, "NO", 2)]);
+    known.add_copied_calls(&copy.tokens);
+    let report = known.take_calls(|_| true);
+    peer.add_call_report(&messages::read_calls(&messages::calls(&report)));
+    for node in [known, peer] {
+        let evidence = node.read(|table| {
+            let agent = table.agent(&id("worker")).unwrap();
+            agent.call_evidence(&LEDGER.parse().unwrap(), &table.reporting, NOW)
+        });
+        assert_eq!((evidence.calls, evidence.last_call), (0, Some(NOW)));
+    }
+}
+
+#[test]
 fn memory_is_bounded_and_a_loss_is_reported() {
     let mut sums = CallSums::default();
     let padding = "x".repeat(2_000);
@@ -86,10 +104,8 @@ fn calls_reach_peers_and_the_file_only_in_fields_that_are_not_mints() {
     known.now.store(NOW, std::sync::atomic::Ordering::Relaxed);
     peer.now.store(NOW, std::sync::atomic::Ordering::Relaxed);
     known.table.write().known_since(1);
-    known.add_calls(&v1::ReportCallsRequest {
-        dropped: 1,
-        ..batch(&["planner", "worker"], &[(Accepted, "", 7)])
-    });
+    known.add_calls(&batch(&["planner", "worker"], &[(Accepted, "", 7)]));
+    known.note_lost_calls([LEDGER]);
     let mut outbox = Outbox::new(7);
     outbox.add(&[], &known.take_calls(|_| true), &[NodeNumber(2)]);
     for report in outbox.queues().flat_map(|(_, queue)| queue.clone()) {

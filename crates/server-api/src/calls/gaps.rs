@@ -11,6 +11,7 @@ use chancery_wire::v1;
 pub(super) enum Cause {
     Quota,
     Disk,
+    Audience,
 }
 
 impl Cause {
@@ -18,6 +19,7 @@ impl Cause {
         match self {
             Self::Quota => "quota",
             Self::Disk => "disk",
+            Self::Audience => "audience",
         }
     }
 
@@ -25,6 +27,7 @@ impl Cause {
         match self {
             Self::Quota => "over the reporter's quota",
             Self::Disk => "no node had a working disk with free space",
+            Self::Audience => "the service is not registered for their audience",
         }
     }
 }

@@ -11,6 +11,7 @@ use chancery_calls::{AppendError, Batch, CallLimits, CallLog, Found, Query};
 use chancery_consensus::{PeerContext, PeerHandler};
 use chancery_credential::NodeNumber;
 use chancery_machine::SystemClock;
+use chancery_server_activity::AgentsActivity;
 use chancery_wire::{peer, v1};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -30,6 +31,7 @@ const SEARCHES: usize = 2;
 pub struct LocalCalls {
     opened: OnceLock<Opened>,
     searches: Arc<Semaphore>,
+    pub(super) activity: Arc<AgentsActivity>,
     pub(super) intake: Mutex<Intake>,
     pub(super) gaps: Mutex<PendingGaps>,
 }
@@ -45,10 +47,11 @@ struct Opened {
 impl LocalCalls {
     /// For the node's process with this number.
     #[must_use]
-    pub fn new(process: u64) -> Self {
+    pub fn new(process: u64, activity: Arc<AgentsActivity>) -> Self {
         Self {
             opened: OnceLock::new(),
             searches: Arc::new(Semaphore::new(SEARCHES)),
+            activity,
             intake: Mutex::default(),
             gaps: Mutex::new(PendingGaps::new(process)),
         }
@@ -94,6 +97,18 @@ impl LocalCalls {
     pub(super) async fn append(&self, batch: Bytes) -> Result<(), AppendError> {
         let opened = self.opened.get().ok_or(AppendError::Busy)?;
         opened.log.append(batch, SystemClock::wall_ms()).await
+    }
+
+    /// Decodes a peer's batch for the activity table, away from Raft's threads.
+    fn note_use(&self, batch: Batch) {
+        let (Some(opened), activity) = (self.opened.get(), self.activity.clone()) else {
+            return;
+        };
+        opened.runtime.spawn(async move {
+            let tokens = batch.tokens.into_iter();
+            let tokens = tokens.filter_map(|bytes| v1::TokenCalls::decode(bytes).ok());
+            activity.add_copied_calls(&tokens.collect::<Vec<_>>());
+        });
     }
 
     pub(super) async fn maintain(&self, now_ms: u64) {
@@ -154,11 +169,12 @@ impl PeerHandler<peer::StoreCallsRequest> for LocalCalls {
         if request.batch.is_empty() {
             return Ok(peer::StoreCallsResponse {});
         }
-        let id = Batch::decode(request.batch.clone()).map(|batch| batch.id());
-        let id = id.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let batch = Batch::decode(request.batch.clone());
+        let batch = batch.map_err(|error| Status::invalid_argument(error.to_string()))?;
         match self.append(request.batch).await {
             Ok(()) => {
-                self.intake.lock().note_copy(id);
+                self.intake.lock().note_copy(batch.id());
+                self.note_use(batch);
                 Ok(peer::StoreCallsResponse {})
             }
             Err(error) => Err(Status::unavailable(error.to_string())),

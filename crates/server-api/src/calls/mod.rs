@@ -12,7 +12,6 @@ mod validation;
 use std::{pin::Pin, sync::Arc, time::Duration};
 
 use chancery_authority::State;
-use chancery_server_activity::AgentsActivity;
 use chancery_server_listener::scheduler::FairScheduler;
 use chancery_server_replica::Replica;
 use chancery_wire::v1::{self, call_service_server::CallService};
@@ -31,7 +30,6 @@ pub struct Calls {
     replica: Replica,
     scheduler: FairScheduler,
     local: Arc<LocalCalls>,
-    activity: Arc<AgentsActivity>,
     peers: Peers,
     policy: Policy,
 }
@@ -39,19 +37,13 @@ pub struct Calls {
 impl Calls {
     /// The service. It needs [`run`](Self::run) to be running.
     #[must_use]
-    pub fn new(
-        replica: Replica,
-        scheduler: FairScheduler,
-        local: Arc<LocalCalls>,
-        activity: Arc<AgentsActivity>,
-    ) -> Self {
+    pub fn new(replica: Replica, scheduler: FairScheduler, local: Arc<LocalCalls>) -> Self {
         Self {
             peers: Peers::new(replica.consensus.clone()),
             policy: Policy::new(replica.clone()),
             replica,
             scheduler,
             local,
-            activity,
         }
     }
 

@@ -26,7 +26,19 @@ impl Calls {
         let calls: u64 = counts.map(|call| u64::from(call.count)).sum();
         let copies = match calls.saturating_add(report.dropped) {
             0 => 0,
-            _ => self.accept(&caller.identity, report, calls).await?,
+            _ => {
+                let is_complete = report.dropped == 0;
+                let mut audiences = self.own_audiences(caller);
+                if audiences.is_empty() {
+                    let tokens = report.tokens.iter().filter_map(|it| it.token.as_ref());
+                    audiences = tokens.map(|token| token.audience.clone()).collect();
+                }
+                let copies = self.accept(&caller.identity, report, calls).await?;
+                if copies == 0 || !is_complete {
+                    (self.local.activity).note_lost_calls(audiences.iter().map(String::as_str));
+                }
+                copies
+            }
         };
         Ok(v1::ReportCallsResponse {
             copies,
@@ -52,12 +64,32 @@ impl Calls {
         // The audience may have been added through another node a moment ago.
         self.replica.next_proof().await?;
         let foreign = self.foreign_audiences(caller, report);
+        let mut lost = 0;
         for entry in &mut report.tokens {
             if (entry.token.as_ref()).is_some_and(|token| foreign.contains(&token.audience)) {
-                *entry = v1::TokenCalls::default();
+                let entry = std::mem::take(entry);
+                // Without a token, the audience may be whichever host a stranger named.
+                if entry.token.is_some_and(|token| !token.token_id.is_empty()) {
+                    lost += entry
+                        .calls
+                        .iter()
+                        .map(|it| u64::from(it.count))
+                        .sum::<u64>();
+                }
             }
         }
+        if lost > 0 && matches!(caller.identity, Identity::Service { .. }) {
+            (self.local).add_gap(&caller.identity.to_string(), Cause::Audience, lost);
+        }
         Ok(foreign.into_iter().collect())
+    }
+
+    /// The audiences of a service. Other callers have none.
+    fn own_audiences(&self, caller: &Caller) -> BTreeSet<String> {
+        let directory = self.replica.consensus.directory();
+        let principal = (caller.evidence.key()).and_then(|key| directory.principal(key));
+        let own = principal.iter().flat_map(|it| it.audiences());
+        own.map(ToString::to_string).collect()
     }
 
     fn foreign_audiences(
@@ -65,11 +97,9 @@ impl Calls {
         caller: &Caller,
         report: &v1::ReportCallsRequest,
     ) -> BTreeSet<String> {
-        let directory = self.replica.consensus.directory();
-        let principal = (caller.evidence.key()).and_then(|key| directory.principal(key));
-        let own = principal.as_ref().map_or(&[][..], |it| it.audiences());
+        let own = self.own_audiences(caller);
         let tokens = report.tokens.iter().filter_map(|it| it.token.as_ref());
-        let foreign = tokens.filter(|token| !own.iter().any(|it| it.as_str() == token.audience));
+        let foreign = tokens.filter(|token| !own.contains(&token.audience));
         foreign.map(|token| token.audience.clone()).collect()
     }
 
@@ -110,7 +140,7 @@ impl Calls {
     /// Runs once for a report that this node accepts from its reporter: not for a peer's copy, and
     /// not for a retry that this node has seen. `report` has only the entries that are recorded.
     fn count_first_acceptance(&self, report: &v1::ReportCallsRequest, calls: u64) {
-        self.activity.add_calls(report);
+        self.local.activity.add_calls(report);
         counter!("chancery_calls_reported_total").increment(calls);
         counter!("chancery_calls_lost_total", "cause" => "reporter").increment(report.dropped);
     }

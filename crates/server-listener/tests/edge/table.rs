@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use chancery_authority::{Operation, Role, Roles, TABLE, Who};
 use chancery_server_listener::caller::Identity;
-use chancery_server_listener::caller::route::{ROUTES, Route, Shape, route_of};
+use chancery_server_listener::caller::route::{ROUTES, Route, route_of};
 use prost::Message;
 use prost_types::FileDescriptorSet;
 

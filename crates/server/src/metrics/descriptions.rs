@@ -329,10 +329,10 @@ const CALLS: &[Metric] = &[
     metric(
         Counter,
         "chancery_calls_lost_total",
-        "Number of calls that became gaps: the reporter dropped them, they exceeded its quota, or \
-         no node could write them.",
+        "Number of calls that became gaps: the reporter dropped them, they exceeded its quota or \
+         were for another audience, or no node could write them.",
     )
-    .by("cause", &["reporter", "quota", "disk"]),
+    .by("cause", &["reporter", "quota", "disk", "audience"]),
     metric(
         Counter,
         "chancery_call_batches_underreplicated_total",

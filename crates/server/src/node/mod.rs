@@ -111,15 +111,16 @@ async fn run(
 ) -> Result<(), ServeError> {
     let process = start::draw_process()?;
     let recent = Arc::new(Recent::default());
+    let activity = Arc::default();
     let followers = Followers {
         status_lists: Arc::new(StatusLists::new(recent.clone())),
-        activity: Arc::default(),
+        calls: Arc::new(LocalCalls::new(process, Arc::clone(&activity))),
+        activity,
         recent,
         subscriptions: Arc::default(),
         single_use: Arc::new(SingleUse::new(SystemClock)),
         escrow: Arc::new(Escrow::new(SystemClock)),
         forwarded: Arc::default(),
-        calls: Arc::new(LocalCalls::new(process)),
     };
     let starting = start::consensus(config, &installed, process, &threads.raft, &followers);
     let consensus = starting.await?;

@@ -130,12 +130,7 @@ impl Running {
             records,
             records_heads: Arc::new(records_heads),
             activity: activity.clone(),
-            calls: Arc::new(Calls::new(
-                replica.clone(),
-                scheduler.clone(),
-                calls,
-                activity.clone(),
-            )),
+            calls: Arc::new(Calls::new(replica.clone(), scheduler.clone(), calls)),
             records_directory: config.data_dir.join(RECORDS_DIRECTORY),
             single_use: single_use.clone(),
         };

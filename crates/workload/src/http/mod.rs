@@ -22,6 +22,7 @@ mod parameters;
 mod question;
 mod recent;
 mod refusal;
+mod throttle;
 mod token;
 mod token_request;
 mod tokens;
@@ -51,6 +52,7 @@ pub(crate) fn routes(identities: &Identities) -> Router {
                 .route("/verify", post(verify::verify))
                 .route("/auth", get(auth::auth))
                 .route("/calls", post(calls::calls))
+                .route("/throttle", post(throttle::throttle))
                 .route("/identity", get(identity::identity))
                 .with_state(identities.clone()),
         )
@@ -89,7 +91,9 @@ pub(crate) async fn unknown(request: Request) -> Response {
     Problem::new(
         StatusCode::NOT_FOUND,
         "invalid_request",
-        format!("unknown path `{path}`: use /token, /verify, /auth, /calls or /identity"),
+        format!(
+            "unknown path `{path}`: use /token, /verify, /auth, /calls, /throttle or /identity"
+        ),
     )
     .into_response()
 }

@@ -122,7 +122,7 @@ fn is_token(text: &str) -> bool {
 }
 
 /// What the caller may know, with the status and the challenge of the SDK's own answers.
-fn problem(rejected: &Rejected) -> Problem {
+pub(super) fn problem(rejected: &Rejected) -> Problem {
     let answer: Response = rejected.to_http();
     let challenge = answer.headers().get(WWW_AUTHENTICATE).cloned();
     let problem = match rejected {

@@ -210,6 +210,15 @@ async fn a_throttle_reaches_both_services_and_spares_other_agents() {
         assert_eq!(statuses(&neighbours).await, [200, 200]);
     }
     assert!(scene.workload.allows(&neighbours, resource()).await);
+    let further_calls = |token: &str| {
+        let body = json!({ "resource": AUDIENCE, "token": token, "count": 50 }).to_string();
+        let answer = scene.workload.http("POST /throttle", JSON, &body);
+        answer.unwrap().0
+    };
+    assert_eq!(
+        [&second, &neighbours].map(|it| further_calls(it)),
+        [429, 204]
+    );
     // Work that was admitted earlier goes on.
     let recheck = scene.verify("chancery-report: none\r\n", &first, json!({}));
     assert_eq!(recheck.0, 200);

@@ -93,6 +93,13 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
         let platforms = client.list_platforms(v1::ListPlatformsRequest::default());
         request.principal = person_id(&platforms.await?, person)?;
     }
+    if args.agent.is_some() && is_unknown(&client, &request.principal).await {
+        output.note_always(&format!(
+            "no agent `{}` is registered now: check the name with `chancery agent list`, or use \
+             --person for a person",
+            request.principal
+        ));
+    }
     if args.follow {
         return follow::run(&client, request, output).await;
     }
@@ -118,12 +125,22 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
         print(&format!("total calls: {}", view.total))?;
     }
     if notes.records == 0 {
-        output.note("no calls match; only services that report their calls appear here");
+        output.note("no calls match; filters match exactly, and only services that report their calls appear here");
     }
     for note in notes.sentences() {
         output.note_always(&note);
     }
     Ok(())
+}
+
+/// A removed agent's calls stay in the log, so an unknown name is not an error.
+async fn is_unknown(client: &Client, id: &str) -> bool {
+    let request = v1::GetRequest {
+        id: id.to_owned(),
+        ..v1::GetRequest::default()
+    };
+    let answer = client.get_agent(request).await;
+    answer.is_err_and(|error| error.reason() == Some(chancery_client::reasons::AGENT_UNKNOWN))
 }
 
 /// Passes up to `limit` matching records to `visit`, newest first.
