@@ -13,7 +13,7 @@ for agent in orchestrator researcher tool; do
     chancery agent register "$agent" --owner assistants --public-key "$agent/identity.pub" --grant "$ledger pay bearer"
 done
 chancery service key ./ledger
-chancery service add ledger --audience "$ledger" --public-key ledger/identity.pub
+chancery service add story-ledger --audience "$ledger" --public-key ledger/identity.pub
 
 # What an identity provider would supply: its JWKS, and Ann's ID token.
 b64() { openssl base64 -A | tr '+/' '-_' | tr -d =; }

@@ -50,6 +50,8 @@ def test_the_delegation_story_prints_what_its_readme_shows(tmp_path: Path) -> No
     env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "CHANCERY_PROFILE": f"{tmp_path}/c/profile"}
     with ExitStack() as stack:
         stack.callback(authority.node.end)
+        # The README's walk-through has registered this name.
+        authority.service("ledger", "http://localhost:8000")
         setup = Process(str(example / "setup.sh"), home, env=env, ready="agents are running")
         stack.callback(setup.terminate)
         story = Process(sys.executable, str(example / "story.py"), home, ready="The tool pays")
