@@ -126,7 +126,12 @@ const lines = {
   },
   "1 over SSE": async (fetch: typeof globalThis.fetch) => {
     const client = new Client({ name: "test", version: "1" });
-    await client.connect(new SSEClientTransport(new URL("/sse", url), { fetch }));
+    const transport = new SSEClientTransport(new URL("/sse", url), { fetch });
+    // After a failed connection, its event source would retry forever and keep the process alive.
+    await client.connect(transport).catch(async (error) => {
+      await transport.close();
+      throw error;
+    });
     return client;
   },
 };
