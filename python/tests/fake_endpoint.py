@@ -23,6 +23,9 @@ class Endpoint:
         self.reports_status = 204
         self.reports: list[dict[str, Any]] = []
         """The bodies of the requests to `/calls`."""
+        self.throttle_status = 204
+        self.counts: list[int] = []
+        """The `count` of each request to `/throttle`."""
         self.requests: list[str] = []
         """All other requests."""
         self._listener = socket.socket(socket.AF_UNIX)
@@ -47,6 +50,10 @@ class Endpoint:
                 self.reports.append(json.loads(request.partition("\r\n\r\n")[2]))
                 head = f"HTTP/1.1 {self.reports_status} -\r\ncontent-length: 0\r\n\r\n"
                 connection.sendall(head.encode())
+            elif path == "/throttle":
+                self.counts.append(json.loads(request.partition("\r\n\r\n")[2])["count"])
+                head = f"HTTP/1.1 {self.throttle_status} -\r\nretry-after: 7\r\n"
+                connection.sendall(f"{head}content-length: 0\r\n\r\n".encode())
             else:
                 self.requests.append(request)
                 self.answer(connection, path)

@@ -83,3 +83,10 @@ def test_a_throttled_agent_waits_and_its_neighbour_does_not(authority: Authority
             client.post(url, json=pay(1), auth=Auth(url, socket=calm.endpoint.path))
         assert statuses == [200] * 20
         wait_for(lambda: counted(authority, "hasty")["POST", "", "throttled"], "the report")
+
+        def batch_is_throttled() -> bool:
+            """Its first call fits into the burst of five, sooner or later. The rest never does."""
+            assert client.post(url, json=[pay(1)] * 50, headers=headers).status_code == 429
+            return counted(authority, "hasty")["", "", "throttled"] >= 49
+
+        wait_for(batch_is_throttled, "the report of the batch")

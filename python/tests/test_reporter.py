@@ -6,16 +6,19 @@ import json
 import socket
 import subprocess
 import sys
+import time
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import anyio
+import httpx
 import pytest
 from fastapi import FastAPI, Request
 from starlette.testclient import TestClient
 
 from authority import wait_for
-from chancery import _endpoint, _reporter, caller, protect
+from chancery import _endpoint, _inspection, _reporter, caller, protect
 from chancery._reporter import Call, Reporter
 from fake_endpoint import Endpoint, begin, in_force, line
 
@@ -66,6 +69,37 @@ def test_a_refusal_after_the_report_is_reported_too(endpoint: Endpoint) -> None:
         assert client.get("/", headers=TOKEN).status_code == 403
     seen = [(call.get("tool"), call.get("reason")) for call in endpoint.calls()]
     assert seen == [(None, None), ("pay", "TOOL_CALL_NOT_ALLOWED")]
+
+
+@pytest.mark.parametrize(("late", "tools"), [("client", ["pay"]), ("app", [None])])
+def test_a_late_body_is_one_call(
+    endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch, late: str, tools: list[str | None]
+) -> None:
+    monkeypatch.setattr(_inspection, "UNREAD_SECONDS", 60)
+    reporter = _reporter.reporter_for(_endpoint.Endpoint.at(endpoint.path))
+    app = FastAPI()
+
+    def let_time_pass(at: str) -> None:
+        if at == late:
+            reporter.flush(time.monotonic() + 120)
+
+    @app.post("/")
+    async def run(request: Request) -> None:
+        let_time_pass("app")
+        await request.body()
+
+    async def body() -> AsyncIterator[bytes]:
+        let_time_pass("client")
+        yield b'{"method": "tools/call", "params": {"name": "pay"}}'
+
+    async def post() -> None:
+        transport = httpx.ASGITransport(protect(app, URL, socket=endpoint.path))
+        async with httpx.AsyncClient(transport=transport, headers=TOKEN) as client:
+            await client.post(URL, content=body(), headers={"content-type": "application/json"})
+
+    anyio.run(post)
+    reporter.flush()
+    assert [call.get("tool") for call in endpoint.calls()] == tools
 
 
 def test_stopped_from_a_handler_is_a_401(endpoint: Endpoint) -> None:

@@ -44,8 +44,7 @@ class Refusal:
     async def as_answered(self, answer: Answer) -> None:
         """Pass on what the endpoint says that the caller is to be told."""
         if answer.status == 429:
-            wait = answer.headers.get("retry-after", "1")
-            await self.problem(429, "throttled", "the agent is throttled; try again later", wait)
+            await self.throttled(answer.headers.get("retry-after", "1"))
             return
         if answer.status not in (400, 401, 403):
             status = f"the workload agent returned {answer.status}"
@@ -61,10 +60,18 @@ class Refusal:
             answer.headers.get("www-authenticate", "Bearer"),
         )
 
+    async def throttled(self, retry_after: str) -> None:
+        await self.problem(429, "throttled", "the agent is throttled; try again later", retry_after)
+
     async def unknown(self, retry_after: str = "1") -> None:
         """Nothing can be known of the token at the moment, so it is not accepted."""
         description = "tokens cannot be checked at the moment; try again"
         await self.problem(503, "temporarily_unavailable", description, retry_after)
+
+    async def insufficient_scope(self, missing: str) -> None:
+        description = f"the token does not have the scope `{missing}`: get a token with that scope"
+        challenge = f'Bearer error="insufficient_scope", scope="{missing}"'
+        await self._refuse(403, "insufficient_scope", description, challenge)
 
     async def not_allowed(self, description: str) -> None:
         await self.problem(403, "tool_call_not_allowed", description)

@@ -1,4 +1,4 @@
-"""Inspects what a request brings to the app: it names the calls, and enforces tool limits."""
+"""Inspects what a request brings to the app: it names and counts calls, and enforces limits."""
 
 from __future__ import annotations
 
@@ -12,35 +12,49 @@ from ._mcp import LONGEST_BODY, Ambiguous, SessionCalls
 from ._messages import JsonObject
 from ._reporter import NOT_ALLOWED, Report
 from ._sse import EventStream
+from ._throttle import Deferred, Throttle
 from ._tool_limits import Limits
 
 TOOL_CALL_NOT_ALLOWED = -32003
-"""The JSON-RPC error code, from the range that is left to servers."""
+TRY_AGAIN = -32005
+"""JSON-RPC error codes, from the range that is left to servers."""
 UNREAD_SECONDS = 5.0
 """How long the report of a call waits for the app to begin reading its body."""
 UNCHECKABLE = "the token has tool limits, and the message cannot be checked against them"
 
 
 class Inspection:
-    """Without `limits`, it only watches the body as the app reads it, and refuses no call."""
+    """Without `limits`, it only watches the body as the app reads it.
 
-    def __init__(self, scope: Scope, body: Body, limits: Limits, report: Report) -> None:
+    Without `throttle`, an outer inspection counts and reports the calls, and this adds refusals.
+    """
+
+    def __init__(
+        self, scope: Scope, body: Body, limits: Limits, report: Report, throttle: Throttle | None
+    ) -> None:
         self._headers = scope["headers"]
         self._body = body
         self._limits = limits
         self._report = report
+        self._throttle = throttle
+        self._frame: Message | None = None
+        """The WebSocket message being checked. It is kept if the app's `receive` is cancelled."""
         self._is_http = scope["type"] == "http"
         is_json = scope.get("method") == "POST" and _messages.is_declared_json(self._headers)
-        self._seen = bytearray() if is_json else None
+        self._seen = bytearray() if is_json and throttle else None
         self._checked: list[JsonObject] | None = None
-        if is_json:
+        if self._seen is not None:
             report.await_body(UNREAD_SECONDS)
 
     async def admit(self, refuse: Refusal, stream: EventStream | None) -> bool:
-        """Check the body before the app runs. If this returns False, the request is answered."""
+        """Check the body before the app runs. If this returns False, the request is answered.
+
+        Raises `Deferred`.
+        """
         if not self._limits or not self._is_http:
             return True
-        self._report.await_body()
+        if self._throttle:
+            self._report.await_body()
         messages: list[JsonObject] = []
         try:
             messages = await self._read()
@@ -49,7 +63,7 @@ class Inspection:
             why = f"{UNCHECKABLE}: it is longer than {self._body.limit} bytes"
         except ValueError as error:
             why = f"{UNCHECKABLE}: {error}"
-        self._report.name(_messages.names(messages), NOT_ALLOWED if why else "")
+        await self._count_body(messages, NOT_ALLOWED if why else "")
         if not why:
             self._checked = messages
             return True
@@ -74,15 +88,42 @@ class Inspection:
             return _messages.parse_strictly(await self._body.read(), self._headers)
         return []
 
-    def on_receive(self, message: Message, calls: SessionCalls) -> None:
-        """Watch a part of the body. After `Ambiguous`, the app must not get it."""
+    async def _count_body(self, messages: list[JsonObject], reason: str = "") -> None:
+        names = _messages.names(messages)
+        if self._throttle is None:
+            if reason:
+                self._report.refuse(reason)
+            return
+        try:
+            await self._throttle.count(len(names) - 1)
+        except Deferred as error:
+            self._report.name(names[:1] if error.is_throttled else names, error.reason)
+            raise
+        self._report.name(names, reason)
+
+    async def receive(self, send: Send) -> Message:
+        """The next message for the app. Refused WebSocket messages are answered and skipped."""
+        if self._seen is not None and self._checked is None:
+            self._report.await_body()
+        while True:
+            message = self._frame or await self._body.receive()
+            if message["type"] != "websocket.receive":
+                return message
+            self._frame = message
+            refusal = await self._check_frame(message)
+            self._frame = None
+            if refusal is None:
+                return message
+            await send({"type": "websocket.send", "text": json.dumps(refusal)})
+
+    async def on_receive(self, message: Message, calls: SessionCalls) -> None:
+        """Watch a part of the body. After `Ambiguous` or `Deferred`, the app must not get it."""
         if self._seen is None or message["type"] != "http.request":
             return
         if self._checked is not None:
             self._seen = None
             calls.begin(self._checked)
             return
-        self._report.await_body()
         self._seen += message.get("body", b"")
         is_too_long = len(self._seen) > (LONGEST_BODY if calls.has_session else self._body.limit)
         if message.get("more_body") and not is_too_long:
@@ -97,33 +138,48 @@ class Inspection:
             if calls.has_session:
                 raise Ambiguous(f"the message cannot be read: {error}") from None
             return
-        self._report.name(_messages.names(messages))
+        await self._count_body(messages)
         calls.begin(messages)
 
-    async def admit_frame(self, frame: Message, send: Send) -> bool:
-        """Check a WebSocket message. If this returns False, the message is answered."""
+    async def _check_frame(self, frame: Message) -> JsonObject | None:
+        """The error that answers a WebSocket message; None if the app may get the message."""
         text = frame.get("text")
         data = (frame.get("bytes") or b"") if text is None else text.encode(errors="replace")
         if not data.strip() or not _messages.could_be_json(data):
-            return True
+            return None
         messages: list[JsonObject] = []
         why = ""
         try:
             if self._limits:
                 messages = _messages.parse_strictly(data)
                 why = _messages.first_refusal(self._limits, messages)
-            elif len(data) <= self._body.limit:
+            else:
                 messages = _messages.parse(data)
         except ValueError as error:
             why = f"{UNCHECKABLE}: {error}" if self._limits else ""
-        self._report.add_frame(_messages.names(messages), NOT_ALLOWED if why else "")
-        if why:
-            await send({"type": "websocket.send", "text": json.dumps(_error(messages, why))})
-        return not why
+        names = _messages.names(messages)
+        if self._throttle:
+            try:
+                await self._throttle.count(_messages.count_requests(messages))
+            except Deferred as error:
+                if not error.is_throttled:
+                    self._report.add_frame(names, error.reason)
+                wait = error.retry_after
+                return _error(messages, str(error), TRY_AGAIN, error.reason, retry_after=wait)
+            self._report.add_frame(names, NOT_ALLOWED if why else "")
+        elif why:
+            self._report.refuse(NOT_ALLOWED)
+        return _error(messages, why) if why else None
 
 
-def _error(messages: list[JsonObject], why: str) -> dict[str, Any]:
+def _error(
+    messages: list[JsonObject],
+    why: str,
+    code: int = TOOL_CALL_NOT_ALLOWED,
+    reason: str = NOT_ALLOWED,
+    **data: Any,
+) -> JsonObject:
     """A JSON-RPC error. It has an id only if it answers a single request."""
     id = messages[0].get("id") if len(messages) == 1 else None
-    error = {"code": TOOL_CALL_NOT_ALLOWED, "message": why, "data": {"reason": NOT_ALLOWED}}
+    error = {"code": code, "message": why, "data": {"reason": reason, **data}}
     return {"jsonrpc": "2.0", "id": id if isinstance(id, (str, int)) else None, "error": error}

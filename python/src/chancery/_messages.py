@@ -65,6 +65,12 @@ def names(messages: list[JsonObject]) -> list[tuple[str, str]]:
     return found
 
 
+def count_requests(messages: list[JsonObject]) -> int:
+    """The number of calls, without MCP's notifications: a throttle must not drop a cancellation."""
+    notifications = (it for it in messages if str(it.get("method")).startswith("notifications/"))
+    return len(names(messages)) - len(names([it for it in notifications if "id" not in it]))
+
+
 def first_refusal(limits: Limits, messages: list[JsonObject]) -> str:
     """The limit that forbids one of the tool calls; empty if all are allowed."""
     for message in messages:

@@ -196,11 +196,10 @@ class Report:
         with self._reporter.lock:
             first = self._first
             first.due = time.monotonic() + OUTCOME_SECONDS
-            if first.is_taken:
-                self.add_frame(messages, reason)
-                return
+            # If the first call has been sent, it stands for the first message.
             first.method, first.tool = messages[0] if messages else (first.method, "")
-            first.reason = reason
+            if reason:
+                self.refuse(reason)
             self._calls += self._add(messages[1:], reason)
 
     def add_frame(self, messages: list[tuple[str, str]], reason: str) -> None:
@@ -210,24 +209,35 @@ class Report:
                 self._calls = self._add(messages or [(self._first.method, "")], reason)
 
     def checked(self, tool: str, *, is_allowed: bool) -> None:
-        """Note a handler's decision. A refusal of a call that is already reported is added."""
+        """Note a handler's decision."""
+        if not is_allowed:
+            self.refuse(NOT_ALLOWED, tool)
+            return
         with self._reporter.lock:
-            call = next((call for call in self._calls if call.tool == tool), self._calls[0])
+            call = self._call_of(tool)
+            if not call.reason and not call.is_taken:
+                call.tool = call.tool or tool
+
+    def refuse(self, reason: str, tool: str = "") -> None:
+        """Note a refusal. If the call is already reported, the refusal is added as another."""
+        with self._reporter.lock:
+            call = self._call_of(tool)
             if call.reason:
                 return
-            if not call.is_taken:
-                call.tool = call.tool or tool
-                if not is_allowed:
-                    call.tool, call.reason = tool or call.tool, NOT_ALLOWED
-            elif not is_allowed:
-                refused = self._add([(call.method, tool or call.tool)], NOT_ALLOWED)
+            if call.is_taken:
+                refused = self._add([(call.method, tool or call.tool)], reason)
                 self._calls[self._calls.index(call)] = refused[0]
+            else:
+                call.tool, call.reason = tool or call.tool, reason
 
     def end(self) -> None:
         """The outcome is final."""
         with self._reporter.lock:
             for call in (self._first, *self._calls):
                 call.due = 0.0
+
+    def _call_of(self, tool: str) -> Call:
+        return next((call for call in self._calls if call.tool == tool), self._calls[0])
 
     def _add(self, messages: list[tuple[str, str]], reason: str) -> list[Call]:
         resource, token = self._first.resource, self._first.token

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from typing import Literal, get_args
+from typing import Any, Literal, get_args
 from urllib.parse import urlsplit
 
 PerRequest = Literal["request_bound", "single_use"]
@@ -40,8 +40,19 @@ def sha256(data: bytes) -> str:
 
 def is_request_bound(token: str) -> bool:
     """Whether the token claims to be bound to a request. Nothing is verified here."""
-    try:
-        header = json.loads(urlsafe_b64decode(token.partition(".")[0] + "=="))
-    except (ValueError, RecursionError):
+    return _part(token, 0).get("typ") == "transaction+jwt"
+
+
+def satisfies(token: str, required: PerRequest) -> bool:
+    """Whether a verified token is of the required kind."""
+    if not is_request_bound(token):
         return False
-    return isinstance(header, dict) and header.get("typ") == "transaction+jwt"
+    return required == "request_bound" or _part(token, 1).get("request", {}).get("once") is True
+
+
+def _part(token: str, index: int) -> dict[str, Any]:
+    try:
+        part = json.loads(urlsafe_b64decode(token.split(".")[index] + "=="))
+    except (IndexError, ValueError, RecursionError):
+        return {}
+    return part if isinstance(part, dict) else {}

@@ -24,8 +24,10 @@ from ._following import Following
 from ._http import Answer, Request
 from ._inspection import Inspection
 from ._mcp import with_mcp_user
+from ._nested import ADMITTED, Admitted
 from ._reporter import Report, Reporter, reporter_for
 from ._request_binding import PerRequest, check_kind, is_request_bound, origin_of, sha256
+from ._throttle import Throttle
 from ._tokens import words
 from ._work import Sessions, Work
 
@@ -141,6 +143,10 @@ class _Protect:
     async def _serve(
         self, scope: Scope, body: Body, send: Send, refuse: Refusal, prefix: str
     ) -> None:
+        outer: Admitted | None = scope.get(ADMITTED)
+        if outer and (outer.url, outer.endpoint) == (self.url, self.endpoint):
+            await self._serve_nested(outer, scope, body, send, refuse)
+            return
         question = await self._question(scope, body, refuse, prefix)
         if question is None:
             return
@@ -152,13 +158,26 @@ class _Protect:
             token = question["token"]
             report = Report(self.reporter, self.url, token, question["method"])
             caller = Caller(answer.json(), token, report)
-            limits = caller.claims.get("tool_calls", ()) if self.check_tools else ()
-            inspection = Inspection(scope, body, limits, report)
+            limits = caller.claims.get("tool_calls", ())
+            checked, unchecked = (limits, ()) if self.check_tools else ((), limits)
+            admitted = Admitted(self.url, self.endpoint, caller, report, self.sessions, unchecked)
+            throttle = Throttle(self.endpoint, self.url, token)
+            inspection = Inspection(scope, body, checked, report, throttle)
             work = Work(self.app, self.sessions, following, caller, inspection)
-            await work.run(with_mcp_user(scope, caller), body.receive, send, refuse)
+            await work.run(with_mcp_user({**scope, ADMITTED: admitted}, caller), send, refuse)
         finally:
             with anyio.CancelScope(shield=True):
                 await following.aclose()
+
+    async def _serve_nested(
+        self, outer: Admitted, scope: Scope, body: Body, send: Send, refuse: Refusal
+    ) -> None:
+        if not await outer.meets(self.scopes, self.require, refuse):
+            return
+        if self.check_tools and outer.unchecked_limits:
+            await outer.run_within_limits(self.app, scope, body, send, refuse)
+        else:
+            await self.app(scope, body.receive, send)
 
     async def _question(
         self, scope: Scope, body: Body, refuse: Refusal, prefix: str

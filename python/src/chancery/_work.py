@@ -8,13 +8,14 @@ import sys
 
 import anyio
 
-from ._asgi import ASGIApp, Message, Receive, Refusal, Scope, Send
+from ._asgi import ASGIApp, Message, Refusal, Scope, Send
 from ._caller import KEY, Caller, current
 from ._errors import NotAllowed, Stopped, find
 from ._following import Following
 from ._inspection import Inspection
 from ._mcp import Ambiguous, CallIds, SessionCalls
 from ._sse import EventStream, SessionKey, announced_session, session_key
+from ._throttle import Deferred
 
 log = logging.getLogger("chancery")
 WIND_DOWN_SECONDS = 5.0
@@ -60,9 +61,10 @@ class Work:
         """Whether the app's response was replaced by a refusal."""
         self._may_open_stream = False
         self._stream: EventStream | None = None
-        self._ambiguous: Ambiguous | None = None
+        self._withheld: Ambiguous | Deferred | None = None
+        """Why the app did not get the end of the body."""
 
-    async def run(self, scope: Scope, receive: Receive, send: Send, refuse: Refusal) -> None:
+    async def run(self, scope: Scope, send: Send, refuse: Refusal) -> None:
         """Let the app answer; cancel it when the caller's token is revoked."""
         scope = {**scope, KEY: self._caller}
         self._may_open_stream = scope.get("method") == "GET"
@@ -72,7 +74,7 @@ class Work:
         calls = SessionCalls(self._app, {**scope}, self._sessions.ids, events)
 
         async def watched_receive() -> Message:
-            message = await self._receive(receive, send, calls)
+            message = await self._receive(send, calls)
             refuse.has_handshake = True
             return message
 
@@ -99,6 +101,8 @@ class Work:
                             await self._app(scope, watched_receive, watched_send)
                         else:
                             self._has_begun = True
+                except Deferred as error:
+                    self._withheld = error
                 except Exception as error:
                     failure = error
                 tasks.cancel_scope.cancel()
@@ -107,22 +111,23 @@ class Work:
         finally:
             current.reset(token)
             await self._finish(calls)
-        if self._ambiguous and not self._has_begun:
-            problem = {"code": INVALID_REQUEST, "message": str(self._ambiguous)}
+        if self._has_begun:
+            return
+        if isinstance(self._withheld, Deferred):
+            wait = str(self._withheld.retry_after)
+            await (refuse.throttled if self._withheld.is_throttled else refuse.unknown)(wait)
+        elif self._withheld:
+            problem = {"code": INVALID_REQUEST, "message": str(self._withheld)}
             await refuse.answer(400, {"jsonrpc": "2.0", "id": None, "error": problem}, [])
-        elif self._work.cancelled_caught and not self._has_begun:
+        elif self._work.cancelled_caught:
             await refuse(401, "invalid_token", NO_LONGER_VALID)
 
-    async def _receive(self, receive: Receive, send: Send, calls: SessionCalls) -> Message:
-        message = await receive()
-        while message["type"] == "websocket.receive":
-            if await self._inspection.admit_frame(message, send):
-                return message
-            message = await receive()
+    async def _receive(self, send: Send, calls: SessionCalls) -> Message:
+        message = await self._inspection.receive(send)
         try:
-            self._inspection.on_receive(message, calls)
-        except Ambiguous as error:
-            self._ambiguous = error
+            await self._inspection.on_receive(message, calls)
+        except (Ambiguous, Deferred) as error:
+            self._withheld = error
             calls.release()
             self._work.cancel()
             await anyio.lowlevel.checkpoint()
