@@ -4,7 +4,7 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { Body } from "./body.ts";
 import { Caller } from "./caller.ts";
 import type { Answer, Endpoint } from "./endpoint.ts";
-import { NotAllowed } from "./errors.ts";
+import { NotAllowed, Unavailable } from "./errors.ts";
 import { type Evidence, evidence } from "./evidence.ts";
 import { Following } from "./following.ts";
 import { declaresJson, jsonOf } from "./json-body.ts";
@@ -31,6 +31,10 @@ interface Admitted {
   caller: Caller;
   report: RequestReport;
 }
+
+/** A throttle counts an MCP request whose body cannot be read as a batch of this size. */
+const UNREADABLE_CALLS = 100;
+const THROTTLE_PATIENCE_MS = 5000;
 
 /** A second guard for the same service must not redeem a token, or count a call, a second time. */
 const admitted = new WeakMap<IncomingMessage, Admitted>();
@@ -65,13 +69,18 @@ export class Admission {
     const report = new RequestReport(this.#reporter, { resource, token, method: shown.method });
     let messages: Message[] = [];
     try {
-      messages = await this.#messages(request, body, caller);
+      const found = await this.#messages(request, body, caller);
+      messages = found ?? [];
+      await this.#throttle(token, (found?.length ?? UNREADABLE_CALLS) - 1);
       // A client can delay its body until after a revocation.
       if (caller.signal.reason?.reason) throw invalidToken("the token is not accepted: get a new token");
       this.#checkTools(caller, messages);
     } catch (error) {
       const reason = error instanceof NotAllowed ? error.reason : caller.signal.reason?.reason;
-      report.submit(messages, reason || "INVALID_REQUEST");
+      // The workload agent has recorded the other calls of a throttled batch.
+      const isThrottled = error instanceof Refusal && error.status === 429;
+      if (isThrottled) report.submit(messages.slice(0, 1), "AGENT_THROTTLED");
+      else report.submit(messages, reason || (error instanceof Unavailable ? "STALE" : "INVALID_REQUEST"));
       throw error;
     }
     report.submit(messages);
@@ -98,7 +107,7 @@ export class Admission {
       throw invalidToken(`this request needs a ${require?.replace("_", "-")} token`);
     }
     if (checkTools && hasLimits(caller.claims.tool_calls)) {
-      this.#checkTools(caller, await this.#messages(request, body, caller));
+      this.#checkTools(caller, (await this.#messages(request, body, caller)) ?? []);
     }
   }
 
@@ -122,6 +131,19 @@ export class Admission {
     return follower.callerOf(response, answer.said);
   }
 
+  /** Counts the further calls of a batch. `/verify` has counted the first. */
+  async #throttle(token: string, count: number): Promise<void> {
+    if (count < 1) return;
+    const body = { resource: this.#policy.resource, token, count };
+    const question = { method: "POST", path: "/throttle", body } as const;
+    const { status, headers } = await this.#endpoint.ask(question, THROTTLE_PATIENCE_MS);
+    // An older workload agent has no `/throttle`.
+    if (status === 204 || status === 404) return;
+    if (status !== 429) throw new Unavailable(`the workload agent returned ${status}`);
+    const why = "the agent is throttled: try again later, with fewer calls in one request";
+    throw new Refusal(429, "throttled", why, { "retry-after": headers["retry-after"] ?? "1" });
+  }
+
   #refusalOf({ status, headers, said }: Answer, shown: Evidence): Refusal {
     const { require, log } = this.#policy;
     const code = String(said.error ?? "invalid_token");
@@ -139,14 +161,15 @@ export class Admission {
     return unavailable(headers["retry-after"]);
   }
 
-  /** The request's MCP messages. They are required to enforce tool limits, and otherwise only reported. */
-  async #messages(request: IncomingMessage, body: Body, caller: Caller): Promise<Message[]> {
+  /** The request's MCP messages. An unreadable body is refused under tool limits, and else is `undefined`. */
+  async #messages(request: IncomingMessage, body: Body, caller: Caller): Promise<Message[] | undefined> {
     const { checkTools, maxBodyBytes } = this.#policy;
     if (checkTools && hasLimits(caller.claims.tool_calls)) {
       return messagesOf(await jsonOf(request, body, maxBodyBytes));
     }
     if (!mayBeMcp(request) || !declaresJson(request)) return [];
-    return messagesOf(await jsonOf(request, body, maxBodyBytes, false).catch(() => undefined));
+    const unread = (error: unknown) => (error instanceof Refusal ? undefined : []);
+    return jsonOf(request, body, maxBodyBytes, false).then(messagesOf, unread);
   }
 
   #checkTools(caller: Caller, messages: readonly Message[]): void {

@@ -69,4 +69,13 @@ test("a throttled agent gets 429 and waits, and its neighbour does not", async (
   statuses.length = 0;
   while (!statuses.includes(429)) assert.equal((await auth.fetch(url)).status, 200);
   assert.deepEqual(statuses.slice(-2), [429, 200]);
+
+  // The first call of this batch fits into the burst, sooner or later. The rest never does.
+  const batch = { method: "POST", headers: { ...headers, authorization } };
+  const isRecorded = async () => {
+    const response = await fetch(url, { ...batch, body: `[${Array(50).fill(payment(1))}]` });
+    assert.equal(response.status, 429);
+    return (logged(name)["  throttled"] ?? 0) >= 49;
+  };
+  await until(isRecorded, "the record of the batch");
 });

@@ -53,12 +53,17 @@ const LIMIT = { type: "tool_call", tool: "pay", arguments: { "payment.amount": {
 export async function acceptingEndpoint() {
   const questions: { report: unknown; body: Record<string, unknown>; response: ServerResponse }[] = [];
   const batches: Batch[] = [];
+  const throttle = { status: 204, counts: [] as unknown[] };
   const { socket } = await endpoint(async (request, response) => {
     if (request.url === "/identity") return response.end('{"issuer":"https://issuer.example"}');
     const body = (await json(request)) as Record<string, unknown>;
     if (request.url === "/calls") {
       batches.push(body as unknown as Batch);
       return response.writeHead(204).end();
+    }
+    if (request.url === "/throttle") {
+      throttle.counts.push(body.count);
+      return response.writeHead(throttle.status, { "retry-after": "7" }).end();
     }
     questions.push({ report: request.headers["chancery-report"], body, response });
     if (!body.token) return response.writeHead(401).end("{}");
@@ -71,7 +76,7 @@ export async function acceptingEndpoint() {
     batches
       .flatMap((batch) => batch.tokens.flatMap((it) => it.calls))
       .map(({ method, tool, outcome, reason }) => [method, tool, outcome, reason].filter(Boolean).join(" "));
-  return { socket, questions, batches, calls };
+  return { socket, questions, batches, calls, throttle };
 }
 
 /** An unsigned token that says that it is bound to a request. */
