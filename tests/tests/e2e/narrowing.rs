@@ -278,7 +278,7 @@ async fn requirements(scene: &Scene) {
         ("scopes", "ledger:write", false),
         ("Scope", "ledger:write", false),
         ("audience", "https://ledger.example/v2", false),
-        ("tool", "pay", false),
+        ("tools", "pay", false),
     ] {
         let query = format!("resource={AUDIENCE}&{name}={value}");
         let bearer = format!("authorization: Bearer {token}\r\n");

@@ -19,8 +19,10 @@ use super::{agents, audit, cluster, principals, tokens};
 use crate::{Client, Error, Idempotence, RetryPolicy, draw_request_id, endpoints::Endpoints};
 
 /// The RPCs that `methods!` does not declare, and the part of the SDK that calls each.
-const CALLED_ELSEWHERE: [(&str, &str); 12] = [
+const CALLED_ELSEWHERE: [(&str, &str); 14] = [
     ("BackupService/Create", "Client::create_backup"),
+    ("CallService/ReportCalls", "Verifier::admit"),
+    ("CallService/WatchCallPolicy", "Verifier::admit"),
     ("CertificateService/Issue", "Client::certify"),
     ("InstanceService/BeginRun", "Client::begin_run"),
     ("InstanceService/Enrol", "Client::enrol"),
