@@ -10,8 +10,6 @@ use crate::{problem::Problem, text::grouped};
 const PATIENCE: Duration = Duration::from_secs(3);
 /// The timeout for one attempt to read the call log, for which a node waits for its peers.
 const CALL_LOG_TIMEOUT: Duration = Duration::from_secs(4);
-/// The gRPC status code with which a node of an earlier release answers an unknown method.
-const UNIMPLEMENTED: i32 = 12;
 /// The largest page of most lists.
 const PAGE_SIZE: u32 = 1_000;
 /// The number of operators and services that are read.
@@ -121,7 +119,7 @@ impl Cluster {
             ..RetryPolicy::default()
         });
         match client.list_calls(request).await {
-            Err(Error::Refused(refusal)) if i32::from(refusal.code) == UNIMPLEMENTED => {
+            Err(Error::Refused(refusal)) if refusal.reason == "METHOD_NOT_IN_TABLE" => {
                 Err(Problem::new(
                     "The node that answered runs a release without a call log.",
                     "Upgrade all nodes to see calls.",

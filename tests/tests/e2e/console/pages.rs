@@ -76,7 +76,7 @@ async fn populated() -> Cluster {
     for command in [
         &["grant-set", "put", "files", "--grant", shared][..],
         &[&register[..], &["--grant", &grant, "--grant-set", "files"]].concat(),
-        &["agent", "remove", "retired"],
+        &["agent", "remove", "retired", "--reason", "replaced"],
         &["slow", "crawler", "--tokens", "10", "--reason", "too fast"],
         &["suspend", "agent", "scraper", "--reason", "leaked key"],
         &["suspend", "owner", "support", "--reason", "an incident"],
@@ -207,25 +207,6 @@ async fn pages_show_states_and_past_calls_and_every_link_leads_to_a_page() {
     for part in ["retired", "people%2Fcarl", "calls?token=", "sort=-state"] {
         assert!(followed.iter().any(|it| it.contains(part)), "{part}");
     }
-    // TEMP
-    for (name, path) in [
-        ("x-calls", "/calls".to_owned()),
-        ("x-people", "/people".into()),
-        ("x-services", "/services".into()),
-        ("x-nodes", "/nodes".into()),
-        ("x-audit", "/audit".into()),
-        ("x-owners", "/owners".into()),
-        ("x-call", "/".into()),
-        ("x-ann", format!("/agent?id={}", id("people/ann"))),
-        ("x-payer", format!("/agent?id={}", id("payer"))),
-    ] {
-        browser.open(&console.page(&path));
-        if name == "x-payer" || name == "x-call" {
-            let _ = browser.value("scrollTo(0, 300)");
-        }
-        std::fs::write(format!("/tmp/console-shots/{name}.png"), browser.picture()).unwrap();
-    }
-    // END TEMP
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
