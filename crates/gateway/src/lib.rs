@@ -1,0 +1,3 @@
+//! The gateway, which attaches the secrets of connections to agents' requests.
+
+#![forbid(unsafe_code)]
