@@ -1,0 +1,135 @@
+//! Refusals in the error format of the API that was called, so that its client shows the message.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use chancery_client::v1;
+use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use serde_json::{Value, json};
+
+/// The header with the reason code of a refusal. A response from an upstream server never has it.
+pub const REASON_HEADER: HeaderName = HeaderName::from_static("chancery-reason");
+
+/// A JSON-RPC error code from the range that implementations define.
+const JSON_RPC_REFUSED: i32 = -32_003;
+
+/// Why the gateway or the proxy did not forward a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The HTTP status.
+    pub status: StatusCode,
+    /// The reason code.
+    pub reason: String,
+    /// What happened, and what to do.
+    pub message: String,
+    /// When to try again.
+    pub retry_after: Option<Duration>,
+    /// The `id` of the JSON-RPC request, for an MCP server.
+    pub request_id: Option<Box<Value>>,
+}
+
+impl Refusal {
+    /// A refusal without a time to retry.
+    pub fn new(status: StatusCode, reason: impl Into<String>, message: impl Into<String>) -> Self {
+        Self {
+            status,
+            reason: reason.into(),
+            message: message.into(),
+            retry_after: None,
+            request_id: None,
+        }
+    }
+
+    /// The response, in the connection's error format if the connection is known.
+    ///
+    /// A JSON-RPC request that is not allowed gets status 200 with a JSON-RPC error, because MCP
+    /// clients end their session at other statuses.
+    #[must_use]
+    pub fn response(&self, spec: Option<&v1::ConnectionSpec>) -> Response<Bytes> {
+        let mut response = Response::new(Bytes::from(self.body(spec).to_string()));
+        if self.request_id.is_none() || self.status != StatusCode::FORBIDDEN {
+            *response.status_mut() = self.status;
+        }
+        let headers = response.headers_mut();
+        let json = HeaderValue::from_static("application/json");
+        headers.insert(header::CONTENT_TYPE, json);
+        if let Ok(reason) = HeaderValue::from_str(&self.reason) {
+            headers.insert(REASON_HEADER, reason);
+        }
+        if let Some(wait) = self.retry_after {
+            let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
+            headers.insert(header::RETRY_AFTER, seconds.max(1).into());
+        }
+        response
+    }
+
+    fn body(&self, spec: Option<&v1::ConnectionSpec>) -> Value {
+        let message = format!("Chancery: {}", self.message);
+        let (reason, code) = (&self.reason, self.reason.to_ascii_lowercase());
+        let kind = match self.status.as_u16() {
+            401 => "authentication_error",
+            403 => "permission_error",
+            404 => "not_found_error",
+            413 => "request_too_large",
+            429 => "rate_limit_error",
+            500.. => "api_error",
+            _ => "invalid_request_error",
+        };
+        if spec.is_some_and(|spec| !spec.mcp_path.is_empty()) {
+            let data = json!({ "reason": reason });
+            let error = json!({ "code": JSON_RPC_REFUSED, "message": message, "data": data });
+            return json!({ "jsonrpc": "2.0", "id": self.request_id, "error": error });
+        }
+        match spec.map_or("", |spec| &spec.error_format) {
+            "openai" => {
+                json!({ "error": { "message": message, "type": kind, "param": null, "code": code } })
+            }
+            "anthropic" => {
+                json!({ "type": "error", "error": { "type": kind, "message": message } })
+            }
+            "github" => json!({ "message": message, "status": self.status.as_str() }),
+            "slack" => {
+                let metadata = json!({ "messages": [message] });
+                json!({ "ok": false, "error": code, "response_metadata": metadata })
+            }
+            _ => json!({ "error": code, "message": message }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_format_has_the_message_where_its_clients_read_it() {
+        let refusal = Refusal::new(StatusCode::FORBIDDEN, "NOT_GRANTED", "no \"grant\"");
+        for (format, mcp_path, pointer) in [
+            ("openai", "", "/error/message"),
+            ("anthropic", "", "/error/message"),
+            ("github", "", "/message"),
+            ("slack", "", "/response_metadata/messages/0"),
+            ("", "/mcp", "/error/message"),
+            ("unknown", "", "/message"),
+        ] {
+            let response = refusal.response(Some(&v1::ConnectionSpec {
+                error_format: format.to_owned(),
+                mcp_path: mcp_path.to_owned(),
+                ..v1::ConnectionSpec::default()
+            }));
+            let body: Value = serde_json::from_slice(response.body()).unwrap();
+            assert_eq!(body.pointer(pointer).unwrap(), "Chancery: no \"grant\"");
+            assert_eq!(response.status(), 403);
+            assert_eq!(response.headers()[REASON_HEADER], "NOT_GRANTED");
+        }
+    }
+
+    #[test]
+    fn retry_after_is_rounded_up() {
+        let refusal = Refusal {
+            retry_after: Some(Duration::from_millis(1_001)),
+            ..Refusal::new(StatusCode::TOO_MANY_REQUESTS, "THROTTLED", "")
+        };
+        assert_eq!(refusal.response(None).headers()["retry-after"], "2");
+    }
+}
