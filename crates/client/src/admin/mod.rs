@@ -39,6 +39,7 @@ mod audit;
 mod call;
 mod cluster;
 mod command;
+mod gateways;
 mod principals;
 mod streams;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! RPCs whose response is a stream. Only opening the stream is retried.
 
 use chancery_wire::v1::{
-    self, backup_service_client::BackupServiceClient,
+    self, backup_service_client::BackupServiceClient, gateway_service_client::GatewayServiceClient,
     revocation_service_client::RevocationServiceClient,
 };
 use tonic::Streaming;
@@ -10,6 +10,8 @@ use crate::{call::Idempotence, client::Client, error::Error};
 
 /// The largest part of a backup that a node sends.
 const BACKUP_PART_BYTES: usize = 32 << 20;
+/// The largest message of `WatchConnections`: 256 connections of the largest size.
+const CONNECTIONS_BYTES: usize = 16 << 20;
 
 impl Client {
     /// Streams a backup of one revision, which has every change that was acknowledged before.
@@ -26,6 +28,26 @@ impl Client {
             BackupServiceClient::new(attempt)
                 .max_decoding_message_size(BACKUP_PART_BYTES)
                 .create(request)
+                .await
+        })
+        .await
+    }
+
+    /// Streams all connections with their sealed secrets: once at the start, and again whenever one
+    /// changes. Only a gateway may call it.
+    ///
+    /// RPC: `GatewayService/WatchConnections`.
+    ///
+    /// # Errors
+    /// As [`Self::call`]. If the stream breaks off, open a new one.
+    pub async fn watch_connections(
+        &self,
+        request: v1::WatchConnectionsRequest,
+    ) -> Result<Streaming<v1::WatchConnectionsResponse>, Error> {
+        self.call(Idempotence::Repeatable, |attempt| async move {
+            GatewayServiceClient::new(attempt)
+                .max_decoding_message_size(CONNECTIONS_BYTES)
+                .watch_connections(request)
                 .await
         })
         .await

@@ -15,15 +15,19 @@ use tonic::{
     transport::{Endpoint, Server, server::TcpIncoming},
 };
 
-use super::{agents, audit, cluster, principals, tokens};
+use super::{agents, audit, cluster, gateways, principals, tokens};
 use crate::{Client, Error, Idempotence, RetryPolicy, draw_request_id, endpoints::Endpoints};
 
 /// The RPCs that `methods!` does not declare, and the part of the SDK that calls each.
-const CALLED_ELSEWHERE: [(&str, &str); 14] = [
+const CALLED_ELSEWHERE: [(&str, &str); 15] = [
     ("BackupService/Create", "Client::create_backup"),
     ("CallService/ReportCalls", "Verifier::admit"),
     ("CallService/WatchCallPolicy", "Verifier::admit"),
     ("CertificateService/Issue", "Client::certify"),
+    (
+        "GatewayService/WatchConnections",
+        "Client::watch_connections",
+    ),
     ("InstanceService/BeginRun", "Client::begin_run"),
     ("InstanceService/Enrol", "Client::enrol"),
     (
@@ -77,6 +81,7 @@ fn every_public_rpc_has_a_typed_call_of_its_messages() {
         agents::METHODS,
         audit::METHODS,
         cluster::METHODS,
+        gateways::METHODS,
         principals::METHODS,
         tokens::METHODS,
     ];

@@ -1,0 +1,26 @@
+//! Gateways, and the connections to outside APIs that they serve.
+
+methods! {
+    /// Registers a gateway, or replaces its keys and addresses.
+    fn put_gateway(PutGatewayRequest) -> Command<PutGatewayResponse> = "GatewayService/PutGateway";
+
+    /// Removes a gateway.
+    fn remove_gateway(RemoveGatewayRequest) -> Command<RemoveGatewayResponse>
+        = "GatewayService/RemoveGateway";
+
+    /// Creates or replaces a connection.
+    fn put_connection(PutConnectionRequest) -> Command<PutConnectionResponse>
+        = "GatewayService/PutConnection";
+
+    /// Removes a connection, and revokes its tokens. Its name cannot be used again.
+    fn remove_connection(RemoveConnectionRequest) -> Command<RemoveConnectionResponse>
+        = "GatewayService/RemoveConnection";
+
+    /// Lists gateways and connections, without sealed secrets.
+    fn list_connections(ListConnectionsRequest) -> Call<ListConnectionsResponse>
+        = "GatewayService/ListConnections";
+
+    /// Waits until a change is enforced on every node and at every gateway.
+    fn await_gateways(AwaitGatewaysRequest) -> Call<AwaitGatewaysResponse>
+        = "GatewayService/AwaitGateways";
+}
