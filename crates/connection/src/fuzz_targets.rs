@@ -6,7 +6,10 @@ use crate::{PublicSealingKey, Route, SealingKey};
 
 /// An accepted route reads back the same, and no decoding of its path has a dot segment.
 pub fn gateway_route(input: &[u8]) -> bool {
-    let Some(route) = str::from_utf8(input).ok().and_then(|it| Route::parse(it).ok()) else {
+    let Some(route) = str::from_utf8(input)
+        .ok()
+        .and_then(|it| Route::parse(it).ok())
+    else {
         return false;
     };
     assert_eq!(Route::parse(&route.to_string()).as_ref(), Ok(&route));
@@ -31,4 +34,9 @@ pub fn sealing_key(input: &[u8]) -> bool {
     };
     assert_eq!(key.to_string().parse(), Ok(key));
     true
+}
+
+#[cfg(test)]
+mod tests {
+    chancery_fuzzing::exercise! { gateway_route, sealing_key }
 }

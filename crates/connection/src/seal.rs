@@ -213,7 +213,11 @@ mod tests {
         let sealed = public.seal("a.org", &spec("a"), b"secret").unwrap();
         assert_eq!(*key.open("a.org", &spec("a"), &sealed).unwrap(), b"secret");
         let other = SealingKey::generate().unwrap();
-        for (key, domain, host) in [(&key, "a.org", "b"), (&key, "b.org", "a"), (&other, "a.org", "a")] {
+        for (key, domain, host) in [
+            (&key, "a.org", "b"),
+            (&key, "b.org", "a"),
+            (&other, "a.org", "a"),
+        ] {
             let opened = key.open(domain, &spec(host), &sealed);
             assert_eq!(opened.err(), Some(SealError::Mismatch));
         }

@@ -216,7 +216,8 @@ impl<'a> Route<'a> {
         let split = || {
             let (connection, rest) = text.strip_prefix('/')?.split_once('/')?;
             let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
-            let is_name = (1..=48).contains(&connection.len()) && connection.bytes().all(is_allowed);
+            let is_name =
+                (1..=48).contains(&connection.len()) && connection.bytes().all(is_allowed);
             is_name.then_some((connection, rest.split_at(rest.find('/')?)))
         };
         let (connection, (upstream, target)) = split().ok_or(InvalidTarget::Route)?;
