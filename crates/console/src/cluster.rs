@@ -15,6 +15,11 @@ const PAGE_SIZE: u32 = 1_000;
 /// The number of operators and services that are read.
 const MAX_PRINCIPALS: usize = 10_000;
 
+/// Whether the node runs a release that lacks the method.
+pub(crate) fn is_unknown_method(error: &Error) -> bool {
+    matches!(error, Error::Refused(refusal) if refusal.reason == "METHOD_NOT_IN_TABLE")
+}
+
 /// The cluster, as the operator may read it.
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {
@@ -119,13 +124,20 @@ impl Cluster {
             ..RetryPolicy::default()
         });
         match client.list_calls(request).await {
-            Err(Error::Refused(refusal)) if refusal.reason == "METHOD_NOT_IN_TABLE" => {
-                Err(Problem::new(
-                    "The node that answered runs a release without a call log.",
-                    "Upgrade all nodes to see calls.",
-                ))
-            }
+            Err(error) if is_unknown_method(&error) => Err(Problem::new(
+                "The node that answered runs a release without a call log.",
+                "Upgrade all nodes to see calls.",
+            )),
             answer => Ok(answer?),
+        }
+    }
+
+    /// The connections and gateways. `None` if the node runs a release without them.
+    pub(crate) async fn connections(&self) -> Result<Option<v1::ListConnectionsResponse>, Problem> {
+        let request = v1::ListConnectionsRequest::default();
+        match self.reads.list_connections(request).await {
+            Err(error) if is_unknown_method(&error) => Ok(None),
+            answer => Ok(Some(answer?)),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Formats grants and identity provider rules as the command line accepts them.
 
 use chancery_client::v1;
+use chancery_connection::AUDIENCE_PREFIX;
 
 use crate::{pulse::role_name, text::When};
 
@@ -31,14 +32,48 @@ pub(crate) fn terms(grant: &v1::Grant) -> String {
         false => scope.clone(),
     };
     let time = |name, at: u64| (at != 0).then(|| format!("{name}={}", When::at(at, 0).exact));
-    let mut words: Vec<_> = scopes.iter().map(scope).collect();
+    let is_connection = audience(grant).starts_with(AUDIENCE_PREFIX);
+    let (mut words, mut tools) = (Vec::new(), Vec::new());
+    words.extend(scopes.iter().map(scope));
+    for calls in tool_calls {
+        match http_rule(calls).filter(|_| is_connection) {
+            Some(rule) => words.push(rule),
+            None => tools.push(tool_limit(calls)),
+        }
+    }
     words.extend((*max_ttl_seconds != 0).then(|| format!("ttl={max_ttl_seconds}s")));
     words.extend(bearer.then(|| "bearer".to_owned()));
     words.extend(time("from", *from));
     words.extend(time("until", *until));
     words.extend(depth.map(|depth| format!("depth={depth}")));
-    words.extend(tool_calls.iter().map(tool_limit));
+    words.extend(tools);
     words.join(" ")
+}
+
+/// A rule such as `GET,POST /repos/acme/`. `None` if that form would not say the same as the limit.
+fn http_rule(calls: &v1::ToolCalls) -> Option<String> {
+    let path = match calls.tool.strip_suffix('*') {
+        Some(prefix) => prefix.ends_with('/').then_some(prefix)?,
+        None => (!calls.tool.ends_with('/')).then_some(calls.tool.as_str())?,
+    };
+    let is_method = |it: &String| it != "ANY" && it.bytes().all(|it| it.is_ascii_uppercase());
+    if !path.starts_with('/') || !calls.arguments.is_empty() || !calls.actions.iter().all(is_method)
+    {
+        return None;
+    }
+    let methods = match calls.actions.is_empty() {
+        true => "ANY".to_owned(),
+        false => calls.actions.join(","),
+    };
+    let is_origin = |it: &str| {
+        it.strip_prefix("https://")
+            .is_some_and(|it| !it.contains('/'))
+    };
+    match calls.locations.as_slice() {
+        [] => Some(format!("{methods} {path}")),
+        [origin] if is_origin(origin) => Some(format!("{methods} {origin}{path}")),
+        _ => None,
+    }
 }
 
 fn tool_limit(calls: &v1::ToolCalls) -> String {
@@ -106,6 +141,8 @@ pub(crate) fn rule(rule: &v1::PlatformRule) -> String {
 
 #[cfg(test)]
 mod tests {
+    use chancery_client::ToolLimit;
+
     use super::*;
 
     #[test]
@@ -141,5 +178,34 @@ mod tests {
             "pay:send scope=depth=0 ttl=60s bearer until=1970-01-02T00:00:00Z depth=1 \
              tool=pay.send(action:send,amount<=50,currency=EUR|USD)"
         );
+    }
+
+    #[test]
+    fn a_connection_grant_is_shown_as_methods_and_paths_if_that_loses_nothing() {
+        let shown = |audience: &str, limit: &str| {
+            terms(&v1::Grant {
+                limited_audience: audience.to_owned(),
+                tool_calls: vec![limit.parse::<ToolLimit>().unwrap().0],
+                ..v1::Grant::default()
+            })
+        };
+        for (limit, rule) in [
+            ("/repos/acme/*(action:GET)", "GET /repos/acme/"),
+            ("/user(action:GET|POST)", "GET,POST /user"),
+            ("/*(location:https://a.example)", "ANY https://a.example/"),
+        ] {
+            assert_eq!(shown("connection:api", limit), rule);
+            assert_eq!(shown("https://a.example", limit), format!("tool={limit}"));
+        }
+        for limit in [
+            "/exactly/",
+            "/repos/acme*",
+            "/a(limit<=10)",
+            "/a(action:ANY)",
+            "/a(location:https://a.example/b)",
+            "search(limit<=10)",
+        ] {
+            assert_eq!(shown("connection:api", limit), format!("tool={limit}"));
+        }
     }
 }

@@ -19,6 +19,7 @@ mod cluster;
 mod delegation;
 mod fields;
 mod grant;
+mod grantees;
 mod mint_history;
 mod pages;
 mod people;
@@ -62,6 +63,8 @@ impl Console {
             call_scans: Scans::default(),
             mint_scans: Scans::default(),
             suspension_scans: Scans::default(),
+            grantee_scans: Scans::default(),
+            gateway_scans: Scans::default(),
             actions: Actions::default(),
             cluster,
         }))

@@ -29,8 +29,8 @@ pub(crate) enum Progress {
     /// It is sent again and again, for this reason.
     Waits(Problem),
     Done(String),
-    /// It was carried out for a name under which nothing is registered.
-    Unregistered(String),
+    /// It was carried out, but its effect is not confirmed, or nothing is registered under the name.
+    Warning(String),
     Failed(Problem),
 }
 
@@ -46,10 +46,7 @@ pub(crate) struct Actions(Mutex<BTreeMap<u64, SubmittedAction>>);
 
 impl Progress {
     const fn is_final(&self) -> bool {
-        matches!(
-            self,
-            Self::Done(_) | Self::Unregistered(_) | Self::Failed(_)
-        )
+        matches!(self, Self::Done(_) | Self::Warning(_) | Self::Failed(_))
     }
 }
 

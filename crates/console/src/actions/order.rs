@@ -1,6 +1,9 @@
 //! The actions that an operator can take, and the description that is shown before each.
 
-use std::{ops::ControlFlow, time::Duration};
+use std::{
+    ops::ControlFlow,
+    time::{Duration, Instant},
+};
 
 use chancery_client::{
     Client, Error, meta,
@@ -9,6 +12,7 @@ use chancery_client::{
 
 use super::Progress;
 use crate::{
+    cluster::is_unknown_method,
     fields::Fields,
     problem::Problem,
     text::{grouped, short, span},
@@ -19,6 +23,8 @@ const HOUR_S: u64 = 3_600;
 pub(crate) const SLOWED_FOR: [u64; 4] = [HOUR_S, 8 * HOUR_S, 48 * HOUR_S, 7 * 24 * HOUR_S];
 /// How long an answer may say that nodes still accept what was suspended.
 const ENFORCED_WITHIN: Duration = Duration::from_secs(20);
+/// How long one request waits for the gateways. It is below the client's timeout for an attempt.
+const GATEWAY_POLL: Duration = Duration::from_secs(1);
 
 /// What somebody orders.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -182,23 +188,20 @@ impl OperatorAction {
                     subject: subject(agent),
                 };
                 let suspended = client.suspend(request).until_answered(waits).await?;
-                let is_enforced = is_enforced(client, suspended.committed).await;
+                let committed = suspended.committed.unwrap_or_default();
+                let (is_enforced, gateways) = tokio::join!(
+                    is_enforced(client, &committed),
+                    await_gateways(client, &committed.consistency_token),
+                );
                 if suspended.unknown {
-                    return Ok(Progress::Unregistered(format!(
+                    return Ok(Progress::Warning(format!(
                         "No agent is registered as {}, so no registered agent was stopped. Names \
                          are case-sensitive. The suspension still applies to any person or future \
                          agent with this name.",
                         short(agent)
                     )));
                 }
-                Ok(format!(
-                    "{} is suspended. {}",
-                    short(agent),
-                    match is_enforced {
-                        true => "No node accepts its tokens any more.",
-                        false => "Some nodes may accept its tokens for another moment.",
-                    }
-                ))
+                return Ok(suspension_outcome(agent, is_enforced, gateways));
             }
             Self::Resume { agent } => {
                 let request = v1::ResumeRequest {
@@ -252,8 +255,7 @@ fn subject(agent: &str) -> Option<v1::Subject> {
 }
 
 /// Whether all nodes enforce a change, for which it waits.
-async fn is_enforced(client: &Client, committed: Option<v1::Committed>) -> bool {
-    let committed = committed.unwrap_or_default();
+async fn is_enforced(client: &Client, committed: &v1::Committed) -> bool {
     let is_enforced =
         |enforcement: &v1::Enforcement| enforcement.state() == v1::EnforcementState::Enforced;
     if committed.enforcement.as_ref().is_some_and(is_enforced) {
@@ -262,4 +264,68 @@ async fn is_enforced(client: &Client, committed: Option<v1::Committed>) -> bool 
     let (token, nodes) = (&committed.consistency_token, v1::Wait::Nodes);
     let enforced = client.await_enforced(token, nodes, ENFORCED_WITHIN).await;
     enforced.is_ok_and(|enforcement| is_enforced(&enforcement))
+}
+
+/// Whether the gateways enforce a change.
+#[derive(Debug, Clone, Copy)]
+enum Gateways {
+    /// The cluster has none.
+    Absent,
+    Enforced,
+    Unconfirmed,
+}
+
+async fn await_gateways(client: &Client, consistency_token: &str) -> Gateways {
+    let request = v1::AwaitGatewaysRequest {
+        consistency_token: consistency_token.to_owned(),
+        wait_at_most: GATEWAY_POLL.try_into().ok(),
+    };
+    let began = Instant::now();
+    while began.elapsed() < ENFORCED_WITHIN {
+        match client.await_gateways(request.clone()).await {
+            Ok(answer) if !answer.has_gateways => return Gateways::Absent,
+            Ok(answer) if answer.enforced => return Gateways::Enforced,
+            // Gateways can be registered only once every node knows this method.
+            Err(error) if is_unknown_method(&error) => return Gateways::Absent,
+            Ok(_) | Err(Error::Unavailable { .. } | Error::Unknown { .. }) => {}
+            Err(_) => break,
+        }
+    }
+    Gateways::Unconfirmed
+}
+
+fn suspension_outcome(agent: &str, at_nodes: bool, gateways: Gateways) -> Progress {
+    let text = |effect| format!("{} is suspended. {effect}", short(agent));
+    match (at_nodes, gateways) {
+        (_, Gateways::Enforced) => Progress::Done(text(
+            "No node accepts its tokens any more, and no gateway forwards its traffic.",
+        )),
+        (true, Gateways::Absent) => Progress::Done(text("No node accepts its tokens any more.")),
+        (true, Gateways::Unconfirmed) => Progress::Warning(text(
+            "No node accepts its tokens any more, but it is not confirmed that the gateways have \
+             closed its connections.",
+        )),
+        (false, _) => {
+            Progress::Warning(text("Some nodes may accept its tokens for another moment."))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspension_is_done_only_when_nodes_and_gateways_enforce_it() {
+        for (at_nodes, gateways, is_done) in [
+            (true, Gateways::Absent, true),
+            (true, Gateways::Enforced, true),
+            (true, Gateways::Unconfirmed, false),
+            (false, Gateways::Absent, false),
+            (false, Gateways::Unconfirmed, false),
+        ] {
+            let outcome = suspension_outcome("a", at_nodes, gateways);
+            assert_eq!(matches!(outcome, Progress::Done(_)), is_done, "{outcome:?}");
+        }
+    }
 }

@@ -39,6 +39,7 @@ pub(crate) struct Calls {
     /// The totals of the subjects on whose behalf agents made calls.
     pub(crate) delegators: BTreeMap<String, Total>,
     pub(crate) reporters: BTreeMap<String, Total>,
+    pub(crate) audiences: BTreeMap<String, Total>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -102,6 +103,7 @@ impl Calls {
                 total.last = total.last.max(at);
             };
             add(&mut self.reporters, &record.reporter);
+            add(&mut self.audiences, &token.audience);
             if !token.actors.is_empty() {
                 add(&mut self.delegators, &token.subject);
             }

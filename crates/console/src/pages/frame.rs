@@ -19,12 +19,13 @@ use crate::{
 };
 
 /// The paths and titles of the pages in the navigation bar.
-const PAGES: [(&str, &str); 9] = [
+const PAGES: [(&str, &str); 10] = [
     ("/", "On call"),
     ("/agents", "Agents"),
     ("/owners", "Owners"),
     ("/people", "People"),
     ("/services", "Services"),
+    ("/connections", "Connections"),
     ("/calls", "Calls"),
     ("/nodes", "Nodes"),
     ("/approvals", "Approvals"),

@@ -7,6 +7,7 @@ mod assets;
 mod audit;
 mod calls;
 mod changes;
+mod connections;
 mod frame;
 mod nodes;
 mod on_call;
@@ -32,6 +33,7 @@ use crate::{
     actions::Actions,
     calls::Calls,
     cluster::Cluster,
+    grantees::Grantees,
     people::Suspensions,
     pulse::{Pulse, Sample},
     ranking::Ranking,
@@ -49,6 +51,8 @@ pub(crate) struct Context {
     pub(crate) call_scans: Scans<Calls>,
     pub(crate) mint_scans: Scans<Vec<Sample>>,
     pub(crate) suspension_scans: Scans<Suspensions>,
+    pub(crate) grantee_scans: Scans<Grantees>,
+    pub(crate) gateway_scans: Scans<connections::Statuses>,
     pub(crate) actions: Actions,
 }
 
@@ -61,6 +65,7 @@ pub(crate) fn routes(context: Arc<Context>) -> Router {
         .route("/agent", get(agent::show))
         .route("/people", get(people::show))
         .route("/services", get(services::show))
+        .route("/connections", get(connections::show))
         .route("/calls", get(calls::show))
         .route("/nodes", get(nodes::show))
         .route("/approvals", get(approvals::show))
