@@ -26,12 +26,21 @@ conforms() {
 "$tools/helm" lint --quiet --kube-version 1.30.0 ../helm/chancery
 "$tools/helm" template chancery ../helm/chancery --kube-version 1.30.0 --namespace chancery \
     --set cluster.trustDomain=example.org,backup.publicKey=age1,backup.s3=s3://backups/,backup.envSecret=bucket | conforms
+"$tools/helm" lint --quiet --kube-version 1.30.0 ../helm/chancery --set gateway.enabled=true
+"$tools/helm" template chancery ../helm/chancery --kube-version 1.30.0 --namespace chancery \
+    --set 'gateway.enabled=true,gateway.upstreamCaConfigMap=roots,gateway.env[0].name=NO_PROXY' | conforms
 ok "Kubernetes knows each field"
 
 if command -v systemd-analyze >/dev/null 2>&1; then
     for unit in ../systemd/*.service; do
-        systemd-analyze security --offline=true --threshold=20 --no-pager "$unit" | tail -n 1
+        systemd-analyze security --offline=true --threshold=20 --no-pager "$unit" >"$tools/exposure.txt" ||
+            { cat "$tools/exposure.txt" && exit 1; }
+        tail -n 1 "$tools/exposure.txt"
     done
+    # systemd only warns about a misspelt setting, so any output is a failure.
+    sed "s|/usr/local/bin/chancery|$chancery|" ../systemd/chancery-gateway.service >"$tools/chancery-gateway.service"
+    if systemd-analyze verify "$tools/chancery-gateway.service" 2>&1 | grep .; then exit 1; fi
+    ok "systemd accepts the gateway's unit"
 else
     ../../tests/skip.sh "systemd units: systemd-analyze is not installed"
 fi

@@ -77,6 +77,7 @@ within "$work/debian" "
         apt-get install -y -q --no-install-recommends chancery
     test \"\$(stat -c '%U %a' /var/lib/chancery)\" = 'chancery 700'
     id \"\$(sed -n 's/^User=//p' /usr/lib/systemd/system/chancery-workload.service)\" >/dev/null
+    id \"\$(sed -n 's/^User=//p' /usr/lib/systemd/system/chancery-gateway.service)\" >/dev/null
     gzip -t /usr/share/man/man1/chancery.1.gz /usr/share/man/man8/chancery-found.8.gz
     test -s /usr/share/bash-completion/completions/chancery
 "

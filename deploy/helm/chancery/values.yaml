@@ -52,3 +52,31 @@ backup:
   s3: ""
   # For S3, a Secret with environment variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and so on.
   envSecret: ""
+
+# Gateways, through which agents call outside APIs: see docs/operations/gateway.md.
+gateway:
+  enabled: false
+  replicas: 2
+  # Existing Secrets with the files of the directory that `chancery gateway init` wrote, and of its `sealing-keys`.
+  secret: chancery-gateway
+  sealingKeysSecret: chancery-gateway-keys
+  # How long a terminating pod lets requests in progress finish.
+  drainSeconds: 30
+  # More options of `chancery gateway run`, such as `--allow-network=10.20.0.0/16`.
+  args: []
+  # Environment variables as in a container's spec, such as HTTPS_PROXY.
+  env: []
+  # A ConfigMap whose key `ca.pem` has more root certificates for upstream servers.
+  upstreamCaConfigMap: ""
+  # The TCP ports that the NetworkPolicy opens for upstream servers and an outbound proxy.
+  egressPorts: [443]
+  # The NetworkPolicy peers that may read the metrics. By default, the pods of this namespace may.
+  metricsFrom: []
+  # Extra fields for the spec of the Service that agents use.
+  service: {}
+  resources:
+    requests:
+      cpu: 250m
+      memory: 256Mi
+    limits:
+      memory: 2Gi
