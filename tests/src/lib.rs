@@ -16,6 +16,7 @@ pub mod delegation;
 pub mod dice;
 pub mod enrolment;
 pub mod flood;
+pub mod gateway;
 pub mod history;
 pub mod http;
 pub mod https;

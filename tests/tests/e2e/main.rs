@@ -22,6 +22,7 @@ mod enforcement;
 mod every_mint;
 mod flipped_bits;
 mod full_disks;
+mod gateway;
 mod grant_sets;
 mod history;
 mod instances;

@@ -1,0 +1,2 @@
+//! The gateway, and the proxy of `agent run`.
+
