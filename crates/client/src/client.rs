@@ -282,6 +282,13 @@ impl Client {
         }
     }
 
+    /// The key and certificate with which this client authenticates. Its tokens are bound to that
+    /// certificate, so present it to the services that you call.
+    #[must_use]
+    pub fn identity(&self) -> Option<&Identity> {
+        self.endpoints.identity.as_deref()
+    }
+
     pub(crate) const fn endpoints(&self) -> &Arc<Endpoints> {
         &self.endpoints
     }

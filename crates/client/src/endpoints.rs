@@ -52,6 +52,7 @@ pub(crate) struct Node {
 pub(crate) struct Endpoints {
     nodes: Vec<Node>,
     preference: Preference,
+    pub(crate) identity: SharedIdentity,
     pub(crate) seen: Arc<NewestState>,
     pub(crate) counters: Counters,
     pub(crate) nonce: Mutex<Option<ClusterNonce>>,
@@ -83,6 +84,7 @@ impl Endpoints {
             preference: Preference::over(nodes.len()),
             seen: Arc::default(),
             nodes,
+            identity: identity.clone(),
             counters: Counters::default(),
             nonce: Mutex::default(),
         })
@@ -103,6 +105,7 @@ impl Endpoints {
             preference: Preference::over(nodes.len()),
             seen: Arc::default(),
             nodes,
+            identity: None,
             counters: Counters::default(),
             nonce: Mutex::default(),
         }

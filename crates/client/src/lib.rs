@@ -104,8 +104,8 @@ pub use statistics::Statistics;
 pub use token_source::{TokenPolicy, TokenSource};
 pub use tool_limit::ToolLimit;
 pub use verifier::{
-    Accepted, CertifiedAgent, Ended, Expectations, IncomingCall, InvalidRoots, KeyProof, NotReady,
-    Presented, RecordCall, Rejected, RequiredToken, Verifier, VerifierConfig, WhenStale,
+    Accepted, CertifiedAgent, Ended, Expectations, Hold, IncomingCall, InvalidRoots, KeyProof,
+    NotReady, Presented, RecordCall, Rejected, RequiredToken, Verifier, VerifierConfig, WhenStale,
     WorkloadRoots,
 };
 

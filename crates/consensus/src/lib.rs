@@ -93,7 +93,9 @@ pub use chancery_storage::{Row, Tally, TallyBuilder};
 pub use clock::{Clocks, Entropy, SystemClocks};
 pub use consensus::Consensus;
 pub use consumer::Consumer;
-pub use enforcement::{Enforcement, EnforcementState, NoVerifiers, Verifiers, Wait};
+pub use enforcement::{
+    Enforcement, EnforcementState, GATEWAY_MAX_AGE_MS, NoVerifiers, VerifierLevel, Verifiers, Wait,
+};
 pub use error::{BootstrapError, Ended, Removed, StartError};
 pub use events::{Events, Missed, Step};
 pub use export::{Export, ExportHead};

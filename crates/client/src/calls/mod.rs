@@ -29,7 +29,7 @@ use self::{buffer::Buffer, throttles::Throttles};
 #[non_exhaustive]
 pub enum CallReporting {
     /// Calls with the same token, tool and outcome are counted together for a second. Calls to
-    /// sensitive audiences get a record each.
+    /// sensitive audiences and to connections get a record each.
     #[default]
     Counted,
     /// Every call gets its own record.
@@ -126,6 +126,7 @@ impl Calls {
             return;
         }
         let each = reporting == CallReporting::Each as u8
+            || audience.as_str().starts_with("connection:")
             || self.sensitive.load().iter().any(|it| it.matches(audience));
         if self.buffer.lock().add(audience, token, entry, each) {
             self.send_now.notify_one();

@@ -51,8 +51,8 @@ pub enum RecordCall {
     /// At once.
     #[default]
     Now,
-    /// Only if the call is refused. You record other calls with [`Verifier::record_calls`], once
-    /// you know their tool and outcome.
+    /// Only if the call is refused. You record other calls with [`Verifier::record`] or
+    /// [`Verifier::record_calls`], once you know their tool and outcome.
     IfRefused,
     /// Never, and it is not throttled either: this checks a call again that was admitted earlier.
     Recheck,
@@ -102,7 +102,7 @@ impl Verifier {
                 if let Rejected::Throttled { .. } = rejected {
                     entry.outcome = CallOutcome::Throttled;
                 }
-                self.record(audience, signed.as_deref(), entry);
+                self.record_entry(audience, signed.as_deref(), entry);
             }
             _ => {}
         }
@@ -225,9 +225,19 @@ impl Verifier {
                 outcome: CallOutcome::Throttled,
                 ..Entry::now("", "").refused(rejected.code())
             };
-            self.record(audience, Some(&signed), entry);
+            self.record_entry(audience, Some(&signed), entry);
             rejected
         })
+    }
+
+    /// Reports one call that [`admit`](Self::admit) accepted and did not record
+    /// ([`RecordCall::IfRefused`]). `refusal` is the reason code if you refused the call after all.
+    /// The token is not verified again.
+    pub fn record(&self, accepted: &Accepted, method: &str, tool: &str, refusal: Option<&str>) {
+        self.calls().start();
+        let entry = Entry::now(method, tool);
+        let entry = refusal.map_or(entry, |reason| entry.refused(reason));
+        self.calls().record(&accepted.aud, Some(&**accepted), entry);
     }
 
     /// Reports calls that [`admit`](Self::admit) did not record. They name an agent only if `token`
@@ -252,7 +262,7 @@ impl Verifier {
                 },
                 reason: &calls.reason,
             };
-            self.record(audience, signed.as_deref(), entry);
+            self.record_entry(audience, signed.as_deref(), entry);
         }
     }
 
@@ -260,7 +270,7 @@ impl Verifier {
     pub fn record_unreadable(&self, audience: &Audience, method: &str, is_absent: bool) {
         self.calls().start();
         let reason = if is_absent { "NO_TOKEN" } else { "MALFORMED" };
-        self.record(audience, None, Entry::now(method, "").refused(reason));
+        self.record_entry(audience, None, Entry::now(method, "").refused(reason));
     }
 
     /// Reports that this many calls could not be recorded. They appear as a gap in the call log.
@@ -285,7 +295,7 @@ impl Verifier {
         &self.0.shared.calls
     }
 
-    fn record(&self, audience: &Audience, token: Option<&SignedToken>, mut entry: Entry<'_>) {
+    fn record_entry(&self, audience: &Audience, token: Option<&SignedToken>, mut entry: Entry<'_>) {
         if token.is_none() {
             // Only an authenticated agent may put text of its own into the call log.
             entry.tool = "";

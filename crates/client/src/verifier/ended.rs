@@ -6,10 +6,11 @@ use chancery_credential::Claims;
 use chancery_revocation::{BootTime, Clock, Freshness, Reason, View};
 use chancery_wire::reasons;
 use thiserror::Error;
+use tokio::sync::oneshot;
 
 use super::{
     Accepted, Verifier, WhenStale,
-    followed::is_in_force,
+    followed::{Listener, is_in_force},
     following::{Shared, SharedClock},
 };
 
@@ -68,26 +69,51 @@ impl Verifier {
     /// # }
     /// ```
     pub async fn ended(&self, accepted: &Accepted) -> Ended {
-        let shared = &self.0.shared;
-        let (view, _place, ended) = loop {
-            let Some(view) = shared.view() else {
-                return Ended::Stale;
-            };
-            let (place, ended) = shared.followed.add(accepted.token.clone(), view.lineage());
-            // The end of a view is told to those who were added before it.
-            if shared
-                .view()
-                .is_some_and(|present| Arc::ptr_eq(&present, &view))
-            {
-                break (view, place, ended);
-            }
+        let listen = || {
+            let (sender, receiver) = oneshot::channel();
+            (Listener::Future(sender), receiver)
         };
-        // What was revoked since the token was accepted was told to nobody.
-        if let Err(ended) = is_still_in_force(accepted, &view) {
-            return ended;
+        match Registration::new(&self.0.shared, accepted, listen) {
+            Ok((_registration, ended)) => ended.await.unwrap_or(Ended::Stale),
+            Err(ended) => ended,
         }
-        drop(view);
-        ended.await.unwrap_or(Ended::Stale)
+    }
+}
+
+/// Keeps a token among the followed ones until it is dropped.
+pub(super) struct Registration {
+    shared: Arc<Shared>,
+    number: u64,
+}
+
+impl Registration {
+    /// Follows a token, unless it has ended already. `listen` creates a listener and its other end.
+    pub(super) fn new<T>(
+        shared: &Arc<Shared>,
+        accepted: &Accepted,
+        listen: impl Fn() -> (Listener, T),
+    ) -> Result<(Self, T), Ended> {
+        loop {
+            let view = shared.view().ok_or(Ended::Stale)?;
+            let (listener, receiver) = listen();
+            let token = accepted.token.clone();
+            let registration = Self {
+                number: shared.followed.add(token, view.lineage(), listener),
+                shared: shared.clone(),
+            };
+            // The end of a view is told to those who were added before it.
+            if (shared.view()).is_some_and(|present| Arc::ptr_eq(&present, &view)) {
+                // What was revoked since the token was accepted was told to nobody.
+                is_still_in_force(accepted, &view)?;
+                return Ok((registration, receiver));
+            }
+        }
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.shared.followed.remove(self.number);
     }
 }
 

@@ -11,7 +11,7 @@ use chancery_revocation::{Change, Reason, SignedToken, View};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::ended::Ended;
+use super::{ended::Ended, follower::Acknowledge, hold::Signal};
 
 /// What can end a token before it expires.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +42,8 @@ pub(super) struct Followed {
     tokens: Mutex<Tokens>,
     /// The first token of several was added.
     pub(super) began: Notify,
+    /// [`Self::acknowledge`] may allow more than before.
+    pub(super) released: Notify,
 }
 
 #[derive(Default)]
@@ -53,19 +55,27 @@ struct Tokens {
     examined: Revision,
     /// The log that this revision belongs to.
     lineage: Option<Lineage>,
+    /// The view's revision when it was last examined. Unlike `examined`, it decreases when a view
+    /// starts again.
+    revision: Revision,
+    /// The holds that have ended and are not dropped yet, each with the last revision at which its
+    /// token was known to be valid.
+    unreleased: HashMap<u64, Revision>,
+    /// The verifier accepts no more tokens, and every hold has ended.
+    is_closed: bool,
 }
 
 struct Waiting {
     token: Arc<SignedToken>,
     /// That of the view by which it was in force.
     lineage: Lineage,
-    ended: oneshot::Sender<Ended>,
+    listener: Listener,
 }
 
-/// Ends the following when it is dropped.
-pub(super) struct WatchGuard<'a> {
-    followed: &'a Followed,
-    number: u64,
+/// Who is told that a token has ended.
+pub(super) enum Listener {
+    Future(oneshot::Sender<Ended>),
+    Hold(Arc<Signal>),
 }
 
 impl Touched {
@@ -94,14 +104,9 @@ impl Touched {
 }
 
 impl Followed {
-    /// Adds a token. Whoever adds it judges it once more afterwards: a change that came before this is not
-    /// told.
-    pub(super) fn add(
-        &self,
-        token: Arc<SignedToken>,
-        lineage: Lineage,
-    ) -> (WatchGuard<'_>, oneshot::Receiver<Ended>) {
-        let (ended, receiver) = oneshot::channel();
+    /// Adds a token, and returns its number for [`Self::remove`]. The caller must check the token
+    /// again afterwards, because the listener is not told about earlier changes.
+    pub(super) fn add(&self, token: Arc<SignedToken>, lineage: Lineage, listener: Listener) -> u64 {
         let mut tokens = self.tokens.lock();
         let number = tokens.next;
         tokens.next += 1;
@@ -110,14 +115,39 @@ impl Followed {
         let waiting = Waiting {
             token,
             lineage,
-            ended,
+            listener,
         };
         tokens.waiting.insert(number, waiting);
         if tokens.waiting.len() == 1 {
             self.began.notify_one();
         }
-        let followed = self;
-        (WatchGuard { followed, number }, receiver)
+        number
+    }
+
+    pub(super) fn remove(&self, number: u64) {
+        let mut tokens = self.tokens.lock();
+        tokens.remove(number);
+        if tokens.unreleased.remove(&number).is_some() && tokens.unreleased.is_empty() {
+            self.released.notify_one();
+        }
+    }
+
+    /// How much the next ping may acknowledge.
+    pub(super) fn acknowledge(&self) -> Acknowledge {
+        let tokens = self.tokens.lock();
+        match tokens.unreleased.values().min() {
+            Some(revision) => Acknowledge::UpTo(*revision),
+            None if tokens.is_closed => Acknowledge::Everything,
+            None => Acknowledge::View,
+        }
+    }
+
+    /// Ends all tokens. Call this once the verifier accepts no more of them.
+    pub(super) fn close(&self) {
+        let mut tokens = self.tokens.lock();
+        tokens.end_all();
+        tokens.is_closed = true;
+        self.released.notify_one();
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -130,6 +160,9 @@ impl Followed {
         let begins = tokens.lineage.replace(view.lineage()) != Some(view.lineage());
         if begins {
             tokens.examined = Revision(0);
+            // Revisions of another lineage say nothing about this one.
+            tokens.revision = Revision(0);
+            (tokens.unreleased.values_mut()).for_each(|revision| *revision = Revision(0));
         }
         let numbers: Vec<u64> = match touched {
             Touched::Causes(causes) if !begins => causes
@@ -144,24 +177,39 @@ impl Followed {
         }
         // A view that starts again is behind for a moment.
         tokens.examined = tokens.examined.max(view.revision());
+        tokens.revision = view.revision();
     }
 
     /// Tells all that it is not known any more whether their tokens are in force, if that is so.
     pub(super) fn end_all_if(&self, is_stale: impl FnOnce() -> bool) {
         // A token that was accepted by a newer proof is added after this, or `is_stale` knows the proof.
         let mut tokens = self.tokens.lock();
-        if !is_stale() {
-            return;
-        }
-        tokens.by_cause.clear();
-        for (_, waiting) in tokens.waiting.drain() {
-            // Whoever waited may have gone.
-            let _ = waiting.ended.send(Ended::Stale);
+        if is_stale() {
+            tokens.end_all();
         }
     }
 }
 
 impl Tokens {
+    fn end_all(&mut self) {
+        self.by_cause.clear();
+        for (number, waiting) in std::mem::take(&mut self.waiting) {
+            self.notify(number, waiting.listener, Ended::Stale);
+        }
+    }
+
+    fn notify(&mut self, number: u64, listener: Listener, ended: Ended) {
+        match listener {
+            // The receiver may have been dropped.
+            Listener::Future(sender) => drop(sender.send(ended)),
+            Listener::Hold(signal) => {
+                // Whatever ended the hold, later revocations of its token are no longer noticed.
+                self.unreleased.insert(number, self.revision);
+                signal.end(ended);
+            }
+        }
+    }
+
     fn found_by<'a>(&'a self, cause: &'a Cause) -> impl Iterator<Item = u64> + 'a {
         let found = self
             .by_cause
@@ -195,19 +243,13 @@ impl Tokens {
         };
         if let Err(ended) = judged {
             if let Some(waiting) = self.remove(number) {
-                let _ = waiting.ended.send(ended);
+                self.notify(number, waiting.listener, ended);
             }
             return;
         }
         for cause in expired {
             self.by_cause.remove(&cause);
         }
-    }
-}
-
-impl Drop for WatchGuard<'_> {
-    fn drop(&mut self) {
-        self.followed.tokens.lock().remove(self.number);
     }
 }
 

@@ -76,6 +76,20 @@ pub(super) struct Answered {
     pub(super) sent: BootTime,
 }
 
+/// The revision that a verifier reports once it is closed: no change has to wait for it.
+pub(super) const GOODBYE: u64 = u64::MAX;
+
+/// Which revision a ping reports as applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Acknowledge {
+    /// That of the view.
+    View,
+    /// At most this one, because work that a later change may have ended is still running.
+    UpTo(Revision),
+    /// [`GOODBYE`].
+    Everything,
+}
+
 /// A verifier's view, and the state of the stream that it follows.
 pub(super) struct Follower {
     /// The verifier max age (V) to ask for, in milliseconds; 0: the cluster's default.
@@ -89,6 +103,7 @@ pub(super) struct Follower {
     last_ping: Option<BootTime>,
     /// A change was applied that no ping has reported to the node yet.
     has_unreported_change: bool,
+    acknowledge: Acknowledge,
     /// See [`take_touched`](Self::take_touched).
     touched: Touched,
 }
@@ -121,6 +136,7 @@ impl Follower {
             unanswered: None,
             last_ping: None,
             has_unreported_change: false,
+            acknowledge: Acknowledge::View,
             touched: Touched::Causes(Vec::new()),
         }
     }
@@ -133,6 +149,12 @@ impl Follower {
     /// What the message that was taken last may have ended.
     pub(super) fn take_touched(&mut self) -> Touched {
         std::mem::take(&mut self.touched)
+    }
+
+    /// Sets what the following pings report.
+    pub(super) fn set_acknowledge(&mut self, acknowledge: Acknowledge) {
+        self.has_unreported_change |= acknowledge != self.acknowledge;
+        self.acknowledge = acknowledge;
     }
 
     /// Begins a new stream, whatever the state of the one before. Returns its first message.
@@ -327,7 +349,12 @@ impl Follower {
         if self.ping_in(now, wanted)? > Duration::ZERO {
             return None;
         }
-        let revision = self.view.as_ref()?.revision();
+        let applied = self.view.as_ref()?.revision();
+        let revision = match self.acknowledge {
+            Acknowledge::View => applied,
+            Acknowledge::UpTo(limit) => applied.min(limit),
+            Acknowledge::Everything => Revision(GOODBYE),
+        };
         self.unanswered = Some(now);
         self.last_ping = Some(now);
         self.has_unreported_change = false;
@@ -354,7 +381,10 @@ impl Follower {
         };
         // The node's state can be older than the ping, so one answer may prove too little.
         let is_unproved = |wanted| self.proved().is_none_or(|as_of| as_of <= wanted);
-        let is_wanted = self.has_unreported_change || wanted.is_some_and(is_unproved);
+        // A ping that cannot report the change yet would only delay the one that can.
+        let has_news =
+            self.has_unreported_change && !matches!(self.acknowledge, Acknowledge::UpTo(_));
+        let is_wanted = has_news || wanted.is_some_and(is_unproved);
         let due = last_ping.plus(if is_wanted {
             MIN_PING_INTERVAL
         } else {

@@ -4,7 +4,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -19,7 +19,7 @@ use tonic::Streaming;
 
 use super::{
     followed::Followed,
-    follower::{Broken, Follower},
+    follower::{Broken, Follower, GOODBYE},
 };
 use crate::{
     call::jitter,
@@ -61,6 +61,9 @@ pub(super) struct Shared {
     /// The accepted tokens whose end somebody waits for.
     pub(super) followed: Followed,
     pub(super) calls: Arc<Calls>,
+    is_closed: AtomicBool,
+    /// Whether a node has answered the ping that says that this verifier is closed.
+    pub(super) said_goodbye: watch::Sender<bool>,
 }
 
 impl Shared {
@@ -74,7 +77,19 @@ impl Shared {
             broken_feeds: AtomicU64::new(0),
             followed: Followed::default(),
             calls: Arc::default(),
+            is_closed: AtomicBool::new(false),
+            said_goodbye: watch::Sender::new(false),
         }
+    }
+
+    /// Makes this view and every later one stale for good, and then ends all followed tokens.
+    pub(super) fn close(&self) {
+        // Either this sees a view that is being published, or `publish` sees the flag.
+        self.is_closed.store(true, Ordering::SeqCst);
+        if let Some(view) = self.view() {
+            view.withdraw();
+        }
+        self.followed.close();
     }
 
     pub(super) fn view(&self) -> Option<Arc<View>> {
@@ -108,6 +123,9 @@ impl Shared {
                 issuer: terms.issuer.clone(),
                 limits: terms.limits,
             })));
+            if self.is_closed.load(Ordering::SeqCst) {
+                view.withdraw();
+            }
         }
     }
 }
@@ -159,6 +177,7 @@ async fn stream(
         Err(why) => return why,
     };
     let mut last_message = clock.now().boot;
+    let mut is_goodbye = false;
     loop {
         let now = clock.now().boot;
         if follower.is_ping_overdue(now) {
@@ -169,7 +188,9 @@ async fn stream(
             return "the node sent nothing for too long".to_owned();
         }
         let wanted = shared.proof_wanted();
+        follower.set_acknowledge(shared.followed.acknowledge());
         if let Some(ping) = follower.ping(now, wanted) {
+            is_goodbye = ping.revision == GOODBYE;
             let request = v1::WatchRequest {
                 ping: Some(ping),
                 ..v1::WatchRequest::default()
@@ -199,6 +220,7 @@ async fn stream(
                         }
                         if let Some(answered) = answered {
                             shared.answered.send_replace(Some(answered.sent));
+                            shared.said_goodbye.send_replace(is_goodbye);
                         }
                     }
                     Err(broken) => {
@@ -212,6 +234,7 @@ async fn stream(
             }
             () = tokio::time::sleep(idle) => {}
             () = shared.proof_requested.notified() => {}
+            () = shared.followed.released.notified() => {}
         }
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod fixture;
 mod followed;
 mod follower;
 mod following;
+mod hold;
 mod outcome;
 mod presented;
 mod svid;
@@ -39,6 +40,7 @@ pub(crate) use changes::decode_changes;
 pub use ended::Ended;
 use ended::end_when_stale;
 use following::{CurrentView, Shared, SharedClock, follow};
+pub use hold::Hold;
 pub use outcome::{Accepted, Expectations, NotReady, Rejected};
 pub use presented::{KeyProof, Presented};
 

@@ -34,6 +34,15 @@ pub(crate) struct Report {
     /// The revision that every verifier knows which relies on its node's answers; `None` if it
     /// cannot tell.
     pub(crate) verifiers: Option<Revision>,
+    /// The same for those verifiers that are gateways.
+    pub(crate) gateways: Option<Revision>,
+}
+
+/// For how long verifiers may rely on an answer: their greatest max age times κ.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Outlive {
+    pub(crate) verifiers: Duration,
+    pub(crate) gateways: Duration,
 }
 
 /// Why a process gets no proof.
@@ -74,9 +83,10 @@ pub(crate) struct ProofLedger {
     keys: BTreeMap<NodeNumber, KeyThumbprint>,
     /// When this process had applied which revision. This is valid in any term, too.
     applied_times: AppliedTimes,
-    /// Every change up to this revision was enforced once on all nodes, or in all verifiers too.
-    /// It stays so, whichever node leads.
+    /// Every change up to this revision was enforced once on all nodes, or at all gateways or in
+    /// all verifiers too. It stays so, whichever node leads.
     enforced: Revision,
+    enforced_at_gateways: Revision,
     enforced_in_verifiers: Revision,
 }
 
@@ -250,10 +260,10 @@ impl ProofLedger {
         if report.process > known.process {
             // A process serves only from a state that holds everything which earlier processes
             // had reported, so its verifiers know at least as much as was reported before.
-            let verifiers = known.verifiers.max(report.verifiers);
             *latest = LatestReport {
                 report: Report {
-                    verifiers,
+                    verifiers: known.verifiers.max(report.verifiers),
+                    gateways: known.gateways.max(report.gateways),
                     ..report
                 },
                 ended: false,
@@ -262,6 +272,7 @@ impl ProofLedger {
         }
         latest.report.applied = known.applied.max(report.applied);
         latest.report.verifiers = known.verifiers.max(report.verifiers);
+        latest.report.gateways = known.gateways.max(report.gateways);
         latest.report != known
     }
 
@@ -302,21 +313,22 @@ impl ProofLedger {
     }
 
     /// What the change at `revision` has to wait for from now on. This node has applied it, and
-    /// everything up to `applied`. `verifiers_outlive` is the greatest verifier max age times κ
-    /// (V_max·κ).
+    /// everything up to `applied`.
     pub(crate) fn outstanding(
         &mut self,
         revision: Revision,
         applied: Revision,
         now: BootTime,
-        verifiers_outlive: Duration,
+        longest: Outlive,
     ) -> Outstanding {
+        let verifiers_outlive = longest.verifiers;
         self.applied_times.note(applied, now, verifiers_outlive);
         let (known_since, outlive) = self.applied_times.by(revision, now, verifiers_outlive);
         let mut outstanding = Outstanding {
             revision,
             holders: Vec::new(),
             verifiers: Vec::new(),
+            gateways: Vec::new(),
         };
         for (node, row) in &mut self.rows {
             row.former_key.forget(now, verifiers_outlive);
@@ -343,9 +355,14 @@ impl ProofLedger {
             // rejects all tokens. Answers that the node gives on a later proof include the
             // revision.
             let answered = row.answered_without(revision).min(known_since);
-            let until = answered.plus(outlive);
-            if until > now {
-                outstanding.verifiers.push((*node, until));
+            for (rows, outlive) in [
+                (&mut outstanding.verifiers, outlive),
+                (&mut outstanding.gateways, outlive.min(longest.gateways)),
+            ] {
+                let until = answered.plus(outlive);
+                if until > now {
+                    rows.push((*node, until));
+                }
             }
         }
         outstanding
@@ -364,12 +381,17 @@ impl ProofLedger {
         }
         if progress.waiting_for.is_empty() {
             self.enforced = self.enforced.max(revision);
-            if progress.verifiers.is_empty() {
-                self.enforced_in_verifiers = self.enforced_in_verifiers.max(revision);
-            }
         }
-        if revision <= self.enforced_in_verifiers {
-            progress.verifiers.clear();
+        for (rows, enforced) in [
+            (&mut progress.verifiers, &mut self.enforced_in_verifiers),
+            (&mut progress.gateways, &mut self.enforced_at_gateways),
+        ] {
+            if progress.waiting_for.is_empty() && rows.is_empty() {
+                *enforced = revision.max(*enforced);
+            }
+            if revision <= *enforced {
+                rows.clear();
+            }
         }
         progress
     }
@@ -391,10 +413,15 @@ impl ProofLedger {
         progress
             .waited_out
             .retain(|node| !waiting.iter().any(|(waited, _)| waited == node));
-        let waits = |(node, until): &&(NodeNumber, BootTime)| {
-            *until > now && !self.verifiers_know(*node, outstanding.revision)
+        let waiting = |rows: &[(NodeNumber, BootTime)], known: fn(&Report) -> Option<Revision>| {
+            let waits = |(node, until): &&(NodeNumber, BootTime)| {
+                let known = self.reports.get(node).and_then(|it| known(&it.report));
+                *until > now && known < Some(outstanding.revision)
+            };
+            rows.iter().filter(waits).copied().collect()
         };
-        progress.verifiers = (outstanding.verifiers.iter().filter(waits).copied()).collect();
+        progress.verifiers = waiting(&outstanding.verifiers, |report| report.verifiers);
+        progress.gateways = waiting(&outstanding.gateways, |report| report.gateways);
         progress
     }
 
@@ -412,11 +439,6 @@ impl ProofLedger {
             ProofHolder::Process(holder) if report.process < holder => false,
             ProofHolder::Process(_) | ProofHolder::Any => *ended || report.applied >= revision,
         }
-    }
-
-    fn verifiers_know(&self, node: NodeNumber, revision: Revision) -> bool {
-        let latest = self.reports.get(&node);
-        latest.is_some_and(|latest| latest.report.verifiers >= Some(revision))
     }
 }
 
@@ -438,6 +460,8 @@ pub(crate) struct Outstanding {
     holders: Vec<(NodeNumber, ProofHolder, BootTime)>,
     /// The nodes whose verifiers may rely on an older answer, and until when.
     verifiers: Vec<(NodeNumber, BootTime)>,
+    /// The same for gateways.
+    gateways: Vec<(NodeNumber, BootTime)>,
 }
 
 /// How far the enforcement of a change has come.
@@ -449,6 +473,8 @@ pub(crate) struct EnforcementProgress {
     pub(crate) waiting_for: Vec<(NodeNumber, BootTime)>,
     /// Nodes whose verifiers may still rely on an older answer, and until when.
     pub(crate) verifiers: Vec<(NodeNumber, BootTime)>,
+    /// The same for gateways.
+    pub(crate) gateways: Vec<(NodeNumber, BootTime)>,
 }
 
 #[cfg(test)]

@@ -37,13 +37,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub(crate) use asking::EnforcementClient;
-use ledger::{LedgerStart, Outstanding, ProofLedger};
+use ledger::{LedgerStart, Outlive, Outstanding, ProofLedger};
 pub(crate) use ledger::{NoProof, Report};
 pub(crate) use process::Process;
 use proofs::PendingProof;
 pub(crate) use report::Reporter;
 pub use state::{Enforcement, EnforcementState, Wait};
-pub use verifiers::{NoVerifiers, Verifiers};
+pub use verifiers::{GATEWAY_MAX_AGE_MS, NoVerifiers, VerifierLevel, Verifiers};
 
 use crate::{clock::Clocks, published::Published, raft::Raft, status::leader_of};
 
@@ -121,7 +121,7 @@ impl Enforcer {
             applied,
             now,
             until: now.plus(outlives),
-            verifiers_outlive: verifiers_outlive(&settings),
+            verifiers_outlive: outlive(&settings).verifiers,
         };
         ledger.record(node, process, &proof)
     }
@@ -183,12 +183,15 @@ impl Enforcer {
     /// This process's own report.
     pub(crate) fn own_report(&self) -> Report {
         // The verifiers are read first: what they know was published before.
-        let known = self.verifiers.known(self.clocks.boot());
+        let now = self.clocks.boot();
+        let gateways = self.verifiers.known(VerifierLevel::Gateways, now);
+        let known = self.verifiers.known(VerifierLevel::All, now);
         let applied = self.published.revision();
         Report {
             process: self.process,
             applied,
             verifiers: known.map(|known| known.min(applied)),
+            gateways: gateways.map(|known| known.min(applied)),
         }
     }
 
@@ -252,8 +255,8 @@ impl Enforcer {
         }
         // In this order: the settings are of that revision or later.
         let applied = self.published.revision();
-        let verifiers_outlive = verifiers_outlive(&*self.published.directory.settings()?);
-        Some(ledger.outstanding(revision, applied, self.clocks.boot(), verifiers_outlive))
+        let outlive = outlive(&*self.published.directory.settings()?);
+        Some(ledger.outstanding(revision, applied, self.clocks.boot(), outlive))
     }
 
     /// Begins the ledger of a term that this node leads, once it has applied that term's first
@@ -315,9 +318,11 @@ fn forgotten(on_record: usize) -> Option<(NodeNumber, bool)> {
     (on_record >= MAX_NODES).then_some((NodeNumber(0), false))
 }
 
-/// The greatest verifier max age that may still apply, times κ (V_max·κ).
-fn verifiers_outlive(settings: &Settings) -> Duration {
-    Duration::from_millis(settings.times_kappa(settings.longest_v_max_ms()))
+fn outlive(settings: &Settings) -> Outlive {
+    Outlive {
+        verifiers: Duration::from_millis(VerifierLevel::All.outlive_ms(settings)),
+        gateways: Duration::from_millis(VerifierLevel::Gateways.outlive_ms(settings)),
+    }
 }
 
 /// Resolves when the value has changed; never, if its sender was dropped.

@@ -49,6 +49,7 @@ impl AddressedReport {
             |last: Option<Revision>, now: Option<Revision>| last < Some(through) && now > last;
         more(Some(last.report.applied), Some(self.report.applied))
             || more(last.report.verifiers, self.report.verifiers)
+            || more(last.report.gateways, self.report.gateways)
     }
 }
 
@@ -160,6 +161,7 @@ impl Report {
             process: Some(self.process.wire()),
             applied: self.applied.0,
             verifiers: self.verifiers.map(|known| known.0),
+            gateways: self.gateways.map(|known| known.0),
         }
     }
 
@@ -169,6 +171,7 @@ impl Report {
             process: wire.process?.into(),
             applied: Revision(wire.applied),
             verifiers: wire.verifiers.map(Revision),
+            gateways: wire.gateways.map(Revision),
         })
     }
 }
@@ -190,6 +193,7 @@ mod tests {
                 process,
                 applied: Revision(applied),
                 verifiers: verifiers.map(Revision),
+                gateways: None,
             },
         }
     }
@@ -217,5 +221,10 @@ mod tests {
         );
         assert!(!report_to(1, 7, Some(6)).is_new(last, Revision(5)));
         assert!(!report_to(1, 7, None).is_new(last, Revision(9)), "less");
+        let mut at_gateways = report_to(1, 7, Some(5));
+        at_gateways.report.gateways = Some(Revision(7));
+        assert!(at_gateways.is_new(last, Revision(7)), "gateways");
+        let sent = at_gateways.report;
+        assert_eq!(Report::read(sent.wire()), Some(sent));
     }
 }

@@ -16,6 +16,8 @@ pub enum Wait {
     Committed,
     /// No node accepts what it covers.
     Nodes,
+    /// No gateway accepts that either, or still forwards anything under it.
+    Gateways,
     /// No subscribed verifier accepts that either.
     Verifiers,
 }
@@ -46,6 +48,10 @@ pub struct Enforcement {
     pub verifiers: bool,
     /// For how long a verifier may still accept it at most; `None` if that is not known.
     pub verifiers_at_most: Option<Duration>,
+    /// Like `verifiers`, for gateways only.
+    pub gateways: bool,
+    /// Like `verifiers_at_most`, for gateways only.
+    pub gateways_at_most: Option<Duration>,
 }
 
 impl Enforcement {
@@ -59,6 +65,8 @@ impl Enforcement {
             at_most: None,
             verifiers: false,
             verifiers_at_most: None,
+            gateways: false,
+            gateways_at_most: None,
         }
     }
 
@@ -83,12 +91,14 @@ impl Enforcement {
             verifiers_at_most: Some(
                 longest(&progress.verifiers).max(longest(&progress.waiting_for)),
             ),
+            gateways: is_enforced && progress.gateways.is_empty(),
+            gateways_at_most: Some(longest(&progress.gateways).max(longest(&progress.waiting_for))),
         }
     }
 
     /// This answer, or `other` if the change had come further by that one.
     pub(super) fn or_further(self, other: Option<Self>) -> Self {
-        let reached = |it: &Self| (it.state, it.verifiers);
+        let reached = |it: &Self| (it.state, it.verifiers, it.gateways);
         match other {
             Some(other) if reached(&other) > reached(&self) => other,
             _ => self,
@@ -101,6 +111,7 @@ impl Enforcement {
         match wait {
             Wait::Committed => self.state != EnforcementState::Unknown,
             Wait::Nodes => self.state == EnforcementState::Enforced,
+            Wait::Gateways => self.state == EnforcementState::Enforced && self.gateways,
             Wait::Verifiers => self.state == EnforcementState::Enforced && self.verifiers,
         }
     }
@@ -110,6 +121,7 @@ impl Enforcement {
         match wait {
             Wait::Committed => None,
             Wait::Nodes => self.at_most,
+            Wait::Gateways => self.gateways_at_most,
             Wait::Verifiers => self.verifiers_at_most,
         }
     }
@@ -129,6 +141,8 @@ impl Enforcement {
             at_most_ms: self.at_most.map(milliseconds),
             verifiers: self.verifiers,
             verifiers_at_most_ms: self.verifiers_at_most.map(milliseconds),
+            gateways: self.gateways,
+            gateways_at_most_ms: self.gateways_at_most.map(milliseconds),
         }
     }
 
@@ -148,6 +162,8 @@ impl Enforcement {
             at_most: wire.at_most_ms.map(Duration::from_millis),
             verifiers: wire.verifiers,
             verifiers_at_most: wire.verifiers_at_most_ms.map(Duration::from_millis),
+            gateways: wire.gateways,
+            gateways_at_most: wire.gateways_at_most_ms.map(Duration::from_millis),
         }
     }
 }
@@ -162,6 +178,7 @@ impl Wait {
         match self {
             Self::Committed => pb::Wait::Committed,
             Self::Nodes => pb::Wait::Nodes,
+            Self::Gateways => pb::Wait::Gateways,
             Self::Verifiers => pb::Wait::Verifiers,
         }
     }
@@ -171,6 +188,7 @@ impl Wait {
         match pb::Wait::try_from(wire) {
             Ok(pb::Wait::Committed) => Self::Committed,
             Ok(pb::Wait::Nodes) => Self::Nodes,
+            Ok(pb::Wait::Gateways) => Self::Gateways,
             Ok(pb::Wait::Verifiers | pb::Wait::Unspecified) | Err(_) => Self::Verifiers,
         }
     }
@@ -195,6 +213,7 @@ mod tests {
             waited_out: vec![NodeNumber(9)],
             waiting_for: rows(waiting_for),
             verifiers: rows(verifiers),
+            gateways: Vec::new(),
         };
         Enforcement::from_progress(progress, NOW)
     }
@@ -234,6 +253,22 @@ mod tests {
     }
 
     #[test]
+    fn gateways_are_waited_for_after_the_nodes_and_apart_from_other_verifiers() {
+        assert!(enforcement(&[], &[(1, 500)]).reaches(Wait::Gateways));
+        assert!(!enforcement(&[(2, 300)], &[]).reaches(Wait::Gateways));
+        let progress = EnforcementProgress {
+            verifiers: rows(&[(1, 900)]),
+            gateways: rows(&[(1, 400)]),
+            ..EnforcementProgress::default()
+        };
+        let waiting = Enforcement::from_progress(progress, NOW);
+        assert!(waiting.reaches(Wait::Nodes) && !waiting.reaches(Wait::Gateways));
+        let left = waiting.next(Wait::Gateways);
+        assert_eq!(left, Some(Duration::from_millis(400)));
+        assert_eq!(Enforcement::read(waiting.wire()), waiting);
+    }
+
+    #[test]
     fn a_word_that_said_more_stands() {
         let (early, in_nodes, everywhere) = (
             enforcement(&[(2, 300)], &[]),
@@ -268,7 +303,7 @@ mod tests {
             Some(2),
             "never less than it may be"
         );
-        for wait in ALL {
+        for wait in ALL.into_iter().chain([Wait::Gateways]) {
             assert_eq!(Wait::read(wait.wire().into()), wait);
         }
         assert_eq!(Wait::read(99), Wait::Verifiers, "of a later build");

@@ -1,30 +1,56 @@
 //! What this node's subscribed verifiers know.
 
+use chancery_authority::Settings;
 use chancery_credential::Revision;
 use chancery_revocation::BootTime;
 use tokio::sync::watch;
 
+/// The longest max age (V) that a gateway is granted, in milliseconds.
+pub const GATEWAY_MAX_AGE_MS: u64 = 5_000;
+
+/// Which verifiers a change waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VerifierLevel {
+    /// Only those that are gateways.
+    Gateways,
+    /// All of them, gateways included.
+    All,
+}
+
+impl VerifierLevel {
+    /// For how long such a verifier may rely on an answer, in milliseconds on any clock: the
+    /// greatest max age that may still apply, times κ.
+    #[must_use]
+    pub fn outlive_ms(self, settings: &Settings) -> u64 {
+        let longest = settings.longest_v_max_ms();
+        settings.times_kappa(match self {
+            Self::Gateways => longest.min(GATEWAY_MAX_AGE_MS),
+            Self::All => longest,
+        })
+    }
+}
+
 /// The verifiers that rely on answers of this process.
 pub trait Verifiers: Send + Sync + 'static {
-    /// The revision that all of them know whose last answer has not expired by `now`; if there
-    /// are none, at least the revision that readers see. `None` while it is unknown, because some
-    /// may still rely on answers of an earlier process.
-    fn known(&self, now: BootTime) -> Option<Revision>;
+    /// The revision that all of them at this level know whose last answer has not expired by `now`;
+    /// if there are none, at least the revision that readers see. `None` while it is unknown,
+    /// because some may still rely on answers of an earlier process.
+    fn known(&self, level: VerifierLevel, now: BootTime) -> Option<Revision>;
 
-    /// Follows the lowest revision that any of them has reported.
-    fn changes(&self) -> watch::Receiver<Option<Revision>>;
+    /// Changes when the lowest revision that any of them has reported does, at either level.
+    fn changes(&self) -> watch::Receiver<()>;
 }
 
 /// For a node that answers no verifiers, and never did.
 #[derive(Debug, Default)]
-pub struct NoVerifiers(watch::Sender<Option<Revision>>);
+pub struct NoVerifiers(watch::Sender<()>);
 
 impl Verifiers for NoVerifiers {
-    fn known(&self, _: BootTime) -> Option<Revision> {
+    fn known(&self, _: VerifierLevel, _: BootTime) -> Option<Revision> {
         Some(Revision(u64::MAX))
     }
 
-    fn changes(&self) -> watch::Receiver<Option<Revision>> {
+    fn changes(&self) -> watch::Receiver<()> {
         self.0.subscribe()
     }
 }
@@ -35,7 +61,7 @@ mod tests {
 
     #[test]
     fn nobody_is_waited_for_where_nobody_was_answered() {
-        let known = NoVerifiers::default().known(BootTime(0));
+        let known = NoVerifiers::default().known(VerifierLevel::All, BootTime(0));
         assert_eq!(known, Some(Revision(u64::MAX)));
     }
 }

@@ -250,6 +250,7 @@ async fn what_a_thief_said_does_not_keep_out_the_node_that_has_a_new_key() {
         },
         applied: Revision(0),
         verifiers: None,
+        gateways: None,
     };
     for node in cluster.nodes.values() {
         let enforcement = &node.inner.prover.enforcement;

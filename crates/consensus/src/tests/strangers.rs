@@ -54,6 +54,7 @@ fn report() -> pb::Report {
         process: Some(process),
         applied: 0,
         verifiers: None,
+        gateways: None,
     }
 }
 

@@ -14,7 +14,7 @@ use crate::verifier::{
 };
 
 impl Fixture {
-    fn accepted(&self, claims: &Claims) -> Accepted {
+    pub(in crate::verifier) fn accepted(&self, claims: &Claims) -> Accepted {
         let expected = Expectations::of(AUDIENCE.parse().unwrap());
         let accepted = self
             .verifier
@@ -23,12 +23,12 @@ impl Fixture {
     }
 
     /// The view takes a message with these changes.
-    fn take(&self, revision: u64, changes: &[Change]) {
+    pub(in crate::verifier) fn take(&self, revision: u64, changes: &[Change]) {
         self.publish(revision, changes);
         self.examine(&Touched::by(changes));
     }
 
-    fn examine(&self, touched: &Touched) {
+    pub(in crate::verifier) fn examine(&self, touched: &Touched) {
         self.verifier.0.shared.followed.examine(&self.view, touched);
     }
 }

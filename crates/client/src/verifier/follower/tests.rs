@@ -7,7 +7,7 @@ use chancery_revocation::BootTime;
 use chancery_wire::v1::{self, watch_response::Event};
 
 use crate::verifier::{
-    follower::{Answered, Broken, Follower},
+    follower::{Acknowledge, Answered, Broken, Follower},
     *,
 };
 
@@ -282,6 +282,26 @@ fn a_shorter_v_counts_at_once_and_a_longer_one_with_the_next_answer() {
     follower.ping(at(2_000), None).unwrap();
     follower.receive(pong(at(2_000), 100, 0)).unwrap();
     assert_eq!(bound(&follower), 4_000, "no more than the terms");
+}
+
+#[test]
+fn a_change_that_is_held_back_is_reported_as_soon_as_it_is_released() {
+    let mut follower = pinging();
+    let reported = |follower: &mut Follower, now| {
+        let ping = follower.ping(at(now), None)?;
+        follower.receive(pong(at(now), 101, 0)).unwrap();
+        Some(ping.revision)
+    };
+    follower.receive(pong(at(1_000), 100, 0)).unwrap();
+    follower.receive(delta(100, 101)).unwrap();
+    follower.set_acknowledge(Acknowledge::UpTo(Revision(100)));
+    assert_eq!(reported(&mut follower, 1_999), None);
+    assert_eq!(reported(&mut follower, 2_000), Some(100));
+    assert_eq!(as_of(&follower), Some(at(2_000)), "the view stays fresh");
+    follower.set_acknowledge(Acknowledge::View);
+    assert_eq!(reported(&mut follower, 2_050), Some(101));
+    follower.set_acknowledge(Acknowledge::Everything);
+    assert_eq!(reported(&mut follower, 2_100), Some(u64::MAX));
 }
 
 #[test]

@@ -38,6 +38,8 @@ struct FakeNode {
     /// It answers from the state that it had a second ago.
     is_cut_off: AtomicBool,
     answered: AtomicUsize,
+    /// The revision of the last ping.
+    reported: AtomicU64,
     /// What the last watcher began with.
     since: Mutex<String>,
 }
@@ -96,6 +98,7 @@ impl FakeNode {
         if self.is_silent.load(Ordering::SeqCst) {
             return None;
         }
+        self.reported.store(ping.revision, Ordering::SeqCst);
         self.answered.fetch_add(1, Ordering::SeqCst);
         let is_cut_off = self.is_cut_off.load(Ordering::SeqCst);
         Some(Event::Pong(v1::Pong {
@@ -273,6 +276,27 @@ async fn a_token_from_another_node_waits_for_a_node_that_lags() {
     node.revision.store(25, Ordering::SeqCst);
     node.is_cut_off.store(false, Ordering::SeqCst);
     assert_eq!(verifying.await.unwrap().unwrap(), Revision(25));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_node_hears_goodbye_only_after_the_last_hold_is_dropped() {
+    let node = FakeNode::at(20);
+    let verifier = verifier(std::slice::from_ref(&node));
+    verifier.ready(PATIENCE).await.unwrap();
+    let ledger = Expectations::of(AUDIENCE.parse().unwrap());
+    let accepted = verifier.verify_now(&minted_at(20), &ledger, &Proof::default());
+    let hold = verifier.hold(&accepted.unwrap()).unwrap();
+    // Unlike `close`, this has no timeout that a slow machine could reach.
+    verifier.0.shared.close();
+    node.revision.store(30, Ordering::SeqCst);
+    let answered = || node.answered.load(Ordering::SeqCst);
+    let before = answered();
+    until("it pinged twice", || answered() >= before + 2).await;
+    assert_eq!(node.reported.load(Ordering::SeqCst), 20);
+    drop(hold);
+    let said_goodbye = &verifier.0.shared.said_goodbye;
+    until("it said goodbye", || *said_goodbye.borrow()).await;
+    assert_eq!(node.reported.load(Ordering::SeqCst), u64::MAX);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{V, W, at, begin, given, node, process, report};
+use super::{G, OUTLIVE, V, W, at, begin, given, node, process, report};
 use crate::enforcement::{ledger::*, proofs::GRAINS};
 
 /// An event among a leader and three nodes.
@@ -19,6 +19,8 @@ enum Event {
     Restarts(u64),
     /// The node answers a verifier, which gets no other answer afterwards.
     Answers(u64),
+    /// The same for a gateway.
+    AnswersGateway(u64),
     /// The node applies everything that is committed.
     Applies(u64),
     Reports {
@@ -42,6 +44,7 @@ fn any_event() -> impl Strategy<Value = Event> {
             .prop_map(|(node, late_ms, f_ms)| Event::Asks { node, late_ms, f_ms }),
         1 => (1..=3_u64).prop_map(Event::Restarts),
         5 => (1..=3_u64).prop_map(Event::Answers),
+        4 => (1..=3_u64).prop_map(Event::AnswersGateway),
         3 => (1..=3_u64).prop_map(Event::Applies),
         3 => (1..=3_u64, any::<bool>()).prop_map(|(node, late)| Event::Reports { node, late }),
         1 => (1..=3_u64).prop_map(Event::GivesBack),
@@ -69,6 +72,8 @@ struct RunningProcess {
     /// The revision that each answered verifier knows, and until when the verifier relies on
     /// that.
     verifiers: Vec<(u64, u64)>,
+    /// Those of them that are gateways.
+    gateways: Vec<(u64, u64)>,
     ended: bool,
     /// A report that the network delays.
     delayed: Option<Report>,
@@ -96,6 +101,7 @@ impl RunningProcess {
             asked: 0,
             serves_until: 0,
             verifiers: Vec::new(),
+            gateways: Vec::new(),
             ended: false,
             delayed: None,
             delayed_end: None,
@@ -121,24 +127,28 @@ impl RunningProcess {
     /// The process's own report. It names no revision for verifiers until the answers of the
     /// process before it have expired.
     fn own_report(&self, now: u64) -> Report {
-        let live = self.verifiers.iter().filter(|(_, until)| *until > now);
-        let known = live.map(|(knows, _)| *knows).min();
-        let known = known.unwrap_or(self.applied).min(self.applied);
+        let known = |answers: &[(u64, u64)], outlive_ms| {
+            let live = answers.iter().filter(|(_, until)| *until > now);
+            let known = live.map(|(knows, _)| *knows).fold(self.applied, u64::min);
+            (now >= self.since + outlive_ms).then_some(Revision(known))
+        };
         Report {
-            verifiers: (now >= self.since + V_MS).then_some(Revision(known)),
+            verifiers: known(&self.verifiers, V_MS),
+            gateways: known(&self.gateways, G_MS),
             ..report(self.start, self.applied)
         }
     }
 }
 
 const V_MS: u64 = 6_112;
+const G_MS: u64 = 3_000;
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     /// Once a change is called enforced, no running process may serve without it, then or later.
-    /// Once it is called enforced in verifiers, none of them may rely on an answer without it
-    /// either.
+    /// Once it is called enforced in verifiers or at gateways, none of those may rely on an answer
+    /// without it either.
     #[test]
     fn in_force_is_never_said_too_soon(story in prop::collection::vec(any_event(), 1..80)) {
         let (mut now, mut committed, mut term) = (100_000_u64, 0_u64, 1);
@@ -146,7 +156,7 @@ proptest! {
         let mut ledger = ProofLedger::default();
         begin(&mut ledger, term, at(now));
         let mut nodes = vec![RunningProcess::started(1, now); 3];
-        let mut verifiers = Vec::new();
+        let (mut verifiers, mut gateways) = (Vec::new(), Vec::new());
         // Each change, with the term in which its rows were copied.
         let mut changes: Vec<(u64, Outstanding)> = Vec::new();
         for event in story {
@@ -184,6 +194,16 @@ proptest! {
                         verifiers.push(answer);
                     }
                 }
+                Event::AnswersGateway(number) => {
+                    let running = &mut nodes[number as usize - 1];
+                    if running.serves(now) {
+                        let answer = (running.applied, running.asked + G_MS);
+                        running.verifiers.push(answer);
+                        running.gateways.push(answer);
+                        verifiers.push(answer);
+                        gateways.push(answer);
+                    }
+                }
                 Event::Applies(number) => nodes[number as usize - 1].applied = committed,
                 Event::Reports { node: number, late } => {
                     let running = &mut nodes[number as usize - 1];
@@ -216,7 +236,7 @@ proptest! {
                         continue;
                     }
                     let applied = Revision(committed);
-                    changes.push((term, ledger.outstanding(applied, applied, at(now), V)));
+                    changes.push((term, ledger.outstanding(applied, applied, at(now), OUTLIVE)));
                 }
                 Event::AnotherTerm { elsewhere: goes_elsewhere } => {
                     // All requests to the former leader came before this.
@@ -236,7 +256,7 @@ proptest! {
                 if !elsewhere {
                     // A repeated question gets the same answer, and waits no longer.
                     let applied = Revision(committed);
-                    let again = ledger.outstanding(change.revision, applied, at(now), V);
+                    let again = ledger.outstanding(change.revision, applied, at(now), OUTLIVE);
                     let repeated = ledger.progress(&again, at(now));
                     if *copied_in == term {
                         let last = |rows: &[(NodeNumber, BootTime)]| {
@@ -248,12 +268,16 @@ proptest! {
                         prop_assert!(last(&repeated.waiting_for) <= first);
                         let first = last(&change.verifiers).plus(W / GRAINS + V / GRAINS);
                         prop_assert!(last(&repeated.verifiers) <= first);
+                        prop_assert!(last(&repeated.gateways) <= at(now).plus(G));
                     }
                     if repeated.waiting_for.is_empty() {
                         progress.waiting_for.clear();
                     }
                     if repeated.verifiers.is_empty() {
                         progress.verifiers.clear();
+                    }
+                    if repeated.gateways.is_empty() {
+                        progress.gateways.clear();
                     }
                 }
                 if !progress.waiting_for.is_empty() {
@@ -262,6 +286,10 @@ proptest! {
                 for (knows, until) in verifiers.iter().filter(|_| progress.verifiers.is_empty()) {
                     let covered = Revision(*knows) >= change.revision;
                     prop_assert!(covered || *until <= now, "a verifier at {now}: {change:?}");
+                }
+                for (knows, until) in gateways.iter().filter(|_| progress.gateways.is_empty()) {
+                    let covered = Revision(*knows) >= change.revision;
+                    prop_assert!(covered || *until <= now, "a gateway at {now}: {change:?}");
                 }
                 for (index, running) in nodes.iter_mut().enumerate() {
                     let covered = Revision(running.applied) >= change.revision;

@@ -1,13 +1,15 @@
 //! What a change waits for because of verifiers.
 
-use super::{R, V, W, at, given, led_since, node, process, proved, report, settled, waiting};
+use super::{
+    G, OUTLIVE, R, V, W, at, given, led_since, node, process, proved, report, settled, waiting,
+};
 use crate::enforcement::{ledger::*, proofs::GRAINS};
 
 #[test]
 fn verifiers_of_a_node_that_gave_its_proofs_back_are_waited_for() {
     let mut ledger = settled();
     ledger.end(node(3), report(1, 5), 1, at(10_200));
-    let change = ledger.outstanding(R, R, at(11_000), V);
+    let change = ledger.outstanding(R, R, at(11_000), OUTLIVE);
     let progress = ledger.progress(&change, at(11_000));
     assert!(!waiting(&progress).contains(&3));
     let of_it = progress.verifiers.iter().find(|(of, _)| *of == node(3));
@@ -17,7 +19,7 @@ fn verifiers_of_a_node_that_gave_its_proofs_back_are_waited_for() {
 #[test]
 fn verifiers_know_or_have_run_out_within_their_span_of_the_commit() {
     let mut ledger = settled();
-    let change = ledger.outstanding(R, R, at(10_100), V);
+    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     for number in 1..=3 {
         let mut told = report(1, 10);
         if number == 2 {
@@ -39,17 +41,17 @@ fn verifiers_know_or_have_run_out_within_their_span_of_the_commit() {
 fn verifiers_of_a_node_that_died_run_out_after_it_could_have_answered_them() {
     let mut ledger = settled();
     // Its last proof expired at 12,445.
-    let change = ledger.outstanding(R, R, at(15_000), V);
+    let change = ledger.outstanding(R, R, at(15_000), OUTLIVE);
     let until = |number: usize| change.verifiers[number].1;
     assert_eq!(until(2), at(12_445).plus(V));
-    let long_dead = ledger.outstanding(R, R, at(12_445).plus(V), V);
+    let long_dead = ledger.outstanding(R, R, at(12_445).plus(V), OUTLIVE);
     assert!(long_dead.verifiers.is_empty());
 }
 
 #[test]
 fn who_asks_again_waits_for_verifiers_no_longer() {
     let mut ledger = settled();
-    let first = ledger.outstanding(R, R, at(10_100), V);
+    let first = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     let until = |change: &Outstanding| change.verifiers[2].1;
     assert_eq!(until(&first), at(10_100).plus(V));
     // Node 3 starts again and again, and cannot tell what its verifiers know.
@@ -57,9 +59,9 @@ fn who_asks_again_waits_for_verifiers_no_longer() {
         let now = at(10_100 + start * 1_000);
         proved(&mut ledger, 3, start, now).unwrap();
         let later = Revision(10 + start);
-        let again = ledger.outstanding(R, later, now, V);
+        let again = ledger.outstanding(R, later, now, OUTLIVE);
         assert_eq!(until(&again), at(10_100).plus(V), "start {start}");
-        let other = ledger.outstanding(later, later, now, V);
+        let other = ledger.outstanding(later, later, now, OUTLIVE);
         assert_eq!(until(&other), now.plus(V), "of what was applied now");
     }
 }
@@ -72,20 +74,20 @@ fn who_waits_for_verifiers_waits_no_longer_when_a_silent_node_comes_back() {
         let mut verifiers = change.verifiers.iter();
         verifiers.find(|(of, _)| *of == node(3)).map(|of| of.1)
     };
-    let first = ledger.outstanding(R, R, at(15_000), V);
+    let first = ledger.outstanding(R, R, at(15_000), OUTLIVE);
     assert_eq!(until(&first), Some(at(12_445).plus(V)));
     // The node gets a proof again, also after a restart: whatever it answers now includes R.
     for (start, now) in [(1, 15_500), (2, 16_000)] {
         let proof = given(R, at(now), at(now).plus(W));
         ledger.record(node(3), process(start), &proof).unwrap();
-        let again = ledger.outstanding(R, R, at(now + 100), V);
+        let again = ledger.outstanding(R, R, at(now + 100), OUTLIVE);
         assert_eq!(until(&again), Some(at(12_445).plus(V)), "process {start}");
     }
     ledger.end(node(3), report(2, 10), 1, at(17_000));
-    let again = ledger.outstanding(R, R, at(17_100), V);
+    let again = ledger.outstanding(R, R, at(17_100), OUTLIVE);
     assert_eq!(until(&again), Some(at(12_445).plus(V)), "it has ended");
     let later = Revision(R.0 + 1);
-    let other = ledger.outstanding(later, later, at(17_100), V);
+    let other = ledger.outstanding(later, later, at(17_100), OUTLIVE);
     assert_eq!(until(&other), Some(at(17_000).plus(V)), "of what it lacked");
 }
 
@@ -98,7 +100,7 @@ fn a_node_that_was_removed_serves_nothing_and_its_verifiers_are_waited_for() {
         outlives: W,
     };
     ledger.begin(&beginning, [(node(9), false)].into_iter());
-    let change = ledger.outstanding(R, R, at(1_100), V);
+    let change = ledger.outstanding(R, R, at(1_100), OUTLIVE);
     let progress = ledger.progress(&change, at(1_100));
     assert!(progress.waiting_for.is_empty());
     assert_eq!(progress.verifiers, [(node(9), at(1_000).plus(V))]);
@@ -107,16 +109,24 @@ fn a_node_that_was_removed_serves_nothing_and_its_verifiers_are_waited_for() {
 #[test]
 fn a_longer_v_of_later_holds_up_nobody_who_asks_again() {
     let mut ledger = settled();
-    let first = ledger.outstanding(R, R, at(10_100), V);
+    let first = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     // The next revision raises V_max. A node that has not applied R does not know of that.
-    let again = ledger.outstanding(R, Revision(R.0 + 1), at(10_200), V * 4);
+    let again = ledger.outstanding(
+        R,
+        Revision(R.0 + 1),
+        at(10_200),
+        Outlive {
+            verifiers: V * 4,
+            ..OUTLIVE
+        },
+    );
     assert_eq!(first.verifiers, again.verifiers);
 }
 
 #[test]
 fn what_verifiers_were_said_to_know_they_know_when_their_node_starts_again() {
     let mut ledger = settled();
-    let change = ledger.outstanding(R, R, at(10_100), V);
+    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     for number in 1..=3 {
         ledger.record_report(node(number), report(1, 10));
     }
@@ -144,7 +154,15 @@ fn many_proofs_that_have_run_out_hold_up_nobody_who_asks_again() {
         ledger.record(node(3), process(1), &proof).unwrap();
     };
     let asks = |ledger: &mut ProofLedger, applied: u64, now: u64| {
-        let change = ledger.outstanding(R, Revision(applied), at(now), verifiers_outlive);
+        let change = ledger.outstanding(
+            R,
+            Revision(applied),
+            at(now),
+            Outlive {
+                verifiers: verifiers_outlive,
+                ..OUTLIVE
+            },
+        );
         change.verifiers.iter().map(|(_, until)| *until).max()
     };
     prove(&mut ledger, 9, 10_000);
@@ -158,4 +176,37 @@ fn many_proofs_that_have_run_out_hold_up_nobody_who_asks_again() {
         again <= first.map(|first| first.plus(grain)),
         "{first:?}, then {again:?}"
     );
+}
+
+#[test]
+fn gateways_are_waited_for_until_they_know_whatever_other_verifiers_know() {
+    let mut ledger = settled();
+    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let slow_verifiers = Report {
+        verifiers: Some(Revision(9)),
+        ..report(1, 10)
+    };
+    let slow_gateways = Report {
+        gateways: Some(Revision(9)),
+        ..slow_verifiers
+    };
+    ledger.record_report(node(1), slow_verifiers);
+    ledger.record_report(node(2), slow_verifiers);
+    ledger.record_report(node(3), slow_gateways);
+    let progress = ledger.progress(&change, at(10_200));
+    assert_eq!(progress.gateways, [(node(3), at(10_100).plus(G))]);
+    assert!(ledger.record_report(node(3), slow_verifiers));
+    let progress = ledger.progress(&change, at(10_300));
+    assert_eq!((progress.gateways.len(), progress.verifiers.len()), (0, 3));
+}
+
+#[test]
+fn a_dead_node_delays_gateways_by_their_own_max_age_and_then_no_more() {
+    let mut ledger = settled();
+    // The last proofs expired at 12,445.
+    let change = ledger.outstanding(R, R, at(13_000), OUTLIVE);
+    assert_eq!(change.gateways[2], (node(3), at(12_445).plus(G)));
+    let later = Revision(R.0 + 1);
+    let change = ledger.outstanding(later, later, at(12_445).plus(G), OUTLIVE);
+    assert_eq!((change.gateways.len(), change.verifiers.len()), (0, 3));
 }
