@@ -1,6 +1,8 @@
 //! What every write command carries: a reason for the audit log, and a request ID that makes
 //! retries idempotent.
 
+mod gateways;
+
 use std::{
     str::FromStr,
     sync::OnceLock,
@@ -11,6 +13,7 @@ use chancery_client::{Call, Client, Error, Idempotence, draw_request_id, v1};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
+pub use self::gateways::GatewayWait;
 use crate::{
     failure::{Failure, Kind},
     output::{Column, Output},
@@ -77,19 +80,16 @@ pub struct StopWriteArgs {
 #[derive(Debug, Clone, Copy, Args)]
 #[command(next_help_heading = "Waiting")]
 pub struct WaitForStageArgs {
-    /// Stage to wait for: the change is `committed`, enforced by all `nodes`, or also enforced by
-    /// all subscribed `verifiers` [default: `nodes` for commands that take access away or restore
-    /// it, `committed` for commands that only add]
+    /// Stage to wait for: the change is `committed`, enforced by all `nodes`, also at all
+    /// `gateways`, or also by all subscribed `verifiers` [default: `gateways` for commands that take
+    /// access away or restore it, `committed` for commands that only add]
     #[arg(long, value_name = "STAGE", value_enum)]
     until: Option<Stage>,
     /// Maximum number of seconds to wait for that stage, 1 to 60. After that, the command prints
-    /// the stage that was reached [default: 8]
+    /// the stage that was reached, or fails if a gateway may not enforce the change yet [default: 8]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u16).range(1..=60))]
     at_most: Option<u16>,
 }
-
-/// The default of `--at-most`, seconds.
-const AT_MOST: u16 = 8;
 
 /// The stage of a change that a command waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -98,6 +98,8 @@ pub enum Stage {
     Committed,
     /// All nodes enforce the change
     Nodes,
+    /// All nodes and all gateways enforce the change
+    Gateways,
     /// All nodes and all subscribed verifiers enforce the change
     Verifiers,
 }
@@ -106,7 +108,8 @@ impl Stage {
     pub const fn wire(self) -> v1::Wait {
         match self {
             Self::Committed => v1::Wait::Committed,
-            Self::Nodes => v1::Wait::Nodes,
+            // Gateways have a call of their own.
+            Self::Nodes | Self::Gateways => v1::Wait::Nodes,
             Self::Verifiers => v1::Wait::Verifiers,
         }
     }
@@ -118,10 +121,13 @@ pub struct WriteRequest {
     meta: v1::CommandMeta,
     id: RequestId,
     idempotence: Idempotence,
+    until: Option<Stage>,
     within: Duration,
     begun: Instant,
     /// Whether it is one of several steps of a command, so that the command as a whole is repeated.
     is_step: bool,
+    /// Whether it suspends, revokes or removes.
+    pub is_stop: bool,
     /// The client that sent it.
     client: OnceLock<Client>,
 }
@@ -149,6 +155,9 @@ impl StopWriteArgs {
 }
 
 impl WriteRequest {
+    /// How long a command waits without `--at-most`.
+    pub const DEFAULT_WAIT: Duration = Duration::from_secs(8);
+
     /// One of several steps of a command.
     pub fn step(reason: &str) -> Result<Self, Failure> {
         let waits = WaitForStageArgs {
@@ -165,7 +174,9 @@ impl WriteRequest {
         repeated: Option<&RequestId>,
         waits: WaitForStageArgs,
     ) -> Result<Self, Failure> {
-        let within = Duration::from_secs(waits.at_most.unwrap_or(AT_MOST).into());
+        let within = (waits.at_most).map_or(Self::DEFAULT_WAIT, |seconds| {
+            Duration::from_secs(seconds.into())
+        });
         // With `--request-id`, an earlier copy of the command may still be on its way.
         let (id, idempotence) = match repeated {
             Some(id) => (id.clone(), Idempotence::Repeated),
@@ -184,9 +195,11 @@ impl WriteRequest {
             meta,
             id,
             idempotence,
+            until: waits.until,
             within,
             begun: Instant::now(),
             is_step: false,
+            is_stop: false,
             client: OnceLock::new(),
         })
     }
@@ -225,12 +238,45 @@ impl WriteRequest {
     }
 
     /// Waits further when an answer came before the requested stage was reached, until it is
-    /// reached or the time is over.
+    /// reached or the time is over. Fails if a gateway may not enforce the change by then.
     pub async fn committed(
         &self,
         committed: Option<v1::Committed>,
     ) -> Result<CommittedView, Failure> {
-        let mut committed = committed.ok_or_else(|| Failure::unexpected("commitment"))?;
+        let committed = committed.ok_or_else(|| Failure::unexpected("commitment"))?;
+        let mut gateways = self.gateway_wait(&committed).may_remove_caller();
+        gateways.within(self.time_left()).await?;
+        self.stage_reached(committed, &gateways).await
+    }
+
+    /// The wait for gateways, which is over at once if this command does not wait for them.
+    pub fn gateway_wait(&self, committed: &v1::Committed) -> GatewayWait<'_> {
+        let is_wanted = match self.until {
+            Some(stage) => matches!(stage, Stage::Gateways | Stage::Verifiers),
+            // The cluster waits for the nodes if the command changes something that exists.
+            None => {
+                self.is_stop
+                    || committed.enforcement.as_ref().is_some_and(|reported| {
+                        reported.state() == v1::EnforcementState::Enforced
+                            || !reported.waiting_for.is_empty()
+                    })
+            }
+        };
+        let client = self.client.get().filter(|_| is_wanted);
+        GatewayWait::new(client, &committed.consistency_token)
+    }
+
+    /// What remains of `--at-most`.
+    pub fn time_left(&self) -> Duration {
+        self.within.saturating_sub(self.begun.elapsed())
+    }
+
+    /// The part of [`Self::committed`] that follows the wait for gateways.
+    pub async fn stage_reached(
+        &self,
+        mut committed: v1::Committed,
+        gateways: &GatewayWait<'_>,
+    ) -> Result<CommittedView, Failure> {
         let reported = committed.enforcement.clone().unwrap_or_default();
         let wait = match self.meta.wait() {
             // Without `--until` the cluster chooses. It waits for the nodes when it lists any.
@@ -242,7 +288,7 @@ impl WriteRequest {
             v1::Wait::Nodes => reported.state() == v1::EnforcementState::Enforced,
             v1::Wait::Verifiers => reported.verifiers,
         };
-        let left = self.within.saturating_sub(self.begun.elapsed());
+        let left = self.time_left();
         if let (false, false, Some(client)) = (is_settled, left.is_zero(), self.client.get()) {
             let token = &committed.consistency_token;
             match client.await_enforced(token, wait, left).await {
@@ -252,7 +298,7 @@ impl WriteRequest {
                 Err(error) => return Err(error.into()),
             }
         }
-        let view = CommittedView::of(Some(committed))?;
+        let view = CommittedView::of(Some(committed))?.with_gateways(gateways);
         Ok(match wait {
             v1::Wait::Verifiers => view.with_verifiers(),
             v1::Wait::Nodes => view.with_nodes(),
@@ -332,6 +378,10 @@ pub struct CommittedView {
     /// The longest time that enforcement on the nodes can still take, milliseconds; absent when
     /// unknown.
     pub at_most_ms: Option<u64>,
+    /// True once no gateway forwards anything that the change forbids. Absent if the cluster has no
+    /// gateways, or the command did not wait for them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub gateways: bool,
     /// Whether every subscribed verifier has applied the change, or rejects every token.
     pub verifiers: bool,
     /// The longest time that enforcement at the verifiers can still take, milliseconds; absent when
@@ -360,12 +410,25 @@ impl CommittedView {
             state,
             reached: state.to_owned(),
             at_most_ms: milliseconds(enforcement.at_most),
+            gateways: false,
             verifiers: enforcement.verifiers,
             verifiers_at_most_ms: milliseconds(enforcement.verifiers_at_most),
             waited_out: enforcement.waited_out,
             waiting_for: enforcement.waiting_for,
             consistency_token: committed.consistency_token,
         })
+    }
+
+    /// Says in `reached` that the gateways enforce the change, if there are any. The nodes enforce
+    /// it before they do.
+    pub fn with_gateways(mut self, gateways: &GatewayWait<'_>) -> Self {
+        if gateways.is_enforced() {
+            (self.state, self.gateways) = ("enforced", true);
+            "enforced, at all gateways too".clone_into(&mut self.reached);
+            self.waiting_for.clear();
+            self.at_most_ms = Some(0);
+        }
+        self
     }
 
     /// Says in `reached` if the time was over before every node enforced the change.

@@ -2,7 +2,7 @@
 //! unavailable. Only the user can cancel them (Ctrl-C), and is then told what is known about the
 //! outcome.
 
-use std::{cell::RefCell, future::pending, ops::ControlFlow};
+use std::{cell::RefCell, future::pending, ops::ControlFlow, pin::pin, time::Duration};
 
 use chancery_client::{Call, Client, Error, reasons, v1};
 use tokio::signal::unix::{SignalKind, signal};
@@ -10,18 +10,22 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::{
     cluster::ClusterArgs,
     failure::{Failure, Kind},
-    order::{CommittedView, StopWriteArgs, WriteArgs, WriteRequest},
+    order::{CommittedView, GatewayWait, StopWriteArgs, WriteArgs, WriteRequest},
     output::Output,
 };
 
 /// The maximum length of the reason in the message, bytes. The history keeps fewer.
 const MAX_REASON: usize = 4096;
+/// How long a command waits for gateways before it says so.
+const SILENT_WAIT: Duration = Duration::from_secs(1);
 
 /// A command that suspends, revokes or removes.
 pub struct Stop {
     order: WriteRequest,
     /// Whether to retry until the command is carried out: unless the command line sets a limit.
     until_done: bool,
+    /// Whether the command can remove its caller's own key.
+    may_remove_caller: bool,
     output: Output,
     attempts: RefCell<Attempts>,
 }
@@ -53,9 +57,11 @@ impl WriteArgs {
 impl Stop {
     fn new(mut order: WriteRequest, until_done: bool, output: Output) -> Self {
         order.shorten_reason(MAX_REASON);
+        order.is_stop = true;
         Self {
             order,
             until_done,
+            may_remove_caller: false,
             output,
             attempts: RefCell::default(),
         }
@@ -93,20 +99,44 @@ impl Stop {
         CommittedView::of(committed)
     }
 
-    /// As [`WriteRequest::committed`]. When the user stops waiting, the answer shows the stage that was
-    /// reached.
+    /// As [`WriteRequest::committed`]. Unless the command line sets a limit, it waits for gateways
+    /// for as long as that takes. When the user stops waiting after that, the answer shows the stage
+    /// that was reached.
     pub async fn committed(
         &self,
         committed: Option<v1::Committed>,
     ) -> Result<CommittedView, Failure> {
         let answered = self.view(committed.clone())?;
+        let committed = committed.unwrap_or_default();
+        let mut gateways = self.order.gateway_wait(&committed);
+        if self.may_remove_caller {
+            gateways = gateways.may_remove_caller();
+        }
         if !self.until_done {
-            return self.order.committed(committed).await;
+            gateways.within(self.order.time_left()).await?;
+            return self.order.stage_reached(committed, &gateways).await;
+        }
+        let mut interrupted = pin!(interrupted());
+        tokio::select! {
+            waited = self.await_gateways(&mut gateways) => waited?,
+            () = &mut interrupted => return Err(gateways.not_confirmed()),
         }
         tokio::select! {
-            view = self.order.committed(committed) => view,
-            () = interrupted() => Ok(answered),
+            view = self.order.stage_reached(committed, &gateways) => view,
+            () = interrupted => Ok(answered.with_gateways(&gateways)),
         }
+    }
+
+    async fn await_gateways(&self, gateways: &mut GatewayWait<'_>) -> Result<(), Failure> {
+        gateways.poll_for(SILENT_WAIT).await?;
+        if !gateways.is_over() {
+            let why = gateways.not_confirmed().message;
+            self.report(&format!("waiting: {why}. Ctrl-C stops waiting"));
+        }
+        while !gateways.is_over() {
+            gateways.poll_for(SILENT_WAIT).await?;
+        }
+        Ok(())
     }
 
     /// Reports an error before the next attempt, unless it was reported before. When only the user
@@ -190,7 +220,10 @@ pub async fn remove<T>(
     is_gone: impl AsyncFn() -> Result<bool, Failure>,
 ) -> Result<(CommittedView, Option<T>), Failure> {
     loop {
-        let stop = begin()?;
+        let stop = Stop {
+            may_remove_caller: true,
+            ..begin()?
+        };
         match send(&stop).await {
             Ok((committed, answer)) => return Ok((stop.committed(committed).await?, Some(answer))),
             Err(failure) if !stop.is_too_old(&failure) => return Err(failure),
@@ -214,6 +247,17 @@ pub async fn remove<T>(
             }
         }
     }
+}
+
+/// Waits until gateways enforce all steps that a command has carried out through `client`.
+pub async fn await_gateways_after_steps(client: &Client, output: Output) -> Result<(), Failure> {
+    let present = present_state(client).await?;
+    let mut gateways = GatewayWait::new(Some(client), &present.consistency_token);
+    gateways.within(WriteRequest::DEFAULT_WAIT).await?;
+    if gateways.is_enforced() {
+        output.note("enforced, at all gateways too");
+    }
+    Ok(())
 }
 
 /// The present state of a node, as the answer of a command whose own answer was lost.

@@ -11,7 +11,8 @@
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-use chancery_authority::Settings;
+use chancery_authority::{Settings, State};
+use chancery_consensus::GATEWAY_MAX_AGE_MS;
 use chancery_credential::Revision;
 use chancery_machine::SystemClock;
 use chancery_revocation::{BootTime, Serving};
@@ -23,7 +24,7 @@ use tonic::{Code, Status, Streaming};
 use super::{RevocationFeed, updates::Wake};
 use crate::{
     consistency::stale,
-    feed::subscriptions::{RowId, VerifierLimitReached},
+    feed::subscriptions::{RowId, VerifierLimitReached, Watcher},
     parse,
 };
 
@@ -35,7 +36,7 @@ const PROOF_WAIT: Duration = Duration::from_secs(2);
 /// The session of one verifier, on the stream of its watch.
 pub(super) struct VerifierSession {
     context: Arc<RevocationFeed>,
-    watcher: QuotaKey,
+    watcher: Watcher,
     /// The verifier max age (V) that was requested; 0 for the cluster's default.
     requested_ms: u64,
     pings: Pings,
@@ -77,9 +78,14 @@ impl VerifierSession {
         requested_ms: u64,
         requests: Streaming<v1::WatchRequest>,
     ) -> Result<(Self, v1::WatchResponse), Status> {
+        let consensus = &context.replica.consensus;
+        let watcher = Watcher {
+            is_gateway: consensus.read_state(|state| is_gateway(state, &watcher)),
+            key: watcher,
+        };
         // Subscribed before the settings are read, so that no change between the two is missed.
         let settings = context.subscriptions.settings_changed();
-        let terms = terms(&context, requested_ms)?;
+        let terms = terms(&context, requested_ms, watcher.is_gateway)?;
         let response = v1::WatchResponse {
             event: Some(Event::Terms(terms.clone())),
         };
@@ -143,7 +149,7 @@ impl VerifierSession {
         }
         self.may_be_outdated = false;
         self.settings.mark_unchanged();
-        let mut terms = terms(&self.context, self.requested_ms)?;
+        let mut terms = terms(&self.context, self.requested_ms, self.watcher.is_gateway)?;
         let token = std::mem::take(&mut terms.consistency_token);
         let is_same = v1::Terms {
             consistency_token: self.terms.consistency_token.clone(),
@@ -171,7 +177,7 @@ impl VerifierSession {
         if let Some(row) = self.row {
             self.context
                 .subscriptions
-                .set_applied(row, applied, received);
+                .set_applied(row, &self.watcher, applied, received);
         }
         self.pending = Some(PendingPing {
             sent: ping.sent,
@@ -196,7 +202,7 @@ impl VerifierSession {
             return Ok(());
         }
         let settings = settings(&self.context)?;
-        let max_age_ms = granted(&settings, self.requested_ms);
+        let max_age_ms = granted(&settings, self.requested_ms, self.watcher.is_gateway);
         let lasts = settings.times_kappa(max_age_ms);
         let row = self.context.subscriptions.begin_answer(
             self.row,
@@ -205,7 +211,8 @@ impl VerifierSession {
             pending.received.plus(Duration::from_millis(lasts)),
             SystemClock::boot(),
         );
-        self.row = Some(row.map_err(|full| too_many_verifiers(&full))?);
+        let row = row.map_err(|full| too_many_verifiers(&full))?;
+        self.row = Some(row.ok_or_else(stale)?);
         let from = view.begin();
         pending.answer = Some(AnswerSource { from, max_age_ms });
         Ok(())
@@ -286,19 +293,39 @@ fn settings(context: &RevocationFeed) -> Result<Arc<Settings>, Status> {
         .ok_or_else(stale)
 }
 
+/// Whether the watcher is a gateway, or may be one that was removed after it authenticated.
+fn is_gateway(state: &State, watcher: &QuotaKey) -> bool {
+    let QuotaKey::Service(name) = watcher else {
+        return false;
+    };
+    match state.service(name) {
+        Some(service) => service.is_gateway(),
+        None => state.gateway_removed_at().is_some(),
+    }
+}
+
 /// The verifier max age (V): the one that was requested, as far as the cluster allows it.
-fn granted(settings: &Settings, requested_ms: u64) -> u64 {
+fn granted(settings: &Settings, requested_ms: u64, is_gateway: bool) -> u64 {
     let max_age_ms = match requested_ms {
         0 => settings.v_default_ms,
         requested => requested,
     };
-    max_age_ms.min(settings.v_max_ms)
+    let allowed = max_age_ms.min(settings.v_max_ms);
+    if is_gateway {
+        allowed.min(GATEWAY_MAX_AGE_MS)
+    } else {
+        allowed
+    }
 }
 
-fn terms(context: &RevocationFeed, requested_ms: u64) -> Result<v1::Terms, Status> {
+fn terms(
+    context: &RevocationFeed,
+    requested_ms: u64,
+    is_gateway: bool,
+) -> Result<v1::Terms, Status> {
     let settings = settings(context)?;
     Ok(v1::Terms {
-        max_age_ms: granted(&settings, requested_ms),
+        max_age_ms: granted(&settings, requested_ms, is_gateway),
         rho_percent: u32::try_from(settings.rho_percent).unwrap_or(u32::MAX),
         leeway_s: settings.leeway_s,
         ttl_cap_s: settings.ttl_cap_s,
@@ -331,12 +358,14 @@ mod tests {
             "https://chancery.example.org",
         );
         (settings.v_default_ms, settings.v_max_ms) = (5_000, 20_000);
-        assert_eq!(granted(&settings, 0), 5_000);
-        assert_eq!(granted(&settings, 12_000), 12_000);
+        assert_eq!(granted(&settings, 0, false), 5_000);
+        assert_eq!(granted(&settings, 12_000, false), 12_000);
+        assert_eq!(granted(&settings, 12_000, true), 5_000, "a gateway");
         settings.v_max_ms = 8_000;
-        assert_eq!(granted(&settings, 12_000), 8_000);
+        assert_eq!(granted(&settings, 12_000, false), 8_000);
         settings.v_max_ms = 3_000;
-        assert_eq!(granted(&settings, 0), 3_000);
+        assert_eq!(granted(&settings, 0, false), 3_000);
+        assert_eq!(granted(&settings, 0, true), 3_000);
     }
 
     #[test]

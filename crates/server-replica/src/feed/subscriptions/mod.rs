@@ -9,7 +9,10 @@
 //! The order matters: the row is created first, and then the state for the answer is read. So for
 //! any revision, either a reader of the rows finds the row, or the verifier is sent that revision
 //! before its answer.
+//!
+//! Gateways are verifiers with a table of their own, so that a change can wait for them alone.
 
+mod gateways;
 mod table;
 
 use std::{
@@ -21,10 +24,11 @@ use std::{
 };
 
 use chancery_authority::{Event, Settings, State};
-use chancery_consensus::{Consumer, Verifiers};
+use chancery_consensus::{Consumer, VerifierLevel, Verifiers};
 use chancery_credential::Revision;
 use chancery_revocation::{BootTime, View};
 use chancery_server_listener::caller::QuotaKey;
+use gateways::Gateways;
 use parking_lot::Mutex;
 use table::{Entry, VerifierList};
 use tokio::sync::watch;
@@ -42,12 +46,39 @@ pub struct Subscriptions {
     /// How old this process has to be before it knows all verifiers, milliseconds: `V_max·κ` of the
     /// longest max age (V) that still counts. 0 before any settings are known.
     horizon_ms: AtomicU64,
+    /// The same for gateways.
+    gateway_horizon_ms: AtomicU64,
     serving: OnceLock<Serving>,
-    list: Mutex<VerifierList>,
+    lists: Mutex<Lists>,
     /// Changes when other settings are in force. The directory has them by then.
     settings: watch::Sender<()>,
-    /// The lowest revision that any verifier reported as applied; `None` without verifiers.
-    least: watch::Sender<Option<Revision>>,
+    /// Changes when [`Lists::least`] does.
+    least: watch::Sender<()>,
+}
+
+struct Lists {
+    /// The verifiers that are not gateways.
+    others: VerifierList,
+    gateways: Gateways,
+    /// The lowest revision that any of these two reported as applied, when it was last read.
+    least: [Option<Revision>; 2],
+}
+
+/// Who a row belongs to.
+#[derive(Clone, Debug)]
+pub(crate) struct Watcher {
+    pub key: QuotaKey,
+    pub is_gateway: bool,
+}
+
+impl Lists {
+    const fn of(&mut self, watcher: &Watcher) -> &mut VerifierList {
+        if watcher.is_gateway {
+            &mut self.gateways.list
+        } else {
+            &mut self.others
+        }
+    }
 }
 
 /// The parts that exist once this process answers verifiers.
@@ -61,10 +92,15 @@ impl Default for Subscriptions {
     fn default() -> Self {
         Self {
             horizon_ms: AtomicU64::new(0),
+            gateway_horizon_ms: AtomicU64::new(0),
             serving: OnceLock::new(),
-            list: Mutex::new(VerifierList::with_limits(MAX_ROWS, MAX_PER_PRINCIPAL)),
+            lists: Mutex::new(Lists {
+                others: VerifierList::with_limits(MAX_ROWS, MAX_PER_PRINCIPAL),
+                gateways: Gateways::new(VerifierList::with_limits(MAX_ROWS, MAX_PER_PRINCIPAL)),
+                least: [None; 2],
+            }),
             settings: watch::Sender::new(()),
-            least: watch::Sender::new(None),
+            least: watch::Sender::new(()),
         }
     }
 }
@@ -84,12 +120,16 @@ impl Subscriptions {
     /// Without verifiers it is the published revision: a new verifier is sent everything up to it
     /// before its first answer.
     pub fn known(&self, now: BootTime) -> Option<Revision> {
+        self.known_at(VerifierLevel::All, now)
+    }
+
+    fn known_at(&self, level: VerifierLevel, now: BootTime) -> Option<Revision> {
         let serving = self.serving.get()?;
-        let mut list = self.list.lock();
+        let mut lists = self.lists.lock();
         // Read while the list is locked, so a row that is made later sees at least this revision.
         let published = serving.view.revision();
         // Read after the revision, so that the settings are at least those of that revision.
-        let horizon = match self.horizon_ms.load(Ordering::Acquire) {
+        let horizon = match self.horizon_ms(level).load(Ordering::Acquire) {
             0 => return None,
             horizon => Duration::from_millis(horizon),
         };
@@ -97,14 +137,33 @@ impl Subscriptions {
         if is_young {
             return None;
         }
-        let least = list.least(now);
-        self.publish_least(least);
-        Some(least.map_or(published, |least| least.min(published)))
+        let [others, gateways] = self.publish_least(&mut lists, now);
+        let least = match level {
+            VerifierLevel::All => [others, gateways],
+            // A gateway reports revisions that revoke nothing only with its regular pings, and no
+            // command should wait for those. Read after `published`, the view revision is at least
+            // the last change up to there.
+            VerifierLevel::Gateways => {
+                let last_change = serving.view.view_revision();
+                [None, gateways.filter(|least| *least < last_change)]
+            }
+        };
+        let limits = least
+            .into_iter()
+            .chain([lists.gateways.before_removal(now)]);
+        Some(limits.flatten().fold(published, Revision::min))
+    }
+
+    const fn horizon_ms(&self, level: VerifierLevel) -> &AtomicU64 {
+        match level {
+            VerifierLevel::All => &self.horizon_ms,
+            VerifierLevel::Gateways => &self.gateway_horizon_ms,
+        }
     }
 
     /// Changes when the revision that all verifiers have applied does. Rows that expire do not
     /// change it by themselves: call [`known`](Self::known) for these.
-    pub fn changes(&self) -> watch::Receiver<Option<Revision>> {
+    pub fn changes(&self) -> watch::Receiver<()> {
         self.least.subscribe()
     }
 
@@ -114,74 +173,91 @@ impl Subscriptions {
     }
 
     /// Records that a verifier has applied everything up to `revision`.
-    pub(crate) fn set_applied(&self, row: RowId, revision: Revision, now: BootTime) {
-        let mut list = self.list.lock();
-        list.set_applied(row, revision);
-        let least = list.least(now);
-        self.publish_least(least);
+    pub(crate) fn set_applied(
+        &self,
+        row: RowId,
+        watcher: &Watcher,
+        revision: Revision,
+        now: BootTime,
+    ) {
+        let mut lists = self.lists.lock();
+        lists.of(watcher).set_applied(row, revision);
+        self.publish_least(&mut lists, now);
     }
 
     /// Makes or extends the row of a verifier that is about to be answered and can serve by the
     /// answer until `until`. Must be called before the state is read that it is answered from.
-    /// Returns the row that the verifier has from now on.
+    /// Returns the row that the verifier has from now on, or `None` for a gateway that is not
+    /// registered here, which must not be answered.
     ///
     /// # Errors
     /// [`VerifierLimitReached`]: the verifier must not be answered.
     pub(crate) fn begin_answer(
         &self,
         row: Option<RowId>,
-        holder: &QuotaKey,
+        watcher: &Watcher,
         revision: Revision,
         until: BootTime,
         now: BootTime,
-    ) -> Result<RowId, VerifierLimitReached> {
-        let mut list = self.list.lock();
+    ) -> Result<Option<RowId>, VerifierLimitReached> {
+        let mut lists = self.lists.lock();
+        if watcher.is_gateway && !lists.gateways.is_registered(&watcher.key) {
+            return Ok(None);
+        }
         let entry = Entry {
-            holder: holder.clone(),
+            holder: watcher.key.clone(),
             revision,
             until,
         };
-        let row = list.insert_or_extend(row, entry, now)?;
-        let least = list.least(now);
-        self.publish_least(least);
-        Ok(row)
+        let row = lists.of(watcher).insert_or_extend(row, entry, now)?;
+        self.publish_least(&mut lists, now);
+        Ok(Some(row))
     }
 
     /// How many verifiers can still serve by an answer of this node.
     pub fn count(&self, now: BootTime) -> usize {
-        let mut list = self.list.lock();
-        list.least(now);
-        list.count()
+        let mut lists = self.lists.lock();
+        self.publish_least(&mut lists, now);
+        lists.others.count() + lists.gateways.list.count()
     }
 
-    /// Publishes the lowest revision. The caller has locked the list, so the values come in order.
-    fn publish_least(&self, least: Option<Revision>) {
-        self.least.send_if_modified(|published| {
-            let is_changed = *published != least;
-            *published = least;
-            is_changed
-        });
+    /// Reads the lowest revisions, and wakes those who wait if they have changed.
+    fn publish_least(&self, lists: &mut Lists, now: BootTime) -> [Option<Revision>; 2] {
+        let least = [lists.others.least(now), lists.gateways.list.least(now)];
+        if std::mem::replace(&mut lists.least, least) != least {
+            self.least.send_replace(());
+        }
+        least
+    }
+
+    /// Sets the registered gateways, before the revision that changed them is published.
+    fn use_gateways(&self, registered: impl Iterator<Item = QuotaKey>) {
+        let before = self.serving.get().map(|serving| serving.view.revision());
+        let gateways = &mut self.lists.lock().gateways;
+        gateways.register(registered.collect(), before.unwrap_or_default());
     }
 
     fn use_settings(&self, settings: &Settings) {
-        let horizon = settings.times_kappa(settings.longest_v_max_ms());
-        self.horizon_ms.store(horizon.max(1), Ordering::Release);
+        for level in [VerifierLevel::All, VerifierLevel::Gateways] {
+            let horizon = level.outlive_ms(settings).max(1);
+            self.horizon_ms(level).store(horizon, Ordering::Release);
+        }
         self.settings.send_replace(());
     }
 }
 
 /// What enforcement waits for when it waits for verifiers.
 impl Verifiers for Subscriptions {
-    fn known(&self, now: BootTime) -> Option<Revision> {
-        Self::known(self, now)
+    fn known(&self, level: VerifierLevel, now: BootTime) -> Option<Revision> {
+        self.known_at(level, now)
     }
 
-    fn changes(&self) -> watch::Receiver<Option<Revision>> {
+    fn changes(&self) -> watch::Receiver<()> {
         Self::changes(self)
     }
 }
 
-/// Gets new settings before their revision is published.
+/// Gets new settings and gateways before their revision is published.
 impl Consumer for Subscriptions {
     fn publish(&self, state: &State, _: Revision, events: &[Event]) {
         let changed = |event: &Event| matches!(event, Event::SettingsChanged);
@@ -190,13 +266,21 @@ impl Consumer for Subscriptions {
         {
             self.use_settings(settings);
         }
+        if (events.iter()).any(|event| matches!(event, Event::ServiceChanged(_))) {
+            self.use_gateways(gateways_of(state));
+        }
     }
 
     fn replace(&self, state: &State) {
         if let Some(settings) = state.settings() {
             self.use_settings(settings);
         }
+        self.use_gateways(gateways_of(state));
     }
+}
+
+fn gateways_of(state: &State) -> impl Iterator<Item = QuotaKey> {
+    (state.gateways()).map(|gateway| QuotaKey::Service(gateway.name.clone()))
 }
 
 #[cfg(test)]

@@ -81,6 +81,14 @@ impl VerifierList {
         self.revisions.first().map(|(revision, _)| *revision)
     }
 
+    /// When the last lease of a principal's verifiers expires. Those that said goodbye, by
+    /// reporting the greatest revision, do not count.
+    pub(super) fn last_lease_of(&self, holder: &QuotaKey) -> Option<BootTime> {
+        let rows = self.rows.values().filter(|row| row.holder == *holder);
+        let open = rows.filter(|row| row.revision != Revision(u64::MAX));
+        open.map(|row| row.until).max()
+    }
+
     /// Records what a verifier has applied, which never goes back.
     pub(super) fn set_applied(&mut self, id: RowId, revision: Revision) {
         if let Some(row) = self.rows.get_mut(&id)

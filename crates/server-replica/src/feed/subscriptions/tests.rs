@@ -28,6 +28,20 @@ fn shop(number: u32) -> QuotaKey {
     })
 }
 
+fn service() -> Watcher {
+    Watcher {
+        key: shop(0),
+        is_gateway: false,
+    }
+}
+
+fn gateway(number: u32) -> Watcher {
+    Watcher {
+        key: shop(number),
+        is_gateway: true,
+    }
+}
+
 struct Node {
     view: Arc<View>,
     subscriptions: Subscriptions,
@@ -68,8 +82,21 @@ impl Node {
     fn answer(&self, row: Option<RowId>, revision: u64, until: BootTime, now: BootTime) -> RowId {
         let revision = Revision(revision);
         self.subscriptions
-            .begin_answer(row, &shop(0), revision, until, now)
+            .begin_answer(row, &service(), revision, until, now)
             .unwrap()
+            .unwrap()
+    }
+
+    fn answer_gateway(&self, number: u32, revision: u64, until: BootTime) -> Option<RowId> {
+        let subscriptions = &self.subscriptions;
+        let row =
+            subscriptions.begin_answer(None, &gateway(number), Revision(revision), until, later(0));
+        row.unwrap()
+    }
+
+    fn known_at_gateways(&self, now: BootTime) -> Option<u64> {
+        let known = self.subscriptions.known_at(VerifierLevel::Gateways, now);
+        known.map(|revision| revision.0)
     }
 }
 
@@ -113,15 +140,15 @@ fn the_verifier_that_has_applied_least_decides() {
     let changes = node.subscriptions.changes();
     node.publish(101);
     node.subscriptions
-        .set_applied(first, Revision(101), later(10));
+        .set_applied(first, &service(), Revision(101), later(10));
     assert_eq!(node.known(later(10)), Some(95));
     assert!(changes.has_changed().unwrap(), "waiting tasks are woken");
     node.subscriptions
-        .set_applied(second, Revision(101), later(20));
+        .set_applied(second, &service(), Revision(101), later(20));
     assert_eq!(node.known(later(20)), Some(101));
     // What a verifier has applied never goes back.
     node.subscriptions
-        .set_applied(second, Revision(3), later(20));
+        .set_applied(second, &service(), Revision(3), later(20));
     assert_eq!(node.known(later(20)), Some(101));
 }
 
@@ -149,7 +176,7 @@ fn a_row_is_there_until_its_last_answer_has_run_out() {
     assert_eq!(node.known(later(5_000)), Some(100));
     // A row that has expired reports nothing any more.
     node.subscriptions
-        .set_applied(again, Revision(95), later(5_000));
+        .set_applied(again, &service(), Revision(95), later(5_000));
     assert_eq!(node.known(later(5_000)), Some(100));
 }
 
@@ -181,4 +208,56 @@ fn a_full_list_keeps_its_verifiers_and_refuses_new_ones() {
     assert_eq!(list.least(ms(29)), Some(Revision(5)));
     assert_eq!(list.least(ms(30)), None);
     assert!(list.is_empty(), "nothing is left of expired rows");
+}
+
+#[test]
+fn gateways_count_among_the_verifiers_and_other_verifiers_do_not_count_as_gateways() {
+    let node = Node::settled();
+    node.subscriptions.use_gateways([shop(1)].into_iter());
+    node.answer(None, 90, later(1_000), later(0));
+    assert_eq!(node.known_at_gateways(later(0)), Some(100));
+    let row = node.answer_gateway(1, 95, later(6_000)).unwrap();
+    assert_eq!(node.known_at_gateways(later(0)), Some(95));
+
+    let changes = node.subscriptions.changes();
+    (node.subscriptions).set_applied(row, &gateway(1), Revision(97), later(10));
+    assert!(changes.has_changed().unwrap(), "waiting tasks are woken");
+    assert_eq!(node.known(later(10)), Some(90));
+    assert_eq!(node.known(later(1_000)), Some(97));
+}
+
+#[test]
+fn a_revision_that_revokes_nothing_does_not_wait_for_a_gateway() {
+    let node = Node::settled();
+    node.subscriptions.use_gateways([shop(1)].into_iter());
+    node.answer_gateway(1, 100, later(6_000)).unwrap();
+    node.view.publish_revision(Revision(105));
+    assert_eq!(node.known_at_gateways(later(0)), Some(105));
+    node.publish(106);
+    assert_eq!(node.known_at_gateways(later(0)), Some(100));
+}
+
+#[test]
+fn a_young_process_knows_its_gateways_after_their_own_max_age() {
+    let node = Node::settled();
+    let mut long = settings();
+    long.v_max_ms = 60_000;
+    node.subscriptions.use_settings(&long);
+    assert_eq!(node.known_at_gateways(ms(BEGAN + HORIZON - 1)), None);
+    assert_eq!(node.known_at_gateways(later(0)), Some(100));
+    assert_eq!(node.known(later(0)), None);
+}
+
+#[test]
+fn a_removed_gateway_gets_no_lease_and_is_waited_for_unless_it_said_goodbye() {
+    let node = Node::settled();
+    node.subscriptions.use_gateways((1..=3).map(shop));
+    node.answer_gateway(1, 100, later(3_000)).unwrap();
+    node.answer_gateway(2, u64::MAX, later(6_000)).unwrap();
+    node.answer_gateway(3, 100, later(6_000)).unwrap();
+    node.subscriptions.use_gateways([shop(3)].into_iter());
+    node.view.publish_revision(Revision(101));
+    assert_eq!(node.answer_gateway(1, 101, later(9_000)), None);
+    assert_eq!(node.known_at_gateways(later(2_999)), Some(100));
+    assert_eq!(node.known_at_gateways(later(3_000)), Some(101));
 }
