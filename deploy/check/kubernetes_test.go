@@ -41,54 +41,69 @@ func TestTheValuesReachTheObjects(t *testing.T) {
 		"--set", "image.repository=registry.example/chancery,image.tag=2,replicas=5,storage.className=fast",
 		"--set", "pod.priorityClassName=system-cluster-critical,service.type=LoadBalancer",
 		"--set", "settings=snapshot_every = 100000",
-		"--set", "admit.enabled=true,admit.names=identity.example",
+		"--set", "admit.enabled=true,admit.names=identity.example,gateway.enabled=true",
 		"--set", "cluster.trustDomain=example.org,backup.publicKey=age1,backup.s3=s3://backups/,backup.envSecret=bucket")
-	text, err := yaml.Marshal(made)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, wanted := range []string{
+	text := contains(t, made,
 		"image: registry.example/chancery:2", "replicas: 5", "storageClassName: fast", "type: LoadBalancer",
 		"priorityClassName: system-cluster-critical", "snapshot_every = 100000", "namespace: identity",
 		"name: identity-token-review", "value: identity.example", "--san=identity.example",
-		"--issuer-url=https://chancery.identity.svc:7411", "s3://backups/", "name: bucket",
-	} {
-		if !strings.Contains(string(text), wanted) {
-			t.Errorf("no object has %q", wanted)
-		}
-	}
-	if strings.Contains(string(text), "namespace: chancery") {
+		"--issuer-url=https://chancery.identity.svc:7411", "s3://backups/", "name: bucket")
+	if strings.Contains(text, "namespace: chancery") {
 		t.Error("an object is in another namespace")
 	}
 }
 
-// As the admission of a namespace with `pod-security.kubernetes.io/enforce: restricted` judges them.
+// Checks that the objects contain each text, and returns them as YAML.
+func contains(t *testing.T, made map[string]any, texts ...string) string {
+	t.Helper()
+	text, err := yaml.Marshal(made)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, wanted := range texts {
+		if !strings.Contains(string(text), wanted) {
+			t.Errorf("no object has %q", wanted)
+		}
+	}
+	return string(text)
+}
+
 func TestARestrictedNamespaceTakesThePods(t *testing.T) {
 	made := byKustomize(t, true)
+	for _, name := range []string{"StatefulSet chancery", "Deployment chancery-admit"} {
+		isRestricted(t, name, podOf(t, made, name))
+	}
+}
+
+func podOf(t *testing.T, made map[string]any, name string) core.PodTemplateSpec {
+	t.Helper()
+	text, err := yaml.Marshal(made[name])
+	if err != nil {
+		t.Fatal(err)
+	}
+	var owner struct {
+		Spec struct{ Template core.PodTemplateSpec }
+	}
+	if err := yaml.Unmarshal(text, &owner); err != nil {
+		t.Fatal(err)
+	}
+	if len(owner.Spec.Template.Spec.Containers) == 0 {
+		t.Fatalf("%s has no containers", name)
+	}
+	return owner.Spec.Template
+}
+
+// As the admission of a namespace with `pod-security.kubernetes.io/enforce: restricted` judges a pod.
+func isRestricted(t *testing.T, name string, pod core.PodTemplateSpec) {
+	t.Helper()
 	judge, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	restricted := api.LevelVersion{Level: api.LevelRestricted, Version: api.LatestVersion()}
-	for _, name := range []string{"StatefulSet chancery", "Deployment chancery-admit"} {
-		text, err := yaml.Marshal(made[name])
-		if err != nil {
-			t.Fatal(err)
-		}
-		var owner struct {
-			Spec struct{ Template core.PodTemplateSpec }
-		}
-		if err := yaml.Unmarshal(text, &owner); err != nil {
-			t.Fatal(err)
-		}
-		pod := owner.Spec.Template
-		if len(pod.Spec.Containers) == 0 {
-			t.Fatalf("%s has no containers", name)
-		}
-		for _, result := range judge.EvaluatePod(restricted, &pod.ObjectMeta, &pod.Spec) {
-			if !result.Allowed {
-				t.Errorf("%s: %s: %s", name, result.ForbiddenReason, result.ForbiddenDetail)
-			}
+	for _, result := range judge.EvaluatePod(restricted, &pod.ObjectMeta, &pod.Spec) {
+		if !result.Allowed {
+			t.Errorf("%s: %s: %s", name, result.ForbiddenReason, result.ForbiddenDetail)
 		}
 	}
 }

@@ -16,10 +16,12 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Every metric and every label that the alerts and the dashboard name is one that a node has: a real Prometheus,
-// with the configuration of this repository, finds a series for each selector, and something for each panel.
+// Every metric and every label that the alerts and the dashboard name is one that a node or a gateway has: a real
+// Prometheus, with the configuration of this repository, finds a series for each selector, and something for each
+// panel.
 func TestWhatIsWatchedIsWhatNodesReport(t *testing.T) {
 	cluster := startCluster(t)
+	cluster.startGateway()
 	prometheus := startPrometheus(t, cluster)
 	for name, query := range alerts(t) {
 		prometheus.findsEachSelector(t, "alert "+name, query)
@@ -139,8 +141,9 @@ func startPrometheus(t *testing.T, cluster *cluster) *prometheus {
 	if err != nil {
 		t.Fatal(err)
 	}
-	here := regexp.MustCompile(`targets: .*`).ReplaceAllString(string(text),
+	here := regexp.MustCompile(`targets: .node.*`).ReplaceAllString(string(text),
 		"targets: [127.0.0.1:7411, 127.0.0.1:7421, 127.0.0.1:7431]")
+	here = regexp.MustCompile(`targets: .gateway.*`).ReplaceAllString(here, "targets: [127.0.0.1:7444]")
 	here = strings.ReplaceAll(here, "/etc/prometheus/chancery", keys)
 	configuration := filepath.Join(directory, "prometheus.yaml")
 	write(t, configuration, []byte(here+"\nglobal: { scrape_interval: 1s }\n"))
@@ -162,6 +165,7 @@ func startPrometheus(t *testing.T, cluster *cluster) *prometheus {
 	})
 	p := &prometheus{address: "http://127.0.0.1:9090"}
 	p.waitFor(t, `count(chancery_ready) == 3`)
+	p.waitFor(t, `chancery_gateway_ready == 1`)
 	cluster.callsOfEveryKind()
 	// A rate needs two scrapes, and calls between them.
 	p.waitFor(t, `sum(rate(chancery_mints_total[2m])) and sum(rate(chancery_mint_refusals_total[2m]))`)

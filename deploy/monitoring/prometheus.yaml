@@ -16,3 +16,9 @@ scrape_configs:
       key_file: /etc/prometheus/chancery/identity.key
     static_configs:
       - targets: [node-1.example.org:7411, node-2.example.org:7411, node-3.example.org:7411]
+
+  # The `--health-listen` address of each gateway. Remove this job if you run none. Its name must not begin with
+  # `chancery`, because the alerts take such a job for a cluster of nodes.
+  - job_name: gateway-chancery
+    static_configs:
+      - targets: [gateway-1.example.org:7444, gateway-2.example.org:7444]

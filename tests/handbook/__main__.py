@@ -6,6 +6,7 @@ Pages that are joined by commas run in one shell, so that each continues with th
 Each argument has a directory and, where Linux permits it, a loopback interface of its own, so that its nodes
 have the ports that it shows. page.py says what is compared. A command has to succeed unless the page shows
 its error. One that can be typed again is repeated until it prints what the page shows, for a while.
+`$CHECKOUT` is the repository.
 
 REWRITE=1 writes what was printed to the pages: read the difference.
 """
@@ -59,6 +60,7 @@ def check_pages(pages: list[Path], chancery: Path) -> bool:
     """Runs pages in one new shell and directory, until one of them is wrong."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("CHANCERY_")}
     environment["PATH"] = f"{chancery.parent}:{environment['PATH']}"
+    environment["CHECKOUT"] = str(Path.cwd())
     with tempfile.TemporaryDirectory() as directory, Shell(Path(directory), environment) as shell:
         return all(check(page, shell) for page in pages)
 

@@ -1,5 +1,6 @@
 //! `chancery console` in Debian's Chromium: `make console` installs it and runs these tests.
 
+mod connections;
 mod pages;
 mod roles;
 pub mod served;

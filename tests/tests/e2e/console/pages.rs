@@ -210,7 +210,7 @@ async fn pages_show_states_and_past_calls_and_every_link_leads_to_a_page() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_work_with_a_release_that_has_no_call_log() {
+async fn pages_work_with_a_release_that_has_no_call_log_and_no_gateways() {
     let Some(released) = Release::LATEST.build().filter(|_| Browser::is_installed()) else {
         return;
     };
@@ -225,4 +225,9 @@ async fn pages_work_with_a_release_that_has_no_call_log() {
         let page = sees(&browser, "runs a release without a call log").await;
         assert!(page.contains(expected), "no `{expected}` in {page}");
     }
+    press(&browser, "Connections");
+    sees(&browser, "runs a release without gateways").await;
+    browser.open(&console.page(&format!("/order?action=suspend&agent={}", billing.id)));
+    browser.types(&format!("a test{ENTER}"));
+    sees(&browser, "No node accepts its tokens any more.").await;
 }

@@ -14,7 +14,7 @@ use super::{
 };
 
 /// Adds an operator whose profile has the operator's name.
-fn add_operator(cluster: &Cluster, name: &str, options: &[&str]) {
+pub fn add_operator(cluster: &Cluster, name: &str, options: &[&str]) {
     cli(cluster, "profile", &["operator", "key", name]);
     let key = format!("{name}/identity.pub");
     let add = ["operator", "add", name, "--public-key", &key];
