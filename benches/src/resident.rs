@@ -8,8 +8,21 @@ use std::{fs, hint::black_box, thread, time::Duration};
 /// When the process does not exist.
 #[must_use]
 pub fn resident_bytes(process: &str) -> f64 {
+    status_bytes(process, "VmRSS:")
+}
+
+/// The most resident memory that a process has had, bytes.
+///
+/// # Panics
+/// When the process does not exist.
+#[must_use]
+pub fn peak_resident_bytes(process: &str) -> f64 {
+    status_bytes(process, "VmHWM:")
+}
+
+fn status_bytes(process: &str, field: &str) -> f64 {
     let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmRSS:"));
+    let line = status.lines().find(|line| line.starts_with(field));
     let kibibytes = line.and_then(|line| line.split_whitespace().nth(1));
     kibibytes.unwrap().parse::<f64>().unwrap() * 1024.0
 }

@@ -1,6 +1,6 @@
 //! A client that calls a gateway directly, as the proxy of `agent run` does.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{io, sync::Arc};
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -14,10 +14,10 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::{
-    CertificateError, DigitallySignedStruct, Error, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime},
+    pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
 };
 use serde_json::Value;
@@ -100,7 +100,7 @@ enum Sender {
 #[derive(Clone)]
 pub struct Caller {
     sender: Sender,
-    address: SocketAddr,
+    host: String,
     token: String,
     prefix: String,
 }
@@ -120,7 +120,8 @@ impl Caller {
         builder.initial_connection_window_size(1 << 30);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.unwrap();
         tokio::spawn(connection);
-        Self::new(Sender::Http2(sender), gateway.address, token, prefix)
+        let host = gateway.address.to_string();
+        Self::new(Sender::Http2(sender), &host, token, prefix)
     }
 
     /// Like [`Self::connect`], by HTTP/1.1.
@@ -131,21 +132,37 @@ impl Caller {
         prefix: &str,
     ) -> Self {
         let stream = gateway.connect(identity, b"http/1.1").await.unwrap();
-        let caller = Self::over(stream, gateway.address).await;
+        let caller = Self::over(stream, &gateway.address.to_string()).await;
         caller.with_token(token).with_prefix(prefix)
     }
 
     /// Speaks HTTP/1.1 on an open connection, without a token or a prefix.
-    pub async fn over(stream: TlsStream<TcpStream>, address: SocketAddr) -> Self {
+    pub async fn over(stream: TlsStream<TcpStream>, host: &str) -> Self {
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
         tokio::spawn(connection.with_upgrades());
-        Self::new(Sender::Http1(Arc::new(sender.into())), address, "", "")
+        Self::new(Sender::Http1(Arc::new(sender.into())), host, "", "")
     }
 
-    fn new(sender: Sender, address: SocketAddr, token: &str, prefix: &str) -> Self {
+    /// Speaks HTTP/1.1 over TLS with the server `name`, whose CA must be among `roots` (PEM).
+    ///
+    /// # Errors
+    /// The handshake has failed.
+    pub async fn over_tls(tcp: TcpStream, name: &str, roots: &str) -> io::Result<Self> {
+        let mut store = RootCertStore::empty();
+        store.add_parsable_certificates(CertificateDer::pem_slice_iter(roots.as_bytes()).flatten());
+        let config = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into());
+        let config = config.with_safe_default_protocol_versions().unwrap();
+        let config = config.with_root_certificates(store).with_no_client_auth();
+        tcp.set_nodelay(true)?;
+        let server = ServerName::try_from(name.to_owned()).unwrap();
+        let stream = TlsConnector::from(Arc::new(config)).connect(server, tcp);
+        Ok(Self::over(stream.await?, name).await)
+    }
+
+    fn new(sender: Sender, host: &str, token: &str, prefix: &str) -> Self {
         Self {
             sender,
-            address,
+            host: host.to_owned(),
             token: token.to_owned(),
             prefix: prefix.to_owned(),
         }
@@ -154,22 +171,28 @@ impl Caller {
     /// The same connection with another token.
     #[must_use]
     pub fn with_token(&self, token: &str) -> Self {
-        Self::new(self.sender.clone(), self.address, token, &self.prefix)
+        Self::new(self.sender.clone(), &self.host, token, &self.prefix)
     }
 
     /// The same connection with another prefix.
     #[must_use]
     pub fn with_prefix(&self, prefix: &str) -> Self {
-        Self::new(self.sender.clone(), self.address, &self.token, prefix)
+        Self::new(self.sender.clone(), &self.host, &self.token, prefix)
+    }
+
+    /// The same connection with another `Host` header.
+    #[must_use]
+    pub fn with_host(&self, host: &str) -> Self {
+        Self::new(self.sender.clone(), host, &self.token, &self.prefix)
     }
 
     /// A request with the token and the prefix.
     pub fn request(&self, method: &str, target: &str) -> request::Builder {
-        let (address, target) = (self.address, format!("{}{target}", self.prefix));
+        let (host, target) = (&self.host, format!("{}{target}", self.prefix));
         let request = Request::builder().method(method);
         let request = match self.sender {
-            Sender::Http1(_) => request.uri(target).header("host", address.to_string()),
-            Sender::Http2(_) => request.uri(format!("https://{address}{target}")),
+            Sender::Http1(_) => request.uri(target).header("host", host),
+            Sender::Http2(_) => request.uri(format!("https://{host}{target}")),
         };
         match self.token.as_str() {
             "" => request,

@@ -139,7 +139,8 @@ impl Gateway {
     /// Why it did not answer.
     pub async fn status(&self) -> Result<GatewayStatus, String> {
         let fetch = async {
-            let caller = Caller::over(self.connect(None, b"http/1.1").await?, self.address).await;
+            let stream = self.connect(None, b"http/1.1").await?;
+            let caller = Caller::over(stream, &self.address.to_string()).await;
             let request = caller.request("GET", "/").body(Body::empty())?;
             let body = read_to_end(caller.send(request).await?.into_body()).await?;
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(serde_json::from_slice(&body)?)

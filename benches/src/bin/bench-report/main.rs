@@ -7,6 +7,7 @@ mod agents;
 mod call_log;
 mod calls;
 mod cluster;
+mod gateway;
 mod https;
 mod signatures;
 mod verifier;
@@ -25,6 +26,7 @@ use crate::{
     agents::{with_many_agents, with_many_instances},
     calls::by_one_node,
     cluster::{by_three_nodes, idle, routed},
+    gateway::gateway,
     https::over_https,
     signatures::{exchanged, signed},
     verifier::in_process,
@@ -65,6 +67,7 @@ async fn main() -> ExitCode {
         }
         "verifier" => (in_process().await, Value::Null),
         "reporting" => (by_enforcement_points().await, Value::Null),
+        "gateway" => (gateway().await, Value::Null),
         "agents" => (with_many_agents().await, Value::Null),
         "cluster" => (by_three_nodes().await, Value::Null),
         "idle" => (vec![idle(&Cluster::of(3).await).await], Value::Null),
@@ -87,6 +90,8 @@ async fn measure_all(out: &Path) {
     ratios.extend(with_many_instances());
     ratios.extend(in_process().await);
     ratios.extend(by_enforcement_points().await);
+    write(&ratios);
+    ratios.extend(gateway().await);
     write(&ratios);
     ratios.extend(by_three_nodes().await);
     write(&ratios);

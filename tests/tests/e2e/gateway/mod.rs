@@ -1,2 +1,8 @@
 //! The gateway, and the proxy of `agent run`.
 
+mod forwarding;
+mod grants;
+mod interop;
+mod limits;
+mod proxy;
+mod published_faults;

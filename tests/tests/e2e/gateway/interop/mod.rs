@@ -1,0 +1,6 @@
+//! The gateway with third-party programs.
+
+mod clients;
+mod outbound_proxy;
+mod providers;
+mod secret_search;
