@@ -58,6 +58,26 @@ impl ClusterArgs {
         }
     }
 
+    /// The options of a process that has a directory of its own. With `endpoints`, the directory
+    /// needs no `client.toml`.
+    pub fn for_directory(
+        directory: &Path,
+        endpoints: &[String],
+        root: Option<PathBuf>,
+        identity: Option<PathBuf>,
+    ) -> Self {
+        let is_profile = endpoints.is_empty() || directory.join(CLIENT_FILE).exists();
+        let default = |file: &str| (!is_profile).then(|| directory.join(file));
+        Self {
+            profile: is_profile.then(|| directory.to_owned()),
+            endpoints: endpoints.to_vec(),
+            root: root.or_else(|| default(profile::ROOT_FILE)),
+            identity: identity.or_else(|| default(profile::IDENTITY_FILE)),
+            timeout: None,
+            is_unpinned: false,
+        }
+    }
+
     /// The same options, whose clients call a node whichever cluster it belongs to.
     pub fn unpinned(&self) -> Self {
         Self {

@@ -8,7 +8,11 @@ use chancery_client::{Profile, ToolLimit};
 
 use crate::{
     command::{
-        agent::{fleet_file::fleet_lines, grant::Grant},
+        agent::{
+            fleet_file::fleet_lines,
+            grant::{Grant, audience},
+            http_rule::{self, HttpRule},
+        },
         platform::rule::Rule,
         token::inspect::inspect,
     },
@@ -95,13 +99,20 @@ fn grant_argument(input: &[u8]) -> bool {
         return false;
     };
     let grant = &grant.0;
-    let words = [&grant.audience].into_iter().chain(&grant.scopes);
-    assert!(
-        words
-            .clone()
-            .all(|word| !word.is_empty() && !word.contains(' '))
-    );
-    assert!(words.count() > 1);
+    let scopes = grant.scopes.iter().map(String::as_str);
+    let mut words = [audience(grant)].into_iter().chain(scopes);
+    assert!(words.all(|word| !word.is_empty() && !word.contains(' ')));
+    assert!(!grant.scopes.is_empty() || !grant.tool_calls.is_empty());
+    true
+}
+
+/// An HTTP rule: shown, it can be typed again.
+fn http_rule_argument(input: &[u8]) -> bool {
+    let Ok(HttpRule(rule)) = text(input).parse() else {
+        return false;
+    };
+    assert!(rule.tool.starts_with('/') && !rule.tool.contains('?'));
+    assert!(http_rule::text(&rule).is_some());
     true
 }
 
@@ -143,6 +154,7 @@ mod tests {
         expiry,
         moment,
         grant_argument,
+        http_rule_argument,
         platform_rule,
         tool_calls_argument,
         request_id_argument,

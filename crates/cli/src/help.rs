@@ -22,6 +22,8 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
             "owner",
             "grant-set",
             "service",
+            "connection",
+            "gateway",
             "audience",
             "platform",
             "trust-domain",

@@ -152,10 +152,10 @@ fn asks_for_json(arguments: impl Iterator<Item = String>) -> bool {
             .any(|pair| matches!(pair, [option, form] if option == "--output" && form == "json"))
 }
 
-/// One thread is enough, except for `chancery bench`: a node creates its own runtimes.
+/// One thread is enough, except for `bench` and `gateway run`: a node creates its own runtimes.
 fn run(command: &Command, output: Output) -> Result<(), Failure> {
     processor::check()?;
-    let mut runtime = if command.is_load() {
+    let mut runtime = if command.needs_threads() {
         tokio::runtime::Builder::new_multi_thread()
     } else {
         tokio::runtime::Builder::new_current_thread()

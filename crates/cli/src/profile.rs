@@ -13,7 +13,8 @@ use chancery_client::{
 
 use crate::failure::Failure;
 
-const ROOT_FILE: &str = "root.pem";
+/// The file of the cluster's root certificate in a profile.
+pub const ROOT_FILE: &str = "root.pem";
 /// The file of the private key in a profile.
 pub const IDENTITY_FILE: &str = "identity.key";
 

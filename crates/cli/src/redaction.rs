@@ -2,10 +2,11 @@
 //! could be a token or a key that was passed by mistake.
 
 /// How each kind of secret begins, and what stands in its place.
-const SECRETS: [(&str, &str); 3] = [
+const SECRETS: [(&str, &str); 4] = [
     // A JWT: the base64url of `{"`.
     ("eyJ", "[a token]"),
     ("AGE-SECRET-KEY-", "[a secret key]"),
+    ("CHANCERY-SECRET-SEALING-KEY-", "[a secret key]"),
     (chancery_admission::JOIN_TOKEN_PREFIX, "[a join token]"),
 ];
 /// A word that is shorter is no secret, however it begins.

@@ -4,11 +4,14 @@ use chancery_client::{Client, reasons, v1};
 use clap::Args;
 use serde::Serialize;
 
-use super::agent::{
-    Grant, GrantView,
-    grant::audience,
-    read,
-    registration::{AgentView, COLUMNS},
+use super::{
+    agent::{
+        Grant, GrantView,
+        grant::audience,
+        read,
+        registration::{AgentView, COLUMNS},
+    },
+    connection::grants::{self, connection_of},
 };
 use crate::{
     caller::{agent_id, who_am_i},
@@ -28,6 +31,9 @@ pub struct AllowArgs {
     agent: String,
     /// Grant to add to the agent's existing grants, as one argument: `AUDIENCE SCOPE...
     /// [OPTION...]`
+    ///
+    /// A grant for a connection has rules in place of scopes: `connection:github GET /repos/acme/`,
+    /// or `connection:docs tool=search` for an MCP server.
     ///
     /// If the audience begins with `http://`, this command adds the `bearer` option automatically,
     /// because a service without TLS cannot check a client certificate. The agent may then mint
@@ -59,6 +65,7 @@ pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let id = agent_id(&client, &args.agent).await?;
     let grants: Vec<v1::Grant> = args.grants.iter().map(granted).collect();
+    grants::check(&client, &grants, output).await?;
     let (agent, new) = match read::agent(&client, &id, String::new()).await {
         Ok(former) => (extend(args, &client, former, &grants).await?, false),
         Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => {
@@ -172,13 +179,17 @@ async fn extend(
 fn wider<'a>(grants: &'a [v1::Grant], new: &v1::Grant) -> Option<&'a v1::Grant> {
     let end = |until: u64| if until == 0 { u64::MAX } else { until };
     let depth = |grant: &v1::Grant| grant.depth.unwrap_or(u32::MAX);
+    // A grant without rules allows nothing at a connection.
+    let allows_all = |grant: &v1::Grant| {
+        grant.tool_calls.is_empty() && (connection_of(new).is_none() || !new.scopes.is_empty())
+    };
     let covers = |grant: &&v1::Grant| {
         audience(grant) == audience(new)
             && new.scopes.iter().all(|scope| grant.scopes.contains(scope))
             && grant.from <= new.from
             && end(grant.until) >= end(new.until)
             && depth(grant) >= depth(new)
-            && (grant.tool_calls.is_empty() || grant.tool_calls == new.tool_calls)
+            && (allows_all(grant) || grant.tool_calls == new.tool_calls)
     };
     let has_fewer = |grant: &&v1::Grant| {
         (
@@ -273,12 +284,14 @@ mod tests {
         let grant = |text: &str| text.parse::<Grant>().unwrap().0;
         let grants = [
             grant("pay send read"),
+            grant("connection:api read"),
             grant("mail send until=2030-01-01T00:00:00Z"),
         ];
         for (new, is_idle) in [
             ("pay send tool=pay.send(amount<=100)", true),
             ("pay send depth=0", true),
             ("pay send", false),
+            ("connection:api GET /", false),
             ("pay refund depth=0", false),
             ("mail send until=2029-01-01T00:00:00Z", true),
             ("mail send until=2031-01-01T00:00:00Z", false),
@@ -292,6 +305,7 @@ mod tests {
         let granted = |text: &str| granted(&text.parse().unwrap()).bearer;
         assert!(granted("http://localhost:8000/mcp tools:call"));
         assert!(!granted("https://ledger.example/v1 ledger:read"));
+        assert!(!granted("connection:github GET /repos/acme/"));
         assert!(granted("https://ledger.example/v1 ledger:read bearer"));
     }
 }

@@ -4,7 +4,10 @@ use chancery_client::{Client, reasons, v1};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::agent::{Grant, GrantView};
+use super::{
+    agent::{Grant, GrantView},
+    connection::grants,
+};
 use crate::{
     cluster::ClusterArgs,
     failure::Failure,
@@ -178,9 +181,9 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         grants: args.grants.iter().map(|grant| grant.0.clone()).collect(),
         keep_held: args.keep_tokens,
     };
-    let put = order
-        .send(args.cluster.client()?.put_grant_set(request))
-        .await?;
+    let client = args.cluster.client()?;
+    grants::check(&client, &request.grants, output).await?;
+    let put = order.send(client.put_grant_set(request)).await?;
     let view = PutView {
         grant_set: put.grant_set.map(GrantSetView::from),
         held_killed: put.held_killed,

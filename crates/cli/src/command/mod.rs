@@ -12,11 +12,13 @@ mod calls;
 mod certificate;
 mod checkpoint;
 mod completions;
+mod connection;
 mod console;
 mod dev;
 mod doctor;
 mod epoch;
 mod findings;
+mod gateway;
 mod grant_set;
 mod history;
 mod init;
@@ -115,7 +117,7 @@ pub enum Command {
     /// Pin a profile to a cluster, for example after a restore
     #[command(subcommand)]
     Profile(profile::ProfileCommand),
-    /// Apply files that declare owners, agents, grant sets and services
+    /// Apply files that declare owners, agents, grant sets, services and connections
     ///
     /// Nothing is removed unless a file has a `[complete]` section.
     Apply(apply::ApplyArgs),
@@ -131,6 +133,12 @@ pub enum Command {
     /// Manage the services that verify tokens
     #[command(subcommand)]
     Service(service::ServiceCommand),
+    /// Manage connections: outside APIs whose keys a gateway holds for agents
+    #[command(subcommand)]
+    Connection(connection::ConnectionCommand),
+    /// Set up and run gateways, which add those keys to agents' requests
+    #[command(subcommand)]
+    Gateway(gateway::GatewayCommand),
     /// Choose an audience's signing algorithm and status lists
     #[command(subcommand)]
     Audience(audience::AudienceCommand),
@@ -237,9 +245,12 @@ pub enum Command {
 }
 
 impl Command {
-    /// Whether the command puts load on a cluster, and so needs several threads.
-    pub const fn is_load(&self) -> bool {
-        matches!(self, Self::Bench(_))
+    /// Whether the command generates or serves load, and so needs several threads.
+    pub const fn needs_threads(&self) -> bool {
+        matches!(
+            self,
+            Self::Bench(_) | Self::Gateway(gateway::GatewayCommand::Run(_))
+        )
     }
 
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
@@ -266,6 +277,8 @@ impl Command {
             Self::Logout(args) => login::logout(args, output).await,
             Self::Operator(command) => command.run(output).await,
             Self::Service(command) => command.run(output).await,
+            Self::Connection(command) => command.run(output).await,
+            Self::Gateway(command) => command.run(output).await,
             Self::Audience(command) => command.run(output).await,
             Self::Platform(command) => command.run(output).await,
             Self::TrustDomain(command) => command.run(output).await,

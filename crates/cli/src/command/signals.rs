@@ -5,7 +5,7 @@ use std::{
     io::{self, IsTerminal as _},
 };
 
-use rustix::process::Signal;
+use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::info;
 
@@ -16,6 +16,15 @@ use tracing::info;
 /// # Errors
 /// The system refuses to install a handler.
 pub fn until_stopped() -> io::Result<impl Future<Output = ()> + Send + 'static> {
+    until_stopped_with(
+        "the node reloads renewed certificates automatically, and reads node.toml only at startup",
+    )
+}
+
+/// As [`until_stopped`], with the explanation that is logged for an ignored SIGHUP.
+pub fn until_stopped_with(
+    explanation: &'static str,
+) -> io::Result<impl Future<Output = ()> + Send + 'static> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     // `nohup` makes the process ignore SIGHUP, and it stays ignored.
@@ -39,14 +48,18 @@ pub fn until_stopped() -> io::Result<impl Future<Output = ()> + Send + 'static> 
                     if has_terminal {
                         return;
                     }
-                    info!(
-                        "SIGHUP ignored: the node reloads renewed certificates automatically, \
-                         and reads node.toml only at startup"
-                    );
+                    info!("SIGHUP ignored: {explanation}");
                 }
             }
         }
     })
+}
+
+/// Arranges for SIGTERM when the parent process exits, even if it is killed. Returns whether the
+/// process with this ID is still the parent.
+pub fn follow_parent(parent: Option<u32>) -> io::Result<bool> {
+    set_parent_process_death_signal(Some(Signal::TERM))?;
+    Ok(parent == Some(std::os::unix::process::parent_id()))
 }
 
 /// Whether this process ignores a signal. Installing a handler ends that.

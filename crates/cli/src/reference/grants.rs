@@ -69,6 +69,39 @@ const TOOL_LIMITS: [(&str, &str); 7] = [
     ),
 ];
 
+/// An example of each form of rule, and the requests that it allows.
+const RULES: [(&str, &str); 8] = [
+    (
+        "GET /repos/acme/",
+        "`GET` and `HEAD` requests for that path and everything below it. `/repos/acme/*` means the same.",
+    ),
+    (
+        "POST /v1/responses",
+        "`POST` requests for exactly that path.",
+    ),
+    (
+        "GET,POST /a/ /b DELETE /c",
+        "Three rules: `GET` and `POST` for two paths, and `DELETE` for a third.",
+    ),
+    ("ANY /", "Every request, including WebSockets."),
+    (
+        "WEBSOCKET /v1/realtime",
+        "A WebSocket at that path. `GET` does not allow one.",
+    ),
+    (
+        "POST /api/chat.*",
+        "`POST` requests for paths that begin with `/api/chat.`.",
+    ),
+    (
+        "GET https://github.com/acme/",
+        "Those requests at only one of the connection's hosts.",
+    ),
+    (
+        "tool=search(limit<=10)",
+        "At an MCP server, those calls of the tool. `tool=*` allows every tool.",
+    ),
+];
+
 fn grant(option: &str) -> Result<Grant, String> {
     format!("https://pay.example pay:send {option}").parse()
 }
@@ -86,6 +119,10 @@ fn the_examples_parse_and_cover_the_options_that_the_parser_names() {
     for (limit, _) in TOOL_LIMITS {
         grant(&format!("tool={limit}")).unwrap();
     }
+    for (rule, _) in RULES {
+        let grant: Grant = format!("connection:api {rule}").parse().unwrap();
+        assert!(grant.0.scopes.is_empty(), "{rule}");
+    }
 }
 
 #[test]
@@ -96,16 +133,20 @@ fn the_reference_is_current() {
         ("Bytes of all those grants together", MAX_GRANTS_BYTES),
         ("Grant sets of an agent", MAX_GRANT_SETS),
         ("Scopes of a grant", MAX_GRANT_SCOPES),
-        ("`tool=` options of a grant", MAX_TOOL_CALLS),
+        ("Rules and `tool=` options of a grant", MAX_TOOL_CALLS),
         ("`depth`", MAX_ACTORS),
     ];
     let limits = limits.map(|(what, most)| [what.to_owned(), most.to_string()]);
     let page = format!(
         "## Options\n{}\n## Tool limits\n\n\
          Separate the limits of one tool with commas, without spaces. A call must have every argument that \
-         a limit names. Its other arguments are not limited.\n{}\n## Size limits\n{}",
+         a limit names. Its other arguments are not limited.\n{}\n## Rules for connections\n\n\
+         A grant for the audience `connection:NAME` needs at least one rule, and no scopes. No \
+         wildcard matches a connection. Paths are compared byte for byte, have at most 128 bytes, and \
+         cannot limit the query. The options above apply too.\n{}\n## Size limits\n{}",
         markdown_table(["Example", "Meaning"], OPTIONS.map(row)),
         markdown_table(["After `tool=`", "Allows"], TOOL_LIMITS.map(row)),
+        markdown_table(["After `connection:NAME`", "Allows"], RULES.map(row)),
         markdown_table(["What", "At most"], limits),
     );
     assert_generated_section("docs/reference/grants.md", &page);

@@ -1,9 +1,11 @@
 //! `agent can`: checks whether a node would mint a token, without minting it.
 
 use chancery_client::v1;
+use chancery_connection::AUDIENCE_PREFIX;
 use clap::Args;
 use serde::Serialize;
 
+use super::Grant;
 use crate::{
     caller::agent_id,
     cluster::ClusterArgs,
@@ -20,7 +22,8 @@ pub struct CanArgs {
     id: String,
     /// Audience of the token, such as `https://ledger.example/v1`
     audience: String,
-    /// Scopes of the token, separated by spaces [default: none]
+    /// Scopes of the token, separated by spaces [default: none]. For a connection, a rule as in a
+    /// grant, such as `GET /repos/acme/app` or `tool=search`
     #[arg(value_name = "SCOPE")]
     scopes: Vec<String>,
     #[command(flatten)]
@@ -50,11 +53,34 @@ const COLUMNS: [Column; 5] = [
     ("message", "/message"),
 ];
 
+impl CanArgs {
+    /// The words after the audience. For a connection they may be rules.
+    fn scopes_and_rules(&self) -> Result<(Vec<String>, Vec<v1::ToolCalls>), Failure> {
+        if !self.audience.starts_with(AUDIENCE_PREFIX) || self.scopes.is_empty() {
+            return Ok((self.scopes.clone(), Vec::new()));
+        }
+        let text = format!("{} {}", self.audience, self.scopes.join(" "));
+        let Grant(grant) = text.parse().map_err(Failure::usage)?;
+        let has_options = grant.bearer || grant.depth.is_some() || grant.max_ttl_seconds > 0;
+        if has_options || (grant.from, grant.until) != (0, 0) {
+            return Err(
+                Failure::usage("give only rules after the audience, not grant options")
+                    .next("use --ttl and --bearer to describe the token"),
+            );
+        }
+        Ok((grant.scopes, grant.tool_calls))
+    }
+}
+
 pub async fn run(args: &CanArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let agent = agent_id(&client, &args.id).await?;
-    let wanted = args.wanted.request(&client, &args.audience, &args.scopes);
-    let mut wanted = wanted.await?;
+    let (scopes, rules) = args.scopes_and_rules()?;
+    let mut wanted = args
+        .wanted
+        .request(&client, &args.audience, &scopes)
+        .await?;
+    wanted.tool_calls.extend(rules);
     wanted.min_revision = args.read.min_revision();
     let request = v1::CanRequest {
         agent,

@@ -97,6 +97,7 @@ pub async fn register(args: &RegisterArgs, output: Output) -> Result<(), Failure
     let keys = args.keys.read()?;
     let client = args.cluster.client()?;
     let id = agent_id(&client, &args.id).await?;
+    args.registration.check_grants(&client, output).await?;
     let request = v1::RegisterRequest {
         meta: order.meta(),
         agent: Some(args.registration.spec(&id, keys, SystemTime::now())?),
@@ -133,6 +134,7 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
              lists the options",
         ));
     }
+    args.registration.check_grants(&client, output).await?;
     let request = v1::UpdateRequest {
         meta: order.meta(),
         agent: Some(next),

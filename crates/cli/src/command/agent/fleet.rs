@@ -91,6 +91,7 @@ pub async fn register(args: &FleetArgs, output: Output) -> Result<(), Failure> {
         ));
     }
     let client = args.cluster.client()?;
+    args.registration.check_grants(&client, output).await?;
     let mut view = FleetView {
         agents: count,
         already_registered: 0,

@@ -3,8 +3,11 @@
 use std::{fmt, str::FromStr, time::SystemTime};
 
 use chancery_client::{ToolLimit, v1};
+use chancery_connection::AUDIENCE_PREFIX;
+use chancery_credential::MAX_TOOL_CALLS;
 use serde::Serialize;
 
+use super::http_rule;
 use crate::{
     span::{DurationArg, Expiry, instant},
     tool_calls,
@@ -14,7 +17,8 @@ use crate::{
 const MAX_TYPOS: usize = 1;
 
 /// A grant in one argument. Audiences and scopes contain no spaces. A scope that looks
-/// like an option has to be written with `scope=` before it.
+/// like an option has to be written with `scope=` before it. A grant for a connection has rules
+/// in place of scopes.
 #[derive(Debug, Clone)]
 pub struct Grant(pub v1::Grant);
 
@@ -27,8 +31,16 @@ impl FromStr for Grant {
             .next()
             .ok_or("a grant must begin with an audience: `AUDIENCE SCOPE...`")?
             .to_owned();
+        let mut words: Vec<_> = words.collect();
+        let is_connection = audience.starts_with(AUDIENCE_PREFIX);
+        let tool_calls = match is_connection {
+            true => http_rule::take_rules(&mut words)?,
+            false => Vec::new(),
+        };
+        let has_http_rules = !tool_calls.is_empty();
         let mut grant = v1::Grant {
             audience,
+            tool_calls,
             ..v1::Grant::default()
         };
         for word in words {
@@ -55,10 +67,19 @@ impl FromStr for Grant {
                 Some(_) => return Err(unknown_option(word)),
                 None if word == "bearer" => grant.bearer = true,
                 None if is_misspelt_bearer(word) => return Err(unknown_option(word)),
+                None if has_http_rules => {
+                    return Err(format!(
+                        "`{word}` is not part of a rule: write methods and then paths that begin \
+                         with `/`, as in `GET,POST /a/ /b`. If you meant a scope, write \
+                         `scope={word}`"
+                    ));
+                }
                 None => grant.scopes.push(word.to_owned()),
             }
         }
-        if grant.scopes.is_empty() {
+        if is_connection {
+            check_rules(&grant, has_http_rules)?;
+        } else if grant.scopes.is_empty() {
             return Err(
                 "a grant needs at least one scope after the audience: `AUDIENCE SCOPE...`"
                     .to_owned(),
@@ -70,6 +91,24 @@ impl FromStr for Grant {
             grant.limited_audience = std::mem::take(&mut grant.audience);
         }
         Ok(Self(grant))
+    }
+}
+
+fn check_rules(grant: &v1::Grant, has_http_rules: bool) -> Result<(), String> {
+    if grant.tool_calls.is_empty() && grant.scopes.is_empty() {
+        Err(
+            "a grant for a connection needs at least one rule: `connection:NAME GET /PATH/`, or \
+             `connection:NAME tool=TOOL` for an MCP server"
+                .to_owned(),
+        )
+    } else if grant.audience.contains('*') && (has_http_rules || grant.scopes.is_empty()) {
+        Err("no wildcard matches a connection: write a grant for each one".to_owned())
+    } else if grant.tool_calls.len() > MAX_TOOL_CALLS {
+        Err(format!(
+            "a grant has at most {MAX_TOOL_CALLS} rules: put the others in another grant"
+        ))
+    } else {
+        Ok(())
     }
 }
 
@@ -127,6 +166,9 @@ pub struct GrantView {
     /// The only calls of tools that its tokens allow, as they are typed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tools: Vec<String>,
+    /// In place of `tools`, if they all are HTTP rules for a connection.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    rules: Vec<String>,
 }
 
 impl fmt::Display for GrantView {
@@ -142,13 +184,18 @@ impl fmt::Display for GrantView {
             until,
             depth,
             tools,
+            rules,
         } = self;
         f.write_str(audience)?;
         for scope in scopes {
-            // Without the prefix it would read as an option.
-            let is_ambiguous = scope.contains('=') || is_misspelt_bearer(scope);
+            // Without the prefix it would read as an option or a rule.
+            let is_ambiguous = scope.contains('=')
+                || is_misspelt_bearer(scope)
+                || !rules.is_empty()
+                || audience.starts_with(AUDIENCE_PREFIX) && http_rule::is_methods(scope);
             write!(f, " {}{scope}", if is_ambiguous { "scope=" } else { "" })?;
         }
+        rules.iter().try_for_each(|rule| write!(f, " {rule}"))?;
         if *max_ttl_seconds > 0 {
             write!(f, " ttl={max_ttl_seconds}s")?;
         }
@@ -166,6 +213,10 @@ impl fmt::Display for GrantView {
 
 impl From<v1::Grant> for GrantView {
     fn from(grant: v1::Grant) -> Self {
+        let rules = grant.tool_calls.iter().map(http_rule::text);
+        let rules = rules.collect::<Option<Vec<_>>>();
+        let rules = rules.filter(|_| audience(&grant).starts_with(AUDIENCE_PREFIX));
+        let tools = grant.tool_calls.iter().filter(|_| rules.is_none());
         Self {
             audience: audience(&grant).to_owned(),
             scopes: grant.scopes,
@@ -175,7 +226,8 @@ impl From<v1::Grant> for GrantView {
             until: instant(grant.until),
             // A text, since tables leave numbers out that are 0.
             depth: grant.depth.map(|depth| depth.to_string()),
-            tools: grant.tool_calls.iter().map(tool_calls::text).collect(),
+            tools: tools.map(tool_calls::text).collect(),
+            rules: rules.unwrap_or_default(),
         }
     }
 }

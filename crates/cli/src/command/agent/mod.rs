@@ -5,6 +5,7 @@ mod change;
 mod fleet;
 pub(crate) mod fleet_file;
 pub(crate) mod grant;
+pub(crate) mod http_rule;
 mod instance;
 pub(crate) mod program;
 mod public_key;

@@ -2,15 +2,16 @@
 
 use std::time::SystemTime;
 
-use chancery_client::v1;
+use chancery_client::{Client, v1};
 use clap::Args;
 use serde::Serialize;
 
 use super::{Grant, GrantView};
 use crate::{
+    command::connection::grants,
     failure::Failure,
     key_files::ReplacementKeyArgs,
-    output::Column,
+    output::{Column, Output},
     span::{Ending, instant},
     subject::subject_text,
 };
@@ -38,6 +39,10 @@ pub struct RegistrationArgs {
     ///
     /// `tool=CALLS` restricts tokens to certain tool calls, such as
     /// `tool=pay.send(amount<=100,currency=EUR|USD)`.
+    ///
+    /// A grant for a connection has rules in place of scopes, such as `connection:github GET,POST
+    /// /repos/acme/`. A path that ends in `/` is a prefix, and `ANY` stands for every method. For an
+    /// MCP server, use `tool=CALLS`.
     ///
     /// `scope=WORD` adds WORD as a scope, even if WORD looks like an option.
     ///
@@ -77,6 +82,11 @@ pub struct UpdateOnlyArgs {
 }
 
 impl RegistrationArgs {
+    /// Compares the given grants with the connections that they name.
+    pub async fn check_grants(&self, client: &Client, output: Output) -> Result<(), Failure> {
+        grants::check(client, self.grants.iter().map(|grant| &grant.0), output).await
+    }
+
     /// A new registration with these options.
     pub fn spec(
         &self,

@@ -54,6 +54,7 @@ pub async fn all(
     }
     if done > 0 {
         output.note(&progress(done));
+        crate::stop::await_gateways_after_steps(client, output).await?;
     }
     Ok(())
 }
@@ -179,6 +180,16 @@ async fn one(
         Change::RemoveGrantSet(name) => {
             let request = v1::RemoveGrantSetRequest { meta: None, name };
             send!(client, reason, remove_grant_set, request)
+        }
+        Change::PutGateway(request) => send!(client, reason, put_gateway, request),
+        Change::PutConnection(request) => send!(client, reason, put_connection, request),
+        Change::RemoveGateway(name) => {
+            let request = v1::RemoveGatewayRequest { meta: None, name };
+            send!(client, reason, remove_gateway, request)
+        }
+        Change::RemoveConnection(name) => {
+            let request = v1::RemoveConnectionRequest { meta: None, name };
+            send!(client, reason, remove_connection, request)
         }
         Change::RemoveService(name) => {
             let request = v1::RemovePrincipalRequest {

@@ -10,7 +10,10 @@ use std::{
 use chancery_client::v1;
 use serde::Deserialize;
 
-use super::super::agent::Grant;
+use super::{
+    super::{agent::Grant, connection::definition::Definition},
+    connections::{DesiredConnection, DesiredGateway},
+};
 use crate::{failure::Failure, key_files::public_key, span::Ending};
 
 /// The longest file, bytes: about a million agents.
@@ -24,6 +27,8 @@ pub struct DesiredState {
     pub services: BTreeMap<String, DesiredService>,
     /// By SPIFFE ID or its path.
     pub agents: BTreeMap<String, DesiredAgent>,
+    pub gateways: BTreeMap<String, DesiredGateway>,
+    pub connections: BTreeMap<String, DesiredConnection>,
     pub complete: Complete,
     /// Files that were probably meant, and are not read: an editor has added `.txt` to their names.
     pub unread: Vec<PathBuf>,
@@ -54,6 +59,10 @@ pub struct Complete {
     pub grant_sets: Vec<String>,
     /// The same for services.
     pub services: Vec<String>,
+    /// The same for connections.
+    pub connections: Vec<String>,
+    /// The same for gateways.
+    pub gateways: Vec<String>,
 }
 
 impl Complete {
@@ -80,7 +89,18 @@ struct File {
     #[serde(default)]
     agent: BTreeMap<String, Agent>,
     #[serde(default)]
+    gateway: BTreeMap<String, Gateway>,
+    #[serde(default)]
+    connection: BTreeMap<String, Definition>,
+    #[serde(default)]
     complete: Complete,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct Gateway {
+    public_keys: Vec<String>,
+    addresses: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -178,6 +198,8 @@ fn add(wanted: &mut DesiredState, file: File, path: &Path) -> Result<(), String>
         grant_set,
         service,
         agent,
+        gateway,
+        connection,
         complete,
     } = file;
     for (name, Owner { description }) in owner {
@@ -205,6 +227,25 @@ fn add(wanted: &mut DesiredState, file: File, path: &Path) -> Result<(), String>
         once(wanted, "agent", &name, path)?;
         wanted.agents.insert(name, agent);
     }
+    for (name, gateway) in gateway {
+        let keys = read_keys(&gateway.public_keys, path);
+        let gateway = DesiredGateway {
+            public_keys: keys.map_err(|why| format!("gateway {name}: {why}"))?,
+            addresses: gateway.addresses,
+        };
+        once(wanted, "gateway", &name, path)?;
+        wanted.gateways.insert(name, gateway);
+    }
+    for (name, entry) in connection {
+        let spec = entry.spec(&name);
+        let spec = spec.map_err(|why| format!("connection {name}: {why}"))?;
+        once(wanted, "connection", &name, path)?;
+        wanted
+            .connections
+            .insert(name, DesiredConnection { spec, entry });
+    }
+    wanted.complete.connections.extend(complete.connections);
+    wanted.complete.gateways.extend(complete.gateways);
     wanted.complete.agents_of.extend(complete.agents_of);
     wanted.complete.grant_sets.extend(complete.grant_sets);
     wanted.complete.services.extend(complete.services);

@@ -1,5 +1,6 @@
 //! `chancery apply` and `chancery diff`: manage the registry declaratively, from TOML files.
 
+mod connections;
 mod execute;
 mod files;
 mod plan;
@@ -49,12 +50,20 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
   grant-sets = ["reader"]
   rate = 100                       # other keys: expires, description, public-keys
 
+  [gateway.east]
+  public-keys = ["east.pub"]
+  addresses = ["gateway.example:7443"]
+
+  [connection.github]              # the output of `chancery connection seal`, unedited
+
   [complete]                       # remove anything that matches and is not in the files
   agents-of = ["payments"]         # agents that have no owners other than these
   grant-sets = ["payments-*"]
   services = ["payments-*"]
+  connections = ["payments-*"]
+  gateways = ["*"]
 
-Without a [complete] section, `apply` removes no agents, grant sets or services. It never suspends or resumes anything, and never changes the description of an existing owner.
+Without a [complete] section, `apply` removes nothing. It never suspends or resumes anything, and never changes the description of an existing owner.
 
 A key that was removed from an agent during a suspension may be stolen. Registering that key again requires --allow-key."#;
 
@@ -75,10 +84,10 @@ pub struct DiffArgs {
 pub struct ApplyArgs {
     #[command(flatten)]
     diff: DiffArgs,
-    /// Confirm the total number of agents, grant sets and services to remove
+    /// Confirm the total number of objects to remove
     ///
-    /// Required if the command would remove more than 3 of them, all agents of an owner, or
-    /// anything that is defined in a file next to PATH.
+    /// Required if the command would remove more than 3 of them, all agents of an owner, a connection,
+    /// or anything that is defined in a file next to PATH.
     #[arg(long, value_name = "COUNT")]
     remove: Option<usize>,
     /// Thumbprint of a key to register even though it may have been removed during a suspension;
@@ -97,13 +106,13 @@ const COLUMNS: [Column; 4] = [
 ];
 
 pub async fn diff(args: &DiffArgs, output: Output) -> Result<(), Failure> {
-    let (planned, _) = args.plan(&args.cluster.client()?).await?;
+    let (planned, _) = args.plan(&args.cluster.client()?, output).await?;
     show(&planned, output)
 }
 
 pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
     let client = args.diff.cluster.client()?;
-    let (planned, is_emptied) = args.diff.plan(&client).await?;
+    let (planned, is_emptied) = args.diff.plan(&client, output).await?;
     show(&planned, output)?;
     let removed = planned.iter().filter(|planned| planned.removes()).count();
     let mut views = planned.iter().map(|planned| &planned.view);
@@ -126,8 +135,20 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
     let is_much = removed > FEW || (removed > 0 && is_emptied);
     if is_much && args.remove != Some(removed) {
         return Err(Failure::usage(format_args!(
-            "applying these files would remove {removed} objects (agents, grant sets or \
-             services), which needs confirmation; nothing was changed"
+            "applying these files would remove {removed} objects, which needs confirmation; nothing was changed"
+        ))
+        .next(format_args!(
+            "to confirm the removals, add --remove {removed}"
+        )));
+    }
+    let connection = planned
+        .iter()
+        .find(|it| it.removes() && it.view.kind == "connection");
+    if let Some(connection) = connection.filter(|_| args.remove != Some(removed)) {
+        return Err(Failure::usage(format_args!(
+            "applying these files would remove connection {}, whose name cannot be used again; \
+             nothing was changed",
+            connection.view.name
         ))
         .next(format_args!(
             "to confirm the removals, add --remove {removed}"
@@ -143,7 +164,9 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
              Otherwise, run `chancery resume` for {subject} first"
         )));
     }
-    execute::all(&client, &planned, &args.reason, output).await
+    connections::check_keys(&client, &planned).await?;
+    execute::all(&client, &planned, &args.reason, output).await?;
+    connections::confirm(&client, &planned, output).await
 }
 
 /// Refuses keys that need confirmation and do not have it.
@@ -179,7 +202,7 @@ fn show(planned: &[Planned], output: Output) -> Result<(), Failure> {
 impl DiffArgs {
     /// The changes, and whether the files name no agent of an owner of whom they should have all: more
     /// often a file was emptied by mistake than a team is gone.
-    async fn plan(&self, client: &Client) -> Result<(Vec<Planned>, bool), Failure> {
+    async fn plan(&self, client: &Client, output: Output) -> Result<(Vec<Planned>, bool), Failure> {
         let wanted = with_whole_ids(files::read(&self.path)?, client).await?;
         let found = Registered::read(client, &wanted).await?;
         let has_none = |owner: &String| {
@@ -189,6 +212,7 @@ impl DiffArgs {
         let is_emptied = wanted.complete.agents_of.iter().any(has_none);
         let mut planned = plan(&wanted, &found);
         removed_keys::mark(client, &mut planned).await?;
+        connections::extend(client, &wanted, &mut planned, output).await?;
         if planned.iter().any(Planned::removes) {
             let siblings = Siblings::of(&self.path, &wanted);
             for Planned { view, .. } in planned.iter_mut().filter(|it| it.removes()) {

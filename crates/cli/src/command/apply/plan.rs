@@ -35,6 +35,10 @@ pub enum Change {
     RemoveAgent(String),
     RemoveGrantSet(String),
     RemoveService(String),
+    PutGateway(v1::PutGatewayRequest),
+    PutConnection(v1::PutConnectionRequest),
+    RemoveGateway(String),
+    RemoveConnection(String),
 }
 
 /// A change, as it is shown before it is made.
@@ -68,6 +72,36 @@ pub struct Planned {
 }
 
 impl Planned {
+    /// A change of no keys.
+    pub fn new(
+        action: &'static str,
+        kind: &'static str,
+        name: &str,
+        difference: String,
+        change: Change,
+    ) -> Self {
+        let view = ChangeView {
+            action,
+            kind,
+            name: name.to_owned(),
+            difference,
+            added_keys: Vec::new(),
+            removed_keys: Vec::new(),
+            keys_to_confirm: Vec::new(),
+            defined_in: None,
+        };
+        Self { change, view }
+    }
+
+    /// The grants that the change writes.
+    pub fn grants(&self) -> &[v1::Grant] {
+        match &self.change {
+            Change::PutGrantSet { grants, .. } => grants,
+            Change::Register(spec) | Change::Update { spec, .. } => &spec.grants,
+            _ => &[],
+        }
+    }
+
     pub fn removes(&self) -> bool {
         self.view.action == "remove"
     }
@@ -93,17 +127,10 @@ pub fn plan(wanted: &DesiredState, found: &Registered) -> Vec<Planned> {
             .filter(|it| !it.is_empty())
             .into_iter()
             .chain(keys);
-        let view = ChangeView {
-            action,
-            kind,
-            name: name.to_owned(),
-            difference: parts.collect::<Vec<_>>().join("; "),
-            added_keys,
-            removed_keys,
-            keys_to_confirm: Vec::new(),
-            defined_in: None,
-        };
-        plan.push(Planned { change, view });
+        let difference = parts.collect::<Vec<_>>().join("; ");
+        let mut step = Planned::new(action, kind, name, difference, change);
+        (step.view.added_keys, step.view.removed_keys) = (added_keys, removed_keys);
+        plan.push(step);
     };
     for (name, description) in &wanted.owners {
         if !found.owners.contains_key(name) {

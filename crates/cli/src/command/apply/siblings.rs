@@ -26,6 +26,8 @@ struct Names {
     agent: BTreeMap<String, IgnoredAny>,
     grant_set: BTreeMap<String, IgnoredAny>,
     service: BTreeMap<String, IgnoredAny>,
+    gateway: BTreeMap<String, IgnoredAny>,
+    connection: BTreeMap<String, IgnoredAny>,
 }
 
 fn name(kind: &'static str, name: &str) -> Name {
@@ -46,7 +48,9 @@ impl Siblings {
         let agents = wanted.agents.keys().map(|it| name("agent", it));
         let sets = wanted.grant_sets.keys().map(|it| name("grant set", it));
         let services = wanted.services.keys().map(|it| name("service", it));
-        let applied: BTreeSet<Name> = agents.chain(sets).chain(services).collect();
+        let mut applied: BTreeSet<Name> = agents.chain(sets).chain(services).collect();
+        applied.extend(wanted.gateways.keys().map(|it| name("gateway", it)));
+        applied.extend(wanted.connections.keys().map(|it| name("connection", it)));
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let mut all = BTreeMap::new();
         for sibling in path.parent().into_iter().flat_map(children) {
@@ -94,6 +98,8 @@ fn collect(path: &Path, depth: usize, budget: &mut usize, defined: &mut BTreeMap
             ("agent", names.agent),
             ("grant set", names.grant_set),
             ("service", names.service),
+            ("gateway", names.gateway),
+            ("connection", names.connection),
         ] {
             defined.extend(names.keys().map(|it| (name(kind, it), path.to_owned())));
         }

@@ -2,6 +2,7 @@
 //! `init`, `join` and `serve`.
 
 mod directory;
+mod gateway;
 mod nodes;
 mod ports;
 
@@ -14,10 +15,10 @@ use chancery_admission::host_of;
 use chancery_credential::PrincipalName;
 use chancery_server::Config;
 use clap::Args;
-use rustix::process::{Signal, set_parent_process_death_signal};
 
 use self::{
     directory::DevDirectory,
+    gateway::{DevGateway, GatewayArgs},
     ports::{Ports, loopback},
 };
 use super::{
@@ -37,6 +38,7 @@ use crate::{
 };
 
 const TRUST_DOMAIN: &str = "dev.internal";
+const DEFAULT_API_PORT: u16 = 7411;
 
 /// Arguments of `dev`.
 #[derive(Debug, Clone, Args)]
@@ -67,6 +69,8 @@ pub struct DevArgs {
     #[arg(long, hide = true)]
     parent: Option<u32>,
     #[command(flatten)]
+    gateway: GatewayArgs,
+    #[command(flatten)]
     log: LogArgs,
 }
 
@@ -79,8 +83,7 @@ pub async fn run(args: &DevArgs, output: Output) -> Result<(), Failure> {
     let directory = DevDirectory::of(args.dir.as_deref())?;
     if let Some(number) = args.serve_node {
         // A parent that is killed leaves no nodes behind.
-        set_parent_process_death_signal(Some(Signal::TERM)).map_err(Failure::local)?;
-        if args.parent != Some(std::os::unix::process::parent_id()) {
+        if !signals::follow_parent(args.parent).map_err(Failure::local)? {
             return Ok(());
         }
         return serve::serve_until(directory.config(number)?, stopped).await;
@@ -99,28 +102,40 @@ pub async fn run(args: &DevArgs, output: Output) -> Result<(), Failure> {
     }
     if existing == 0 {
         args.ports().must_be_free(count, true)?;
+        args.gateway.check(args.ports(), count)?;
         directory.create()?;
         create_cluster(args.ports(), &directory)?;
     }
     let config = directory.config(1)?;
     args.must_fit(&config, &directory.node(1).join(CONFIG_FILE))?;
-    if count == 1 {
-        let guide = tokio::spawn(guide(directory.path.clone(), output, 1));
-        let served = serve::serve_until(config, stopped).await;
-        guide.abort();
-        return served;
-    }
     let ports = Ports {
         api: config.api_listen.port(),
         peer: config.peer_listen.port(),
         admin: config.admin_listen.port(),
     };
+    if existing > 0 {
+        args.gateway.check(ports, count)?;
+    }
+    let gateway = DevGateway::prepare(args, &directory, ports.api == DEFAULT_API_PORT)?;
+    if count == 1 {
+        let guide = tokio::spawn(guide(directory.path.clone(), gateway.clone(), output, 1));
+        let stopped = async {
+            stopped.await;
+            guide.abort();
+            gateway.stop().await;
+        };
+        let served = serve::serve_until(config, stopped).await;
+        guide.abort();
+        gateway.stop().await;
+        return served;
+    }
     ports.must_be_free(count, false)?;
     let mut cluster = nodes::Cluster::new(args, &directory, output);
     let served = tokio::select! {
-        served = cluster.run(count, ports) => served,
+        served = cluster.run(count, ports, &gateway) => served,
         () = stopped => Ok(()),
     };
+    gateway.stop().await;
     cluster.stop().await;
     served
 }
@@ -128,7 +143,7 @@ pub async fn run(args: &DevArgs, output: Output) -> Result<(), Failure> {
 impl DevArgs {
     fn ports(&self) -> Ports {
         Ports {
-            api: self.api_port.unwrap_or(7411),
+            api: self.api_port.unwrap_or(DEFAULT_API_PORT),
             peer: self.peer_port.unwrap_or(7412),
             admin: self.admin_port.unwrap_or(7413),
         }
@@ -209,9 +224,9 @@ fn create_cluster(ports: Ports, directory: &DevDirectory) -> Result<(), Failure>
     install(&directory.node(1), &bundle)
 }
 
-/// Once the cluster answers its operator, enables certificates for agents and prints the next commands.
-/// This command runs `count` of the cluster's nodes.
-async fn guide(directory: PathBuf, output: Output, count: u16) {
+/// Once the cluster answers its operator, enables certificates for agents, starts the gateway and
+/// prints the next commands. This command runs `count` of the cluster's nodes.
+async fn guide(directory: PathBuf, gateway: DevGateway, output: Output, count: u16) {
     let profile = directory.join("profile");
     let timeout = DurationArg(Duration::from_secs(60));
     let Ok(client) = ClusterArgs::for_profile(&profile, timeout).client() else {
@@ -224,6 +239,15 @@ async fn guide(directory: PathBuf, output: Output, count: u16) {
     if let Ok(order) = WriteRequest::step("chancery dev") {
         let _ = certify_nodes(&client, &directory.join("ca"), false, &order).await;
     }
+    let gateway = gateway.start(&client, output).await.map(|address| {
+        format!(
+            "
+  # The gateway on {address} holds API keys for agents: see `chancery connection add --help`.
+  # It runs as your user, so your agents could read its keys. Isolation needs separate users.
+"
+        )
+    });
+    let gateway = gateway.unwrap_or_default();
     let what = match node::members(&client).await {
         _ if count > 1 => format!("{count} nodes on loopback"),
         Ok(all) if all > 1 => format!("one of {all} nodes, this one on loopback"),
@@ -250,7 +274,7 @@ chancery runs {what}. In another terminal:
   chancery token verify ./token --audience https://ledger.example/v1 \\
       --certificate ./billing/identity.pem
   chancery suspend agent spiffe://{TRUST_DOMAIN}/billing --reason 'trying it'
-
+{gateway}
 Ctrl-C ends it."
     ));
 }

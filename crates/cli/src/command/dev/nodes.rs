@@ -17,7 +17,7 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 
-use super::{DevArgs, DevDirectory, Ports, guide, request_node};
+use super::{DevArgs, DevDirectory, DevGateway, Ports, guide, request_node};
 use crate::{
     command::node::request::REQUEST_FILE, failure::Failure, output::Output, shell::shell_word,
 };
@@ -50,7 +50,12 @@ impl<'a> Cluster<'a> {
     }
 
     /// Runs `count` nodes, and returns only on an error. `ports` are those of the first node.
-    pub(super) async fn run(&mut self, count: u16, ports: Ports) -> Result<(), Failure> {
+    pub(super) async fn run(
+        &mut self,
+        count: u16,
+        ports: Ports,
+        gateway: &DevGateway,
+    ) -> Result<(), Failure> {
         // The nodes that exist need each other for a quorum, so all start before any command is sent.
         let existing = self.directory.node_count();
         for number in 1..=existing {
@@ -72,7 +77,13 @@ impl<'a> Cluster<'a> {
         }
         let mut restart = signal(SignalKind::user_defined1()).map_err(Failure::local)?;
         self.show(ports)?;
-        let mut guide = pin!(guide(self.directory.path.clone(), self.output, count).fuse());
+        let guide = guide(
+            self.directory.path.clone(),
+            gateway.clone(),
+            self.output,
+            count,
+        );
+        let mut guide = pin!(guide.fuse());
         loop {
             tokio::select! {
                 () = &mut guide => {}
@@ -214,7 +225,7 @@ impl<'a> Cluster<'a> {
     }
 }
 
-fn chancery() -> io::Result<Command> {
+pub(super) fn chancery() -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
     command.stdin(Stdio::null());
     Ok(command)

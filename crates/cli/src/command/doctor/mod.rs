@@ -2,6 +2,7 @@
 
 mod examination;
 mod finding;
+mod gateways;
 mod members;
 mod providers;
 #[cfg(test)]
@@ -31,7 +32,8 @@ const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(3));
 #[command(after_help = "\
 Checks every member of the cluster. One reachable node is enough: it forwards the checks to the
 others. Requires an operator's profile, with any role. After a restore or a recovery, the command
-also checks the addresses of the previous cluster's nodes.
+also checks the addresses of the previous cluster's nodes. It asks each gateway whether it is ready
+and can open every connection's secret.
 
 For monitoring: the exit code is 0 if there are no problems, 6 if a problem needs attention, and
 4 if no node is reachable. With --output json, `severity` is `warning` for problems that can wait
@@ -68,7 +70,12 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     if let Some(refused) = nodes.iter_mut().find_map(|node| node.refused.take()) {
         return Err(refused);
     }
+    let serving = (nodes.iter()).find(|node| node.status.as_ref().is_some_and(|it| it.fresh));
+    let serving = serving.and_then(|node| clients.iter().find(|it| it.0 == node.endpoint));
     let mut findings = members::complete(&mut nodes, &clients, output).await;
+    if let Some((_, client)) = serving {
+        findings.extend(gateways::check(client).await);
+    }
     findings.extend(examine(&nodes));
     findings.extend(others.iter().map(of_other_cluster));
     let mut answers = nodes.iter().filter_map(|node| node.status.as_ref());

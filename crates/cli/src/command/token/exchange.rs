@@ -1,6 +1,7 @@
 //! `chancery token exchange`: exchanges a subject token for a token that acts on its behalf.
 
 use chancery_client::v1;
+use chancery_connection::AUDIENCE_PREFIX;
 use chancery_credential::UnverifiedToken;
 use clap::Args;
 
@@ -62,7 +63,9 @@ pub async fn run(args: &ExchangeArgs, output: Output) -> Result<(), Failure> {
         ([], Some(former)) if !args.no_scopes => {
             former.scope.iter().map(ToString::to_string).collect()
         }
-        ([], None) if !args.no_scopes => return Err(needed("scope")),
+        ([], None) if !args.no_scopes && !audience.starts_with(AUDIENCE_PREFIX) => {
+            return Err(needed("scope"));
+        }
         (scopes, _) => scopes.to_vec(),
     };
     let client = args.cluster.client()?;

@@ -1,5 +1,6 @@
 //! `chancery token mint`: mints a token.
 
+use chancery_connection::AUDIENCE_PREFIX;
 use chancery_files::certificate_places;
 use clap::Args;
 
@@ -15,12 +16,9 @@ pub struct MintArgs {
     /// Audience of the token: the service that will accept it, such as `https://ledger.example/v1`
     #[arg(long)]
     audience: String,
-    /// Scope of the token, such as `ledger:read`; repeat for more
-    #[arg(
-        long = "scope",
-        value_name = "SCOPE",
-        required_unless_present = "no_scopes"
-    )]
+    /// Scope of the token, such as `ledger:read`; repeat for more. Required unless you give
+    /// --no-scopes, or the audience is a connection
+    #[arg(long = "scope", value_name = "SCOPE")]
     scopes: Vec<String>,
     /// Mint a token without scopes, which only identifies the agent
     #[arg(long, conflicts_with = "scopes")]
@@ -38,6 +36,11 @@ pub struct MintArgs {
 }
 
 pub async fn run(args: &MintArgs, output: Output) -> Result<(), Failure> {
+    if args.scopes.is_empty() && !args.no_scopes && !args.audience.starts_with(AUDIENCE_PREFIX) {
+        return Err(Failure::usage("--scope is required").next(
+            "give --scope SCOPE, or --no-scopes for a token that only identifies the agent",
+        ));
+    }
     let key = args.key.read()?;
     args.out.check()?;
     let client = args.cluster.client()?;

@@ -11,7 +11,9 @@ use chancery_files::read_secret;
 use clap::{ArgAction, Args};
 use sha2::{Digest, Sha256};
 
-use crate::{caller::agent_id, failure::Failure, span::DurationArg};
+use crate::{
+    caller::agent_id, command::agent::http_rule::HttpRule, failure::Failure, span::DurationArg,
+};
 
 /// What a token is to allow, besides its audience and scopes.
 #[derive(Debug, Clone, Args)]
@@ -30,6 +32,10 @@ pub struct TokenRequestArgs {
     /// repeat for more
     #[arg(long = "tool", value_name = "CALLS")]
     tools: Vec<ToolLimit>,
+    /// For a connection: restrict the token to this HTTP rule, such as 'GET /repos/acme/'; repeat
+    /// for more
+    #[arg(long = "rule", value_name = "RULE")]
+    rules: Vec<HttpRule>,
     #[command(flatten)]
     request: RequestArgs,
     /// Make the token single-use; the service must redeem it (`chancery token redeem`). Requires
@@ -131,7 +137,9 @@ impl TokenRequestArgs {
             ttl_seconds: u32::try_from(ttl).map_err(|_| Failure::usage("--ttl is too long"))?,
             bearer: self.bearer,
             may_act,
-            tool_calls: self.tools.iter().map(|calls| calls.0.clone()).collect(),
+            tool_calls: (self.tools.iter().map(|calls| calls.0.clone()))
+                .chain(self.rules.iter().map(|rule| rule.0.clone()))
+                .collect(),
             transaction: transaction.map(|transaction| v1::Transaction {
                 single_use: self.once,
                 ..transaction

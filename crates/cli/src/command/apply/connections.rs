@@ -1,0 +1,235 @@
+//! The gateways and connections in the files: their plan, and the checks before and after it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chancery_client::{Client, v1};
+use chancery_credential::KeyThumbprint;
+use sha2::{Digest, Sha256};
+
+use super::{
+    super::connection::{
+        Registry,
+        definition::{Definition, credential_of, host_of},
+        delivery, grants, key_id_of, name_of,
+    },
+    files::{Complete, DesiredState},
+    plan::{Change, Planned},
+};
+use crate::{failure::Failure, output::Output};
+
+/// A gateway in a file.
+#[derive(Debug)]
+pub struct DesiredGateway {
+    pub public_keys: Vec<Vec<u8>>,
+    pub addresses: Vec<String>,
+}
+
+/// A connection in a file.
+#[derive(Debug)]
+pub struct DesiredConnection {
+    pub spec: v1::ConnectionSpec,
+    pub entry: Definition,
+}
+
+/// Adds the changes of gateways and connections to a plan: additions first, because grants name
+/// connections, and removals last. Files that mention neither cause no call.
+pub async fn extend(
+    client: &Client,
+    wanted: &DesiredState,
+    planned: &mut Vec<Planned>,
+    output: Output,
+) -> Result<(), Failure> {
+    let complete = &wanted.complete;
+    let registry = if !wanted.connections.is_empty() || !wanted.gateways.is_empty() {
+        Registry::read(client, String::new()).await?
+    } else if !complete.connections.is_empty() || !complete.gateways.is_empty() {
+        let registry = Registry::read_if_supported(client, String::new()).await?;
+        registry.unwrap_or_default()
+    } else {
+        return grants::check(client, planned.iter().flat_map(Planned::grants), output).await;
+    };
+    let in_files = wanted.connections.values().map(|it| &it.spec);
+    let specs: Vec<_> = in_files.chain(registry.specs()).collect();
+    grants::check_against(&specs, planned.iter().flat_map(Planned::grants), output)?;
+    let mut additions = gateways(&wanted.gateways, &registry);
+    additions.extend(connections(&wanted.connections, &registry)?);
+    planned.splice(..0, additions);
+    planned.extend(removals(wanted, &registry));
+    Ok(())
+}
+
+fn gateways(wanted: &BTreeMap<String, DesiredGateway>, registry: &Registry) -> Vec<Planned> {
+    let mut planned = Vec::new();
+    for (name, gateway) in wanted {
+        let known = registry.gateways.iter().find(|it| it.name == *name);
+        let keys = gateway.public_keys.iter();
+        let keys: BTreeSet<_> = keys
+            .map(|it| KeyThumbprint::of_spki(it).to_string())
+            .collect();
+        let old_keys = known.iter().flat_map(|it| it.key_thumbprints.clone());
+        let old_keys: BTreeSet<_> = old_keys.collect();
+        let (addresses, mut parts) = (gateway.addresses.join(", "), Vec::new());
+        match known {
+            None => parts.push(addresses),
+            Some(known)
+                if BTreeSet::from_iter(&known.addresses)
+                    == BTreeSet::from_iter(&gateway.addresses) => {}
+            Some(known) => parts.push(format!(
+                "addresses: {} → {addresses}",
+                known.addresses.join(", ")
+            )),
+        }
+        let added: Vec<_> = keys.difference(&old_keys).cloned().collect();
+        let removed: Vec<_> = old_keys.difference(&keys).cloned().collect();
+        parts.extend(added.iter().map(|key| format!("adds key {key}")));
+        parts.extend(removed.iter().map(|key| format!("removes key {key}")));
+        if parts.is_empty() {
+            continue;
+        }
+        let change = Change::PutGateway(v1::PutGatewayRequest {
+            meta: None,
+            name: name.clone(),
+            public_keys: gateway.public_keys.clone(),
+            addresses: gateway.addresses.clone(),
+        });
+        let action = known.map_or("add", |_| "change");
+        let mut step = Planned::new(action, "gateway", name, parts.join("; "), change);
+        (step.view.added_keys, step.view.removed_keys) = (added, removed);
+        planned.push(step);
+    }
+    planned
+}
+
+fn connections(
+    wanted: &BTreeMap<String, DesiredConnection>,
+    registry: &Registry,
+) -> Result<Vec<Planned>, Failure> {
+    let mut planned = Vec::new();
+    for (name, DesiredConnection { spec, entry }) in wanted {
+        let secret = entry.secret(&registry.trust_domain, spec).map_err(|why| {
+            Failure::usage(format_args!(
+                "connection {name}: {why}; nothing was changed"
+            ))
+            .next("replace the entry with the output of `chancery connection seal`")
+        })?;
+        let known = registry.find(name);
+        let difference = match known {
+            None => describe(spec),
+            // The ciphertext is bound to the rest of the connection.
+            Some(known)
+                if known.ciphertext_sha256[..] == Sha256::digest(&secret.ciphertext)[..] =>
+            {
+                continue;
+            }
+            Some(known) => difference(known, spec, &secret),
+        };
+        let change = Change::PutConnection(v1::PutConnectionRequest {
+            meta: None,
+            spec: Some(spec.clone()),
+            secret: Some(secret),
+            replaces_revision: known.map_or(0, |it| it.changed_revision),
+        });
+        let action = known.map_or("add", |_| "change");
+        planned.push(Planned::new(action, "connection", name, difference, change));
+    }
+    Ok(planned)
+}
+
+fn difference(
+    known: &v1::Connection,
+    spec: &v1::ConnectionSpec,
+    secret: &v1::SealedSecret,
+) -> String {
+    let mut parts = vec!["replaces the sealed secret".to_owned()];
+    let previous_key = key_id_of(known);
+    if previous_key != secret.key_id {
+        parts.push(format!("sealing key: {previous_key} → {}", secret.key_id));
+    }
+    if let Some(previous) = known.spec.as_ref().filter(|previous| *previous != spec) {
+        parts.push(format!("{} → {}", describe(previous), describe(spec)));
+    }
+    parts.join("; ")
+}
+
+fn describe(spec: &v1::ConnectionSpec) -> String {
+    let upstreams = spec.upstreams.iter();
+    let upstreams = upstreams.map(|it| format!("{} ({})", host_of(it), credential_of(it)));
+    let settings = [
+        ("mcp-path", &spec.mcp_path),
+        ("error-format", &spec.error_format),
+        ("key-variables", &spec.key_variables.join(" ")),
+        ("placeholder-prefix", &spec.placeholder_prefix),
+        ("base-url-variable", &spec.base_url_variable),
+        ("base-url-path", &spec.base_url_path),
+    ];
+    let settings = settings.iter().filter(|(_, value)| !value.is_empty());
+    let settings = settings.map(|(name, value)| format!("{name} {value}"));
+    upstreams.chain(settings).collect::<Vec<_>>().join(", ")
+}
+
+fn removals(wanted: &DesiredState, registry: &Registry) -> Vec<Planned> {
+    let mut planned = Vec::new();
+    for name in registry.connections.iter().map(name_of) {
+        let is_ours = Complete::covers(&wanted.complete.connections, name);
+        if is_ours && !wanted.connections.contains_key(name) {
+            let change = Change::RemoveConnection(name.to_owned());
+            let effect = "its name cannot be used again".to_owned();
+            planned.push(Planned::new("remove", "connection", name, effect, change));
+        }
+    }
+    for v1::Gateway { name, .. } in &registry.gateways {
+        let is_ours = Complete::covers(&wanted.complete.gateways, name);
+        if is_ours && !wanted.gateways.contains_key(name) {
+            let change = Change::RemoveGateway(name.clone());
+            planned.push(Planned::new(
+                "remove",
+                "gateway",
+                name,
+                String::new(),
+                change,
+            ));
+        }
+    }
+    planned
+}
+
+/// The name and the sealing key of each connection that the plan writes.
+fn written(planned: &[Planned]) -> Vec<(&str, &str)> {
+    let each = planned.iter().filter_map(|step| match &step.change {
+        Change::PutConnection(put) => Some((&*step.view.name, &*put.secret.as_ref()?.key_id)),
+        _ => None,
+    });
+    each.collect()
+}
+
+/// Refuses a plan with a secret that a reachable gateway could not open, unless the plan removes
+/// that gateway.
+pub async fn check_keys(client: &Client, planned: &[Planned]) -> Result<(), Failure> {
+    let written = written(planned);
+    if written.is_empty() {
+        return Ok(());
+    }
+    let mut gateways = Registry::read(client, String::new()).await?.gateways;
+    gateways.retain(|gateway| {
+        let removal = Change::RemoveGateway(gateway.name.clone());
+        planned.iter().all(|step| step.change != removal)
+    });
+    let probes = delivery::probe(&gateways).await;
+    for (name, key_id) in written {
+        delivery::require_key(&probes, key_id).map_err(|failure| Failure {
+            message: format!("connection {name}: {}", failure.message),
+            ..failure
+        })?;
+    }
+    Ok(())
+}
+
+/// Waits until the gateways have the connections that the plan wrote.
+pub async fn confirm(client: &Client, planned: &[Planned], output: Output) -> Result<(), Failure> {
+    let names: Vec<_> = written(planned).into_iter().map(|(name, _)| name).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let registry = Registry::read(client, String::new()).await?;
+    delivery::report(&delivery::wait(&registry, &names).await, output)
+}

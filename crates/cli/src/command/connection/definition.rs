@@ -1,0 +1,250 @@
+//! A connection as people write it: in presets, and in the files of `chancery apply`.
+
+use std::collections::BTreeMap;
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use chancery_client::v1::{self, upstream::Credential};
+use chancery_connection::Authority;
+use prost::Message;
+use reqwest::header::HeaderName;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+/// What stands for the secret in a header.
+const SECRET: &str = "{}";
+
+/// The fields of [`v1::ConnectionSpec`], and the sealed secret.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Definition {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub mcp_path: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub error_format: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub key_variables: Vec<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub placeholder_prefix: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub base_url_variable: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub base_url_path: String,
+    /// `KEY_ID.CHECKSUM.CIPHERTEXT`. Empty in a preset.
+    pub sealed_secret: String,
+    pub upstreams: Vec<Upstream>,
+}
+
+/// A server, and one of the three places for the secret.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Upstream {
+    pub host: String,
+    pub header: Option<String>,
+    pub basic: Option<String>,
+    pub query: Option<String>,
+}
+
+/// A well-known API.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Preset {
+    pub description: String,
+    pub connection: Definition,
+}
+
+/// The presets, by name.
+pub fn presets() -> Result<BTreeMap<String, Preset>, toml::de::Error> {
+    toml::from_str(include_str!("presets.toml"))
+}
+
+impl Definition {
+    /// The connection of this name. Errors quote no header or user, where people put secrets by
+    /// mistake.
+    pub fn spec(&self, name: &str) -> Result<v1::ConnectionSpec, String> {
+        let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+        let begins_with_letter = name.starts_with(|it: char| it.is_ascii_lowercase());
+        if !begins_with_letter || name.len() > 48 || !name.bytes().all(is_allowed) {
+            return Err(
+                "a connection's name must have 1 to 48 lower-case letters, digits and hyphens, \
+                 and begin with a letter"
+                    .to_owned(),
+            );
+        }
+        let upstreams = self.upstreams.iter().map(Upstream::message);
+        Ok(v1::ConnectionSpec {
+            name: name.to_owned(),
+            upstreams: upstreams.collect::<Result<_, _>>()?,
+            mcp_path: self.mcp_path.clone(),
+            error_format: self.error_format.clone(),
+            key_variables: self.key_variables.clone(),
+            placeholder_prefix: self.placeholder_prefix.clone(),
+            base_url_variable: self.base_url_variable.clone(),
+            base_url_path: self.base_url_path.clone(),
+        })
+    }
+
+    /// Stores a secret that was sealed for this trust domain and `spec`.
+    pub fn set_secret(
+        &mut self,
+        trust_domain: &str,
+        spec: &v1::ConnectionSpec,
+        secret: &v1::SealedSecret,
+    ) {
+        let checksum = checksum(trust_domain, spec, secret);
+        let ciphertext = URL_SAFE_NO_PAD.encode(&secret.ciphertext);
+        self.sealed_secret = format!("{}.{checksum}.{ciphertext}", secret.key_id);
+    }
+
+    /// The sealed secret, unless the entry was edited or is for another trust domain. Only a gateway
+    /// can tell that from the ciphertext, and by then the working secret has been replaced.
+    pub fn secret(
+        &self,
+        trust_domain: &str,
+        spec: &v1::ConnectionSpec,
+    ) -> Result<v1::SealedSecret, &'static str> {
+        let split = || {
+            let (key_id, rest) = self.sealed_secret.split_once('.')?;
+            let (checksum, ciphertext) = rest.split_once('.')?;
+            let secret = v1::SealedSecret {
+                key_id: key_id.to_owned(),
+                ciphertext: URL_SAFE_NO_PAD.decode(ciphertext).ok()?,
+            };
+            Some((secret, checksum))
+        };
+        match split() {
+            Some((secret, sum)) if sum == checksum(trust_domain, spec, &secret) => Ok(secret),
+            Some(_) => Err(
+                "the entry was edited after its secret was sealed, or is for another trust domain",
+            ),
+            None => Err("`sealed-secret` is missing, or is not a sealed secret"),
+        }
+    }
+}
+
+/// Detects mistakes, not forgery.
+fn checksum(trust_domain: &str, spec: &v1::ConnectionSpec, secret: &v1::SealedSecret) -> String {
+    let digest = Sha256::new()
+        .chain_update(spec.encode_length_delimited_to_vec())
+        .chain_update(secret.encode_length_delimited_to_vec())
+        .chain_update(trust_domain)
+        .finalize();
+    hex::encode(digest.get(..4).unwrap_or_default())
+}
+
+impl Upstream {
+    fn message(&self) -> Result<v1::Upstream, String> {
+        let authority = self.host.parse::<Authority>();
+        let authority =
+            authority.map_err(|why| format!("{why}, such as `api.example.com:8443`"))?;
+        let credential = match (&self.header, &self.basic, &self.query) {
+            (Some(template), None, None) => Credential::Header(header(template)?),
+            (None, Some(user), None) if user.contains(':') => {
+                return Err(
+                    "the user of Basic authentication must not contain `:`; the password is the \
+                     secret"
+                        .to_owned(),
+                );
+            }
+            (None, Some(user), None) => Credential::BasicUser(user.clone()),
+            (None, None, Some(name)) if name.is_empty() || name.contains(['=', '&']) => {
+                return Err("give only the name of the query parameter, such as `key`".to_owned());
+            }
+            (None, None, Some(name)) => Credential::QueryParameter(name.clone()),
+            _ => {
+                return Err(format!(
+                    "{authority} needs exactly one of `header`, `basic` and `query`"
+                ));
+            }
+        };
+        Ok(v1::Upstream {
+            host: authority.host().to_owned(),
+            port: authority.port().into(),
+            credential: Some(credential),
+        })
+    }
+}
+
+fn header(template: &str) -> Result<v1::HeaderCredential, &'static str> {
+    let split = || {
+        let (name, value) = template.split_once(':')?;
+        let prefix = value.trim().strip_suffix(SECRET)?;
+        let is_text = prefix.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+        let name = name.trim().parse::<HeaderName>().ok()?;
+        (is_text && !prefix.contains(SECRET)).then(|| v1::HeaderCredential {
+            name: name.as_str().to_owned(),
+            prefix: prefix.to_owned(),
+        })
+    };
+    split().ok_or(
+        "a header must have the form `Name: prefix {}`, and end in `{}` in place of the secret",
+    )
+}
+
+/// `host`, or `host:port` if the port is not 443.
+pub fn host_of(upstream: &v1::Upstream) -> String {
+    match upstream.port {
+        443 => upstream.host.clone(),
+        port => format!("{}:{port}", upstream.host),
+    }
+}
+
+pub fn hosts_of(spec: &v1::ConnectionSpec) -> Vec<String> {
+    spec.upstreams.iter().map(host_of).collect()
+}
+
+/// Where the secret goes in a request.
+pub fn credential_of(upstream: &v1::Upstream) -> String {
+    match &upstream.credential {
+        Some(Credential::Header(it)) => format!("header {}: {}{SECRET}", it.name, it.prefix),
+        Some(Credential::BasicUser(user)) if user.is_empty() => format!("basic {SECRET}"),
+        Some(Credential::BasicUser(user)) => format!("basic {user}:{SECRET}"),
+        Some(Credential::QueryParameter(name)) => format!("query {name}={SECRET}"),
+        None => "unknown".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_survives_toml_and_an_edit_is_detected() {
+        let mut entry = presets().unwrap().remove("github").unwrap().connection;
+        let spec = entry.spec("github").unwrap();
+        let secret = v1::SealedSecret {
+            key_id: "0123456789abcdef".to_owned(),
+            ciphertext: vec![7; 60],
+        };
+        assert!(entry.secret("a.org", &spec).is_err());
+        entry.set_secret("a.org", &spec, &secret);
+        let text = toml::to_string(&entry).unwrap();
+        let open = |text: &str, name, domain| {
+            let entry: Definition = toml::from_str(text).unwrap();
+            entry.secret(domain, &entry.spec(name).unwrap())
+        };
+        assert_eq!(open(&text, "github", "a.org"), Ok(secret));
+        assert!(open(&text, "github", "b.org").is_err());
+        assert!(open(&text, "renamed", "a.org").is_err());
+        assert!(open(&text.replace("uploads.", "raw."), "github", "a.org").is_err());
+    }
+
+    #[test]
+    fn a_header_ends_in_the_place_of_the_secret() {
+        let parsed = header("Authorization:  Bearer {} ").unwrap();
+        assert_eq!(
+            (&*parsed.name, &*parsed.prefix),
+            ("authorization", "Bearer ")
+        );
+        assert_eq!(header("X-Key:{}").unwrap().prefix, "");
+        for bad in [
+            "X-Key",
+            "X-Key: sk-1",
+            "X Key: {}",
+            "X: {} a",
+            "X: {}{}",
+            "X: a\nb {}",
+        ] {
+            assert!(header(bad).is_err(), "{bad}");
+        }
+    }
+}

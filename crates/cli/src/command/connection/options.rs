@@ -1,0 +1,264 @@
+//! The options that describe an outside API, alone or on top of a preset.
+
+use chancery_connection::Target;
+use clap::Args;
+
+use super::definition::{Definition, Upstream, presets};
+use crate::failure::Failure;
+
+/// The description of an API.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "The API")]
+pub struct ApiArgs {
+    /// Start from the settings of a well-known API (see `chancery connection presets`). The other
+    /// options override them
+    #[arg(long, value_name = "NAME")]
+    preset: Option<String>,
+    /// URL of the MCP endpoint, or the API's base URL. Its host replaces the preset's hosts
+    #[arg(long, value_name = "URL", conflicts_with_all = ["hosts", "mcp_path", "base_url_path"])]
+    url: Option<String>,
+    /// Server that receives the secret, over TLS; repeat for more. Replaces the preset's hosts
+    #[arg(long = "host", value_name = "HOST[:PORT]")]
+    hosts: Vec<String>,
+    /// Server to add to the preset's hosts; repeat for more
+    #[arg(long = "add-host", value_name = "HOST[:PORT]")]
+    added_hosts: Vec<String>,
+    /// Send the secret in a header, with `{}` in its place: 'Authorization: Bearer {}'
+    #[arg(long, value_name = "TEMPLATE", group = "credential")]
+    header: Option<String>,
+    /// Send the secret as this user's password, with Basic authentication. If USER is '', the
+    /// secret is the whole `user:password`
+    #[arg(long, value_name = "USER", group = "credential")]
+    basic: Option<String>,
+    /// Send the secret in this query parameter
+    #[arg(long, value_name = "NAME", group = "credential")]
+    query: Option<String>,
+    /// Path of the MCP endpoint, if the API is an MCP server. Grants then name tools, not paths
+    #[arg(long, value_name = "PATH")]
+    mcp_path: Option<String>,
+    /// Environment variable that `agent run` sets to a placeholder key; repeat for more. Replaces
+    /// the preset's variables. The name must end in `_KEY`, `_TOKEN`, `_SECRET` or `_PASSWORD`
+    #[arg(long = "key-variable", value_name = "VARIABLE")]
+    key_variables: Vec<String>,
+    /// How the placeholder key begins, such as `sk-`, for clients that check the shape of keys
+    #[arg(long, value_name = "TEXT")]
+    placeholder_prefix: Option<String>,
+    /// Environment variable that `agent run` sets to a local base URL, for clients that ignore
+    /// proxies. The name must end in `_URL`
+    #[arg(long, value_name = "VARIABLE")]
+    base_url_variable: Option<String>,
+    /// Path that the base URL ends in, such as `/v1`
+    #[arg(long, value_name = "PATH")]
+    base_url_path: Option<String>,
+    /// Format of the gateway's refusals, so that the API's clients show the message
+    #[arg(long, value_name = "FORMAT", value_parser = ["openai", "anthropic", "github", "slack", "plain"])]
+    error_format: Option<String>,
+}
+
+impl ApiArgs {
+    pub fn definition(&self) -> Result<Definition, Failure> {
+        let mut api = self.preset()?;
+        for (field, given) in [
+            (&mut api.mcp_path, &self.mcp_path),
+            (&mut api.placeholder_prefix, &self.placeholder_prefix),
+            (&mut api.base_url_variable, &self.base_url_variable),
+            (&mut api.base_url_path, &self.base_url_path),
+            (&mut api.error_format, &self.error_format),
+        ] {
+            if let Some(given) = given {
+                field.clone_from(given);
+            }
+        }
+        if api.error_format == "plain" {
+            api.error_format.clear();
+        }
+        if !self.key_variables.is_empty() {
+            api.key_variables.clone_from(&self.key_variables);
+        }
+        let mut hosts: Vec<&str> = self.hosts.iter().map(String::as_str).collect();
+        if let Some(url) = &self.url {
+            hosts.push(take_url(url, &mut api)?);
+        }
+        let is_mcp = !api.mcp_path.is_empty();
+        if is_mcp && !api.base_url_variable.is_empty() && api.base_url_path.is_empty() {
+            api.base_url_path.clone_from(&api.mcp_path);
+        }
+        api.upstreams = self.upstreams(hosts, &api.upstreams)?;
+        Ok(api)
+    }
+
+    fn preset(&self) -> Result<Definition, Failure> {
+        let Some(name) = &self.preset else {
+            return Ok(Definition::default());
+        };
+        let mut presets = presets().map_err(Failure::local)?;
+        let preset = presets.remove(name).ok_or_else(|| {
+            let names: Vec<_> = presets.into_keys().collect();
+            Failure::usage(format_args!("there is no preset `{name}`")).next(format_args!(
+                "use one of {}, or describe the API with --host and --header",
+                names.join(", ")
+            ))
+        })?;
+        Ok(preset.connection)
+    }
+
+    /// A host that the preset lacks gets the credential of the preset's first host.
+    fn upstreams<'a>(
+        &'a self,
+        mut hosts: Vec<&'a str>,
+        preset: &'a [Upstream],
+    ) -> Result<Vec<Upstream>, Failure> {
+        if hosts.is_empty() {
+            let named = preset.iter().map(|it| it.host.as_str());
+            hosts.extend(named.filter(|host| !host.is_empty()));
+        }
+        hosts.extend(self.added_hosts.iter().map(String::as_str));
+        if hosts.is_empty() {
+            return Err(Failure::usage("no server was given for the connection").next(
+                "give --url or --host, or a --preset with hosts (see `chancery connection presets`)",
+            ));
+        }
+        let given = Upstream {
+            host: String::new(),
+            header: self.header.clone(),
+            basic: self.basic.clone(),
+            query: self.query.clone(),
+        };
+        let is_given = self.header.is_some() || self.basic.is_some() || self.query.is_some();
+        let upstream = |host: &str| {
+            let of_preset = preset.iter().find(|it| it.host == host).or(preset.first());
+            let model = is_given.then_some(&given).or(of_preset).ok_or_else(|| {
+                Failure::usage("nothing says where the secret goes in a request")
+                    .next("give --header 'Authorization: Bearer {}', --basic USER or --query NAME")
+            })?;
+            Ok(Upstream {
+                host: host.to_owned(),
+                ..model.clone()
+            })
+        };
+        hosts.into_iter().map(upstream).collect()
+    }
+}
+
+/// Sets the path that `url` stands for, and returns its host. Errors do not quote the URL, which
+/// may hold a secret.
+fn take_url<'a>(url: &'a str, api: &mut Definition) -> Result<&'a str, Failure> {
+    let rest = url.strip_prefix("https://").ok_or_else(|| {
+        Failure::usage("--url must begin with `https://`: gateways send secrets only over TLS")
+    })?;
+    let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    if url.contains('?') || host.contains('@') {
+        return Err(Failure::usage("--url must have no query and no user")
+            .next("put the secret in --secret-file, and give --query NAME or --basic USER"));
+    }
+    let path = if path.is_empty() { "/" } else { path };
+    Target::parse(path).map_err(|why| Failure::usage(format_args!("--url: {why}")))?;
+    if !api.mcp_path.is_empty() {
+        path.clone_into(&mut api.mcp_path);
+    } else if !api.base_url_variable.is_empty() {
+        path.trim_end_matches('/')
+            .clone_into(&mut api.base_url_path);
+    } else if path != "/" {
+        return Err(
+            Failure::usage("the path in --url would have no effect").next(
+                "add --preset mcp for an MCP server, or --base-url-variable for a base URL; grants \
+             limit the paths that an agent may call",
+            ),
+        );
+    }
+    Ok(host)
+}
+
+#[cfg(test)]
+mod tests {
+    use chancery_client::v1;
+    use clap::Parser;
+
+    use super::{
+        super::definition::{credential_of, host_of},
+        *,
+    };
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        api: ApiArgs,
+    }
+
+    fn spec(options: &str) -> Result<v1::ConnectionSpec, String> {
+        let line = Line::try_parse_from(format!("add {options}").split_whitespace());
+        let definition = line.map_err(|it| it.to_string())?.api.definition();
+        definition.map_err(|it| it.to_text())?.spec("api")
+    }
+
+    fn upstreams(options: &str) -> Vec<String> {
+        let shown = |it: &v1::Upstream| format!("{} {}", host_of(it), credential_of(it));
+        spec(options).unwrap().upstreams.iter().map(shown).collect()
+    }
+
+    #[test]
+    fn every_preset_describes_a_connection() {
+        for name in presets().unwrap().keys() {
+            spec(&format!("--preset {name} --add-host extra.example")).unwrap();
+        }
+    }
+
+    #[test]
+    fn options_override_and_extend_a_preset() {
+        assert_eq!(
+            upstreams("--preset github --host github.com --add-host GHE.example:8443"),
+            [
+                "github.com basic x-access-token:{}",
+                "ghe.example:8443 header authorization: Bearer {}"
+            ]
+        );
+        assert_eq!(
+            upstreams("--preset openai --query key"),
+            ["api.openai.com query key={}"]
+        );
+        let other = "--preset openai --url https://llm.example/api/v2/ --key-variable LLM_KEY \
+                     --error-format plain";
+        let other = spec(other).unwrap();
+        assert_eq!(other.key_variables, ["LLM_KEY"]);
+        assert_eq!(
+            (&*other.base_url_path, &*other.error_format),
+            ("/api/v2", "")
+        );
+        let mcp = spec("--preset mcp --url https://docs.example/v1/mcp/ --base-url-variable D_URL");
+        let mcp = mcp.unwrap();
+        assert_eq!(
+            (&*mcp.mcp_path, &*mcp.base_url_path),
+            ("/v1/mcp/", "/v1/mcp/")
+        );
+    }
+
+    #[test]
+    fn mistakes_are_explained_without_quoting_a_secret() {
+        for (options, expected) in [
+            ("", "no server"),
+            ("--preset mcp", "--url"),
+            ("--preset gitlab", "anthropic, github"),
+            ("--host a.example", "--header"),
+            (
+                "--host a.example --basic u --query q",
+                "cannot be used with",
+            ),
+            ("--host https://a.example --query q", "DNS name"),
+            ("--host a.example --header X-Key:hunter2", "`{}`"),
+            ("--host a.example --basic user:hunter2", "password"),
+            ("--host a.example --query key=hunter2", "only the name"),
+            ("--preset mcp --url http://a.example/mcp", "TLS"),
+            (
+                "--preset mcp --url https://a.example/?k=hunter2",
+                "no query",
+            ),
+            ("--preset mcp --url https://u:hunter2@a.example/", "no user"),
+            ("--preset mcp --url https://a.example/../mcp", "segment"),
+            ("--url https://a.example/v1 --query q", "no effect"),
+        ] {
+            let error = spec(options).unwrap_err();
+            assert!(error.contains(expected), "{options}: {error}");
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+}

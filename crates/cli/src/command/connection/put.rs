@@ -1,0 +1,261 @@
+//! `connection add`, `connection rotate` and `connection seal`: the commands that seal a secret.
+
+use std::collections::BTreeMap;
+
+use chancery_client::{Client, v1};
+use chancery_connection::{PublicSealingKey, audience};
+use clap::Args;
+use serde::Serialize;
+use serde_json::json;
+
+use super::{
+    Registry,
+    definition::{Definition, hosts_of},
+    delivery::{self, Delivery},
+    grants, key_id_of,
+    options::ApiArgs,
+    sealing_key::{self, SealingKeyArgs},
+    secret::SecretArgs,
+};
+use crate::{
+    cluster::ClusterArgs,
+    command::approve::SECOND_PERSON_NEEDED,
+    failure::Failure,
+    order::{CommittedView, WriteArgs},
+    output::{Column, Output, print},
+};
+
+/// Arguments of `connection add`.
+#[derive(Debug, Args)]
+pub struct AddArgs {
+    /// Name of the connection, such as `github`. Grants name it as `connection:NAME`
+    name: String,
+    /// Replace the connection if it exists, for example to change its hosts
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    sealing: SealingArgs,
+    #[command(flatten)]
+    api: ApiArgs,
+    #[command(flatten)]
+    order: WriteArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Arguments of `connection rotate`.
+#[derive(Debug, Args)]
+pub struct RotateArgs {
+    /// Name of the connection
+    name: String,
+    #[command(flatten)]
+    sealing: SealingArgs,
+    #[command(flatten)]
+    order: WriteArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Arguments of `connection seal`.
+#[derive(Debug, Args)]
+pub struct SealArgs {
+    /// Name of the connection
+    name: String,
+    /// The cluster's trust domain. With this option, the command calls no node
+    #[arg(long, value_name = "DOMAIN")]
+    trust_domain: Option<String>,
+    #[command(flatten)]
+    sealing: SealingArgs,
+    #[command(flatten)]
+    api: ApiArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// A secret, and the key to seal it to.
+#[derive(Debug, Args)]
+struct SealingArgs {
+    #[command(flatten)]
+    secret: SecretArgs,
+    #[command(flatten)]
+    key: SealingKeyArgs,
+}
+
+impl SealingArgs {
+    fn seal(
+        &self,
+        key: &PublicSealingKey,
+        trust_domain: &str,
+        spec: &v1::ConnectionSpec,
+    ) -> Result<v1::SealedSecret, Failure> {
+        let secret = self.secret.read(spec)?;
+        (key.seal(trust_domain, spec, secret.as_bytes())).map_err(Failure::local)
+    }
+}
+
+#[derive(Serialize)]
+struct PutView {
+    name: String,
+    audience: String,
+    hosts: Vec<String>,
+    sealing_key_id: String,
+    committed: CommittedView,
+    gateways: Vec<Delivery>,
+    /// For a new connection: agents and grant sets whose grants already name it.
+    granted_to: Vec<String>,
+}
+
+const COLUMNS: [Column; 6] = [
+    ("audience", "/audience"),
+    ("hosts", "/hosts"),
+    ("sealing key", "/sealing_key_id"),
+    ("gateways", "/gateways"),
+    ("state", "/committed/reached"),
+    ("consistency token", "/committed/consistency_token"),
+];
+
+pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
+    let spec = args.api.definition()?.spec(&args.name);
+    let spec = spec.map_err(Failure::usage)?;
+    let change = Change::begin(&args.sealing, &args.order, &args.cluster).await?;
+    let exists = change.registry.find(&args.name).is_some();
+    // A repeated command may have been applied already, and still needs its answer.
+    if exists && !args.replace && !args.order.order()?.is_repeated() {
+        return Err(
+            Failure::refused(format_args!("connection `{}` already exists", args.name)).next(
+                "`chancery connection rotate` replaces its secret; add --replace to change its \
+                 settings too",
+            ),
+        );
+    }
+    let mut view = change.put(&spec, args.replace, output).await?;
+    if !exists {
+        view.granted_to = grants::holders(&change.client, &view.audience).await;
+    }
+    output.record(&view, &COLUMNS)?;
+    if !view.granted_to.is_empty() {
+        output.note_always(&format!(
+            "existing grants already name this connection: {}",
+            view.granted_to.join(", ")
+        ));
+    }
+    delivery::report(&view.gateways, output)?;
+    if !exists {
+        output.note(&format!(
+            "\nnext: allow an agent to use it, and run a program as that agent:\n  \
+             chancery allow AGENT '{}'\n  chancery agent run AGENT -- COMMAND",
+            grants::example(&spec)
+        ));
+    }
+    Ok(())
+}
+
+pub async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
+    let change = Change::begin(&args.sealing, &args.order, &args.cluster).await?;
+    let spec = change.registry.get(&args.name)?.spec.as_ref();
+    let spec = spec.ok_or_else(|| Failure::unexpected("connection"))?;
+    let view = change.put(spec, true, output).await?;
+    output.record(&view, &COLUMNS)?;
+    delivery::report(&view.gateways, output)?;
+    output.note("\nnext: once every gateway is ready, revoke the previous secret at its provider");
+    Ok(())
+}
+
+pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
+    let mut entry = args.api.definition()?;
+    let spec = entry.spec(&args.name).map_err(Failure::usage)?;
+    let key = args.sealing.key.read(&args.cluster)?;
+    let trust_domain = match &args.trust_domain {
+        Some(given) => given.clone(),
+        None => {
+            let registry = Registry::read(&args.cluster.client()?, String::new()).await?;
+            registry.trust_domain
+        }
+    };
+    let secret = args.sealing.seal(&key, &trust_domain, &spec)?;
+    entry.set_secret(&trust_domain, &spec, &secret);
+    sealing_key::remember(&args.cluster, &key, output);
+    let entries: BTreeMap<&str, Definition> = [(args.name.as_str(), entry)].into();
+    let file = BTreeMap::from([("connection", entries)]);
+    let text = toml::to_string(&file).map_err(Failure::local)?;
+    if !output.is_json() {
+        return print(text.trim_end());
+    }
+    let view = json!({ "name": args.name, "sealing_key_id": key.id(), "toml": text });
+    output.record(&view, &[])
+}
+
+/// A change of one connection.
+struct Change<'a> {
+    sealing: &'a SealingArgs,
+    order: &'a WriteArgs,
+    cluster: &'a ClusterArgs,
+    client: Client,
+    key: PublicSealingKey,
+    registry: Registry,
+}
+
+impl<'a> Change<'a> {
+    async fn begin(
+        sealing: &'a SealingArgs,
+        order: &'a WriteArgs,
+        cluster: &'a ClusterArgs,
+    ) -> Result<Self, Failure> {
+        let client = cluster.client()?;
+        let registry = Registry::read(&client, String::new()).await?;
+        Ok(Self {
+            key: sealing.key.read(cluster)?,
+            sealing,
+            order,
+            cluster,
+            client,
+            registry,
+        })
+    }
+
+    /// Seals the secret, sends the connection, and waits for the gateways.
+    async fn put(
+        &self,
+        spec: &v1::ConnectionSpec,
+        replaces: bool,
+        output: Output,
+    ) -> Result<PutView, Failure> {
+        let (registry, key_id) = (&self.registry, self.key.id());
+        delivery::require_key(&delivery::probe(&registry.gateways).await, &key_id)?;
+        let secret = self.sealing.seal(&self.key, &registry.trust_domain, spec)?;
+        let previous = registry.find(&spec.name).filter(|_| replaces);
+        // A request id expires, so it is drawn after the prompt.
+        let order = self.order.order()?;
+        let request = v1::PutConnectionRequest {
+            meta: order.meta(),
+            spec: Some(spec.clone()),
+            secret: Some(secret),
+            replaces_revision: previous.map_or(0, |it| it.changed_revision),
+        };
+        let sent = order.send(self.client.put_connection(request)).await;
+        if (sent.as_ref().err()).is_none_or(|it| it.reason == SECOND_PERSON_NEEDED) {
+            sealing_key::remember(self.cluster, &self.key, output);
+        }
+        let committed = order.committed(sent?.committed).await?;
+        if let Some(other) = previous.map(key_id_of).filter(|id| *id != key_id) {
+            output.note_always(&format!(
+                "the previous secret was sealed to key {other}, and this one to {key_id}: keep \
+                 {key_id} on the gateways, or run `chancery gateway reseal`"
+            ));
+        }
+        let changed = Registry::read(&self.client, committed.consistency_token.clone()).await;
+        let changed = changed.map_err(|_| {
+            Failure::unwell("the change was made, but the gateways could not be listed afterwards")
+                .next("run `chancery doctor` to check the nodes and the gateways")
+        })?;
+        Ok(PutView {
+            name: spec.name.clone(),
+            audience: audience(&spec.name),
+            hosts: hosts_of(spec),
+            sealing_key_id: key_id,
+            committed,
+            gateways: delivery::wait(&changed, &[&spec.name]).await,
+            granted_to: Vec::new(),
+        })
+    }
+}

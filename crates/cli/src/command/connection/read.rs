@@ -1,0 +1,166 @@
+//! `connection list`, `connection show` and `connection presets`.
+
+use chancery_client::v1;
+use chancery_connection::audience;
+use clap::Args;
+use serde::Serialize;
+use serde_json::json;
+
+use super::{
+    Registry,
+    definition::{self, credential_of, host_of, hosts_of},
+    key_id_of,
+};
+use crate::{
+    cluster::ClusterArgs,
+    failure::Failure,
+    output::{Column, Output},
+    read::ReadArgs,
+};
+
+/// Arguments of `connection list`.
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    #[command(flatten)]
+    read: ReadArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Arguments of `connection show`.
+#[derive(Debug, Args)]
+pub struct ShowArgs {
+    /// Name of the connection
+    name: String,
+    #[command(flatten)]
+    list: ListArgs,
+}
+
+#[derive(Serialize)]
+struct ConnectionView {
+    name: String,
+    audience: String,
+    kind: &'static str,
+    hosts: Vec<String>,
+    upstreams: Vec<UpstreamView>,
+    mcp_path: String,
+    error_format: String,
+    key_variables: Vec<String>,
+    placeholder_prefix: String,
+    base_url_variable: String,
+    base_url_path: String,
+    sealing_key_id: String,
+    ciphertext_sha256: String,
+    created_revision: u64,
+    changed_revision: u64,
+}
+
+#[derive(Serialize)]
+struct UpstreamView {
+    host: String,
+    credential: String,
+}
+
+const LIST_COLUMNS: [Column; 4] = [
+    ("name", "/name"),
+    ("kind", "/kind"),
+    ("hosts", "/hosts"),
+    ("sealing key", "/sealing_key_id"),
+];
+
+const COLUMNS: [Column; 12] = [
+    ("audience", "/audience"),
+    ("kind", "/kind"),
+    ("upstreams", "/upstreams"),
+    ("MCP path", "/mcp_path"),
+    ("error format", "/error_format"),
+    ("key variables", "/key_variables"),
+    ("placeholder prefix", "/placeholder_prefix"),
+    ("base URL variable", "/base_url_variable"),
+    ("base URL path", "/base_url_path"),
+    ("sealing key", "/sealing_key_id"),
+    ("created at", "/created_revision"),
+    ("changed at", "/changed_revision"),
+];
+
+const PRESET_COLUMNS: [Column; 4] = [
+    ("name", "/name"),
+    ("description", "/description"),
+    ("hosts", "/hosts"),
+    ("variables", "/variables"),
+];
+
+impl From<&v1::Connection> for ConnectionView {
+    fn from(connection: &v1::Connection) -> Self {
+        let spec = connection.spec.clone().unwrap_or_default();
+        let hosts = hosts_of(&spec);
+        // Every field is named, so that a new one does not compile unless it is shown.
+        let v1::ConnectionSpec {
+            name,
+            upstreams,
+            mcp_path,
+            error_format,
+            key_variables,
+            placeholder_prefix,
+            base_url_variable,
+            base_url_path,
+        } = spec;
+        let upstreams = upstreams.iter().map(|upstream| UpstreamView {
+            host: host_of(upstream),
+            credential: credential_of(upstream),
+        });
+        Self {
+            audience: audience(&name),
+            name,
+            kind: if mcp_path.is_empty() { "http" } else { "mcp" },
+            hosts,
+            upstreams: upstreams.collect(),
+            mcp_path,
+            error_format,
+            key_variables,
+            placeholder_prefix,
+            base_url_variable,
+            base_url_path,
+            sealing_key_id: key_id_of(connection).to_owned(),
+            ciphertext_sha256: hex::encode(&connection.ciphertext_sha256),
+            created_revision: connection.created_revision,
+            changed_revision: connection.changed_revision,
+        }
+    }
+}
+
+impl ListArgs {
+    async fn registry(&self) -> Result<Registry, Failure> {
+        Registry::read(&self.cluster.client()?, self.read.min_revision()).await
+    }
+}
+
+pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
+    let connections = args.registry().await?.connections;
+    let views: Vec<_> = connections.iter().map(ConnectionView::from).collect();
+    output.list(&views, &LIST_COLUMNS)
+}
+
+pub async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
+    let registry = args.list.registry().await?;
+    output.record(&ConnectionView::from(registry.get(&args.name)?), &COLUMNS)
+}
+
+pub fn presets(output: Output) -> Result<(), Failure> {
+    let mut views = Vec::new();
+    for (name, preset) in definition::presets().map_err(Failure::local)? {
+        let api = preset.connection;
+        let mut hosts: Vec<_> = api.upstreams.into_iter().map(|it| it.host).collect();
+        let mut variables = api.key_variables;
+        variables.push(api.base_url_variable);
+        hosts.retain(|it| !it.is_empty());
+        variables.retain(|it| !it.is_empty());
+        views.push(json!({
+            "name": name,
+            "description": preset.description,
+            "hosts": hosts,
+            "variables": variables,
+        }));
+    }
+    output.list(&views, &PRESET_COLUMNS)
+}

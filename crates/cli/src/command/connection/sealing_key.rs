@@ -1,0 +1,73 @@
+//! The public key that secrets are sealed to. It comes from the operator and is kept in the profile.
+//! It is never fetched: whoever answered could then substitute a key and read the secret.
+
+use std::path::Path;
+
+use chancery_admission::{read, replace_public};
+use chancery_connection::PublicSealingKey;
+use clap::Args;
+
+use crate::{cluster::ClusterArgs, failure::Failure, output::Output};
+
+/// The file with the public key, in a profile and in a gateway's directory.
+pub const FILE: &str = "sealing-key.pub";
+
+/// The option that names the sealing key.
+#[derive(Debug, Args)]
+pub struct SealingKeyArgs {
+    /// The gateways' public sealing key, or a file that contains it. `chancery gateway init` and
+    /// `chancery gateway keys` print it. Your profile remembers it [default: the key in the profile]
+    #[arg(long, value_name = "KEY|FILE")]
+    sealing_key: Option<String>,
+}
+
+impl SealingKeyArgs {
+    pub fn read(&self, cluster: &ClusterArgs) -> Result<PublicSealingKey, Failure> {
+        let remembered = cluster.profile().map(|profile| profile.join(FILE));
+        match (&self.sealing_key, remembered) {
+            (Some(given), _) => from_argument(given),
+            (None, Some(file)) if file.exists() => from_file(&file),
+            (None, _) => Err(Failure::usage("the gateways' sealing key is not known yet").next(
+                "run `chancery gateway keys DIR` on a gateway's machine, and give its output to \
+                 --sealing-key; your profile then remembers the key",
+            )),
+        }
+    }
+}
+
+/// Reads the text of a key, or the file that `argument` names.
+pub fn from_argument(argument: &str) -> Result<PublicSealingKey, Failure> {
+    let is_text = argument.trim().to_lowercase().starts_with("chancery-se");
+    match is_text && !Path::new(argument).exists() {
+        true => argument.parse().map_err(Failure::usage),
+        false => from_file(Path::new(argument)),
+    }
+}
+
+pub fn from_file(file: &Path) -> Result<PublicSealingKey, Failure> {
+    let key = read(file)?.parse();
+    key.map_err(|why| Failure::usage(format_args!("`{}`: {why}", file.display())))
+}
+
+/// Writes the key into a profile or a gateway's directory.
+pub fn write(directory: &Path, key: &PublicSealingKey) -> Result<(), Failure> {
+    let line = format!("{key}\n");
+    Ok(replace_public(&directory.join(FILE), line.as_bytes())?)
+}
+
+/// Makes `key` the profile's key. A read-only profile does not fail the command.
+pub fn remember(cluster: &ClusterArgs, key: &PublicSealingKey, output: Output) {
+    let Some(profile) = cluster.profile() else {
+        return;
+    };
+    if from_file(&profile.join(FILE)).is_ok_and(|known| known == *key) {
+        return;
+    }
+    match write(&profile, key) {
+        Ok(()) => output.note(&format!("your profile remembers sealing key {}", key.id())),
+        Err(failure) => output.note_always(&format!(
+            "your profile cannot remember the sealing key: {}",
+            failure.message
+        )),
+    }
+}

@@ -1,0 +1,255 @@
+//! The gateway of a development cluster: a child process, so that no node shares its memory.
+
+use std::{
+    ffi::OsString,
+    fs::{self, File},
+    net::{SocketAddr, TcpListener},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use chancery_client::{Client, v1};
+use chancery_connection::GatewayStatus;
+use clap::Args;
+use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::{
+    process::Child,
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    DevArgs, DevDirectory,
+    nodes::chancery,
+    ports::{Ports, loopback},
+};
+use crate::{
+    cluster::ClusterArgs,
+    command::{
+        connection::{Registry, sealing_key},
+        gateway::{directory, run::UpstreamArgs},
+    },
+    failure::Failure,
+    order::WriteRequest,
+    output::Output,
+    profile::{IDENTITY_FILE, read_identity},
+    shell::shell_word,
+    span::DurationArg,
+};
+
+const NAME: &str = "dev-gateway";
+const DEFAULT_PORT: u16 = 7443;
+/// How long the gateway may take to become ready, and to exit.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The options of `dev` for its gateway.
+#[derive(Debug, Clone, Args)]
+pub struct GatewayArgs {
+    /// The gateway's port [default: the port that DIR last used, or 7443 if the first node's port
+    /// for clients is 7411; otherwise, or if that port is in use, a free port]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    gateway_port: Option<u16>,
+    /// Do not run a gateway
+    #[arg(long, conflicts_with_all = ["gateway_port", "networks", "roots", "connect_to"])]
+    no_gateway: bool,
+    #[command(flatten)]
+    upstreams: UpstreamArgs,
+}
+
+impl GatewayArgs {
+    /// Finds mistakes in these options before anything starts. `first` has the ports of the first
+    /// of `count` nodes.
+    pub(super) fn check(&self, first: Ports, count: u16) -> Result<(), Failure> {
+        if let Some(port) = self.gateway_port {
+            let next = "choose another port with --gateway-port PORT";
+            for number in 1..=count {
+                let Ports { api, peer, admin } = first.of_node(number)?;
+                if [api, peer, admin].contains(&port) {
+                    let message = format_args!("port {port} would be assigned to two listeners");
+                    return Err(Failure::usage(message).next(next));
+                }
+            }
+            let address = loopback(port);
+            TcpListener::bind(address).map_err(|error| {
+                Failure::local(format_args!("cannot listen on `{address}`: {error}")).next(next)
+            })?;
+        }
+        self.upstreams.check()
+    }
+}
+
+/// The gateway. Clones control the same process.
+#[derive(Clone)]
+pub(super) struct DevGateway {
+    /// The gateway's directory; `None` with `--no-gateway`.
+    directory: Option<PathBuf>,
+    cluster: ClusterArgs,
+    port: Option<u16>,
+    default_port: u16,
+    arguments: Vec<OsString>,
+    stopping: CancellationToken,
+    supervisor: Arc<Mutex<Option<JoinHandle<()>>>>,
+}
+
+impl DevGateway {
+    /// Creates the gateway's files if they are missing, and gives the profile its sealing key.
+    pub(super) fn prepare(
+        args: &DevArgs,
+        dev: &DevDirectory,
+        has_default_ports: bool,
+    ) -> Result<Self, Failure> {
+        let cluster = ClusterArgs::for_profile(&dev.profile(), DurationArg(TIMEOUT));
+        // The operator may have moved the profile elsewhere, and the nodes run without it.
+        let is_wanted = !args.gateway.no_gateway && cluster.endpoints_and_root().is_ok();
+        let path = dev.path.join("gateway");
+        if is_wanted && !path.exists() {
+            // An interrupted start leaves no incomplete directory.
+            let staging = tempfile::tempdir_in(&dev.path).map_err(Failure::local)?;
+            let staged = staging.path().join("gateway");
+            directory::create(&staged, &cluster, None)?;
+            fs::rename(staged, &path).map_err(Failure::local)?;
+        }
+        if is_wanted && !dev.profile().join(sealing_key::FILE).exists() {
+            let key = sealing_key::from_file(&path.join(sealing_key::FILE))?;
+            sealing_key::write(&dev.profile(), &key)?;
+        }
+        let mut arguments = args.gateway.upstreams.arguments();
+        arguments.extend(args.log.arguments().map(OsString::from));
+        Ok(Self {
+            directory: is_wanted.then_some(path),
+            cluster,
+            port: args.gateway.gateway_port,
+            default_port: if has_default_ports { DEFAULT_PORT } else { 0 },
+            arguments,
+            stopping: CancellationToken::new(),
+            supervisor: Arc::default(),
+        })
+    }
+
+    /// Registers and starts the gateway, and returns its address. The nodes are useful without it,
+    /// so a failure is only reported.
+    pub(super) async fn start(&self, client: &Client, output: Output) -> Option<SocketAddr> {
+        let directory = self.directory.as_deref()?;
+        let started = async {
+            let (gateway, address) = self.register(client, directory).await?;
+            if self.stopping.is_cancelled() {
+                return Ok(None);
+            }
+            let log = directory.with_extension("log");
+            let process = self.spawn(directory, address, &log)?;
+            let exited = CancellationToken::new();
+            let supervised = supervise(process, log, self.stopping.clone(), exited.clone(), output);
+            *self.supervisor.lock() = Some(tokio::spawn(supervised));
+            let ready = exited.run_until_cancelled(until_ready(&gateway, address));
+            let _ = timeout(TIMEOUT, ready).await;
+            Ok::<_, Failure>((!exited.is_cancelled()).then_some(address))
+        };
+        started.await.unwrap_or_else(|failure| {
+            let Failure { message, next, .. } = failure;
+            let note = format!("the cluster runs without a gateway: {message}; {next}");
+            output.note_always(note.trim_end_matches("; "));
+            None
+        })
+    }
+
+    /// Waits until the gateway has exited. The nodes must still run, so that it can sign off.
+    pub(super) async fn stop(&self) {
+        self.stopping.cancel();
+        let supervisor = self.supervisor.lock().take();
+        if let Some(supervisor) = supervisor {
+            let _ = supervisor.await;
+        }
+    }
+
+    /// Chooses the address, and registers the gateway unless it is registered there already.
+    async fn register(
+        &self,
+        client: &Client,
+        directory: &Path,
+    ) -> Result<(v1::Gateway, SocketAddr), Failure> {
+        let identity = read_identity(&directory.join(IDENTITY_FILE))?;
+        let gateways = Registry::read(client, String::new()).await?.gateways;
+        let known = gateways.iter().find(|it| it.name == NAME);
+        let last = known.and_then(|it| it.addresses.first()?.parse::<SocketAddr>().ok());
+        let address = match self.port {
+            Some(port) => loopback(port),
+            None => TcpListener::bind(loopback(last.map_or(self.default_port, |it| it.port())))
+                .or_else(|_| TcpListener::bind(loopback(0)))
+                .and_then(|listener| listener.local_addr())
+                .map_err(Failure::local)?,
+        };
+        let gateway = v1::Gateway {
+            name: NAME.to_owned(),
+            key_thumbprints: vec![identity.key_thumbprint().to_string()],
+            addresses: vec![address.to_string()],
+        };
+        if known != Some(&gateway) {
+            let order = WriteRequest::step("chancery dev")?;
+            let request = v1::PutGatewayRequest {
+                meta: order.meta(),
+                name: gateway.name.clone(),
+                public_keys: vec![identity.public_key().to_vec()],
+                addresses: gateway.addresses.clone(),
+            };
+            order.send(client.put_gateway(request)).await?;
+        }
+        Ok((gateway, address))
+    }
+
+    fn spawn(&self, directory: &Path, address: SocketAddr, log: &Path) -> Result<Child, Failure> {
+        // The operator's profile has the nodes and roots that were added since the first start.
+        let (endpoints, root) = (self.cluster.endpoints()?, self.cluster.root_file()?);
+        let spawn = || {
+            let log = File::options().create(true).append(true).open(log)?;
+            chancery()?
+                .args(["gateway", "run", "--drain-timeout", "1s"])
+                .args(["--listen", &address.to_string()])
+                .args(["--parent", &std::process::id().to_string()])
+                .args(endpoints.iter().flat_map(|it| ["--endpoint", it]))
+                .arg("--root")
+                .args([&root, directory])
+                .args(&self.arguments)
+                .stdout(log.try_clone()?)
+                .stderr(log)
+                // Ctrl-C reaches only the parent, which stops its children.
+                .process_group(0)
+                .spawn()
+        };
+        spawn().map_err(Failure::local)
+    }
+}
+
+async fn until_ready(gateway: &v1::Gateway, address: SocketAddr) {
+    let address = address.to_string();
+    while !(GatewayStatus::fetch(gateway, &address).await).is_ok_and(|status| status.ready) {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Reports an unexpected exit, or ends the process when `stopping` is cancelled.
+async fn supervise(
+    mut process: Child,
+    log: PathBuf,
+    stopping: CancellationToken,
+    exited: CancellationToken,
+    output: Output,
+) {
+    let _exited = exited.drop_guard();
+    if stopping.run_until_cancelled(process.wait()).await.is_some() {
+        let log = shell_word(&log);
+        return output.note_always(&format!("the gateway has exited; its log is {log}"));
+    }
+    if let Some(id) = process
+        .id()
+        .and_then(|id| Pid::from_raw(id.try_into().ok()?))
+    {
+        let _ = kill_process(id, Signal::TERM);
+    }
+    if timeout(TIMEOUT, process.wait()).await.is_err() {
+        let _ = process.kill().await;
+    }
+}

@@ -1,0 +1,136 @@
+//! Checks that the gateways are ready, and can open every connection's secret.
+
+use chancery_client::Client;
+
+use super::finding::Finding;
+use crate::command::connection::{
+    Registry,
+    delivery::{self, Probe},
+    key_id_of, name_of,
+};
+
+/// Asks a serving node for the gateways, and each gateway for its status.
+pub(super) async fn check(client: &Client) -> Vec<Finding> {
+    match Registry::read_if_supported(client, String::new()).await {
+        Ok(Some(registry)) => findings(&registry, &delivery::probe(&registry.gateways).await),
+        Ok(None) => Vec::new(),
+        Err(failure) => {
+            let what = format!("the gateways were not checked: {}", failure.message);
+            vec![Finding::warning(None, what, failure.next)]
+        }
+    }
+}
+
+fn findings(registry: &Registry, probes: &[Probe<'_>]) -> Vec<Finding> {
+    let is_needed = !registry.connections.is_empty();
+    if is_needed && probes.is_empty() {
+        return vec![Finding::fault(
+            None,
+            "there are connections but no gateway, so agents cannot use them",
+            "set up a gateway with `chancery gateway init`, `gateway add` and `gateway run`",
+        )];
+    }
+    let has_ready = (probes.iter()).any(|it| it.status.as_ref().is_ok_and(|status| status.ready));
+    let mut findings = Vec::new();
+    for probe in probes {
+        let (name, address) = (&probe.gateway.name, probe.address);
+        let mut add = |is_urgent: bool, what: &str, next: &str| {
+            let what = format!("gateway {name} at {address} {what}");
+            findings.push(match is_urgent {
+                true => Finding::fault(None, what, next),
+                false => Finding::warning(None, what, next),
+            });
+        };
+        let status = match &probe.status {
+            Ok(status) => status,
+            Err(error) => {
+                let next = "start the gateway, correct its address and key with `chancery gateway \
+                            add`, or remove it with `chancery gateway remove`";
+                add(
+                    is_needed && !has_ready,
+                    &format!("is unreachable: {error}"),
+                    next,
+                );
+                continue;
+            }
+        };
+        if !status.ready {
+            let next = "read the gateway's log, and check that it can reach the nodes";
+            add(is_needed, "is not ready, and refuses requests", next);
+        }
+        for connection in &registry.connections {
+            let (name, key_id) = (name_of(connection), key_id_of(connection));
+            let has_key = status.key_ids.iter().any(|id| id == key_id);
+            if (status.unusable_revisions).contains(&connection.changed_revision) || !has_key {
+                let next = match has_key {
+                    true => format!("run `chancery connection rotate {name}`"),
+                    false => format!(
+                        "copy `{key_id}.key` into the gateway's `sealing-keys` directory, or run \
+                         `chancery connection rotate {name} --sealing-key KEY`"
+                    ),
+                };
+                add(
+                    true,
+                    &format!("cannot open the secret of connection {name}"),
+                    &next,
+                );
+            }
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use chancery_client::v1;
+    use chancery_connection::GatewayStatus;
+
+    use super::{
+        super::finding::Severity::{self, Fault, Warning},
+        *,
+    };
+
+    fn severities(connections: usize, statuses: &[Option<(bool, &str, u64)>]) -> Vec<Severity> {
+        let connection = v1::Connection {
+            secret: Some(v1::SealedSecret {
+                key_id: "k1".to_owned(),
+                ciphertext: Vec::new(),
+            }),
+            changed_revision: 7,
+            ..v1::Connection::default()
+        };
+        let registry = Registry {
+            connections: vec![connection; connections],
+            ..Registry::default()
+        };
+        let gateway = v1::Gateway::default();
+        let probes = statuses.iter().map(|status| Probe {
+            gateway: &gateway,
+            address: "a:1",
+            status: status
+                .ok_or_else(String::new)
+                .map(|(ready, key, unusable)| GatewayStatus {
+                    ready,
+                    revision: 7,
+                    key_ids: vec![key.to_owned()],
+                    unusable_revisions: vec![unusable],
+                }),
+        });
+        let found = findings(&registry, &probes.collect::<Vec<_>>());
+        found.iter().map(|finding| finding.severity).collect()
+    }
+
+    #[test]
+    fn a_problem_is_urgent_if_agents_notice_it() {
+        let healthy = Some((true, "k1", 0));
+        assert_eq!(severities(0, &[]), []);
+        assert_eq!(severities(1, &[healthy]), []);
+        assert_eq!(severities(1, &[]), [Fault]);
+        assert_eq!(severities(0, &[None]), [Warning]);
+        assert_eq!(severities(1, &[None]), [Fault]);
+        assert_eq!(severities(1, &[None, healthy]), [Warning]);
+        assert_eq!(severities(1, &[Some((false, "k1", 0))]), [Fault]);
+        assert_eq!(severities(1, &[Some((true, "k2", 0))]), [Fault]);
+        assert_eq!(severities(1, &[Some((true, "k1", 7))]), [Fault]);
+    }
+}

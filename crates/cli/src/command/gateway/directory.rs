@@ -1,0 +1,162 @@
+//! A gateway's directory: a profile with sealing keys. `gateway init`, `gateway keys` and `gateway
+//! new-key`.
+
+use std::path::{Path, PathBuf};
+
+use chancery_admission::{create_private_directory, write_new_private};
+use chancery_client::Identity;
+use chancery_connection::{PublicSealingKey, SealingKey};
+use clap::Args;
+use serde_json::json;
+
+use crate::{
+    cluster::ClusterArgs,
+    command::connection::sealing_key,
+    failure::Failure,
+    new_file::check_is_new,
+    output::{Column, Output},
+    profile::{self, IDENTITY_FILE, public_key_beside},
+    shell::shell_word,
+};
+
+const KEYS_DIRECTORY: &str = "sealing-keys";
+
+/// An existing gateway directory.
+#[derive(Debug, Args)]
+pub struct DirectoryArgs {
+    /// The gateway's directory, created by `chancery gateway init`
+    #[arg(value_name = "DIR")]
+    pub dir: PathBuf,
+    /// Directory with the private sealing keys [default: DIR/sealing-keys]
+    #[arg(long, value_name = "KEYS")]
+    sealing_keys: Option<PathBuf>,
+}
+
+impl DirectoryArgs {
+    pub fn keys_directory(&self) -> PathBuf {
+        let default = || self.dir.join(KEYS_DIRECTORY);
+        self.sealing_keys.clone().unwrap_or_else(default)
+    }
+
+    pub fn read_keys(&self) -> Result<Vec<SealingKey>, Failure> {
+        read_keys(&self.keys_directory())
+    }
+}
+
+/// Arguments of `gateway init`.
+#[derive(Debug, Args)]
+pub struct InitArgs {
+    /// New directory for the gateway's keys and configuration
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+    /// Copy the sealing keys from this gateway directory, instead of generating one. All gateways of
+    /// a cluster need the same sealing keys
+    #[arg(long, value_name = "OTHER")]
+    sealing_key_from: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+const INIT_COLUMNS: [Column; 3] = [
+    ("public key", "/public_key"),
+    ("key thumbprint", "/key_thumbprint"),
+    ("sealing key", "/sealing_key"),
+];
+
+const KEY_COLUMNS: [Column; 2] = [("id", "/id"), ("sealing key", "/sealing_key")];
+
+const NEW_KEY_COLUMNS: [Column; 3] = [
+    ("id", "/id"),
+    ("sealing key", "/sealing_key"),
+    ("private key", "/file"),
+];
+
+pub fn init(args: &InitArgs, output: Output) -> Result<(), Failure> {
+    let (identity, key) = create(&args.dir, &args.cluster, args.sealing_key_from.as_deref())?;
+    let public_key = public_key_beside(&args.dir.join(IDENTITY_FILE));
+    let view = json!({
+        "directory": args.dir.display().to_string(),
+        "public_key": public_key.display().to_string(),
+        "key_thumbprint": identity.key_thumbprint().to_string(),
+        "sealing_key": key.to_string(),
+        "sealing_key_id": key.id(),
+    });
+    output.record(&view, &INIT_COLUMNS)?;
+    output.note(&format!(
+        "\nnext: an admin registers the gateway, and gives the sealing key to `chancery connection \
+         add --sealing-key`:\n  chancery gateway add NAME --public-key {} --address HOST:7443\n\
+         Keep a copy of {}: without it, every secret must be entered again.",
+        shell_word(&public_key),
+        shell_word(&args.dir.join(KEYS_DIRECTORY)),
+    ));
+    Ok(())
+}
+
+/// Creates a gateway's directory, and returns its identity and the key to seal secrets to. The
+/// profile is not pinned to a cluster ID, so that it keeps working after a restore.
+pub fn create(
+    directory: &Path,
+    cluster: &ClusterArgs,
+    keys_from: Option<&Path>,
+) -> Result<(Identity, PublicSealingKey), Failure> {
+    let (endpoints, root) = cluster.endpoints_and_root()?;
+    if endpoints.is_empty() {
+        return Err(Failure::usage("no node was given").next("add --endpoint HOST:PORT"));
+    }
+    let keys = match keys_from {
+        Some(other) => read_keys(&other.join(KEYS_DIRECTORY))?,
+        None => vec![SealingKey::generate().map_err(Failure::local)?],
+    };
+    let newest = keys_from.and_then(|it| sealing_key::from_file(&it.join(sealing_key::FILE)).ok());
+    let mut public = keys.iter().map(SealingKey::public);
+    let current = public.clone().find(|key| Some(*key) == newest.as_ref());
+    let current = current.or(public.next()).cloned();
+    let current = current.ok_or_else(|| Failure::local("there is no sealing key to copy"))?;
+
+    let identity = Identity::generate().map_err(Failure::local)?;
+    create_private_directory(directory)?;
+    check_is_new(&directory.join(KEYS_DIRECTORY))?;
+    profile::write_identity(directory, &identity)?;
+    create_private_directory(&directory.join(KEYS_DIRECTORY))?;
+    for key in &keys {
+        write_key(&directory.join(KEYS_DIRECTORY), key)?;
+    }
+    sealing_key::write(directory, &current)?;
+    profile::create(directory, &endpoints, &root)?;
+    Ok((identity, current))
+}
+
+pub fn keys(args: &DirectoryArgs, output: Output) -> Result<(), Failure> {
+    let keys = args.read_keys()?;
+    let public = keys.iter().map(SealingKey::public);
+    let views = public.map(|key| json!({ "id": key.id(), "sealing_key": key.to_string() }));
+    output.list(&views.collect::<Vec<_>>(), &KEY_COLUMNS)
+}
+
+pub fn new_key(args: &DirectoryArgs, output: Output) -> Result<(), Failure> {
+    let key = SealingKey::generate().map_err(Failure::local)?;
+    let (file, public) = (write_key(&args.keys_directory(), &key)?, key.public());
+    sealing_key::write(&args.dir, public)?;
+    let view = json!({
+        "id": public.id(),
+        "sealing_key": public.to_string(),
+        "file": file.display().to_string(),
+    });
+    output.record(&view, &NEW_KEY_COLUMNS)?;
+    output.note(&format!(
+        "\nnext: copy the private key to every other gateway, which needs no restart. Then, as an \
+         admin:\n  chancery gateway reseal {} --to {public}",
+        shell_word(&args.dir)
+    ));
+    Ok(())
+}
+
+fn read_keys(directory: &Path) -> Result<Vec<SealingKey>, Failure> {
+    chancery_gateway::read_sealing_keys(directory).map_err(Failure::local)
+}
+
+fn write_key(directory: &Path, key: &SealingKey) -> Result<PathBuf, Failure> {
+    let file = directory.join(format!("{}.key", key.public().id()));
+    write_new_private(&file, key.to_secret_text().as_bytes())?;
+    Ok(file)
+}

@@ -1,0 +1,152 @@
+//! `gateway add`, `gateway list` and `gateway remove`.
+
+use std::path::PathBuf;
+
+use chancery_client::v1;
+use clap::Args;
+use serde::Serialize;
+
+use crate::{
+    cluster::ClusterArgs,
+    command::connection::{
+        Registry,
+        delivery::{self, Probe, State},
+    },
+    failure::Failure,
+    key_files::public_key,
+    order::{StopWriteArgs, WriteArgs},
+    output::{Column, Output},
+    read::ReadArgs,
+    stop::{self, Stop},
+};
+
+/// Arguments of `gateway add`.
+#[derive(Debug, Args)]
+pub struct AddArgs {
+    /// Name of the gateway. Several processes may share one name and key
+    name: String,
+    /// PEM file with the gateway's public key: `identity.pub` in its directory. Repeat for up to 8
+    /// keys
+    #[arg(
+        long = "public-key",
+        visible_alias = "key",
+        value_name = "FILE",
+        required = true
+    )]
+    public_keys: Vec<PathBuf>,
+    /// Address at which agents reach the gateway; repeat for up to 8
+    #[arg(long = "address", value_name = "HOST:PORT", required = true)]
+    addresses: Vec<String>,
+    #[command(flatten)]
+    order: WriteArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Arguments of `gateway list`.
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    #[command(flatten)]
+    read: ReadArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Arguments of `gateway remove`.
+#[derive(Debug, Args)]
+pub struct RemoveArgs {
+    /// Name of the gateway
+    name: String,
+    #[command(flatten)]
+    order: StopWriteArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// One address of a gateway.
+#[derive(Serialize)]
+struct GatewayView<'a> {
+    name: &'a str,
+    address: &'a str,
+    key_thumbprints: &'a [String],
+    state: State,
+    sealing_key_ids: &'a [String],
+    error: Option<&'a String>,
+}
+
+const COLUMNS: [Column; 4] = [
+    ("name", "/name"),
+    ("address", "/address"),
+    ("state", "/state"),
+    ("sealing keys", "/sealing_key_ids"),
+];
+
+impl<'a> GatewayView<'a> {
+    fn of(probe: &'a Probe<'_>) -> Self {
+        Self {
+            name: &probe.gateway.name,
+            address: probe.address,
+            key_thumbprints: &probe.gateway.key_thumbprints,
+            state: probe.state(&[]),
+            sealing_key_ids: probe.status.as_ref().map_or(&[], |it| &it.key_ids),
+            error: probe.status.as_ref().err(),
+        }
+    }
+}
+
+pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
+    let order = args.order.order()?;
+    let public_keys = args.public_keys.iter().map(|file| public_key(file));
+    let request = v1::PutGatewayRequest {
+        meta: order.meta(),
+        name: args.name.clone(),
+        public_keys: public_keys.collect::<Result<_, _>>()?,
+        addresses: args.addresses.clone(),
+    };
+    let client = args.cluster.client()?;
+    // Explains the refusal of a node without gateways.
+    Registry::read(&client, String::new()).await?;
+    let added = order.send(client.put_gateway(request)).await?;
+    let committed = order.committed(added.committed).await?;
+    committed.print(&args.name, output)?;
+    output
+        .note("\nnext: on the gateway's machine, run `chancery gateway run DIR --listen IP:PORT`");
+    Ok(())
+}
+
+pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
+    let registry = Registry::read(&args.cluster.client()?, args.read.min_revision()).await?;
+    let probes = delivery::probe(&registry.gateways).await;
+    let views: Vec<_> = probes.iter().map(GatewayView::of).collect();
+    output.list(&views, &COLUMNS)?;
+    for view in &views {
+        if let Some(error) = view.error {
+            output.note(&format!("{}: {error}", view.address));
+        }
+    }
+    Ok(())
+}
+
+pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
+    let client = args.cluster.client()?;
+    let begin = || args.order.stop(&args.cluster, output);
+    let send = async |order: &Stop| {
+        let request = v1::RemoveGatewayRequest {
+            meta: order.meta(),
+            name: args.name.clone(),
+        };
+        let removed = order.send(client.remove_gateway(request)).await?;
+        Ok::<_, Failure>((removed.committed, ()))
+    };
+    let is_gone = async || {
+        let gateways = Registry::read(&client, String::new()).await?.gateways;
+        Ok::<_, Failure>(gateways.iter().all(|it| it.name != args.name))
+    };
+    let (committed, _) = stop::remove(&client, begin, send, is_gone).await?;
+    committed.print(&args.name, output)?;
+    output.note(
+        "\nnext: if the gateway's keys may have been stolen, rotate the sealing key, and replace \
+         every connection's secret at its provider",
+    );
+    Ok(())
+}

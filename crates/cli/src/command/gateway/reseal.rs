@@ -1,0 +1,206 @@
+//! `chancery gateway reseal`: rotates the sealing key. Gateways hold both keys meanwhile, so no
+//! request fails.
+
+use chancery_client::{Client, Error, v1};
+use chancery_connection::{PublicSealingKey, SealingKey};
+use clap::Args;
+use serde::Serialize;
+use serde_json::json;
+
+use super::directory::DirectoryArgs;
+use crate::{
+    cluster::ClusterArgs,
+    command::{
+        approve::SECOND_PERSON_NEEDED,
+        connection::{
+            Registry,
+            delivery::{self, State},
+            key_id_of, name_of, sealing_key,
+        },
+        serve,
+    },
+    failure::{Failure, Kind},
+    order::ReasonArgs,
+    output::{Column, Output},
+    profile::{IDENTITY_FILE, read_identity},
+};
+
+/// Arguments of `gateway reseal`.
+#[derive(Debug, Args)]
+pub struct ResealArgs {
+    #[command(flatten)]
+    directory: DirectoryArgs,
+    /// The new public sealing key from `chancery gateway new-key`, or a file that contains it
+    #[arg(long, value_name = "KEY|FILE")]
+    to: String,
+    #[command(flatten)]
+    reason: ReasonArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Serialize)]
+struct ResultView<'a> {
+    name: &'a str,
+    /// `resealed`, `unchanged`, `pending` or `failed`.
+    result: &'static str,
+    detail: String,
+}
+
+const COLUMNS: [Column; 3] = [
+    ("connection", "/name"),
+    ("result", "/result"),
+    ("detail", "/detail"),
+];
+
+pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
+    serve::harden()?;
+    let target = sealing_key::from_argument(&args.to)?;
+    let keys = args.directory.read_keys()?;
+    let admin = args.cluster.client()?;
+    check_target(&admin, &keys, &target).await?;
+    let sealed = fetch(args).await?;
+
+    let (mut views, mut failures, mut last_change) = (Vec::new(), Vec::new(), String::new());
+    for connection in &sealed.connections {
+        let name = name_of(connection);
+        let resealed = async {
+            let Some(mut request) = reseal(connection, &sealed.trust_domain, &keys, &target)?
+            else {
+                return Ok(None);
+            };
+            let order = args.reason.order()?;
+            request.meta = order.meta();
+            let put = order.send(admin.put_connection(request)).await?;
+            Ok::<_, Failure>(put.committed)
+        };
+        let (result, detail) = match resealed.await {
+            Ok(None) => ("unchanged", String::new()),
+            Ok(Some(committed)) => {
+                last_change = committed.consistency_token;
+                ("resealed", String::new())
+            }
+            Err(failure) => {
+                let is_pending = failure.reason == SECOND_PERSON_NEEDED;
+                let detail = failure.message.clone();
+                failures.push(failure);
+                (if is_pending { "pending" } else { "failed" }, detail)
+            }
+        };
+        views.push(ResultView {
+            name,
+            result,
+            detail,
+        });
+    }
+    if views.is_empty() || views.iter().any(|view| view.result != "failed") {
+        sealing_key::remember(&args.cluster, &target, output);
+    }
+
+    let registry = Registry::read(&admin, last_change).await?;
+    let (done, left): (Vec<_>, Vec<_>) =
+        (registry.connections.iter()).partition(|it| key_id_of(it) == target.id());
+    let done: Vec<_> = done.into_iter().map(name_of).collect();
+    let gateways = delivery::wait(&registry, &done).await;
+    match output.is_json() {
+        true => output.record(
+            &json!({ "sealing_key_id": target.id(), "connections": views, "gateways": gateways }),
+            &[],
+        )?,
+        false => output.list(&views, &COLUMNS)?,
+    }
+    delivery::report(&gateways, output)?;
+    let most_serious = failures
+        .into_iter()
+        .min_by_key(|it| it.reason == SECOND_PERSON_NEEDED);
+    if let Some(failure) = most_serious {
+        let next = format!("{}; keep the previous key until then", failure.next);
+        return Err(failure.next(next));
+    }
+    if let Some(other) = left.first() {
+        return Err(Failure::unwell(format_args!(
+            "connection `{}` changed meanwhile, and is sealed to another key",
+            name_of(other)
+        ))
+        .next("run the command again; keep the previous key until then"));
+    }
+    output.note(match gateways.iter().all(|it| it.state == State::Ready) {
+        true => {
+            "\nnext: delete the previous key's file on every gateway. Keep a copy for as long as \
+             you keep older backups, and seal the entries of `chancery apply` again"
+        }
+        false => "\nnext: keep the previous key until `chancery doctor` finds no problem",
+    });
+    Ok(())
+}
+
+/// Refuses a key that would interrupt a gateway, or that nobody is known to have.
+async fn check_target(
+    admin: &Client,
+    keys: &[SealingKey],
+    target: &PublicSealingKey,
+) -> Result<(), Failure> {
+    let registry = Registry::read(admin, String::new()).await?;
+    let probes = delivery::probe(&registry.gateways).await;
+    delivery::require_key(&probes, &target.id())?;
+    if keys.iter().any(|key| key.public() == target) || probes.iter().any(|it| it.status.is_ok()) {
+        return Ok(());
+    }
+    Err(Failure::refused(format_args!(
+        "neither the directory nor a reachable gateway has sealing key {}, so the secrets could be \
+         lost; nothing was changed",
+        target.id()
+    ))
+    .next("give a key that `chancery gateway keys DIR` prints"))
+}
+
+/// The connections with their ciphertexts, which only a gateway's identity can read.
+async fn fetch(args: &ResealArgs) -> Result<v1::WatchConnectionsResponse, Failure> {
+    let identity = read_identity(&args.directory.dir.join(IDENTITY_FILE))?;
+    let gateway = args.cluster.client_as(identity, 0)?;
+    let request = v1::WatchConnectionsRequest {};
+    let mut stream = gateway.watch_connections(request).await.map_err(|error| {
+        let failure = Failure::from(error);
+        match failure.kind {
+            Kind::Refused => failure.next("give the directory of a registered gateway"),
+            _ => failure,
+        }
+    })?;
+    match tokio::time::timeout(args.cluster.timeout().0, stream.message()).await {
+        Ok(Ok(Some(connections))) => Ok(connections),
+        _ => Err(Error::StreamEnded("the node sent no connections".to_owned()).into()),
+    }
+}
+
+/// The request that seals a connection's secret to `target`; `None` if it already is.
+fn reseal(
+    connection: &v1::Connection,
+    trust_domain: &str,
+    keys: &[SealingKey],
+    target: &PublicSealingKey,
+) -> Result<Option<v1::PutConnectionRequest>, Failure> {
+    let (Some(spec), Some(sealed)) = (&connection.spec, &connection.secret) else {
+        return Err(Failure::unexpected("sealed secret"));
+    };
+    if sealed.key_id == target.id() {
+        return Ok(None);
+    }
+    let unusable =
+        |why: &dyn std::fmt::Display| {
+            Failure::local(format_args!("cannot open the secret of `{}`: {why}", spec.name)).next(
+            "copy the key that it was sealed to into the directory and run the command again, or \
+             enter the secret again with `chancery connection rotate`",
+        )
+        };
+    let key = keys.iter().find(|key| key.public().id() == sealed.key_id);
+    let key = key.ok_or_else(|| unusable(&format_args!("key {} is missing", sealed.key_id)))?;
+    let secret = key.open(trust_domain, spec, sealed);
+    let secret = secret.map_err(|why| unusable(&why))?;
+    let resealed = target.seal(trust_domain, spec, &secret);
+    Ok(Some(v1::PutConnectionRequest {
+        meta: None,
+        spec: Some(spec.clone()),
+        secret: Some(resealed.map_err(Failure::local)?),
+        replaces_revision: connection.changed_revision,
+    }))
+}

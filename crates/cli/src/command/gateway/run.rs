@@ -1,0 +1,205 @@
+//! `chancery gateway run`.
+
+use std::{ffi::OsString, net::SocketAddr, path::PathBuf};
+
+use chancery_connection::Authority;
+use chancery_gateway::{Config, Gateway, IpNet, Limits};
+use clap::{Args, builder::RangedU64ValueParser};
+use serde_json::json;
+
+use super::directory::DirectoryArgs;
+use crate::{
+    cluster::ClusterArgs,
+    command::{
+        serve::{self, LogArgs},
+        signals,
+    },
+    failure::Failure,
+    output::{Output, print},
+    span::DurationArg,
+};
+
+/// Arguments of `gateway run`.
+#[derive(Debug, Args)]
+pub struct RunArgs {
+    #[command(flatten)]
+    directory: DirectoryArgs,
+    /// Address to listen on for agents
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7443")]
+    listen: SocketAddr,
+    /// Address to listen on for `/healthz`, `/readyz` and `/metrics`, over plain HTTP [default:
+    /// none]
+    #[arg(long, value_name = "IP:PORT")]
+    health_listen: Option<SocketAddr>,
+    /// API address of a node; repeat for more [default: the nodes in DIR/client.toml]
+    #[arg(long = "endpoint", value_name = "HOST:PORT")]
+    endpoints: Vec<String>,
+    /// PEM file with the cluster's root certificate [default: DIR/root.pem]
+    #[arg(long, value_name = "FILE")]
+    root: Option<PathBuf>,
+    /// PEM file with the gateway's private key [default: DIR/identity.key]
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
+    /// Exit with the parent process, which has this ID
+    #[arg(long, hide = true)]
+    parent: Option<u32>,
+    #[command(flatten)]
+    upstreams: UpstreamArgs,
+    #[command(flatten)]
+    limits: LimitArgs,
+    #[command(flatten)]
+    log: LogArgs,
+}
+
+/// How a gateway reaches upstream servers.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "The gateway's upstream servers")]
+pub struct UpstreamArgs {
+    /// Private address range that upstream hosts may resolve to, such as `10.0.0.0/8`; repeat for
+    /// more [default: only public addresses]
+    #[arg(long = "allow-network", value_name = "CIDR")]
+    networks: Vec<IpNet>,
+    /// PEM file with root certificates to trust for upstream servers, in addition to the public
+    /// ones; repeat for more
+    #[arg(long = "upstream-ca", value_name = "FILE")]
+    roots: Vec<PathBuf>,
+    /// Connect to this address instead of resolving the host; repeat for more. The server still
+    /// needs a certificate for the host
+    #[arg(long, value_name = "HOST:PORT=IP:PORT", value_parser = connect_to)]
+    connect_to: Vec<(Authority, SocketAddr)>,
+}
+
+fn connect_to(text: &str) -> Result<(Authority, SocketAddr), String> {
+    let form = "expected HOST:PORT=IP:PORT, such as `api.example.com:443=127.0.0.1:8443`";
+    let (host, address) = text.split_once('=').ok_or(form)?;
+    let host = host.parse::<Authority>().map_err(|why| why.to_string())?;
+    Ok((host, address.parse().map_err(|_| form)?))
+}
+
+impl UpstreamArgs {
+    /// Checks that each `--upstream-ca` file has certificates.
+    pub fn check(&self) -> Result<(), Failure> {
+        for file in &self.roots {
+            chancery_files::certificates(&chancery_admission::read(file)?)
+                .map_err(|why| Failure::local(format_args!("`{}`: {why}", file.display())))?;
+        }
+        Ok(())
+    }
+
+    /// The options that give another process the same settings.
+    pub fn arguments(&self) -> Vec<OsString> {
+        let mut arguments = Vec::new();
+        for network in &self.networks {
+            arguments.push(format!("--allow-network={network}").into());
+        }
+        for (host, address) in &self.connect_to {
+            arguments.push(format!("--connect-to={host}={address}").into());
+        }
+        for file in &self.roots {
+            arguments.extend(["--upstream-ca".into(), file.into()]);
+        }
+        arguments
+    }
+}
+
+/// The fields of [`Limits`].
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Limits")]
+struct LimitArgs {
+    /// Maximum size of a request's headers
+    #[arg(long, value_name = "BYTES", default_value_t = Limits::default().header_bytes,
+          value_parser = count(1 << 10, 1 << 20))]
+    max_header_bytes: usize,
+    /// Maximum size of a body that the gateway must read to check it, such as an MCP request. Other
+    /// bodies are streamed
+    #[arg(long, value_name = "BYTES", default_value_t = Limits::default().buffered_body_bytes,
+          value_parser = count(1, 1 << 30))]
+    max_buffered_body_bytes: usize,
+    /// Maximum number of requests and streams that one agent may have open
+    #[arg(long, value_name = "COUNT", default_value_t = Limits::default().streams_per_agent,
+          value_parser = count(1, 1 << 24))]
+    max_streams_per_agent: usize,
+    /// Maximum number of TCP connections from all agents
+    #[arg(long, value_name = "COUNT", default_value_t = Limits::default().connections,
+          value_parser = count(1, 1 << 24))]
+    max_connections: usize,
+    /// Maximum duration of one request or stream
+    #[arg(long, value_name = "DURATION", default_value_t = DurationArg(Limits::default().stream_age))]
+    max_stream_age: DurationArg,
+    /// How long open requests may continue after SIGTERM
+    #[arg(long, value_name = "DURATION", default_value_t = DurationArg(Limits::default().drain))]
+    drain_timeout: DurationArg,
+}
+
+fn count(least: u64, most: u64) -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(least..=most)
+}
+
+impl LimitArgs {
+    fn limits(&self) -> Result<Limits, Failure> {
+        const YEAR: std::time::Duration = std::time::Duration::from_secs(365 * 86_400);
+        let (stream_age, drain) = (self.max_stream_age.0, self.drain_timeout.0);
+        if stream_age.is_zero() || stream_age.max(drain) > YEAR {
+            return Err(Failure::usage(
+                "--max-stream-age and --drain-timeout must be at most 365d, and --max-stream-age \
+                 cannot be 0",
+            ));
+        }
+        Ok(Limits {
+            header_bytes: self.max_header_bytes,
+            buffered_body_bytes: self.max_buffered_body_bytes,
+            streams_per_agent: self.max_streams_per_agent,
+            connections: self.max_connections,
+            stream_age,
+            drain,
+        })
+    }
+}
+
+pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
+    serve::harden()?;
+    args.log.start()?;
+    let stopped = signals::until_stopped_with(
+        "the gateway finds new sealing keys automatically, and reads its other files only at \
+         startup",
+    );
+    let stopped = stopped.map_err(Failure::local)?;
+    if args.parent.is_some() && !signals::follow_parent(args.parent).map_err(Failure::local)? {
+        return Ok(());
+    }
+    chancery_server::raise_open_files();
+    args.upstreams.check()?;
+    let config = Config {
+        listen: args.listen,
+        health_listen: args.health_listen,
+        sealing_keys: args.directory.keys_directory(),
+        allow_networks: args.upstreams.networks.clone(),
+        extra_roots: args.upstreams.roots.clone(),
+        resolve: args.upstreams.connect_to.clone(),
+        limits: args.limits.limits()?,
+    };
+    let (root, key) = (args.root.clone(), args.identity.clone());
+    let cluster = ClusterArgs::for_directory(&args.directory.dir, &args.endpoints, root, key);
+    let client = cluster.client()?;
+    let identity = client.identity().ok_or_else(|| {
+        Failure::usage("the directory has no private key")
+            .next("give a directory that `chancery gateway init` created, or --identity FILE")
+    })?;
+    let gateway = Gateway::bind(config, client.clone(), identity).await;
+    let gateway = gateway.map_err(Failure::local)?;
+    let (address, health) = (gateway.address(), gateway.health_address());
+    if output.is_json() {
+        output.event(
+            &json!({ "address": address, "health_address": health }),
+            &[],
+        )?;
+    } else {
+        // One write, because the reader may close the pipe after the first line.
+        let health = health.map(|health| format!("\nhealth checks and metrics on {health}"));
+        print(&format!(
+            "listening on {address}{}",
+            health.unwrap_or_default()
+        ))?;
+    }
+    gateway.serve(stopped).await.map_err(Failure::local)
+}
