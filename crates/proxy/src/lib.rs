@@ -1,3 +1,147 @@
 //! The loopback proxy of `agent run`, which sends a program's requests to a gateway.
+//!
+//! ```text
+//! program ─► listener ─┬─ CONNECT to another host ─► tunnel
+//!                      └─ CONNECT to a connection's host, or a base URL
+//!                           ─► forward: credentials, choice of a grant, token ─► gateways
+//! ```
+//!
+//! The proxy only chooses a token. The gateway decides whether a call is allowed.
 
 #![forbid(unsafe_code)]
+
+mod body;
+mod catalog;
+mod certificates;
+mod choice;
+mod credentials;
+mod environment;
+mod forward;
+mod gateways;
+mod listener;
+mod peer;
+mod replay;
+mod tunnel;
+
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+pub mod fuzz_targets;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    io,
+    net::{Ipv4Addr, SocketAddr},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use chancery_client::{Client, Identity, v1};
+use thiserror::Error;
+use tokio::{net::TcpListener, task::JoinSet};
+
+pub use crate::environment::{Environment, Variables, runtime::check_runtime};
+use crate::{
+    catalog::Catalog, certificates::CertificateAuthority, credentials::RunSecret, peer::Peers,
+    tunnel::Tunnels,
+};
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Why the proxy did not start.
+#[derive(Debug, Error)]
+pub enum Error {
+    /// The listener could not be opened.
+    #[error("cannot listen on 127.0.0.1: {0}")]
+    Listen(io::Error),
+    /// The system gave no entropy.
+    #[error("cannot get random numbers from the operating system: {0}")]
+    Entropy(getrandom::Error),
+    /// The run's CA could not be created.
+    #[error("cannot create the proxy's CA certificate: {0}")]
+    Certificate(#[from] rcgen::Error),
+    /// A CA bundle could not be written.
+    #[error("cannot write `{}`: {}", .0.display(), .1)]
+    Write(PathBuf, io::Error),
+}
+
+/// The agent instance as which the proxy calls.
+pub struct Caller {
+    /// Mints the tokens.
+    pub client: Client,
+    /// The identity of `client`. Tokens are bound to its certificate.
+    pub identity: Identity,
+}
+
+/// What [`Proxy::start`] needs.
+pub struct Config<'a> {
+    /// The agent instance.
+    pub caller: Caller,
+    /// The cluster's answer to `WhoAmI`.
+    pub who: &'a v1::WhoAmIResponse,
+    /// The cluster's answer to `ListConnections`.
+    pub listed: v1::ListConnectionsResponse,
+    /// The nodes, as `host:port`. The program reaches them without a proxy.
+    pub nodes: &'a [String],
+    /// The environment that the program would have without the proxy.
+    pub inherited: &'a Variables,
+    /// Where CA bundles are written. The caller removes it.
+    pub directory: &'a Path,
+}
+
+/// A running proxy. Dropping it closes the listener.
+pub struct Proxy {
+    shared: Arc<Shared>,
+    _tasks: JoinSet<()>,
+}
+
+/// What all of the program's connections share.
+struct Shared {
+    secret: RunSecret,
+    catalog: Catalog,
+    certificates: CertificateAuthority,
+    tunnels: Tunnels,
+    peers: Peers,
+}
+
+impl Proxy {
+    /// Starts to listen, and returns the changes to the program's environment.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub async fn start(config: Config<'_>) -> Result<(Self, Environment), Error> {
+        let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await;
+        let listener = listener.map_err(Error::Listen)?;
+        let address = listener.local_addr().map_err(Error::Listen)?;
+        let shared = Arc::new(Shared {
+            secret: RunSecret::generate().map_err(Error::Entropy)?,
+            catalog: Catalog::new(config.caller, config.who, config.listed),
+            certificates: CertificateAuthority::generate()?,
+            tunnels: Tunnels::new(config.inherited, config.nodes),
+            peers: Peers::new(address),
+        });
+        let environment = Environment::new(&environment::Inputs {
+            address,
+            secret: &shared.secret,
+            connections: &shared.catalog.table().connections,
+            ca: &shared.certificates.pem(),
+            nodes: config.nodes,
+            inherited: config.inherited,
+            directory: config.directory,
+        })?;
+        let mut tasks = JoinSet::new();
+        tasks.spawn(listener::accept(listener, shared.clone()));
+        let following = shared.clone();
+        tasks.spawn(async move { following.catalog.follow().await });
+        let proxy = Self {
+            shared,
+            _tasks: tasks,
+        };
+        Ok((proxy, environment))
+    }
+
+    /// Continues as another instance, after the agent has enrolled again.
+    pub fn replace_caller(&self, caller: Caller) {
+        self.shared.catalog.replace_caller(caller);
+    }
+}

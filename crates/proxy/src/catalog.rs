@@ -1,0 +1,249 @@
+//! The agent's connections, grants and gateways, kept current while the program runs.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use chancery_client::{TokenPolicy, TokenSource, v1};
+use chancery_connection::{Authority, Route, audience};
+use parking_lot::Mutex;
+
+use crate::{Caller, credentials::tag, gateways::Gateways};
+
+const REFRESH_EVERY: Duration = Duration::from_secs(10);
+/// A refused call waits for a refresh. This leaves time to fail over from one silent node.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) struct Catalog {
+    table: Mutex<Arc<Table>>,
+    /// When the last refresh began. Locked during a refresh.
+    refreshed: tokio::sync::Mutex<Instant>,
+}
+
+/// What the cluster said last.
+pub(crate) struct Table {
+    /// The agent's SPIFFE ID.
+    pub(crate) agent: String,
+    /// Every connection that was listed during the run. One whose grants are gone stays, so that
+    /// its calls are refused and do not go to the host directly.
+    pub(crate) connections: Vec<Connection>,
+    pub(crate) gateways: Arc<Gateways>,
+    caller: Arc<Caller>,
+    who: v1::WhoAmIResponse,
+    listed: v1::ListConnectionsResponse,
+}
+
+#[derive(Clone)]
+pub(crate) struct Connection {
+    pub(crate) spec: v1::ConnectionSpec,
+    /// The end of its placeholder key.
+    pub(crate) tag: String,
+    /// Each host, and where it takes the key.
+    pub(crate) upstreams: Vec<(Authority, Option<v1::upstream::Credential>)>,
+    pub(crate) grants: Vec<Arc<Grant>>,
+    /// Whether the agent has a grant for it, but the cluster does not list it.
+    pub(crate) is_removed: bool,
+}
+
+/// A grant with at least one rule, and the token that has all of its rules.
+pub(crate) struct Grant {
+    pub(crate) grant: v1::Grant,
+    pub(crate) rules: Vec<chancery_connection::Rule>,
+    pub(crate) tokens: TokenSource,
+}
+
+impl Catalog {
+    pub(crate) fn new(
+        caller: Caller,
+        who: &v1::WhoAmIResponse,
+        listed: v1::ListConnectionsResponse,
+    ) -> Self {
+        let table = Table::new(Arc::new(caller), who.clone(), listed, None);
+        Self {
+            table: Mutex::new(Arc::new(table)),
+            refreshed: tokio::sync::Mutex::new(Instant::now()),
+        }
+    }
+
+    pub(crate) fn table(&self) -> Arc<Table> {
+        self.table.lock().clone()
+    }
+
+    pub(crate) fn replace_caller(&self, caller: Caller) {
+        let mut table = self.table.lock();
+        let (who, listed) = (table.who.clone(), table.listed.clone());
+        *table = Arc::new(Table::new(Arc::new(caller), who, listed, Some(&table)));
+    }
+
+    pub(crate) fn update(&self, who: v1::WhoAmIResponse, listed: v1::ListConnectionsResponse) {
+        let mut table = self.table.lock();
+        *table = Arc::new(Table::new(table.caller.clone(), who, listed, Some(&table)));
+    }
+
+    pub(crate) async fn follow(&self) {
+        loop {
+            tokio::time::sleep(REFRESH_EVERY).await;
+            self.refresh().await;
+        }
+    }
+
+    /// Asks the cluster again. Concurrent callers share a refresh that began after their calls.
+    /// During an outage or a suspension the table stays as it is, and mints report the cause.
+    pub(crate) async fn refresh(&self) {
+        let called = Instant::now();
+        let mut refreshed = self.refreshed.lock().await;
+        if *refreshed > called {
+            return;
+        }
+        let (began, client) = (Instant::now(), self.table().caller.client.clone());
+        let who = client.who_am_i(v1::WhoAmIRequest::default());
+        let listed = client.list_connections(v1::ListConnectionsRequest::default());
+        let both = async { tokio::try_join!(who.into_future(), listed.into_future()) };
+        if let Ok(Ok((who, listed))) = tokio::time::timeout(REFRESH_TIMEOUT, both).await {
+            self.update(who, listed);
+        }
+        *refreshed = began;
+    }
+}
+
+impl Table {
+    /// Tokens and gateway connections of `previous` are kept where they still apply.
+    fn new(
+        caller: Arc<Caller>,
+        who: v1::WhoAmIResponse,
+        listed: v1::ListConnectionsResponse,
+        previous: Option<&Self>,
+    ) -> Self {
+        let reusable = previous.filter(|previous| Arc::ptr_eq(&previous.caller, &caller));
+        let known = reusable.iter().flat_map(|table| &table.connections);
+        let known: Vec<_> = known.flat_map(|connection| &connection.grants).collect();
+        let grant = |grant: &v1::Grant| match known.iter().find(|it| it.grant == *grant) {
+            Some(known) => Arc::clone(known),
+            None => Arc::new(Grant::new(&caller, grant)),
+        };
+        let specs = listed.connections.iter().filter_map(|it| it.spec.as_ref());
+        let mut connections: Vec<_> = specs.filter_map(Connection::new).collect();
+        for connection in &mut connections {
+            let grants = connection.grants_of(&who);
+            let with_rules = grants.filter(|grant| !grant.tool_calls.is_empty());
+            connection.grants = with_rules.map(&grant).collect();
+        }
+        for gone in previous.iter().flat_map(|table| &table.connections) {
+            if connections.iter().all(|it| it.spec.name != gone.spec.name) {
+                connections.push(Connection {
+                    grants: Vec::new(),
+                    is_removed: gone.grants_of(&who).next().is_some(),
+                    ..gone.clone()
+                });
+            }
+        }
+        let gateways = match reusable.filter(|table| table.listed.gateways == listed.gateways) {
+            Some(table) => table.gateways.clone(),
+            None => Arc::new(Gateways::new(&listed.gateways, &caller.identity)),
+        };
+        Self {
+            agent: who.principal.trim_start_matches("agent:").to_owned(),
+            connections,
+            gateways,
+            caller,
+            who,
+            listed,
+        }
+    }
+
+    /// The connections that have this host.
+    pub(crate) fn serving<'a>(
+        &'a self,
+        upstream: &Authority,
+    ) -> impl Iterator<Item = &'a Connection> + Clone {
+        let has_host = move |it: &&Connection| it.upstreams.iter().any(|it| it.0 == *upstream);
+        self.connections.iter().filter(has_host)
+    }
+}
+
+impl Connection {
+    /// `None` if the name cannot be part of a request to a gateway.
+    pub(crate) fn new(spec: &v1::ConnectionSpec) -> Option<Self> {
+        let route = format!("/{}/host/", spec.name);
+        let is_name = Route::parse(&route).is_ok_and(|route| route.connection == spec.name);
+        let upstream = |it: &v1::Upstream| Some((Authority::of(it).ok()?, it.credential.clone()));
+        is_name.then(|| Self {
+            spec: spec.clone(),
+            tag: tag(&spec.name),
+            upstreams: spec.upstreams.iter().filter_map(upstream).collect(),
+            grants: Vec::new(),
+            is_removed: false,
+        })
+    }
+
+    fn grants_of<'a>(
+        &self,
+        who: &'a v1::WhoAmIResponse,
+    ) -> impl Iterator<Item = &'a v1::Grant> + use<'a> {
+        let audience = audience(&self.spec.name);
+        who.grants.iter().filter(move |it| it.audience == audience)
+    }
+}
+
+impl Grant {
+    fn new(caller: &Caller, grant: &v1::Grant) -> Self {
+        let request = v1::MintRequest {
+            limited_audience: grant.audience.clone(),
+            tool_calls: grant.tool_calls.clone(),
+            ..v1::MintRequest::default()
+        };
+        // A call is waiting, and the first call after `resume` must succeed. The program's own
+        // pace bounds the mints.
+        let policy = TokenPolicy {
+            first_pause: Duration::ZERO,
+            ..TokenPolicy::default()
+        };
+        Self {
+            grant: grant.clone(),
+            rules: grant.tool_calls.iter().map(Into::into).collect(),
+            tokens: TokenSource::new(caller.client.clone(), request, policy),
+        }
+    }
+
+    /// `now` is in seconds since the Unix epoch.
+    pub(crate) const fn is_valid_at(&self, now: u64) -> bool {
+        self.grant.from <= now && (self.grant.until == 0 || now < self.grant.until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{caller, listed, spec, who};
+
+    #[tokio::test]
+    async fn tokens_outlive_a_refresh_but_not_a_new_enrolment() {
+        let list = || listed(&[spec("api", "api.test")], &[]);
+        let catalog = Catalog::new(caller(), &who(&[("api", "/a")]), list());
+        let grant = || catalog.table().connections[0].grants[0].clone();
+        let (first, gateways) = (grant(), catalog.table().gateways.clone());
+        catalog.update(who(&[("api", "/a"), ("api", "/b")]), list());
+        assert_eq!(catalog.table().connections[0].grants.len(), 2);
+        assert!(Arc::ptr_eq(&first, &grant()));
+        assert!(Arc::ptr_eq(&gateways, &catalog.table().gateways));
+        catalog.replace_caller(caller());
+        assert!(!Arc::ptr_eq(&first, &grant()));
+        assert!(!Arc::ptr_eq(&gateways, &catalog.table().gateways));
+    }
+
+    #[tokio::test]
+    async fn a_host_stays_intercepted_when_its_connection_is_no_longer_listed() {
+        let specs = [spec("api", "api.test"), spec("a/b", "other.test")];
+        let catalog = Catalog::new(caller(), &who(&[("api", "/a")]), listed(&specs, &[]));
+        for (grants, is_removed) in [(&[("api", "/a")][..], true), (&[], false)] {
+            catalog.update(who(grants), listed(&[], &[]));
+            let table = catalog.table();
+            let [connection] = &table.connections[..] else {
+                panic!("the connection with an invalid name is ignored");
+            };
+            assert!(connection.grants.is_empty());
+            assert_eq!(connection.is_removed, is_removed);
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The environment variables that point a program at the proxy.
+
+mod keys;
+pub(crate) mod no_proxy;
+mod roots;
+pub(crate) mod runtime;
+
+use std::{
+    collections::BTreeMap,
+    ffi::{OsStr, OsString},
+    net::SocketAddr,
+    path::Path,
+};
+
+use crate::{Error, catalog::Connection, credentials::RunSecret};
+
+/// A process's environment variables.
+#[derive(Default)]
+pub struct Variables(BTreeMap<OsString, OsString>);
+
+impl<K: Into<OsString>, V: Into<OsString>> FromIterator<(K, V)> for Variables {
+    fn from_iter<T: IntoIterator<Item = (K, V)>>(pairs: T) -> Self {
+        let pairs = pairs.into_iter();
+        Self(pairs.map(|(name, it)| (name.into(), it.into())).collect())
+    }
+}
+
+impl Variables {
+    /// An empty variable counts as unset.
+    fn get(&self, name: &str) -> Option<&OsStr> {
+        let value = self.0.get(OsStr::new(name))?;
+        (!value.is_empty()).then_some(value)
+    }
+
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+        self.get(name)?.to_str()
+    }
+}
+
+/// The changes to the program's environment.
+#[derive(Default)]
+pub struct Environment {
+    /// The variables to set, or to remove if the value is `None`.
+    pub changes: BTreeMap<String, Option<OsString>>,
+    /// Notices and warnings for the user. They contain no values of variables.
+    pub notes: Vec<String>,
+}
+
+pub(crate) struct Inputs<'a> {
+    pub(crate) address: SocketAddr,
+    pub(crate) secret: &'a RunSecret,
+    pub(crate) connections: &'a [Connection],
+    /// The run's CA certificate, in PEM.
+    pub(crate) ca: &'a str,
+    pub(crate) nodes: &'a [String],
+    pub(crate) inherited: &'a Variables,
+    pub(crate) directory: &'a Path,
+}
+
+impl Environment {
+    pub(crate) fn new(inputs: &Inputs<'_>) -> Result<Self, Error> {
+        let mut environment = Self::default();
+        let url = format!("http://chancery:{}@{}", inputs.secret.0, inputs.address);
+        environment.set("HTTPS_PROXY", &url);
+        environment.set("https_proxy", &url);
+        environment.set("NODE_USE_ENV_PROXY", "1");
+        no_proxy::set(&mut environment, inputs);
+        roots::set(&mut environment, inputs)?;
+        keys::set(&mut environment, inputs);
+        Ok(environment)
+    }
+
+    fn set(&mut self, name: &str, value: impl Into<OsString>) {
+        self.changes.insert(name.to_owned(), Some(value.into()));
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,378 @@
+//! Forwards one request for a connection's host to a gateway, with a token for it.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use chancery_client::{Error, Minted, reasons};
+use chancery_connection::{Authority, HttpCall, REASON_HEADER, Refusal, Route, Target, WEBSOCKET};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header,
+};
+use hyper::{body::Incoming, upgrade::OnUpgrade};
+use hyper_util::rt::TokioIo;
+
+use crate::{
+    Shared,
+    body::{Body, refuse},
+    catalog::Table,
+    choice::{Call, Choice, ToolRequest},
+    credentials::Presented,
+    gateways::{Failure, Outgoing},
+    replay::Replay,
+};
+
+/// How many tokens are tried for one request.
+const MAX_TOKENS: usize = 3;
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The refusals of a mint which show that the agent's grants have changed.
+const GRANT_CHANGED: [&str; 3] = [
+    "NOT_GRANTED",
+    "TOOL_CALLS_NOT_GRANTED",
+    reasons::GRANT_SET_SUSPENDED,
+];
+/// The headers that apply to one hop only (RFC 9110 §7.6.1). `TE` is handled apart.
+const HOP_BY_HOP: [HeaderName; 8] = [
+    header::CONNECTION,
+    header::EXPECT,
+    header::HOST,
+    header::PROXY_AUTHORIZATION,
+    header::TRANSFER_ENCODING,
+    header::UPGRADE,
+    HeaderName::from_static("keep-alive"),
+    HeaderName::from_static("proxy-connection"),
+];
+
+/// Where a request goes.
+pub(crate) struct Destination<'a> {
+    pub(crate) upstream: &'a Authority,
+    /// The path and query.
+    pub(crate) target: &'a str,
+    /// If not, the request needs a placeholder or a delegated token.
+    pub(crate) is_authenticated: bool,
+}
+
+pub(crate) async fn forward(
+    shared: &Shared,
+    request: Request<Incoming>,
+    to: Destination<'_>,
+) -> Response<Body> {
+    let user_agent = request.headers().get(header::USER_AGENT);
+    let is_git = user_agent.is_some_and(|it| it.as_bytes().starts_with(b"git/"));
+    let mut response = match Prepared::new(shared, request, &to).await {
+        Ok(prepared) => prepared.send(shared, to.upstream).await,
+        Err(refusal) => refuse_for_host(shared, to.upstream, &refusal),
+    };
+    if is_git && response.headers().contains_key(REASON_HEADER) {
+        // git shows the body of an error only if it is plain text.
+        let text = HeaderValue::from_static("text/plain");
+        response.headers_mut().insert(header::CONTENT_TYPE, text);
+    }
+    *response.version_mut() = Version::default();
+    response
+}
+
+/// A refusal in the error format of the host's first connection.
+pub(crate) fn refuse_for_host(
+    shared: &Shared,
+    upstream: &Authority,
+    refusal: &Refusal,
+) -> Response<Body> {
+    let table = shared.catalog.table();
+    refuse(refusal, table.serving(upstream).next().map(|it| &it.spec))
+}
+
+pub(crate) fn invalid_target(why: impl ToString) -> Refusal {
+    Refusal::new(StatusCode::BAD_REQUEST, "INVALID_TARGET", why.to_string())
+}
+
+pub(crate) fn unknown_host(upstream: &Authority) -> Refusal {
+    let message = format!("the agent has no connection for `{upstream}`");
+    Refusal::new(StatusCode::FORBIDDEN, "CONNECTION_UNKNOWN", message)
+}
+
+/// A request without its credentials and hop-by-hop headers.
+struct Prepared {
+    method: Method,
+    target: String,
+    headers: HeaderMap,
+    body: Replay,
+    presented: Presented,
+    tool: Option<ToolRequest>,
+    websocket: Option<OnUpgrade>,
+}
+
+impl Prepared {
+    async fn new(
+        shared: &Shared,
+        request: Request<Incoming>,
+        to: &Destination<'_>,
+    ) -> Result<Self, Refusal> {
+        let (mut head, body) = request.into_parts();
+        let target = Target::parse(to.target).map_err(invalid_target)?;
+        let table = shared.catalog.table();
+        let upstreams = table.serving(to.upstream).flat_map(|it| &it.upstreams);
+        let own = upstreams.filter(|(host, _)| host == to.upstream);
+        let places: Vec<_> = own.filter_map(|(_, place)| place.as_ref()).collect();
+        let is_websocket = remove_hop_by_hop(&mut head.headers) && head.method == Method::GET;
+        let (presented, remaining) = shared.secret.take(&mut head.headers, target, &places)?;
+        if !to.is_authenticated && presented.tag.is_none() && presented.delegated.is_none() {
+            let message = "a request to a base URL needs the placeholder key that `chancery agent \
+                           run` put into the program's environment";
+            let status = StatusCode::FORBIDDEN;
+            return Err(Refusal::new(status, "PROXY_SECRET_REQUIRED", message));
+        }
+        let websocket = (head.extensions.remove::<OnUpgrade>()).filter(|_| is_websocket);
+        if websocket.is_some() {
+            let headers = &mut head.headers;
+            headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+            headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+        }
+        let body = Replay::new(body);
+        let is_mcp = (table.serving(to.upstream)).any(|it| it.spec.mcp_path == target.path());
+        let mut tool = None;
+        // Even with one grant: a tool that it does not allow may have been granted a moment ago.
+        if is_mcp && head.method == Method::POST && presented.delegated.is_none() {
+            let name = head.headers.get("mcp-name").and_then(|it| it.to_str().ok());
+            tool = match body.peek().await {
+                Some(message) => ToolRequest::parse(&message),
+                None => name.map(ToolRequest::named),
+            };
+        }
+        Ok(Self {
+            method: head.method,
+            target: remaining,
+            headers: head.headers,
+            body,
+            presented,
+            tool,
+            websocket,
+        })
+    }
+
+    async fn send(self, shared: &Shared, upstream: &Authority) -> Response<Body> {
+        let target = match Target::parse(&self.target) {
+            Ok(target) => target,
+            Err(why) => return refuse_for_host(shared, upstream, &invalid_target(why)),
+        };
+        let call = Call {
+            http: HttpCall {
+                method: (self.websocket.as_ref()).map_or(self.method.as_str(), |_| WEBSOCKET),
+                upstream,
+                target,
+            },
+            tool: self.tool.as_ref(),
+            presented: &self.presented,
+        };
+        let mut sent = self.send_by(&shared.catalog.table(), &call, false).await;
+        if sent.is_none() {
+            shared.catalog.refresh().await;
+            sent = self.send_by(&shared.catalog.table(), &call, true).await;
+        }
+        let mut response = sent.unwrap_or_else(|| refuse(&unknown_host(upstream), None));
+        let is_upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+        if let Some(program) = self.websocket.filter(|_| is_upgraded) {
+            tokio::spawn(relay(program, hyper::upgrade::on(&mut response)));
+        }
+        response
+    }
+
+    /// Returns `None` for a failure that a newer table might avoid, unless `is_fresh`.
+    async fn send_by(
+        &self,
+        table: &Table,
+        call: &Call<'_>,
+        is_fresh: bool,
+    ) -> Option<Response<Body>> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        let Some(choice) = call.choose(table, now.unwrap_or_default().as_secs()) else {
+            let upstream = call.http.upstream;
+            let mut refusal = unknown_host(upstream);
+            if let Some(delegated) = &self.presented.delegated {
+                let name = &delegated.connection;
+                refusal.message = format!(
+                    "the token is for the connection `{name}`, which this agent cannot use for \
+                     `{upstream}`"
+                );
+            }
+            let spec = table.serving(upstream).next().map(|it| &it.spec);
+            return is_fresh.then(|| refuse(&refusal, spec));
+        };
+        if !choice.is_allowed && !is_fresh {
+            return None;
+        }
+        let refusal = match self.send_as(table, call, &choice).await {
+            Ok(response) => return Some(response),
+            Err(refusal) => refusal,
+        };
+        let is_outdated =
+            refusal.reason == "GATEWAY_UNREACHABLE" || GRANT_CHANGED.contains(&&*refusal.reason);
+        let refusal = match choice.is_allowed || refusal.status == StatusCode::FORBIDDEN {
+            true => refusal,
+            false => call.not_granted(&table.agent, choice.connection),
+        };
+        (is_fresh || !is_outdated).then(|| refuse(&refusal, Some(&choice.connection.spec)))
+    }
+
+    /// Sends the request, and sends it again with a new token if the gateway asks for one.
+    async fn send_as(
+        &self,
+        table: &Table,
+        call: &Call<'_>,
+        choice: &Choice<'_>,
+    ) -> Result<Response<Body>, Refusal> {
+        if let Some(delegated) = &self.presented.delegated {
+            return self.send_with(table, call, choice, &delegated.token).await;
+        }
+        let Some(grant) = choice.grant else {
+            return Err(call.not_granted(&table.agent, choice.connection));
+        };
+        let mut token: Arc<Minted> = grant.tokens.token().await.map_err(mint_refusal)?;
+        let mut tokens = 1;
+        loop {
+            let mut response = self.send_with(table, call, choice, &token.token).await?;
+            let is_refusal = response.headers().contains_key(REASON_HEADER);
+            if !is_refusal || response.status() != StatusCode::UNAUTHORIZED {
+                return Ok(response);
+            }
+            grant.tokens.refused(&token);
+            // Also if the request is not sent again: the mint tells a suspension from an expiry.
+            token = grant.tokens.token().await.map_err(mint_refusal)?;
+            if tokens == MAX_TOKENS || self.body.attempt().is_none() {
+                // At 401, git would ask for a password and SDKs would report a wrong key.
+                *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+                let headers = response.headers_mut();
+                headers.remove(header::WWW_AUTHENTICATE);
+                headers.insert(header::RETRY_AFTER, RETRY_AFTER.as_secs().into());
+                return Ok(response);
+            }
+            tokens += 1;
+        }
+    }
+
+    async fn send_with(
+        &self,
+        table: &Table,
+        call: &Call<'_>,
+        choice: &Choice<'_>,
+        token: &str,
+    ) -> Result<Response<Body>, Refusal> {
+        let route = Route {
+            connection: &choice.connection.spec.name,
+            upstream: call.http.upstream.clone(),
+            target: call.http.target,
+        };
+        let authorization = HeaderValue::try_from(format!("Bearer {token}"));
+        let mut authorization = authorization.map_err(invalid_target)?;
+        authorization.set_sensitive(true);
+        let outgoing = Outgoing {
+            method: &self.method,
+            route: route.to_string().try_into().map_err(invalid_target)?,
+            headers: &self.headers,
+            authorization,
+            body: &self.body,
+            is_upgrade: self.websocket.is_some(),
+        };
+        let sent = table.gateways.send(&outgoing).await;
+        sent.map_err(|failure| match failure {
+            Failure::NotSent(why) => unavailable(
+                "GATEWAY_UNREACHABLE",
+                format!(
+                    "no gateway took the request, so it was not sent ({why}). Try again, or ask an \
+                     operator to check `chancery gateway list`"
+                ),
+            ),
+            Failure::Interrupted(why) => Refusal::new(
+                StatusCode::BAD_GATEWAY,
+                "GATEWAY_INTERRUPTED",
+                format!("the gateway did not answer ({why}). The request may have been executed"),
+            ),
+        })
+    }
+}
+
+fn unavailable(reason: &str, message: String) -> Refusal {
+    Refusal {
+        retry_after: Some(RETRY_AFTER),
+        ..Refusal::new(StatusCode::SERVICE_UNAVAILABLE, reason, message)
+    }
+}
+
+/// SDKs retry 429 and 503, and do not retry 403.
+fn mint_refusal(error: Error) -> Refusal {
+    let refusal = match &error {
+        Error::Refused(refusal) => Some(refusal),
+        Error::Unavailable { refusal, .. } => {
+            (refusal.as_deref()).filter(|it| it.reason == reasons::RATE_LIMITED)
+        }
+        _ => None,
+    };
+    let Some(refusal) = refusal else {
+        let message = format!("cannot get a token for this call: {error}");
+        return unavailable("CLUSTER_UNREACHABLE", message);
+    };
+    let status = match (&*refusal.reason, refusal.retry_after) {
+        (reasons::RATE_LIMITED, _) | (_, Some(_)) => StatusCode::TOO_MANY_REQUESTS,
+        _ => StatusCode::FORBIDDEN,
+    };
+    Refusal {
+        retry_after: refusal.retry_after,
+        ..Refusal::new(status, &refusal.reason, refusal.to_string())
+    }
+}
+
+/// Returns whether the request asked for a WebSocket. Other upgrades are declined.
+fn remove_hop_by_hop(headers: &mut HeaderMap) -> bool {
+    let is = |name, value: &str| {
+        (headers.get(name)).is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(value.as_bytes()))
+    };
+    let (is_websocket, has_trailers) = (is(header::UPGRADE, "websocket"), is(header::TE, "trailers"));
+    let listed = headers.get_all(header::CONNECTION).iter();
+    let listed = listed.flat_map(|it| it.to_str().unwrap_or_default().split(','));
+    let listed: Vec<HeaderName> = listed.filter_map(|it| it.trim().parse().ok()).collect();
+    for name in listed.into_iter().chain(HOP_BY_HOP) {
+        headers.remove(name);
+    }
+    if !has_trailers {
+        headers.remove(header::TE);
+    }
+    is_websocket
+}
+
+/// Copies a WebSocket's bytes. If one side fails, the other is dropped without a closing handshake.
+async fn relay(program: OnUpgrade, gateway: OnUpgrade) {
+    if let Ok((program, gateway)) = tokio::try_join!(program, gateway) {
+        let (mut program, mut gateway) = (TokioIo::new(program), TokioIo::new(gateway));
+        let _ = tokio::io::copy_bidirectional(&mut program, &mut gateway).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspension_is_final_and_an_outage_can_be_retried() {
+        let refusal = |reason: &str| chancery_client::Refusal {
+            code: 7.into(),
+            reason: reason.to_owned(),
+            message: String::new(),
+            remedy: String::new(),
+            retry_after: None,
+        };
+        let outage = |reason| Error::Unavailable {
+            last: String::new(),
+            refusal: Some(Box::new(refusal(reason))),
+        };
+        let suspended = Error::Refused(refusal("AGENT_SUSPENDED"));
+        for (error, status, reason) in [
+            (suspended, 403, "AGENT_SUSPENDED"),
+            (outage("RATE_LIMITED"), 429, "RATE_LIMITED"),
+            (outage("STALE"), 503, "CLUSTER_UNREACHABLE"),
+        ] {
+            let refusal = mint_refusal(error);
+            assert_eq!((refusal.status.as_u16(), &*refusal.reason), (status, reason));
+        }
+    }
+}

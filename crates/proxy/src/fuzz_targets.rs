@@ -1,0 +1,59 @@
+//! A fuzz target for each parser of this crate (see `chancery-fuzzing`).
+
+use chancery_client::v1::upstream::Credential;
+use chancery_connection::Target;
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+
+use crate::{choice::ToolRequest, credentials::RunSecret, listener::BaseUrl, peer::Socket};
+
+/// The target of a request to a base URL, and one header on each further line. What is forwarded
+/// has the same path, and no credential or placeholder in its headers or query.
+pub fn proxy_request(input: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(input);
+    let mut lines = text.lines();
+    let Some(url) = lines.next().and_then(BaseUrl::parse) else {
+        return false;
+    };
+    let header = |line: &str| -> Option<(HeaderName, HeaderValue)> {
+        let (name, value) = line.split_once(": ")?;
+        Some((name.parse().ok()?, value.parse().ok()?))
+    };
+    let headers: Option<HeaderMap> = lines.map(header).collect();
+    let (Some(mut headers), Ok(target)) = (headers, Target::parse(&url.target)) else {
+        return false;
+    };
+    let secret = RunSecret("s3cret".to_owned());
+    let place = Credential::QueryParameter("key".to_owned());
+    let Ok((_, remaining)) = secret.take(&mut headers, target, &[&place]) else {
+        return false;
+    };
+    let remaining = Target::parse(&remaining);
+    assert_eq!(remaining.map(|it| it.path()), Ok(target.path()));
+    let query = remaining.ok().and_then(|it| it.query()).unwrap_or_default();
+    assert!(secret.tag_in(query).is_none() && !query.split('&').any(|it| it.starts_with("key=")));
+    assert!(!headers.contains_key(header::AUTHORIZATION));
+    assert!(!headers.values().any(|value| secret.is_in(value)));
+    true
+}
+
+/// The tool of an accepted request cannot end the quotation in a suggested command.
+pub fn proxy_tool_request(input: &[u8]) -> bool {
+    let Some(request) = ToolRequest::parse(input) else {
+        return false;
+    };
+    assert!(!request.printable_tool().contains(['\'', ' ', '\n', '*']));
+    true
+}
+
+/// An accepted row of the kernel's socket table has an inode.
+pub fn socket_table_row(input: &[u8]) -> bool {
+    let line = String::from_utf8_lossy(input);
+    let is_accepted = Socket::parse(&line).is_some();
+    assert!(!is_accepted || line.split_ascii_whitespace().nth(9) != Some("0"));
+    is_accepted
+}
+
+#[cfg(test)]
+mod tests {
+    chancery_fuzzing::exercise! { proxy_request, proxy_tool_request, socket_table_row }
+}

@@ -1,0 +1,242 @@
+//! The loopback listener: `CONNECT` requests, and requests to base URLs.
+
+use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use chancery_connection::{Authority, Refusal};
+use chancery_outbound::causes;
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn, upgrade::OnUpgrade};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo},
+    server::conn::auto,
+};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
+
+use crate::{
+    BoxError, Shared,
+    body::{Body, full, refuse},
+    forward::{Destination, forward, invalid_target, refuse_for_host},
+    gateways::{CONNECTION_WINDOW, MAX_HEADER_BYTES, STREAM_WINDOW},
+};
+
+/// The pause after `accept` fails, as it does while no file descriptor is free.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// How long another user's connection stays open to receive its refusal.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Keeps [`CONNECTION_WINDOW`] above the sum of the streams' windows.
+const MAX_STREAMS: u32 = CONNECTION_WINDOW / STREAM_WINDOW - 1;
+
+pub(crate) async fn accept(listener: TcpListener, shared: Arc<Shared>) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, peer)) => drop(tokio::spawn(serve(stream, peer, shared.clone()))),
+            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+        }
+    }
+}
+
+async fn serve(stream: TcpStream, peer: SocketAddr, shared: Arc<Shared>) {
+    let _ = stream.set_nodelay(true);
+    let (stream, mut builder) = (TokioIo::new(stream), http1::Builder::new());
+    let own = rustix::process::geteuid().as_raw();
+    if let Err(refusal) = check_user(shared.peers.user(peer).await, own) {
+        let service = service_fn(|_| async { Ok::<_, Infallible>(refuse(&refusal, None)) });
+        let connection = builder.keep_alive(false).serve_connection(stream, service);
+        let _ = tokio::time::timeout(REFUSAL_TIMEOUT, connection).await;
+        return;
+    }
+    let service = service_fn(|request: Request<Incoming>| async {
+        Ok::<_, Infallible>(match *request.method() {
+            Method::CONNECT => connect(&shared, request).await,
+            _ => base_url(&shared, request).await,
+        })
+    });
+    let _ = builder.serve_connection(stream, service).with_upgrades().await;
+}
+
+/// Admits this process's user and root, as the workload agent's socket does.
+fn check_user(user: Option<u32>, own: u32) -> Result<(), Refusal> {
+    let message = match user {
+        Some(user) if user == own || user == 0 => return Ok(()),
+        Some(user) => format!(
+            "user id {user} may not use this proxy: run the program as the user of `chancery \
+             agent run`"
+        ),
+        None => "cannot find the connecting process's user in /proc/net/tcp".to_owned(),
+    };
+    let status = StatusCode::FORBIDDEN;
+    Err(Refusal::new(status, "PROXY_USER_REFUSED", message))
+}
+
+async fn connect(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Response<Body> {
+    let credentials = request.headers().get(header::PROXY_AUTHORIZATION);
+    if !credentials.is_some_and(|it| shared.secret.is_in(it)) {
+        let message = "use the whole URL in HTTPS_PROXY, with its user name and password";
+        let status = StatusCode::PROXY_AUTHENTICATION_REQUIRED;
+        let mut response = refuse(&Refusal::new(status, "PROXY_SECRET_REQUIRED", message), None);
+        // git sends its credentials only after this challenge.
+        let challenge = HeaderValue::from_static("Basic realm=\"chancery agent run\"");
+        (response.headers_mut()).insert(header::PROXY_AUTHENTICATE, challenge);
+        return response;
+    }
+    let upgrade = hyper::upgrade::on(&mut request);
+    let target = request.uri().authority().map(|it| it.as_str());
+    let Some(target) = target.filter(|it| !it.contains('@')) else {
+        return refuse(&invalid_target("CONNECT needs a host and a port"), None);
+    };
+    let is_served = |it: &Authority| shared.catalog.table().serving(it).next().is_some();
+    if let Some(upstream) = target.parse().ok().filter(is_served) {
+        tokio::spawn(intercept(shared.clone(), upstream, upgrade));
+        return Response::new(full(Bytes::new()));
+    }
+    match shared.tunnels.open(target).await {
+        Ok(mut remote) => {
+            tokio::spawn(async move {
+                if let Ok(program) = upgrade.await {
+                    let mut program = TokioIo::new(program);
+                    let _ = tokio::io::copy_bidirectional(&mut program, &mut remote).await;
+                }
+            });
+            Response::new(full(Bytes::new()))
+        }
+        Err(error) => {
+            let message = format!("cannot connect to `{target}`: {}", causes(&*error));
+            let refusal = Refusal::new(StatusCode::BAD_GATEWAY, "TUNNEL_FAILED", message);
+            refuse(&refusal, None)
+        }
+    }
+}
+
+/// Ends TLS for a connection's host, and forwards each request in it.
+async fn intercept(
+    shared: Arc<Shared>,
+    upstream: Authority,
+    upgrade: OnUpgrade,
+) -> Result<(), BoxError> {
+    let acceptor = TlsAcceptor::from(shared.certificates.server(upstream.host())?);
+    let stream = acceptor.accept(TokioIo::new(upgrade.await?)).await?;
+    let server_name = stream.get_ref().1.server_name().map(str::to_owned);
+    let state = Arc::new((shared, upstream, server_name));
+    let service = service_fn(move |request: Request<Incoming>| {
+        let state = state.clone();
+        async move {
+            let (shared, upstream, server_name) = &*state;
+            if let Err(refusal) = check_host(&request, upstream, server_name.as_deref()) {
+                return Ok::<_, Infallible>(refuse_for_host(shared, upstream, &refusal));
+            }
+            let uri = request.uri().clone();
+            let to = Destination {
+                upstream,
+                target: uri.path_and_query().map_or("", |it| it.as_str()),
+                is_authenticated: true,
+            };
+            Ok(forward(shared, request, to).await)
+        }
+    });
+    auto::Builder::new(TokioExecutor::new())
+        .http2()
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_header_list_size(MAX_HEADER_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .serve_connection_with_upgrades(TokioIo::new(stream), service)
+        .await
+}
+
+/// Every name of the server in a request must be the one that `CONNECT` named.
+fn check_host<B>(
+    request: &Request<B>,
+    upstream: &Authority,
+    server_name: Option<&str>,
+) -> Result<(), Refusal> {
+    let hosts = request.headers().get_all(header::HOST).iter();
+    let hosts = hosts.map(|host| host.to_str().unwrap_or_default());
+    let authority = request.uri().authority().map(|it| it.as_str());
+    let mut names = hosts.chain(authority).peekable();
+    let is_host = |name: &str| name.trim_end_matches('.').eq_ignore_ascii_case(upstream.host());
+    if names.peek().is_some()
+        && names.all(|name| name.parse().as_ref() == Ok(upstream))
+        && server_name.is_none_or(is_host)
+    {
+        return Ok(());
+    }
+    let message = format!(
+        "this tunnel is for `{upstream}`: the TLS server name and the `Host` header must name it too"
+    );
+    let status = StatusCode::MISDIRECTED_REQUEST;
+    Err(Refusal::new(status, "HOST_MISMATCH", message))
+}
+
+async fn base_url(shared: &Shared, request: Request<Incoming>) -> Response<Body> {
+    let uri = request.uri().clone();
+    let path = uri.path_and_query().filter(|_| uri.authority().is_none());
+    let Some(url) = path.and_then(|it| BaseUrl::parse(it.as_str())) else {
+        let message = "this proxy serves only CONNECT requests and the base URLs of connections";
+        return refuse(&invalid_target(message), None);
+    };
+    let to = Destination {
+        upstream: &url.upstream,
+        target: &url.target,
+        is_authenticated: url.key.is_some_and(|it| shared.secret.tag_in(it).is_some()),
+    };
+    forward(shared, request, to).await
+}
+
+/// The target of a request to a base URL: `[/~KEY]/HOST[:PORT][/PATH][?QUERY]`. The key is there
+/// for a connection that has no variable for a placeholder.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct BaseUrl<'a> {
+    pub(crate) key: Option<&'a str>,
+    pub(crate) upstream: Authority,
+    pub(crate) target: String,
+}
+
+impl<'a> BaseUrl<'a> {
+    pub(crate) fn parse(text: &'a str) -> Option<Self> {
+        let text = text.strip_prefix('/')?;
+        let (key, text) = match text.strip_prefix('~').and_then(|it| it.split_once('/')) {
+            Some((key, rest)) => (Some(key), rest),
+            None => (None, text),
+        };
+        let (host, rest) = text.split_at(text.find(['/', '?']).unwrap_or(text.len()));
+        Some(Self {
+            key,
+            upstream: host.parse().ok()?,
+            target: format!("/{}", rest.strip_prefix('/').unwrap_or(rest)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_own_user_and_root_are_admitted() {
+        let is_admitted = |user| check_user(user, 1000).is_ok();
+        let users = [Some(1000), Some(0), Some(1001), None];
+        assert_eq!(users.map(is_admitted), [true, true, false, false]);
+    }
+
+    #[test]
+    fn connect_sni_and_host_must_agree() {
+        for (uri, hosts, server_name, expected) in [
+            ("/", &["API.test:443"][..], Some("api.test"), true),
+            ("https://api.test/", &[], None, true),
+            ("/", &["api.test"], Some("other.test"), false),
+            ("/", &["other.test"], Some("api.test"), false),
+            ("/", &["api.test:8443"], None, false),
+            ("/", &["api.test", "other.test"], None, false),
+            ("https://other.test/", &["api.test"], None, false),
+            ("https://api.test/", &["other.test"], None, false),
+            ("/", &[], Some("api.test"), false),
+        ] {
+            let add = |request: http::request::Builder, host: &&str| request.header("host", *host);
+            let request = hosts.iter().fold(Request::get(uri), add).body(()).unwrap();
+            let checked = check_host(&request, &"api.test".parse().unwrap(), server_name);
+            assert_eq!(checked.is_ok(), expected, "{uri} {hosts:?} {server_name:?}");
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! A request body that can be sent again while little of it has been read. It streams: a request
+//! does not wait for the end of its body.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Waker, ready},
+};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, combinators::UnsyncBoxBody};
+use hyper::body::{Body, Frame, SizeHint};
+use parking_lot::Mutex;
+
+use crate::BoxError;
+
+/// The most that is kept of a body.
+pub(crate) const MAX_REPLAY_BYTES: usize = 1 << 20;
+/// What each kept chunk costs beside its bytes.
+const CHUNK_OVERHEAD: usize = size_of::<Bytes>();
+
+/// The body of the program's request.
+pub(crate) struct Replay(Arc<Mutex<Recording>>);
+
+struct Recording {
+    source: UnsyncBoxBody<Bytes, BoxError>,
+    length: Option<u64>,
+    /// Everything that was read from the source. `None` once something was not kept.
+    chunks: Option<Vec<Bytes>>,
+    bytes: usize,
+    is_complete: bool,
+    /// The number of the only attempt that may read.
+    attempt: u32,
+    waker: Option<Waker>,
+}
+
+impl Replay {
+    pub(crate) fn new<B>(source: B) -> Self
+    where
+        B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        Self(Arc::new(Mutex::new(Recording {
+            length: source.size_hint().exact(),
+            is_complete: source.is_end_stream(),
+            source: source.map_err(Into::into).boxed_unsync(),
+            chunks: Some(Vec::new()),
+            bytes: 0,
+            attempt: 0,
+            waker: None,
+        })))
+    }
+
+    /// The body from its beginning, or `None` if too much of it was sent. The previous attempt ends
+    /// with an error.
+    pub(crate) fn attempt(&self) -> Option<Attempt> {
+        let mut recording = self.0.lock();
+        recording.chunks.as_ref()?;
+        recording.attempt += 1;
+        if let Some(waker) = recording.waker.take() {
+            waker.wake();
+        }
+        Some(Attempt {
+            recording: self.0.clone(),
+            number: recording.attempt,
+            position: 0,
+            remaining: recording.length,
+        })
+    }
+
+    /// Reads the whole body, unless it is larger than [`MAX_REPLAY_BYTES`]. It can be sent
+    /// afterwards in either case.
+    pub(crate) async fn peek(&self) -> Option<Vec<u8>> {
+        let mut attempt = self.attempt()?;
+        let mut bytes = Vec::new();
+        while self.0.lock().bytes <= MAX_REPLAY_BYTES {
+            match attempt.frame().await {
+                Some(frame) => bytes.extend_from_slice(frame.ok()?.data_ref()?),
+                None => return Some(bytes),
+            }
+        }
+        None
+    }
+}
+
+/// One transmission of a [`Replay`].
+pub(crate) struct Attempt {
+    recording: Arc<Mutex<Recording>>,
+    number: u32,
+    /// The number of chunks that were returned.
+    position: usize,
+    remaining: Option<u64>,
+}
+
+impl Recording {
+    fn poll_source(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        self.waker = Some(cx.waker().clone());
+        let frame = ready!(Pin::new(&mut self.source).poll_frame(cx));
+        match frame.as_ref().map(|frame| frame.as_ref().map(Frame::data_ref)) {
+            None => self.is_complete = true,
+            Some(Ok(Some(data))) if self.bytes <= MAX_REPLAY_BYTES => {
+                self.bytes += data.len() + CHUNK_OVERHEAD;
+                if let Some(chunks) = &mut self.chunks {
+                    chunks.push(data.clone());
+                }
+                self.is_complete = self.source.is_end_stream();
+            }
+            // Too large, trailers or an error.
+            Some(_) => self.chunks = None,
+        }
+        Poll::Ready(frame)
+    }
+
+    fn chunk(&self, position: usize) -> Option<&Bytes> {
+        self.chunks.as_ref()?.get(position)
+    }
+}
+
+impl Body for Attempt {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let this = self.get_mut();
+        let mut recording = this.recording.lock();
+        if recording.attempt != this.number {
+            return Poll::Ready(Some(Err("the request is being sent again".into())));
+        }
+        let frame = match recording.chunk(this.position) {
+            Some(chunk) => Some(Ok(Frame::data(chunk.clone()))),
+            None if recording.is_complete => None,
+            None => ready!(recording.poll_source(cx)),
+        };
+        if let Some(data) = frame.as_ref().and_then(|it| it.as_ref().ok()?.data_ref()) {
+            this.position += 1;
+            this.remaining = (this.remaining).map(|it| it.saturating_sub(data.len() as u64));
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        let recording = self.recording.lock();
+        let is_current = recording.attempt == self.number;
+        is_current && recording.is_complete && recording.chunk(self.position).is_none()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.remaining.map(SizeHint::with_exact).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+
+    /// A body of unknown length. `None` is an error.
+    pub(crate) struct Chunks(pub(crate) VecDeque<Option<Bytes>>);
+
+    impl Body for Chunks {
+        type Data = Bytes;
+        type Error = BoxError;
+
+        fn poll_frame(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+        ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+            let frame = |chunk: Option<Bytes>| chunk.map(Frame::data).ok_or_else(|| "cut".into());
+            Poll::Ready(self.0.pop_front().map(frame))
+        }
+    }
+
+    fn replay(chunks: &[Option<&[u8]>]) -> Replay {
+        let chunks = chunks.iter().map(|it| it.map(Bytes::copy_from_slice));
+        Replay::new(Chunks(chunks.collect()))
+    }
+
+    async fn read(attempt: Option<Attempt>) -> Bytes {
+        attempt.unwrap().collect().await.unwrap().to_bytes()
+    }
+
+    #[tokio::test]
+    async fn a_second_attempt_gets_the_whole_body_and_the_first_an_error() {
+        let body = replay(&[Some(b"a"), Some(b"b")]);
+        let mut first = body.attempt().unwrap();
+        first.frame().await.unwrap().unwrap();
+        assert_eq!(read(body.attempt()).await, "ab");
+        assert!(!first.is_end_stream() && first.frame().await.unwrap().is_err());
+        assert_eq!(body.peek().await.unwrap(), b"ab");
+    }
+
+    #[tokio::test]
+    async fn a_large_body_is_sent_whole_once_and_is_not_kept() {
+        let chunk = vec![7; MAX_REPLAY_BYTES / 2];
+        let body = replay(&[Some(&*chunk); 5]);
+        assert!(body.peek().await.is_none());
+        assert_eq!(read(body.attempt()).await.len(), 5 * chunk.len());
+        assert!(body.attempt().is_none());
+    }
+
+    #[tokio::test]
+    async fn a_cut_body_is_never_sent_as_complete() {
+        let body = replay(&[Some(b"a"), None]);
+        assert!(body.peek().await.is_none());
+        assert!(body.attempt().is_none());
+    }
+}

@@ -1,0 +1,147 @@
+//! Tunnels to hosts that belong to no connection, through the proxy that the program would have
+//! used.
+
+use std::{sync::Arc, time::Duration};
+
+use http::Uri;
+use hyper_util::{
+    client::{
+        legacy::connect::{
+            HttpConnector,
+            proxy::{SocksV5, Tunnel},
+        },
+        proxy::matcher::Matcher,
+    },
+    rt::TokioIo,
+};
+use rustls::pki_types::ServerName;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
+use tokio_rustls::TlsConnector;
+use tower::{ServiceExt, service_fn};
+
+use crate::{BoxError, Variables, environment::no_proxy};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A byte stream.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+pub(crate) struct Tunnels {
+    outer: Matcher,
+}
+
+impl Tunnels {
+    pub(crate) fn new(inherited: &Variables, nodes: &[String]) -> Self {
+        let names = ["https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"];
+        let outer = names.into_iter().find_map(|name| inherited.text(name));
+        let direct = no_proxy::direct_hosts(inherited, nodes).join(",");
+        // The matcher's `*` covers only names.
+        let is_unused = direct.split(',').any(|entry| entry == "*");
+        let outer = outer.filter(|_| !is_unused).unwrap_or_default();
+        let direct = direct.replace("*.", ".");
+        Self {
+            outer: Matcher::builder().https(outer).no(direct).build(),
+        }
+    }
+
+    /// Connects to the target of a `CONNECT` request.
+    pub(crate) async fn open(&self, target: &str) -> Result<Box<dyn Stream>, BoxError> {
+        let target: Uri = format!("https://{target}/").parse()?;
+        tokio::time::timeout(CONNECT_TIMEOUT, self.connect(target)).await?
+    }
+
+    async fn connect(&self, target: Uri) -> Result<Box<dyn Stream>, BoxError> {
+        let Some(outer) = self.outer.intercept(&target) else {
+            return Ok(Box::new(tcp(target).await?));
+        };
+        let (uri, connector) = (outer.uri().clone(), service_fn(connect_to_proxy));
+        let stream = match outer.uri().scheme_str().unwrap_or_default() {
+            "http" | "https" => {
+                let mut tunnel = Tunnel::new(uri, connector);
+                if let Some(credentials) = outer.basic_auth() {
+                    tunnel = tunnel.with_auth(credentials.clone());
+                }
+                tunnel.oneshot(target).await?
+            }
+            scheme @ ("socks5" | "socks5h") => {
+                let mut socks = SocksV5::new(uri, connector).local_dns(scheme == "socks5");
+                if let Some((user, password)) = outer.raw_auth() {
+                    socks = socks.with_auth(user.to_owned(), password.to_owned());
+                }
+                let connected = socks.oneshot(target).await;
+                connected.map_err(|error| error.to_string())?
+            }
+            scheme => return Err(format!("a `{scheme}` proxy is not supported").into()),
+        };
+        Ok(stream.into_inner())
+    }
+}
+
+async fn tcp(uri: Uri) -> Result<TcpStream, BoxError> {
+    let mut connector = HttpConnector::new();
+    connector.enforce_http(false);
+    connector.set_nodelay(true);
+    Ok(connector.oneshot(uri).await?.into_inner())
+}
+
+async fn connect_to_proxy(uri: Uri) -> Result<TokioIo<Box<dyn Stream>>, BoxError> {
+    let tcp = tcp(uri.clone()).await?;
+    if uri.scheme_str() != Some("https") {
+        return Ok(TokioIo::new(Box::new(tcp)));
+    }
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    let name = ServerName::try_from(host.to_owned())?;
+    let roots = tokio::task::spawn_blocking(chancery_outbound::system_roots).await?;
+    let connector = TlsConnector::from(Arc::new(chancery_outbound::trusting(roots)?));
+    Ok(TokioIo::new(Box::new(connector.connect(name, tcp).await?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    #[test]
+    fn nodes_loopback_and_no_proxy_hosts_skip_the_outer_proxy() {
+        let is_proxied = |no_proxy: &str, host: &str| {
+            let variables = [("HTTPS_PROXY", "outer.test:3128"), ("NO_PROXY", no_proxy)];
+            let tunnels = Tunnels::new(&variables.into_iter().collect(), &["n1.test:7411".into()]);
+            let target = format!("https://{host}/").parse().unwrap();
+            tunnels.outer.intercept(&target).is_some()
+        };
+        assert!(is_proxied("*.corp.test", "example.test"));
+        for host in ["a.corp.test", "n1.test:7411", "localhost", "127.0.0.1"] {
+            assert!(!is_proxied("*.corp.test", host), "{host}");
+        }
+        assert!(!is_proxied("*", "192.0.2.1"));
+    }
+
+    #[tokio::test]
+    async fn a_tunnel_goes_through_the_outer_proxy_with_its_credentials() {
+        let outer = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://user:pass@{}", outer.local_addr().unwrap());
+        let tunnels = Tunnels::new(&[("https_proxy", &*url)].into_iter().collect(), &[]);
+        let serve = async {
+            let mut stream = BufReader::new(outer.accept().await.unwrap().0);
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                assert_ne!(stream.read_line(&mut head).await.unwrap(), 0);
+            }
+            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+            (head, stream)
+        };
+        let (tunnel, (head, mut stream)) = tokio::join!(tunnels.open("example.test:443"), serve);
+        assert!(head.starts_with("CONNECT example.test:443 "), "{head}");
+        assert!(head.contains("Basic dXNlcjpwYXNz"), "{head}");
+        tunnel.unwrap().write_u8(7).await.unwrap();
+        assert_eq!(stream.read_u8().await.unwrap(), 7);
+    }
+}
