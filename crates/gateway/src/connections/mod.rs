@@ -1,0 +1,180 @@
+//! The cluster's connections, with their secrets opened.
+
+mod table;
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use chancery_client::{Client, v1};
+use chancery_connection::{GatewayStatus, Refusal, SealingKey};
+use chancery_credential::Revision;
+use tokio::{
+    sync::{Mutex, watch},
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+use self::table::Table;
+pub(crate) use self::table::{Connection, Secret, Upstream};
+use crate::{
+    Error,
+    mcp::SessionKeys,
+    read_sealing_keys,
+    refusals::{NOT_READY, UNKNOWN_CONNECTION},
+    telemetry::Telemetry,
+};
+
+/// How long a request waits for a connection that is newer than the table.
+const CATCH_UP: Duration = Duration::from_secs(2);
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// Anyone can ask for the status, which reads the keys.
+const MIN_READ_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) struct Connections {
+    table: watch::Sender<Table>,
+    /// Locked while the next table is built.
+    sources: Mutex<Sources>,
+    directory: PathBuf,
+    telemetry: Arc<Telemetry>,
+}
+
+/// What the table is built from.
+struct Sources {
+    keys: Vec<SealingKey>,
+    keys_read_at: Instant,
+    key_problem: Option<String>,
+    latest: Option<v1::WatchConnectionsResponse>,
+}
+
+impl Connections {
+    pub(crate) fn new(directory: PathBuf, telemetry: Arc<Telemetry>) -> Result<Self, Error> {
+        let keys = read_sealing_keys(&directory)?;
+        Ok(Self {
+            table: watch::Sender::new(Table::default().next(None, &keys, &telemetry)),
+            sources: Mutex::new(Sources {
+                keys,
+                keys_read_at: Instant::now(),
+                key_problem: None,
+                latest: None,
+            }),
+            directory,
+            telemetry,
+        })
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<Arc<Connection>> {
+        self.table.borrow().connections.get(name).cloned()
+    }
+
+    /// Waits briefly for a connection, unless the table is at least as new as the token.
+    pub(crate) async fn wait_for(&self, name: &str, token: Revision) -> Result<Arc<Connection>, Refusal> {
+        let is_settled = |table: &Table| {
+            table.connections.contains_key(name) || table.state.is_some_and(|it| it.revision >= token)
+        };
+        let mut tables = self.table.subscribe();
+        let _ = timeout(CATCH_UP, tables.wait_for(is_settled)).await.is_ok();
+        self.get(name).ok_or_else(|| match self.table.borrow().state {
+            Some(_) => UNKNOWN_CONNECTION.because(format!(
+                "there is no connection `{name}`: see `chancery connection list`"
+            )),
+            None => NOT_READY.because("the gateway has not received the connections yet: try again"),
+        })
+    }
+
+    pub(crate) fn session_keys(&self) -> Arc<SessionKeys> {
+        self.table.borrow().session_keys.clone()
+    }
+
+    /// `ready` says only whether a node has sent the connections.
+    pub(crate) fn status(&self) -> GatewayStatus {
+        self.table.borrow().status()
+    }
+
+    /// Follows the connections at one node after another. It never returns.
+    pub(crate) async fn follow(&self, client: &Client) {
+        let (mut pause, mut last_problem) = (MIN_PAUSE, String::new());
+        loop {
+            let problem = match client.watch_connections(v1::WatchConnectionsRequest {}).await {
+                Ok(mut stream) => loop {
+                    match stream.message().await {
+                        Ok(Some(message)) => self.update(message).await,
+                        Ok(None) => break "the node ended the stream".to_owned(),
+                        Err(status) => break status.message().to_owned(),
+                    }
+                    pause = MIN_PAUSE;
+                    last_problem.clear();
+                },
+                Err(error) => error.to_string(),
+            };
+            if problem != last_problem {
+                tracing::warn!(problem, "cannot follow the connections; trying again");
+                last_problem = problem;
+            }
+            sleep(pause).await;
+            pause = MAX_PAUSE.min(pause * 2);
+        }
+    }
+
+    async fn update(&self, message: v1::WatchConnectionsResponse) {
+        let mut sources = self.sources.lock().await;
+        if !self.table.borrow().is_superseded_by(&message) {
+            return;
+        }
+        let ids: Vec<String> = sources.keys.iter().map(|key| key.public().id()).collect();
+        let mut secrets = message.connections.iter().flat_map(|it| &it.secret);
+        if secrets.any(|secret| !ids.contains(&secret.key_id)) {
+            self.read_keys(&mut sources).await;
+        }
+        tracing::info!(count = message.connections.len(), "received the connections");
+        sources.latest = Some(message);
+        self.publish(&sources);
+    }
+
+    /// Reads the sealing keys again. Concurrent callers share one read.
+    pub(crate) async fn reload_keys(&self) {
+        let asked_at = Instant::now();
+        let mut sources = self.sources.lock().await;
+        if sources.keys_read_at > asked_at {
+            return;
+        }
+        sleep_until(sources.keys_read_at + MIN_READ_INTERVAL).await;
+        if self.read_keys(&mut sources).await {
+            self.publish(&sources);
+        }
+    }
+
+    /// Looks for the keys of secrets that could not be opened.
+    pub(crate) async fn retry_unusable(&self) {
+        if !self.status().unusable_revisions.is_empty() {
+            self.reload_keys().await;
+        }
+    }
+
+    /// Returns whether the keys have changed. They stay as they are if the directory is unreadable.
+    async fn read_keys(&self, sources: &mut Sources) -> bool {
+        let (directory, started) = (self.directory.clone(), Instant::now());
+        let read = tokio::task::spawn_blocking(move || read_sealing_keys(&directory)).await;
+        sources.keys_read_at = started;
+        match read.unwrap_or_else(|error| Err(Error::setup(error))) {
+            Ok(keys) => {
+                sources.key_problem = None;
+                let previous = std::mem::replace(&mut sources.keys, keys);
+                let previous = previous.iter().map(SealingKey::public);
+                !previous.eq(sources.keys.iter().map(SealingKey::public))
+            }
+            Err(error) => {
+                if sources.key_problem.replace(error.to_string()) != sources.key_problem {
+                    tracing::warn!(%error, "keeping the sealing keys that were read earlier");
+                }
+                false
+            }
+        }
+    }
+
+    fn publish(&self, sources: &Sources) {
+        let next = (self.table.borrow()).next(sources.latest.as_ref(), &sources.keys, &self.telemetry);
+        self.table.send_replace(next);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,181 @@
+//! One version of all connections.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, atomic::AtomicBool},
+};
+
+use chancery_client::{Expectations, v1};
+use chancery_connection::{Authority, GatewayStatus, SealingKey};
+use chancery_credential::ConsistencyToken;
+use http::{HeaderValue, uri};
+
+use crate::{
+    credential::{Credential, revealing_texts},
+    hygiene::CredentialNames,
+    mcp::SessionKeys,
+    scrub::Scrubber,
+    telemetry::{Meters, Telemetry},
+};
+
+#[derive(Default)]
+pub(super) struct Table {
+    /// `None` until a node has sent the connections.
+    pub(super) state: Option<ConsistencyToken>,
+    pub(super) connections: HashMap<String, Arc<Connection>>,
+    pub(super) session_keys: Arc<SessionKeys>,
+    key_ids: Vec<String>,
+}
+
+/// A connection, prepared for requests.
+pub(crate) struct Connection {
+    pub(crate) spec: v1::ConnectionSpec,
+    pub(crate) created_revision: u64,
+    changed_revision: u64,
+    pub(crate) expected: Expectations,
+    pub(crate) credential_names: CredentialNames,
+    /// The latest secret, or else the previous one if only the secret has changed.
+    pub(crate) secret: Option<Arc<Secret>>,
+    /// Why the latest secret cannot be used.
+    problem: Option<String>,
+    pub(crate) meters: Meters,
+}
+
+/// An opened secret.
+pub(crate) struct Secret {
+    sealed: v1::SealedSecret,
+    pub(crate) upstreams: Vec<Upstream>,
+    pub(crate) scrubber: Scrubber,
+}
+
+impl Secret {
+    pub(crate) fn key_id(&self) -> &str {
+        &self.sealed.key_id
+    }
+}
+
+/// A server that receives the secret.
+pub(crate) struct Upstream {
+    pub(crate) authority: Arc<Authority>,
+    /// The authority as HTTP/1.1 sends it.
+    pub(crate) host_header: HeaderValue,
+    /// The authority as HTTP/2 sends it.
+    pub(crate) uri_authority: uri::Authority,
+    pub(crate) credential: Credential,
+    /// Whether the server declined HTTP/2 in the latest handshake.
+    pub(crate) is_http1: AtomicBool,
+}
+
+impl Table {
+    /// Whether a message is at least as new as the table. A restored cluster starts a new history.
+    pub(super) fn is_superseded_by(&self, message: &v1::WatchConnectionsResponse) -> bool {
+        let Ok(next) = message.consistency_token.parse::<ConsistencyToken>() else {
+            return false;
+        };
+        (self.state).is_none_or(|now| now.lineage != next.lineage || now.revision <= next.revision)
+    }
+
+    /// The table for this message and these keys. A secret that is open stays open.
+    pub(super) fn next(
+        &self,
+        message: Option<&v1::WatchConnectionsResponse>,
+        keys: &[SealingKey],
+        telemetry: &Telemetry,
+    ) -> Self {
+        let mut connections = HashMap::new();
+        if let Some(message) = message {
+            let prepare = |it| self.prepare(it, &message.trust_domain, keys, telemetry);
+            for connection in message.connections.iter().filter_map(prepare) {
+                connections.insert(connection.spec.name.clone(), Arc::new(connection));
+            }
+        }
+        Self {
+            state: message.and_then(|it| it.consistency_token.parse().ok()),
+            connections,
+            session_keys: Arc::new(SessionKeys::derive(keys)),
+            key_ids: keys.iter().map(|key| key.public().id()).collect(),
+        }
+    }
+
+    fn prepare(
+        &self,
+        registered: &v1::Connection,
+        trust_domain: &str,
+        keys: &[SealingKey],
+        telemetry: &Telemetry,
+    ) -> Option<Connection> {
+        let (spec, sealed) = (registered.spec.as_ref()?, registered.secret.as_ref()?);
+        let audience = chancery_connection::audience(&spec.name).parse().ok()?;
+        let meters = telemetry.meters(&spec.name);
+        let previous = self.connections.get(&spec.name).filter(|it| it.spec == *spec);
+        let mut secret = previous.and_then(|it| it.secret.clone());
+        let mut problem = None;
+        if secret.as_ref().is_none_or(|it| it.sealed != *sealed) {
+            match open(spec, sealed, trust_domain, keys, &meters) {
+                Ok(opened) => secret = Some(Arc::new(opened)),
+                Err(why) => problem = Some(why),
+            }
+        }
+        if problem.is_some() && previous.is_none_or(|it| it.problem != problem) {
+            let (connection, uses_previous_secret) = (&spec.name, secret.is_some());
+            tracing::error!(connection, problem, uses_previous_secret, "cannot open a secret");
+        }
+        Some(Connection {
+            spec: spec.clone(),
+            created_revision: registered.created_revision,
+            changed_revision: registered.changed_revision,
+            expected: Expectations::of(audience),
+            credential_names: CredentialNames::of(spec),
+            secret,
+            problem,
+            meters,
+        })
+    }
+
+    pub(super) fn status(&self) -> GatewayStatus {
+        let all = self.connections.values();
+        let unusable = all.clone().filter(|it| it.problem.is_some());
+        let mut unusable_revisions: Vec<u64> = unusable.map(|it| it.changed_revision).collect();
+        unusable_revisions.sort_unstable();
+        GatewayStatus {
+            ready: self.state.is_some(),
+            revision: all.map(|it| it.changed_revision).max().unwrap_or(0),
+            key_ids: self.key_ids.clone(),
+            unusable_revisions,
+        }
+    }
+}
+
+fn open(
+    spec: &v1::ConnectionSpec,
+    sealed: &v1::SealedSecret,
+    trust_domain: &str,
+    keys: &[SealingKey],
+    meters: &Meters,
+) -> Result<Secret, String> {
+    let id = &sealed.key_id;
+    let key = keys.iter().find(|key| key.public().id() == *id);
+    let key = key.ok_or_else(|| format!("copy {id}.key into this gateway's sealing keys"))?;
+    let secret = key.open(trust_domain, spec, sealed).map_err(|error| error.to_string())?;
+    let (mut upstreams, mut texts) = (Vec::new(), Vec::new());
+    for upstream in &spec.upstreams {
+        let authority = Authority::of(upstream).map_err(|error| error.to_string())?;
+        let host = authority.to_string();
+        let placement = upstream.credential.as_ref().ok_or("a host has no credential")?;
+        texts.extend(revealing_texts(placement, &secret));
+        upstreams.push(Upstream {
+            authority: Arc::new(authority),
+            host_header: host.parse().map_err(|_| "a host is invalid")?,
+            uri_authority: host.parse().map_err(|_| "a host is invalid")?,
+            credential: Credential::new(placement, &secret)
+                .ok_or("the secret has a line break or another character that no header can carry")?,
+            is_http1: AtomicBool::new(false),
+        });
+    }
+    let scrubber = Scrubber::new(&texts, meters.scrubbed.clone());
+    Ok(Secret {
+        sealed: sealed.clone(),
+        upstreams,
+        scrubber: scrubber.map_err(|error| error.to_string())?,
+    })
+}

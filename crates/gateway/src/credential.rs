@@ -1,0 +1,115 @@
+//! Attaches a connection's secret to a request.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use chancery_client::v1::upstream::Credential as Placement;
+use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use zeroize::Zeroizing;
+
+/// Everything but the unreserved characters of RFC 3986 §2.3.
+const RESERVED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// A secret in the form in which one upstream server expects it.
+pub(crate) enum Credential {
+    Header(HeaderName, HeaderValue),
+    /// `name=value`, percent-encoded.
+    Query(Zeroizing<String>),
+}
+
+impl Credential {
+    /// Returns `None` if a header cannot carry the secret.
+    pub(crate) fn new(placement: &Placement, secret: &[u8]) -> Option<Self> {
+        let (name, prefix, value) = match placement {
+            Placement::Header(header) => {
+                let value = Zeroizing::new(secret.to_vec());
+                (header.name.parse().ok()?, header.prefix.as_str(), value)
+            }
+            Placement::BasicUser(user) => (AUTHORIZATION, "Basic ", basic(user, secret)),
+            Placement::QueryParameter(name) => {
+                let name = percent_encode(name.as_bytes(), RESERVED);
+                let value = percent_encode(secret, RESERVED);
+                return Some(Self::Query(Zeroizing::new(format!("{name}={value}"))));
+            }
+        };
+        let value = Zeroizing::new([prefix.as_bytes(), &value].concat());
+        let mut value = HeaderValue::from_bytes(&value).ok()?;
+        value.set_sensitive(true);
+        Some(Self::Header(name, value))
+    }
+
+    /// Adds the secret to the headers or to the path and query.
+    pub(crate) fn attach(&self, headers: &mut HeaderMap, target: &mut String) {
+        match self {
+            Self::Header(name, value) => {
+                headers.insert(name, value.clone());
+            }
+            Self::Query(pair) => {
+                target.push(if target.contains('?') { '&' } else { '?' });
+                target.push_str(pair);
+            }
+        }
+    }
+}
+
+/// The texts that give away the secret when it is attached in this way.
+pub(crate) fn revealing_texts(placement: &Placement, secret: &[u8]) -> Vec<Zeroizing<Vec<u8>>> {
+    /// A shorter half of `user:password` is a filler such as `api` or `X`.
+    const MIN_HALF_BYTES: usize = 16;
+    let mut texts = vec![Zeroizing::new(secret.to_vec())];
+    if let Placement::BasicUser(user) = placement {
+        texts.push(basic(user, secret));
+        if user.is_empty() {
+            let halves = secret.splitn(2, |byte| *byte == b':');
+            let halves = halves.filter(|half| half.len() >= MIN_HALF_BYTES);
+            texts.extend(halves.map(|half| Zeroizing::new(half.to_vec())));
+        }
+    }
+    texts
+}
+
+/// RFC 7617 §2. Without a user name, the secret is the whole `user:password`.
+fn basic(user: &str, secret: &[u8]) -> Zeroizing<Vec<u8>> {
+    let colon: &[u8] = if user.is_empty() { b"" } else { b":" };
+    let pair = Zeroizing::new([user.as_bytes(), colon, secret].concat());
+    Zeroizing::new(STANDARD.encode(&*pair).into_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use chancery_client::v1::HeaderCredential;
+
+    use super::*;
+
+    fn attach(placement: Placement, secret: &str, target: &str) -> (HeaderMap, String) {
+        let (mut headers, mut target) = (HeaderMap::new(), target.to_owned());
+        let credential = Credential::new(&placement, secret.as_bytes()).unwrap();
+        credential.attach(&mut headers, &mut target);
+        (headers, target)
+    }
+
+    #[test]
+    fn basic_credentials_are_encoded_and_never_printed() {
+        for (user, secret) in [("Aladdin", "open sesame"), ("", "Aladdin:open sesame")] {
+            let (headers, _) = attach(Placement::BasicUser(user.to_owned()), secret, "/");
+            assert_eq!(headers[AUTHORIZATION], "Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==");
+            assert!(!format!("{headers:?}").contains("QWxh"));
+        }
+    }
+
+    #[test]
+    fn a_query_parameter_is_appended_and_encoded() {
+        let query = || Placement::QueryParameter("key".to_owned());
+        assert_eq!(attach(query(), "a&b#", "/x").1, "/x?key=a%26b%23");
+        assert_eq!(attach(query(), "a", "/x?y=1").1, "/x?y=1&key=a");
+    }
+
+    #[test]
+    fn a_secret_cannot_add_a_header() {
+        let header = Placement::Header(HeaderCredential {
+            name: "x-api-key".to_owned(),
+            prefix: String::new(),
+        });
+        assert!(Credential::new(&header, b"a\r\nhost: other").is_none());
+    }
+}

@@ -1,0 +1,162 @@
+//! Starts a gateway's parts, and shuts them down in order.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use chancery_client::{Client, Identity, Verifier, VerifierConfig};
+use chancery_connection::{GatewayStatus, tls};
+use tokio::{net::TcpListener, task::JoinSet, time::timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use crate::{
+    Config, Error, Limits,
+    agents::Agents,
+    connections::Connections,
+    health,
+    listener::{self, Peers},
+    telemetry::Telemetry,
+    upstream::Dialer,
+};
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// How long clients get to read the errors of the streams that a shutdown has cut.
+const CUT_GRACE: Duration = Duration::from_millis(500);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What all requests share.
+pub(crate) struct Shared {
+    pub(crate) limits: Limits,
+    pub(crate) verifier: Verifier,
+    pub(crate) connections: Connections,
+    pub(crate) agents: Agents,
+    pub(crate) peers: Peers,
+    pub(crate) dialer: Dialer,
+    pub(crate) telemetry: Arc<Telemetry>,
+    /// The connections from agents, and the WebSockets that they became.
+    pub(crate) tasks: TaskTracker,
+    /// Cancelled when the gateway stops accepting requests.
+    pub(crate) draining: CancellationToken,
+    /// Cancelled when the remaining connections must close.
+    pub(crate) closing: CancellationToken,
+}
+
+impl Shared {
+    pub(crate) fn status(&self) -> GatewayStatus {
+        let mut status = self.connections.status();
+        status.ready &= self.verifier.age().is_some() && !self.draining.is_cancelled();
+        status
+    }
+}
+
+/// A gateway that has bound its addresses.
+pub struct Gateway {
+    shared: Arc<Shared>,
+    client: Client,
+    acceptor: TlsAcceptor,
+    listener: (TcpListener, SocketAddr),
+    health: Option<(TcpListener, SocketAddr)>,
+}
+
+impl Gateway {
+    /// Reads the keys and certificates, and binds the addresses. It does not wait for the cluster.
+    /// `client` must authenticate as a gateway, with `identity`.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub async fn bind(config: Config, client: Client, identity: &Identity) -> Result<Self, Error> {
+        config.limits.check()?;
+        let telemetry = Arc::new(Telemetry::new()?);
+        let connections = Connections::new(config.sealing_keys.clone(), telemetry.clone())?;
+        let dialer = Dialer::new(&config, telemetry.upstream_sockets.clone())?;
+        let acceptor = TlsAcceptor::from(Arc::new(tls::server(identity).map_err(Error::setup)?));
+        let listener = listen(config.listen).await?;
+        let health = match config.health_listen {
+            Some(address) => Some(listen(address).await?),
+            None => None,
+        };
+        let shared = Arc::new(Shared {
+            limits: config.limits,
+            verifier: Verifier::follow(&client, VerifierConfig::default()),
+            connections,
+            agents: Agents::new(&config.limits),
+            peers: Peers::new(config.limits.connections),
+            dialer,
+            telemetry,
+            tasks: TaskTracker::new(),
+            draining: CancellationToken::new(),
+            closing: CancellationToken::new(),
+        });
+        // Follows the throttles before the first request arrives.
+        (shared.verifier).set_call_reporting(chancery_client::CallReporting::Each);
+        Ok(Self {
+            shared,
+            client,
+            acceptor,
+            listener,
+            health,
+        })
+    }
+
+    /// The address at which agents connect.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.listener.1
+    }
+
+    /// The address of the health checks and metrics.
+    #[must_use]
+    pub fn health_address(&self) -> Option<SocketAddr> {
+        self.health.as_ref().map(|(_, address)| *address)
+    }
+
+    /// Serves until `shutdown` completes. The gateway then stops accepting, waits up to
+    /// [`Limits::drain`] for open streams, cuts the rest, and reports its last calls.
+    ///
+    /// # Errors
+    /// None at present: a gateway that has started outlasts every failure of the network.
+    pub async fn serve(self, shutdown: impl Future<Output = ()> + Send) -> Result<(), Error> {
+        let shared = self.shared;
+        let mut background = JoinSet::new();
+        let (follower, client) = (shared.clone(), self.client);
+        background.spawn(async move { follower.connections.follow(&client).await });
+        background.spawn(sweep(shared.clone()));
+        if let Some((listener, _)) = self.health {
+            background.spawn(health::serve(listener, shared.clone()));
+        }
+        background.spawn(listener::serve(self.listener.0, self.acceptor, shared.clone()));
+        shutdown.await;
+
+        let open_streams = shared.agents.open_streams();
+        tracing::info!(open_streams, "shutting down");
+        shared.draining.cancel();
+        shared.tasks.close();
+        if timeout(shared.limits.drain, shared.tasks.wait()).await.is_err() {
+            let open_streams = shared.agents.open_streams();
+            tracing::warn!(open_streams, "the drain timeout has passed: cutting what is open");
+        }
+        shared.verifier.close().await;
+        let _ = timeout(CUT_GRACE, shared.tasks.wait()).await;
+        shared.closing.cancel();
+        shared.tasks.wait().await;
+        if timeout(FLUSH_TIMEOUT, shared.verifier.flush_calls()).await.is_err() {
+            tracing::warn!("no node accepted the last calls, so the call log lacks them");
+        }
+        Ok(())
+    }
+}
+
+async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Error> {
+    let error = |cause| Error::Listen { address, cause };
+    let listener = TcpListener::bind(address).await.map_err(error)?;
+    let bound = listener.local_addr().map_err(error)?;
+    Ok((listener, bound))
+}
+
+async fn sweep(shared: Arc<Shared>) {
+    loop {
+        tokio::time::sleep(SWEEP_INTERVAL).await;
+        shared.agents.sweep();
+        shared.telemetry.upkeep();
+        shared.connections.retry_unusable().await;
+    }
+}

@@ -1,0 +1,92 @@
+//! The gateway's own reason codes, with their HTTP statuses.
+
+use std::time::Duration;
+
+use chancery_client::{Ended, Rejected};
+use chancery_connection::Refusal;
+use http::StatusCode;
+
+/// A reason code, and the status of its responses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Code(StatusCode, &'static str);
+
+pub(crate) const INVALID_TARGET: Code = Code(StatusCode::BAD_REQUEST, "INVALID_TARGET");
+pub(crate) const OVERRIDE: Code = Code(StatusCode::BAD_REQUEST, "OVERRIDE_NOT_ALLOWED");
+pub(crate) const UPGRADE: Code = Code(StatusCode::BAD_REQUEST, "UPGRADE_NOT_ALLOWED");
+pub(crate) const INVALID_MCP: Code = Code(StatusCode::BAD_REQUEST, "INVALID_MCP_MESSAGE");
+pub(crate) const INCOMPLETE: Code = Code(StatusCode::BAD_REQUEST, "INCOMPLETE_REQUEST");
+pub(crate) const NO_TOKEN: Code = Code(StatusCode::UNAUTHORIZED, "NO_TOKEN");
+pub(crate) const MALFORMED: Code = Code(StatusCode::UNAUTHORIZED, "MALFORMED");
+pub(crate) const TOKEN_TOO_OLD: Code = Code(StatusCode::UNAUTHORIZED, "TOKEN_PREDATES_CONNECTION");
+pub(crate) const NO_RULES: Code = Code(StatusCode::FORBIDDEN, "TOKEN_WITHOUT_RULES");
+pub(crate) const NOT_GRANTED: Code = Code(StatusCode::FORBIDDEN, "CALL_NOT_GRANTED");
+pub(crate) const TOOL_CALL: Code = Code(StatusCode::FORBIDDEN, "TOOL_CALL_NOT_ALLOWED");
+pub(crate) const HOST: Code = Code(StatusCode::FORBIDDEN, "HOST_NOT_IN_CONNECTION");
+pub(crate) const NOT_MCP_PATH: Code = Code(StatusCode::FORBIDDEN, "NOT_MCP_PATH");
+pub(crate) const FOREIGN_CREDENTIAL: Code = Code(StatusCode::FORBIDDEN, "FOREIGN_CREDENTIAL");
+pub(crate) const UNKNOWN_CONNECTION: Code = Code(StatusCode::NOT_FOUND, "UNKNOWN_CONNECTION");
+pub(crate) const UNKNOWN_SESSION: Code = Code(StatusCode::NOT_FOUND, "UNKNOWN_MCP_SESSION");
+pub(crate) const METHOD: Code = Code(StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED");
+pub(crate) const BODY_TOO_LARGE: Code = Code(StatusCode::PAYLOAD_TOO_LARGE, "BODY_TOO_LARGE");
+pub(crate) const ENCODING: Code = Code(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_ENCODING");
+pub(crate) const TOO_MANY_STREAMS: Code = Code(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_STREAMS");
+pub(crate) const BUFFERS_FULL: Code = Code(StatusCode::TOO_MANY_REQUESTS, "BUFFERS_FULL");
+pub(crate) const HEADERS_TOO_LARGE: Code =
+    Code(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "HEADERS_TOO_LARGE");
+pub(crate) const ADDRESS: Code = Code(StatusCode::BAD_GATEWAY, "ADDRESS_NOT_ALLOWED");
+pub(crate) const UNREACHABLE: Code = Code(StatusCode::BAD_GATEWAY, "UPSTREAM_UNREACHABLE");
+pub(crate) const UPSTREAM_FAILED: Code = Code(StatusCode::BAD_GATEWAY, "UPSTREAM_FAILED");
+pub(crate) const UNSCRUBBABLE: Code = Code(StatusCode::BAD_GATEWAY, "UNREADABLE_RESPONSE");
+pub(crate) const NOT_READY: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "GATEWAY_NOT_READY");
+pub(crate) const NO_SECRET: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "SECRET_UNAVAILABLE");
+pub(crate) const GATEWAY_FULL: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "GATEWAY_FULL");
+pub(crate) const STREAM_TOO_OLD: Code = Code(StatusCode::GATEWAY_TIMEOUT, "STREAM_TOO_OLD");
+
+impl Code {
+    pub(crate) const fn as_str(self) -> &'static str {
+        self.1
+    }
+
+    pub(crate) fn because(self, message: impl Into<String>) -> Refusal {
+        refusal(self.0, self.1, message.into())
+    }
+}
+
+fn refusal(status: StatusCode, code: &str, message: String) -> Refusal {
+    let is_temporary = matches!(status.as_u16(), 429 | 503);
+    Refusal {
+        retry_after: is_temporary.then_some(Duration::from_secs(1)),
+        ..Refusal::new(status, code, message)
+    }
+}
+
+/// The refusal of a token that was not admitted.
+pub(crate) fn rejected(rejected: &Rejected) -> Refusal {
+    let (code, message) = (rejected.code(), rejected.to_string());
+    match rejected {
+        Rejected::Throttled { retry_after } => Refusal {
+            retry_after: Some(*retry_after),
+            ..Refusal::new(StatusCode::TOO_MANY_REQUESTS, code, message)
+        },
+        Rejected::Stale | Rejected::Unsure => {
+            refusal(StatusCode::SERVICE_UNAVAILABLE, code, message)
+        }
+        _ => refusal(StatusCode::UNAUTHORIZED, code, message),
+    }
+}
+
+/// The refusal of a request whose token ended before anything was sent.
+pub(crate) fn ended(ended: &Ended) -> Refusal {
+    let status = match ended {
+        Ended::Stale => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::UNAUTHORIZED,
+    };
+    refusal(status, ended.code(), ended.to_string())
+}
+
+/// The refusal of a request whose token ended while the upstream server may have been executing it.
+/// It is never 401 or 503, which a proxy may answer by sending the request again.
+pub(crate) fn interrupted(ended: &Ended) -> Refusal {
+    let message = format!("the request was cut off, and may have been executed: {ended}");
+    refusal(StatusCode::BAD_GATEWAY, ended.code(), message)
+}

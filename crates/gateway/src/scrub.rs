@@ -1,0 +1,250 @@
+//! Overwrites a connection's secret in what an upstream server sends. The length never changes.
+//!
+//! This is best effort: it finds the secret in the encodings that servers commonly echo, and cannot
+//! find one that a server has hashed, shortened or encoded in another way.
+
+use aho_corasick::{AhoCorasick, AhoCorasickKind, BuildError, MatchKind};
+use base64::{
+    Engine,
+    engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD},
+};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue};
+use metrics::Counter;
+use zeroize::Zeroizing;
+
+const MASK: u8 = b'*';
+/// A shorter piece of base64 would match by chance.
+const MIN_BASE64_BYTES: usize = 8;
+
+type Text = Zeroizing<Vec<u8>>;
+
+/// Finds one secret in all of its encodings.
+pub(crate) struct Scrubber {
+    patterns: Vec<Text>,
+    finder: AhoCorasick,
+    is_first_byte: [bool; 256],
+    found: Counter,
+}
+
+impl Scrubber {
+    /// `found` counts the occurrences.
+    pub(crate) fn new(texts: &[Text], found: Counter) -> Result<Self, BuildError> {
+        let mut patterns: Vec<Text> = texts.iter().flat_map(|text| encodings(text)).collect();
+        patterns.retain(|pattern| !pattern.is_empty());
+        patterns.sort_by(|one, other| one.as_slice().cmp(other));
+        patterns.dedup();
+        let is_first = |byte| patterns.iter().any(|it| it.first().map(|b| usize::from(*b)) == Some(byte));
+        let is_first_byte = std::array::from_fn(is_first);
+        let finder = AhoCorasick::builder()
+            .match_kind(MatchKind::LeftmostLongest)
+            // A DFA for the longest secrets would take tens of megabytes.
+            .kind(Some(AhoCorasickKind::ContiguousNFA))
+            .build(patterns.iter().map(|pattern| pattern.as_slice()))?;
+        Ok(Self {
+            patterns,
+            finder,
+            is_first_byte,
+            found,
+        })
+    }
+
+    /// Scrubs a complete text.
+    pub(crate) fn whole(&self, text: Bytes) -> Bytes {
+        self.chunk(&mut Held::default(), text, true)
+    }
+
+    /// Scrubs the next chunk of a stream. Unless it is the last, a suffix that could begin the
+    /// secret stays in `held`, and is returned with the next chunk.
+    pub(crate) fn chunk(&self, held: &mut Held, chunk: Bytes, is_last: bool) -> Bytes {
+        let mut text = match held.0.is_empty() {
+            true => chunk,
+            false => [&std::mem::take(&mut held.0), &*chunk].concat().into(),
+        };
+        let undecided_from = |from| match is_last {
+            true => text.len(),
+            false => self.possible_start(&text, from),
+        };
+        let mut decided = undecided_from(0);
+        let mut masked: Option<Vec<u8>> = None;
+        for found in self.finder.find_iter(&text) {
+            if found.start() >= decided {
+                break;
+            }
+            let copy = masked.get_or_insert_with(|| text.to_vec());
+            copy.get_mut(found.range()).unwrap_or_default().fill(MASK);
+            self.found.increment(1);
+            if found.end() > decided {
+                decided = undecided_from(found.end());
+            }
+        }
+        held.0 = text.get(decided..).unwrap_or_default().to_vec();
+        if let Some(masked) = masked {
+            text = masked.into();
+        }
+        text.truncate(decided);
+        text
+    }
+
+    /// Scrubs header values, and removes headers whose names have the secret.
+    pub(crate) fn headers(&self, headers: &mut HeaderMap) {
+        let mut revealing = Vec::new();
+        for (name, value) in headers.iter_mut() {
+            if self.finder.is_match(name.as_str()) {
+                self.found.increment(1);
+                revealing.push(name.clone());
+            } else if self.finder.is_match(value.as_bytes()) {
+                let scrubbed = self.whole(Bytes::copy_from_slice(value.as_bytes()));
+                *value = HeaderValue::from_maybe_shared(scrubbed)
+                    .unwrap_or(HeaderValue::from_static(""));
+            }
+        }
+        for name in revealing {
+            headers.remove(name);
+        }
+    }
+
+    /// The first position at or after `from` where the rest of `text` is an incomplete pattern.
+    fn possible_start(&self, text: &[u8], from: usize) -> usize {
+        let longest = self.finder.max_pattern_len();
+        let from = from.max(text.len().saturating_sub(longest));
+        let is_start = |at: &usize| {
+            let rest = text.get(*at..).unwrap_or_default();
+            let is_first = |byte: &u8| self.is_first_byte.get(usize::from(*byte)) == Some(&true);
+            let continues = |pattern: &Text| pattern.len() > rest.len() && pattern.starts_with(rest);
+            rest.first().is_some_and(is_first) && self.patterns.iter().any(continues)
+        };
+        (from..text.len()).find(is_start).unwrap_or(text.len())
+    }
+}
+
+/// The end of a stream's previous chunk, which may be the beginning of the secret.
+#[derive(Default)]
+pub(crate) struct Held(Vec<u8>);
+
+impl Held {
+    pub(crate) const fn len(&self) -> usize {
+        self.0.len()
+    }
+}
+
+fn encodings(text: &[u8]) -> Vec<Text> {
+    // Header names arrive in lower case.
+    let mut all = vec![text.to_vec(), text.to_ascii_lowercase()];
+    // Percent-encoders differ in what they leave alone, and in the case of their digits.
+    for kept in ["", "-._~", "-._~/", "-._*", "-._~!*'()"] {
+        let is_escaped = |byte: u8| !byte.is_ascii_alphanumeric() && !kept.contains(char::from(byte));
+        all.push(escape(text, |byte| is_escaped(byte).then(|| format!("%{byte:02X}"))));
+        all.push(escape(text, |byte| is_escaped(byte).then(|| format!("%{byte:02x}"))));
+        all.push(escape(text, |byte| match byte {
+            b' ' => Some("+".to_owned()),
+            _ => is_escaped(byte).then(|| format!("%{byte:02X}")),
+        }));
+    }
+    // A URL inside the query of another URL.
+    let is_reserved = |byte: u8| !byte.is_ascii_alphanumeric() && !b"-._~".contains(&byte);
+    all.push(escape(text, |byte| is_reserved(byte).then(|| format!("%25{byte:02X}"))));
+    // JSON: the required escapes, then those that PHP, Go, Gson and .NET add.
+    for (extra, is_upper) in [("", false), ("/", false), ("<>&", false), ("<>&='", false), ("<>&'+`", true)] {
+        all.push(escape(text, |byte| match byte {
+            b'"' | b'\\' => Some(format!("\\{}", char::from(byte))),
+            b'\n' => Some("\\n".to_owned()),
+            b'\r' => Some("\\r".to_owned()),
+            b'\t' => Some("\\t".to_owned()),
+            0x20.. if !extra.contains(char::from(byte)) => None,
+            b'/' => Some("\\/".to_owned()),
+            _ if is_upper => Some(format!("\\u{byte:04X}")),
+            _ => Some(format!("\\u{byte:04x}")),
+        }));
+    }
+    // Inside a longer base64 text, the secret begins at one of three offsets within a group.
+    for skipped in 0..3 {
+        let rest = text.get(skipped..).unwrap_or_default();
+        let groups = rest.get(..rest.len() / 3 * 3).unwrap_or_default();
+        let encoded = [STANDARD_NO_PAD.encode(groups), URL_SAFE_NO_PAD.encode(groups)];
+        let encoded = encoded.map(String::into_bytes).into_iter();
+        all.extend(encoded.filter(|it| it.len() >= MIN_BASE64_BYTES));
+    }
+    all.into_iter().map(Zeroizing::new).collect()
+}
+
+fn escape(text: &[u8], replacement: impl Fn(u8) -> Option<String>) -> Vec<u8> {
+    let mut escaped = Vec::with_capacity(text.len());
+    for &byte in text {
+        match replacement(byte) {
+            Some(replacement) => escaped.extend_from_slice(replacement.as_bytes()),
+            None => escaped.push(byte),
+        }
+    }
+    escaped
+}
+
+#[cfg(any(test, fuzzing))]
+impl Scrubber {
+    #[allow(clippy::unwrap_used)]
+    pub(crate) fn of(secret: &str) -> Self {
+        Self::new(&[Zeroizing::new(secret.into())], Counter::noop()).unwrap()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::engine::general_purpose::STANDARD;
+
+    use super::*;
+
+    const SECRET: &str = "sk-Top/Secret+sk-Key=";
+
+    #[test]
+    fn each_encoding_is_overwritten_wherever_the_chunks_end() {
+        let scrubber = Scrubber::of(SECRET);
+        for form in [
+            SECRET,
+            "sk-Top%2FSecret%2Bsk-Key%3D",
+            "sk-Top%2fSecret%2bsk-Key%3d",
+            "sk-Top%252FSecret%252Bsk-Key%253D",
+            r"sk-Top\/Secret+sk-Key=",
+            r"sk-Top/Secret\u002Bsk-Key=",
+        ] {
+            let text = Bytes::from(format!("sk-To {form}{form} sk"));
+            let expected = format!("sk-To {} sk", "*".repeat(2 * form.len()));
+            for size in 1..=text.len() {
+                let (mut held, mut output) = (Held::default(), Vec::new());
+                for chunk in text.chunks(size) {
+                    output.extend(scrubber.chunk(&mut held, text.slice_ref(chunk), false));
+                }
+                output.extend(scrubber.chunk(&mut held, Bytes::new(), true));
+                assert_eq!(String::from_utf8(output).unwrap(), expected, "{size}");
+            }
+        }
+    }
+
+    #[test]
+    fn base64_is_found_at_every_offset() {
+        for before in ["", "a", "ab"] {
+            let text = STANDARD.encode(format!("{before}{SECRET} and more"));
+            let scrubbed = Scrubber::of(SECRET).whole(text.into());
+            assert!(scrubbed.iter().filter(|byte| **byte == MASK).count() >= 24);
+        }
+    }
+
+    #[test]
+    fn only_a_possible_beginning_is_held_back() {
+        let (scrubber, mut held) = (Scrubber::of(SECRET), Held::default());
+        let mut next = |chunk: &'static str| scrubber.chunk(&mut held, chunk.into(), false);
+        assert_eq!(next("data: sk-\n\n"), "data: sk-\n\n");
+        assert_eq!(next("data: sk-T"), "data: ");
+        assert_eq!(next("ea\n\n"), "sk-Tea\n\n");
+    }
+
+    #[test]
+    fn header_names_and_repeated_values_are_scrubbed() {
+        let mut headers = HeaderMap::new();
+        headers.append("link", HeaderValue::from_static("first"));
+        headers.append("link", HeaderValue::from_static("</?key=TopSecret>"));
+        headers.append("x-topsecret", HeaderValue::from_static("1"));
+        Scrubber::of("TopSecret").headers(&mut headers);
+        let values: Vec<_> = headers.values().collect();
+        assert_eq!(values, ["first", "</?key=*********>"]);
+    }
+}

@@ -1,0 +1,119 @@
+//! Prometheus metrics. Labels name only registered connections and fixed outcomes.
+
+use chancery_connection::Refusal;
+use http::StatusCode;
+use metrics::{
+    Counter, Gauge, Histogram, counter, describe_counter, describe_gauge, describe_histogram,
+    gauge, histogram, with_local_recorder,
+};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
+
+use crate::{Error, gateway::Shared};
+
+const REQUESTS: &str = "chancery_gateway_requests_total";
+const STREAMS_CUT: &str = "chancery_gateway_streams_cut_total";
+const SCRUBBED: &str = "chancery_gateway_secrets_scrubbed_total";
+const UPSTREAM_SECONDS: &str = "chancery_gateway_upstream_response_seconds";
+const READY: &str = "chancery_gateway_ready";
+const UNUSABLE: &str = "chancery_gateway_unusable_connections";
+const OPEN_STREAMS: &str = "chancery_gateway_open_streams";
+const CLIENT_SOCKETS: &str = "chancery_gateway_client_sockets";
+const UPSTREAM_SOCKETS: &str = "chancery_gateway_upstream_sockets";
+
+const BUCKETS: [f64; 10] = [0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0, 300.0];
+
+/// The metrics of one gateway. It installs no global recorder.
+pub(crate) struct Telemetry {
+    recorder: PrometheusRecorder,
+    /// For requests that name no registered connection.
+    pub(crate) unknown: Meters,
+    pub(crate) upstream_sockets: Gauge,
+}
+
+impl Telemetry {
+    pub(crate) fn new() -> Result<Self, Error> {
+        let builder = PrometheusBuilder::new().set_buckets(&BUCKETS);
+        let recorder = builder.map_err(Error::setup)?.build_recorder();
+        let (unknown, upstream_sockets) = with_local_recorder(&recorder, || {
+            describe_counter!(REQUESTS, "Requests, by connection and outcome.");
+            describe_counter!(STREAMS_CUT, "Responses that were cut after they began.");
+            describe_counter!(SCRUBBED, "Occurrences of a secret removed from responses.");
+            describe_histogram!(UPSTREAM_SECONDS, "Time until the upstream's response headers.");
+            describe_gauge!(READY, "1 if the gateway can serve requests.");
+            describe_gauge!(UNUSABLE, "Connections whose latest secret cannot be opened.");
+            describe_gauge!(OPEN_STREAMS, "Open requests, streams and WebSockets.");
+            describe_gauge!(CLIENT_SOCKETS, "Open sockets from agents.");
+            describe_gauge!(UPSTREAM_SOCKETS, "Open sockets to upstream servers.");
+            (Meters::register(""), gauge!(UPSTREAM_SOCKETS))
+        });
+        Ok(Self {
+            recorder,
+            unknown,
+            upstream_sockets,
+        })
+    }
+
+    pub(crate) fn meters(&self, connection: &str) -> Meters {
+        with_local_recorder(&self.recorder, || Meters::register(connection))
+    }
+
+    /// Moves the histograms' samples into their buckets.
+    pub(crate) fn upkeep(&self) {
+        self.recorder.handle().run_upkeep();
+    }
+
+    pub(crate) fn render(&self, shared: &Shared) -> String {
+        let status = shared.status();
+        with_local_recorder(&self.recorder, || {
+            gauge!(READY).set(u8::from(status.ready));
+            gauge!(UNUSABLE).set(status.unusable_revisions.len() as f64);
+            gauge!(OPEN_STREAMS).set(shared.agents.open_streams() as f64);
+            gauge!(CLIENT_SOCKETS).set(shared.peers.count() as f64);
+        });
+        self.recorder.handle().render()
+    }
+}
+
+/// The metrics of one connection.
+pub(crate) struct Meters {
+    pub(crate) forwarded: Counter,
+    refused: Counter,
+    throttled: Counter,
+    failed: Counter,
+    pub(crate) cut_revoked: Counter,
+    pub(crate) cut_stale: Counter,
+    pub(crate) cut_too_old: Counter,
+    pub(crate) cut_failed: Counter,
+    pub(crate) scrubbed: Counter,
+    pub(crate) upstream_seconds: Histogram,
+}
+
+impl Meters {
+    fn register(connection: &str) -> Self {
+        let name = || connection.to_owned();
+        let outcome = |metric: &'static str, outcome: &'static str| {
+            counter!(metric, "connection" => name(), "outcome" => outcome)
+        };
+        Self {
+            forwarded: outcome(REQUESTS, "forwarded"),
+            refused: outcome(REQUESTS, "refused"),
+            throttled: outcome(REQUESTS, "throttled"),
+            failed: outcome(REQUESTS, "failed"),
+            cut_revoked: outcome(STREAMS_CUT, "revoked"),
+            cut_stale: outcome(STREAMS_CUT, "stale"),
+            cut_too_old: outcome(STREAMS_CUT, "too_old"),
+            cut_failed: outcome(STREAMS_CUT, "failed"),
+            scrubbed: counter!(SCRUBBED, "connection" => name()),
+            upstream_seconds: histogram!(UPSTREAM_SECONDS, "connection" => name()),
+        }
+    }
+
+    pub(crate) fn count_refusal(&self, refusal: &Refusal) {
+        let counter = match refusal.status {
+            StatusCode::TOO_MANY_REQUESTS => &self.throttled,
+            status if status.is_server_error() => &self.failed,
+            _ => &self.refused,
+        };
+        counter.increment(1);
+    }
+}
