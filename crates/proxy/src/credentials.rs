@@ -79,9 +79,11 @@ impl RunSecret {
         let mut presented = Presented::default();
         let mut removed = Vec::new();
         for (name, value) in &*headers {
-            let is_named = |it: &&Credential| matches!(it, Credential::Header(it) if name == &*it.name);
-            let is_place =
-                name == header::AUTHORIZATION || name == TOKEN_HEADER || places.iter().any(is_named);
+            let is_named =
+                |it: &&Credential| matches!(it, Credential::Header(it) if name == &*it.name);
+            let is_place = name == header::AUTHORIZATION
+                || name == TOKEN_HEADER
+                || places.iter().any(is_named);
             let text = decoded(value);
             if let Some(tag) = self.tag_in(&text) {
                 presented.tag = Some(tag);
@@ -102,7 +104,8 @@ impl RunSecret {
         for pair in query.split('&') {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let name = percent_decode_str(name).decode_utf8_lossy();
-            let is_named = |it: &&Credential| matches!(it, Credential::QueryParameter(it) if *it == name);
+            let is_named =
+                |it: &&Credential| matches!(it, Credential::QueryParameter(it) if *it == name);
             if let Some(tag) = self.tag_in(pair) {
                 presented.tag = Some(tag);
             } else if places.iter().any(is_named) {
@@ -179,7 +182,11 @@ mod tests {
         });
         let places = [&header, &Credential::QueryParameter("key".to_owned())];
         let pair = |(name, value): &(&str, &str)| (name.parse().unwrap(), value.parse().unwrap());
-        let mut headers: HeaderMap = headers.iter().chain(&[("accept", "*/*")]).map(pair).collect();
+        let mut headers: HeaderMap = headers
+            .iter()
+            .chain(&[("accept", "*/*")])
+            .map(pair)
+            .collect();
         let secret = RunSecret("s3cret".to_owned());
         let taken = secret.take(&mut headers, Target::parse(target).unwrap(), &places)?;
         assert_eq!(headers.keys().collect::<Vec<_>>(), ["accept"]);

@@ -327,7 +327,8 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) -> bool {
     let is = |name, value: &str| {
         (headers.get(name)).is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(value.as_bytes()))
     };
-    let (is_websocket, has_trailers) = (is(header::UPGRADE, "websocket"), is(header::TE, "trailers"));
+    let (is_websocket, has_trailers) =
+        (is(header::UPGRADE, "websocket"), is(header::TE, "trailers"));
     let listed = headers.get_all(header::CONNECTION).iter();
     let listed = listed.flat_map(|it| it.to_str().unwrap_or_default().split(','));
     let listed: Vec<HeaderName> = listed.filter_map(|it| it.trim().parse().ok()).collect();
@@ -372,7 +373,10 @@ mod tests {
             (outage("STALE"), 503, "CLUSTER_UNREACHABLE"),
         ] {
             let refusal = mint_refusal(error);
-            assert_eq!((refusal.status.as_u16(), &*refusal.reason), (status, reason));
+            assert_eq!(
+                (refusal.status.as_u16(), &*refusal.reason),
+                (status, reason)
+            );
         }
     }
 }

@@ -149,7 +149,10 @@ impl Address {
         let mut is_last_try = false;
         loop {
             let message = self.message(request)?;
-            let Pooled { mut sender, streams } = self.connection().await?;
+            let Pooled {
+                mut sender,
+                streams,
+            } = self.connection().await?;
             let sent = sender.try_send_request(message).await;
             let connection = Arc::downgrade(&streams);
             let outcome = sent.map_err(|error| self.failure(error)).map(|response| {

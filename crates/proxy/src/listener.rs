@@ -53,7 +53,10 @@ async fn serve(stream: TcpStream, peer: SocketAddr, shared: Arc<Shared>) {
             _ => base_url(&shared, request).await,
         })
     });
-    let _ = builder.serve_connection(stream, service).with_upgrades().await;
+    let _ = builder
+        .serve_connection(stream, service)
+        .with_upgrades()
+        .await;
 }
 
 /// Admits this process's user and root, as the workload agent's socket does.
@@ -75,7 +78,10 @@ async fn connect(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respon
     if !credentials.is_some_and(|it| shared.secret.is_in(it)) {
         let message = "use the whole URL in HTTPS_PROXY, with its user name and password";
         let status = StatusCode::PROXY_AUTHENTICATION_REQUIRED;
-        let mut response = refuse(&Refusal::new(status, "PROXY_SECRET_REQUIRED", message), None);
+        let mut response = refuse(
+            &Refusal::new(status, "PROXY_SECRET_REQUIRED", message),
+            None,
+        );
         // git sends its credentials only after this challenge.
         let challenge = HeaderValue::from_static("Basic realm=\"chancery agent run\"");
         (response.headers_mut()).insert(header::PROXY_AUTHENTICATE, challenge);
@@ -155,7 +161,10 @@ fn check_host<B>(
     let hosts = hosts.map(|host| host.to_str().unwrap_or_default());
     let authority = request.uri().authority().map(|it| it.as_str());
     let mut names = hosts.chain(authority).peekable();
-    let is_host = |name: &str| name.trim_end_matches('.').eq_ignore_ascii_case(upstream.host());
+    let is_host = |name: &str| {
+        name.trim_end_matches('.')
+            .eq_ignore_ascii_case(upstream.host())
+    };
     if names.peek().is_some()
         && names.all(|name| name.parse().as_ref() == Ok(upstream))
         && server_name.is_none_or(is_host)

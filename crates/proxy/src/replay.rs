@@ -92,10 +92,16 @@ pub(crate) struct Attempt {
 }
 
 impl Recording {
-    fn poll_source(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+    fn poll_source(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         self.waker = Some(cx.waker().clone());
         let frame = ready!(Pin::new(&mut self.source).poll_frame(cx));
-        match frame.as_ref().map(|frame| frame.as_ref().map(Frame::data_ref)) {
+        match frame
+            .as_ref()
+            .map(|frame| frame.as_ref().map(Frame::data_ref))
+        {
             None => self.is_complete = true,
             Some(Ok(Some(data))) if self.bytes <= MAX_REPLAY_BYTES => {
                 self.bytes += data.len() + CHUNK_OVERHEAD;
@@ -152,13 +158,13 @@ impl Body for Attempt {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use std::collections::VecDeque;
 
     use super::*;
 
     /// A body of unknown length. `None` is an error.
-    pub(crate) struct Chunks(pub(crate) VecDeque<Option<Bytes>>);
+    struct Chunks(VecDeque<Option<Bytes>>);
 
     impl Body for Chunks {
         type Data = Bytes;

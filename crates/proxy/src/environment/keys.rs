@@ -97,7 +97,14 @@ fn set_base_url(environment: &mut Environment, inputs: &Inputs<'_>, connection: 
             "warning: several connections set {name}. It does not lead to `{}`",
             spec.name
         )),
-        None => environment.set(name, url),
+        None => {
+            if inputs.inherited.get(name).is_some() {
+                environment.notes.push(format!(
+                    "the program gets a local URL for `{host}` instead of the value of {name}"
+                ));
+            }
+            environment.set(name, url);
+        }
     }
 }
 
@@ -110,10 +117,10 @@ fn ignore(environment: &mut Environment, connection: &Connection, name: &str) {
 }
 
 fn is_variable(name: &str, suffixes: &[&str]) -> bool {
-    let is_allowed = |byte: u8| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_');
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     name.len() <= 64
         && name.bytes().all(is_allowed)
-        && name.starts_with(|first: char| first.is_ascii_uppercase())
+        && !name.starts_with(|first: char| first.is_ascii_digit())
         && !name.starts_with("CHANCERY_")
         && suffixes.iter().any(|suffix| name.ends_with(suffix))
 }

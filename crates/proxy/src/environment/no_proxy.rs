@@ -72,6 +72,8 @@ fn may_cover(entry: &str, upstream: &Authority) -> bool {
         Some((host, port)) if !port.contains(':') => host,
         _ => entry,
     };
-    let suffix = host.trim_start_matches(['*', '.']).trim_end_matches(['.', '/']);
+    let suffix = host
+        .trim_start_matches(['*', '.'])
+        .trim_end_matches(['.', '/']);
     upstream.host().ends_with(&suffix.to_ascii_lowercase())
 }

@@ -79,7 +79,9 @@ fn read(roots: Roots<'_>) -> io::Result<Vec<u8>> {
 
 fn encode(loaded: &CertificateResult) -> io::Result<Vec<u8>> {
     if loaded.certs.is_empty() {
-        return Err(io::Error::other("none was found (install `ca-certificates`)"));
+        return Err(io::Error::other(
+            "none was found (install `ca-certificates`)",
+        ));
     }
     let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
     let blocks = (loaded.certs.iter()).map(|der| pem::Pem::new("CERTIFICATE", der.to_vec()));

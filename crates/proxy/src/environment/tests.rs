@@ -8,7 +8,10 @@ use crate::{credentials::tag, tests::spec};
 
 const REAL_KEY: &str = "sk-proj-0123456789abcdefghij";
 
-struct Built(Environment, #[expect(dead_code, reason = "holds the bundles")] TempDir);
+struct Built(
+    Environment,
+    #[expect(dead_code, reason = "holds the bundles")] TempDir,
+);
 
 impl Built {
     fn new(specs: &[v1::ConnectionSpec], inherited: &[(&str, &str)]) -> Self {
@@ -78,7 +81,7 @@ fn a_shared_variable_names_no_connection_and_a_keyless_url_has_the_secret() {
 
 #[test]
 fn the_cluster_cannot_set_arbitrary_variables() {
-    let names = ["LD_PRELOAD", "CHANCERY_KEY", "PATH=x:_KEY", "a_KEY"];
+    let names = ["LD_PRELOAD", "CHANCERY_KEY", "PATH=x:_KEY", "1_KEY"];
     let built = Built::new(&[with_variables("a", &names, "BASH_ENV")], &[]);
     for name in names.into_iter().chain(["BASH_ENV"]) {
         assert!(!built.0.changes.contains_key(name), "{name}");
@@ -92,11 +95,17 @@ fn no_proxy_keeps_nodes_and_other_hosts_but_no_host_of_a_connection() {
     let inherited = [("NO_PROXY", covering), ("no_proxy", "corp.example, ::2")];
     let built = Built::new(&[spec("a", "api.test")], &inherited);
     let expected = "corp.example,::2,localhost,127.0.0.1,::1,n1.example";
-    assert_eq!([built.get("NO_PROXY"), built.get("no_proxy")], [expected; 2]);
+    assert_eq!(
+        [built.get("NO_PROXY"), built.get("no_proxy")],
+        [expected; 2]
+    );
     assert_eq!(built.0.changes["HTTP_PROXY"], None, "`*` had turned it off");
 
     let built = Built::new(&[spec("a", "127.0.0.1")], &[("NO_PROXY", "127.0.0.0/8")]);
-    assert_eq!(built.get("NO_PROXY"), "localhost,::1,n1.example,127.0.0.1:9");
+    assert_eq!(
+        built.get("NO_PROXY"),
+        "localhost,::1,n1.example,127.0.0.1:9"
+    );
 }
 
 #[test]

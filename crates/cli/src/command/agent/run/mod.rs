@@ -4,6 +4,7 @@ mod certificate_files;
 mod home;
 mod identity;
 mod last_run;
+mod proxy;
 mod renewer;
 mod session;
 mod suspension;
@@ -84,6 +85,13 @@ pub struct RunArgs {
     /// counts as used. With this option, only the tokens that the program requests are minted.
     #[arg(long)]
     no_token_files: bool,
+    /// Start no proxy, even if the agent has grants for connections
+    ///
+    /// By default, the program of an agent with a grant for a connection gets `HTTPS_PROXY`, CA
+    /// variables and placeholder keys, and its calls to the connection's hosts go to a gateway.
+    /// With this option, those variables stay as they are, including any real keys in them.
+    #[arg(long)]
+    no_proxy: bool,
     /// Terminate the program when the agent is suspended, and exit with code 3
     ///
     /// The program and its descendants get SIGTERM within about ten seconds, and SIGKILL after the
@@ -163,6 +171,9 @@ async fn run_in(
         // Nothing was started yet.
         signal = signals.next() => return Ok(ExitStatus::from_raw(signal.as_raw())),
     };
+    if let (Some(proxy), Some(program)) = (&prepared.proxy, args.command.first()) {
+        proxy.report(program, output).await;
+    }
     if args.terminate_on_suspension {
         Program::adopt_orphans()?;
     }
@@ -221,6 +232,9 @@ fn command(
     }
     if let Some(certificate) = kept.certificate.directory() {
         command.env("CHANCERY_CERTIFICATE", certificate);
+    }
+    if let Some(proxy) = &kept.proxy {
+        proxy.attach(&mut command);
     }
     command
 }

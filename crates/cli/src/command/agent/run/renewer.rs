@@ -24,6 +24,7 @@ use super::{
     certificate_files::CertificateFiles,
     home::{Instance, InstanceDir},
     identity::EnrolmentOptions,
+    proxy::{ProgramProxy, list_connections},
     session::InstanceSession,
     suspension::{MintProbe, is_final},
     token_files::TokenFiles,
@@ -48,6 +49,8 @@ pub(super) struct CredentialRenewer {
     number: Arc<AtomicU64>,
     pub(super) tokens: TokenFiles,
     pub(super) certificate: CertificateFiles,
+    /// Present if the agent had a grant for a registered connection at the start.
+    pub(super) proxy: Option<ProgramProxy>,
     /// Present if a suspension terminates the program.
     probe: Option<MintProbe>,
     output: Output,
@@ -70,17 +73,26 @@ impl CredentialRenewer {
         number.store(who.instance, Ordering::Relaxed);
         let client = holder.client.clone();
         let mut tokens = TokenFiles::in_directory(home.join("tokens"), !args.no_token_files)?;
+        let listed = list_connections(&client, &who).await?;
+        tokens.exclude(&listed.connections);
         tokens.follow(&client, &who, output);
         tokens.write().await?;
         let mut certificate = CertificateFiles::in_home(home, args.dns_names.clone())?;
         certificate.write(&client).await?;
+        let endpoint = Endpoint::open(&agent)?;
+        let mut proxy = None;
+        if !args.no_proxy && !listed.connections.is_empty() {
+            let directory = &endpoint.directory.path;
+            proxy = Some(ProgramProxy::start(instance, &client, &who, listed, directory).await?);
+        }
         Ok(Self {
-            endpoint: Endpoint::open(&agent)?,
+            endpoint,
             holder,
             agent,
             number: number.clone(),
             tokens,
             certificate,
+            proxy,
             probe: None,
             output,
             reported: String::new(),
@@ -140,6 +152,9 @@ impl CredentialRenewer {
             self.replace_revoked(&client).await;
         }
         let who = asked?;
+        if let Some(proxy) = &mut self.proxy {
+            proxy.follow(&client, &who)?;
+        }
         if let (Some(probe), None) = (&mut self.probe, self.tokens.first()) {
             probe.check(&client, &who).await?;
         }

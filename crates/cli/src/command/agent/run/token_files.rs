@@ -1,4 +1,5 @@
-//! Writes and renews a program's token files: one for each grant without wildcards.
+//! Writes and renews a program's token files: one for each grant without wildcards, except the
+//! grants for connections.
 
 use std::{
     collections::BTreeSet,
@@ -9,6 +10,7 @@ use std::{
 
 use chancery_admission::create_private_directory;
 use chancery_client::{Client, Minted, TokenPolicy, TokenSource, v1};
+use chancery_connection::AUDIENCE_PREFIX;
 use futures::future::join_all;
 
 use crate::{credential_file::CredentialFile, failure::Failure, output::Output};
@@ -24,6 +26,8 @@ pub struct TokenFiles {
     files: Vec<TokenFile>,
     /// The grants that the files are for, and those that have none.
     grants: Vec<v1::Grant>,
+    /// The names of registered connections.
+    connections: BTreeSet<String>,
 }
 
 struct TokenFile {
@@ -42,7 +46,14 @@ impl TokenFiles {
             is_enabled,
             files: Vec::new(),
             grants: Vec::new(),
+            connections: BTreeSet::new(),
         })
+    }
+
+    /// Writes no files for these connections, whose tokens only the proxy uses.
+    pub fn exclude(&mut self, connections: &[v1::Connection]) {
+        let specs = connections.iter().filter_map(|it| it.spec.as_ref());
+        self.connections = specs.map(|spec| spec.name.clone()).collect();
     }
 
     pub fn directory(&self) -> &Path {
@@ -85,7 +96,9 @@ impl TokenFiles {
     fn change_grants(&mut self, client: &Client, output: Output) {
         let mut names = BTreeSet::new();
         let mut former = std::mem::take(&mut self.files);
-        let is_for_tokens = |grant: &&v1::Grant| !grant.audience.starts_with("dns:");
+        let is_for_tokens = |grant: &&v1::Grant| {
+            !grant.audience.starts_with("dns:") && !is_for_connection(grant, &self.connections)
+        };
         for grant in self.grants.iter().filter(is_for_tokens) {
             if !is_exact(grant) {
                 output.note_always(&format!(
@@ -148,6 +161,14 @@ impl TokenFile {
     }
 }
 
+/// A grant with rules and no scopes is for a connection that was added or removed later. Any other
+/// `connection:` audience that is not registered belongs to an ordinary service.
+fn is_for_connection(grant: &v1::Grant, registered: &BTreeSet<String>) -> bool {
+    let has_only_rules = grant.scopes.is_empty() && !grant.tool_calls.is_empty();
+    let name = grant.audience.strip_prefix(AUDIENCE_PREFIX);
+    name.is_some_and(|name| has_only_rules || registered.contains(name))
+}
+
 /// Whether the grant names one audience and single scopes, so that a token can have all of it.
 fn is_exact(grant: &v1::Grant) -> bool {
     let is_pattern = |text: &String| text.ends_with('*');
@@ -188,6 +209,29 @@ mod tests {
         assert_eq!(name("https://ledger.example/v1"), "ledger.example-v1");
         assert_eq!(name("../../etc/passwd"), "-..-etc-passwd");
         assert_eq!(name("..."), "token");
+    }
+
+    #[test]
+    fn only_the_grants_of_connections_are_left_to_the_proxy() {
+        let registered = BTreeSet::from(["github".to_owned()]);
+        for (audience, scopes, rules, expected) in [
+            ("connection:github", 1, 0, true),
+            ("connection:later", 0, 1, true),
+            ("connection:database", 1, 1, false),
+            ("https://mcp.example", 0, 1, false),
+        ] {
+            let grant = v1::Grant {
+                audience: audience.to_owned(),
+                scopes: vec!["read".to_owned(); scopes],
+                tool_calls: vec![v1::ToolCalls::default(); rules],
+                ..v1::Grant::default()
+            };
+            assert_eq!(
+                is_for_connection(&grant, &registered),
+                expected,
+                "{audience}"
+            );
+        }
     }
 
     #[test]
