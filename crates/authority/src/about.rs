@@ -12,7 +12,7 @@ use crate::records_head::RecordsHead;
 
 impl Command {
     /// Every [`name`](Self::name).
-    pub const NAMES: [&str; 63] = [
+    pub const NAMES: [&str; 67] = [
         "SIGN_IN",
         "SIGN_OUT",
         "SHARE_GRANT_SET",
@@ -76,6 +76,10 @@ impl Command {
         "SLOW_AGENT",
         "APPROVE",
         "DECLINE",
+        "PUT_GATEWAY",
+        "REMOVE_GATEWAY",
+        "PUT_CONNECTION",
+        "REMOVE_CONNECTION",
     ];
 
     /// `UPPER_SNAKE`, stable.
@@ -145,13 +149,17 @@ impl Command {
             Self::SignIn(_) => "SIGN_IN",
             Self::SignOut => "SIGN_OUT",
             Self::ShareGrantSet { .. } => "SHARE_GRANT_SET",
+            Self::PutGateway(_) => "PUT_GATEWAY",
+            Self::RemoveGateway(_) => "REMOVE_GATEWAY",
+            Self::PutConnection { .. } => "PUT_CONNECTION",
+            Self::RemoveConnection(_) => "REMOVE_CONNECTION",
         }
     }
 
     /// The subjects of the command, each as `kind:name`: `agent:<SPIFFE ID>`, `owner:<name>`,
     /// `grant-set:<name>`, `operator:<name>`, `service:<name>`, `token:<id>`, `issuer:<number>`,
     /// `epoch:<number>`, `node:<number or name>`, `audience:<aud>`, `platform:<name>`, `pending:<number>`,
-    /// `trust-domain:<name>`, `everything`.
+    /// `trust-domain:<name>`, `gateway:<name>`, `connection:<name>`, `everything`.
     #[must_use]
     pub fn about(&self) -> Vec<String> {
         let one = |kind: &str, name: &dyn fmt::Display| vec![format!("{kind}:{name}")];
@@ -230,6 +238,10 @@ impl Command {
             Self::PutTrustDomain(spec) => one("trust-domain", &spec.name),
             Self::RemoveTrustDomain(name) => one("trust-domain", name),
             Self::RenewTrustBundle(renewal) => one("trust-domain", &renewal.trust_domain),
+            Self::PutGateway(spec) => one("gateway", &spec.name),
+            Self::RemoveGateway(name) => one("gateway", name),
+            Self::PutConnection { connection, .. } => one("connection", &connection.spec.name),
+            Self::RemoveConnection(name) => one("connection", name),
             Self::KeepPublicKey(spki) => vec![format!("key:{}", KeyThumbprint::of_spki(spki))],
             Self::Bootstrap(_)
             | Self::Tick
@@ -335,6 +347,16 @@ impl Command {
             Self::OfferIssuingCa { key, .. } => details.field("key", key.thumbprint()),
             Self::PutTrustDomain(spec) => spec.describe(&mut details),
             Self::RenewTrustBundle(renewal) => renewal.describe(&mut details),
+            Self::PutGateway(spec) => spec.describe(&mut details),
+            Self::PutConnection {
+                connection,
+                replaces,
+            } => {
+                connection.describe(&mut details);
+                if let Some(revision) = replaces {
+                    details.field("replaces", revision);
+                }
+            }
             Self::NoteRecords(head) => {
                 details.field("segment", head.segment);
                 details.field("bytes", head.length);

@@ -17,6 +17,7 @@ use crate::bounds::{
 };
 use crate::details::Details;
 use crate::encoding::Canonical;
+use crate::gateway::GATEWAYS_SINCE;
 use crate::instance::INSTANCES_SINCE;
 use crate::record::{Holder, is_ordered, sorted};
 use crate::rejection::{Reason, Rejection};
@@ -152,7 +153,7 @@ impl AgentSpec {
     /// | rate | lower than before (0 is the highest) | a limit was tightened |
     /// | expiry | earlier than before (0 is the latest) | no token may outlive its registration |
     /// | description | never | it limits nothing |
-    pub(crate) fn tightens(&self, former: &Self) -> bool {
+    pub(crate) fn tightens(&self, former: &Self, version: u32) -> bool {
         let Self {
             id: _,
             keys,
@@ -169,7 +170,7 @@ impl AgentSpec {
         let before = &former.terms;
         *owners != before.owners
             || !all_in(&former.keys, keys)
-            || !covers(grants, &before.grants)
+            || !covers(grants, &before.grants, version)
             || !all_in(&before.grant_sets, grant_sets)
             || unlimited_last((*rate).into()) < unlimited_last(before.limits.rate.into())
             || unlimited_last(*expires_at) < unlimited_last(former.expires_at)
@@ -370,10 +371,20 @@ impl AgentRecord {
 }
 
 /// Whether each grant of `former` is covered by one of `next`.
-pub(crate) fn covers(next: &[Grant], former: &[Grant]) -> bool {
-    former
-        .iter()
-        .all(|old| next.iter().any(|new| new.covers(old)))
+pub(crate) fn covers(next: &[Grant], former: &[Grant], version: u32) -> bool {
+    former.iter().all(|old| is_covered(old, next, version))
+}
+
+/// Whether one of `others` permits everything that `grant` permits at a cluster version.
+///
+/// Only a grant that opens a connection covers another one that opens it. That holds before the
+/// connection is created, too: a grant that was added beside `*` without approval would otherwise
+/// open it later.
+pub(crate) fn is_covered(grant: &Grant, others: &[Grant], version: u32) -> bool {
+    let connection = grant.connection_name();
+    let connection = connection.filter(|_| version >= GATEWAYS_SINCE);
+    let has_connection = |it: &Grant| connection.is_none() || it.connection_name() == connection;
+    (others.iter()).any(|other| other.covers(grant) && has_connection(other))
 }
 
 fn all_in<T: Ord>(former: &[T], next: &[T]) -> bool {
@@ -430,7 +441,7 @@ mod tests {
     fn tightened_by(change: impl FnOnce(&mut AgentSpec)) -> bool {
         let mut next = agent();
         change(&mut next);
-        next.tightens(&agent())
+        next.tightens(&agent(), GATEWAYS_SINCE)
     }
 
     #[test]
@@ -473,12 +484,12 @@ mod tests {
         unlimited.expires_at = 0;
         let mut slower = unlimited.clone();
         slower.terms_mut().limits.rate = u32::MAX;
-        assert!(slower.tightens(&unlimited));
+        assert!(slower.tightens(&unlimited, GATEWAYS_SINCE));
         let mut shorter = unlimited.clone();
         shorter.expires_at = u64::MAX;
         // `u64::MAX` is as good as no end.
-        assert!(!shorter.tightens(&unlimited));
+        assert!(!shorter.tightens(&unlimited, GATEWAYS_SINCE));
         shorter.expires_at = u64::MAX - 1;
-        assert!(shorter.tightens(&unlimited));
+        assert!(shorter.tightens(&unlimited, GATEWAYS_SINCE));
     }
 }

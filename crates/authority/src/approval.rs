@@ -111,6 +111,8 @@ impl State {
             // Even removing a rule or a setting can widen something else.
             Grantee::Platform(_)
             | Grantee::TrustDomain(_)
+            | Grantee::Gateway(_)
+            | Grantee::Connection(_)
             | Grantee::Node(_)
             | Grantee::Cluster => true,
         };
@@ -256,6 +258,8 @@ fn changed_by(command: &Command) -> Vec<String> {
         }
         Command::PutPlatform(_) | Command::RemovePlatform(_) => about("platform:"),
         Command::PutTrustDomain(_) | Command::RemoveTrustDomain(_) => about("trust-domain:"),
+        Command::PutGateway(_) | Command::RemoveGateway(_) => about("gateway:"),
+        Command::PutConnection { .. } | Command::RemoveConnection(_) => about("connection:"),
         Command::AdmitNode(_)
         | Command::ReadmitNode { .. }
         | Command::RetireNode(_)

@@ -1,21 +1,23 @@
-//! The commands of the Raft log. Their contents are public: they must never contain a private key,
-//! a token or a secret.
+//! The commands of the Raft log. They must never contain a private key, a token or a secret that a
+//! node can read.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use arcstr::ArcStr;
 use chancery_credential::{
-    Algorithm, Audience, Ed25519PublicKey, EpochNumber, Grant, GrantSetName, InstanceNumber,
-    IssuerNumber, KeyThumbprint, Lineage, NodeNumber, OwnerName, P256PublicKey, PeerPublicKey,
-    PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId, TrustDomain,
+    Algorithm, Audience, ConnectionName, Ed25519PublicKey, EpochNumber, Grant, GrantSetName,
+    InstanceNumber, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, OwnerName, P256PublicKey,
+    PeerPublicKey, PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId, TrustDomain,
 };
 
 use crate::agent::{AgentSpec, CONDITIONS_SINCE, have_conditions};
 use crate::approval::APPROVALS_SINCE;
 use crate::audience::{ALGORITHMS_SINCE, STATUS_LISTS_SINCE};
 use crate::bounds::LASTING_ISSUERS_SINCE;
+use crate::connection::Connection;
 use crate::finding::{FINDINGS_SINCE, FindingSpec, HOLDS_SINCE, Slowing};
+use crate::gateway::{GATEWAYS_SINCE, GatewaySpec};
 use crate::instance::{EXCLUSIVE_RUNS_SINCE, EnrolmentSpec, INSTANCES_SINCE, RUNS_SINCE};
 use crate::node::NodeSpec;
 use crate::operator::{OperatorChange, OperatorSpec};
@@ -291,9 +293,33 @@ pub enum Command {
         /// All of these owners; those that are not named any more keep what their agents have.
         owners: Vec<OwnerName>,
     },
+
+    /// Registers a gateway, or replaces its keys and addresses.
+    PutGateway(GatewaySpec),
+    /// Removes a gateway.
+    RemoveGateway(PrincipalName),
+    /// Creates or replaces a connection.
+    PutConnection {
+        /// The API and its sealed secret.
+        connection: Box<Connection>,
+        /// The revision at which the connection to replace was last changed; `None` for a new one.
+        replaces: Option<Revision>,
+    },
+    /// Removes a connection and revokes its tokens. Its name cannot be used again.
+    RemoveConnection(ConnectionName),
 }
 
 impl Command {
+    /// The command as the audit log keeps it: without a sealed secret, which would otherwise outlive
+    /// its rotation or removal.
+    #[must_use]
+    pub fn without_ciphertext(mut self) -> Self {
+        if let Self::PutConnection { connection, .. } = &mut self {
+            connection.secret.ciphertext = Arc::default();
+        }
+        self
+    }
+
     /// Whether the outcome is recorded under the request id, so that a retry gets the same answer.
     /// A tick's is not: repeating a tick does no harm, and ticks have to work when the table of
     /// requests is full, since they make room there. That of raising the version is not either: a
@@ -359,6 +385,10 @@ impl Command {
             Self::SetSettings(change) if change.hold_idle_days.is_some() => HOLDS_SINCE,
             Self::SetSettings(change) if change.slow_on_alert.is_some() => FINDINGS_SINCE,
             Self::Approve(_) | Self::Decline(_) => APPROVALS_SINCE,
+            Self::PutGateway(_)
+            | Self::RemoveGateway(_)
+            | Self::PutConnection { .. }
+            | Self::RemoveConnection(_) => GATEWAYS_SINCE,
             _ => 1,
         }
     }
@@ -397,6 +427,7 @@ impl Command {
                 | Self::KeepPublicKey(_)
                 | Self::PutTrustDomain(_)
                 | Self::RenewTrustBundle(_)
+                | Self::PutConnection { replaces: None, .. }
         )
     }
 }

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use chancery_credential::{
-    Algorithm, Audience, GrantSetName, InstanceNumber, KeyThumbprint, Lineage, OwnerName, SpiffeId,
-    Subject,
+    Algorithm, Audience, ConnectionName, GrantSetName, InstanceNumber, KeyThumbprint, Lineage,
+    OwnerName, SpiffeId, Subject,
 };
 
+use crate::connection::ConnectionRecord;
 use crate::event::Event;
 use crate::finding::Slowed;
 use crate::instance::InstanceRecord;
@@ -36,6 +37,9 @@ pub struct Directory {
 /// Hashes with a random key of this process, so that no client can choose keys that collide.
 type HashMap<K, V> = papaya::HashMap<K, V, foldhash::quality::RandomState>;
 
+/// Every connection that exists or existed.
+pub type Connections = BTreeMap<ConnectionName, Arc<ConnectionRecord>>;
+
 #[derive(Default)]
 struct Tables {
     /// By each of their keys, so that one lookup finds the caller.
@@ -50,6 +54,8 @@ struct Tables {
     grant_sets: HashMap<GrantSetName, GrantSetEntry>,
     /// Of the audiences that an operator said something about.
     token_forms: HashMap<Audience, TokenForm>,
+    connections: ArcSwap<Connections>,
+    has_gateways: AtomicBool,
     everything_suspended: AtomicBool,
     /// The agents that are slowed.
     slowed: ArcSwap<BTreeMap<SpiffeId, Vec<Slowed>>>,
@@ -193,6 +199,42 @@ impl Directory {
         forms.get(audience).copied()
     }
 
+    /// The connection that an audience names, if it exists or existed. For other audiences this costs
+    /// one comparison.
+    #[inline]
+    #[must_use]
+    pub fn connection(&self, audience: &Audience) -> Option<Arc<ConnectionRecord>> {
+        self.connection_named(audience.connection_name()?)
+    }
+
+    fn connection_named(&self, name: &str) -> Option<Arc<ConnectionRecord>> {
+        self.tables.load().connections.load().get(name).cloned()
+    }
+
+    /// All connections. The allocation stays the same until one of them changes.
+    #[must_use]
+    pub fn connections(&self) -> Arc<Connections> {
+        self.tables.load().connections.load_full()
+    }
+
+    /// Whether any gateway is registered.
+    #[must_use]
+    pub fn has_gateways(&self) -> bool {
+        self.tables.load().has_gateways.load(Ordering::Acquire)
+    }
+
+    /// Whether a service or a gateway may verify tokens and report calls for an audience. Gateways
+    /// serve every `connection:` audience, and only they serve that of a connection.
+    #[must_use]
+    pub fn serves(&self, principal: &Principal, audience: &Audience) -> bool {
+        match principal.is_gateway() {
+            true => audience.connection_name().is_some(),
+            false => {
+                principal.audiences().contains(audience) && self.connection(audience).is_none()
+            }
+        }
+    }
+
     /// Whether minting is refused everywhere.
     #[must_use]
     pub fn everything_suspended(&self) -> bool {
@@ -285,12 +327,14 @@ impl Tables {
         for operator in state.operators() {
             tables.publish_keys(state, &operator.keys);
         }
-        for service in state.services() {
+        for service in state.tables.services.values() {
             tables.publish_keys(state, &service.keys);
         }
         for record in state.audiences() {
             tables.publish_audience(state, &record.audience);
         }
+        tables.publish_connections(state);
+        tables.publish_gateways(state);
         tables.publish_settings(state);
         tables.publish_everything(state);
         tables.slowed.store(Arc::new(state.slowed()));
@@ -306,12 +350,13 @@ impl Tables {
                 self.publish_instanced(state, id);
                 self.publish_template(state, id);
             }
+            Event::ConnectionsChanged => self.publish_connections(state),
+            Event::ServiceChanged(_) => self.publish_gateways(state),
             Event::SettingsChanged => self.publish_settings(state),
             Event::FindingsChanged => self.slowed.store(Arc::new(state.slowed())),
             Event::EverythingSuspended(_) => self.publish_everything(state),
             // Principals are published by their keys.
             Event::OperatorChanged(_)
-            | Event::ServiceChanged(_)
             | Event::KeyChanged(_)
             | Event::View(_)
             | Event::NodeChanged(_)
@@ -397,6 +442,15 @@ impl Tables {
         put(&self.token_forms, audience, form);
     }
 
+    fn publish_connections(&self, state: &State) {
+        let connections = state.tables.connections.clone();
+        self.connections.store(Arc::new(connections));
+    }
+
+    fn publish_gateways(&self, state: &State) {
+        (self.has_gateways).store(state.has_gateways(), Ordering::Release);
+    }
+
     fn publish_settings(&self, state: &State) {
         self.settings.store(state.settings().cloned());
         self.lineage.store(state.lineage().map(Arc::new));
@@ -415,7 +469,7 @@ fn keys_of<'a>(state: &'a State, event: &'a Event) -> &'a [KeyThumbprint] {
     match event {
         Event::AgentChanged(id) => state.agent(id).map_or(&[], |agent| &agent.keys),
         Event::OperatorChanged(name) => state.operator(name).map_or(&[], |record| &record.keys),
-        Event::ServiceChanged(name) => state.service(name).map_or(&[], |record| &record.keys),
+        Event::ServiceChanged(name) => (state.tables.services.get(name)).map_or(&[], |it| &it.keys),
         Event::KeyChanged(key) => std::slice::from_ref(key),
         Event::GrantSetChanged(name) => InstanceNumber::from_set_name(name)
             .and_then(|number| state.instance(number))
@@ -428,7 +482,7 @@ fn principal(state: &State, holder: &Holder) -> Option<Principal> {
     match holder {
         Holder::Agent(id) => agent_entry(state, id).map(Principal::Agent),
         Holder::Operator(name) => state.operator(name).cloned().map(Principal::Operator),
-        Holder::Service(name) => state.service(name).cloned().map(Principal::Service),
+        Holder::Service(name) => (state.tables.services.get(name).cloned()).map(Principal::Service),
         // Nodes call each other on another listener, never here. Instances have a table of their
         // own.
         Holder::Node(_) | Holder::Instance(_) => None,

@@ -34,6 +34,10 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
             out.u64(meta.next_node);
             out.u64(meta.floor.0);
             out.u64(meta.view_revision.0);
+            // Without it, the record has the bytes that released builds know.
+            if let Some(revision) = meta.gateway_removed_at {
+                out.u64(revision.0);
+            }
         }
         Row::Settings(settings) => out.settings(settings),
         Row::Epoch(epoch) => {
@@ -97,6 +101,7 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
         Row::TrustDomain(domain) => domain.encode(&mut out),
         Row::Finding(finding) => finding.encode(&mut out),
         Row::Pending(pending) => pending.encode(&mut out),
+        Row::Connection(connection) => connection.encode(&mut out),
     }
     out.0
 }

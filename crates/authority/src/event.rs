@@ -27,8 +27,10 @@ pub enum Event {
     AudienceChanged(Audience),
     /// An operator was added or removed.
     OperatorChanged(PrincipalName),
-    /// A service was added or removed.
+    /// A service or a gateway was added, changed or removed.
     ServiceChanged(PrincipalName),
+    /// A connection was created, replaced or removed.
+    ConnectionsChanged,
     /// A key belongs to another principal or node, or to none.
     KeyChanged(KeyThumbprint),
     /// A node was admitted, barred, retired, readmitted or removed.

@@ -10,12 +10,15 @@ use std::fmt;
 use std::sync::Arc;
 
 use chancery_credential::{
-    Audience, Grant, GrantSetName, KeyThumbprint, OwnerName, PrincipalName, SpiffeId, TrustDomain,
+    Audience, ConnectionName, Grant, GrantSetName, KeyThumbprint, OwnerName, PrincipalName,
+    SpiffeId, TrustDomain,
 };
 
-use crate::agent::{AgentSpec, AgentTerms, Limits, unlimited_last};
+use crate::agent::{AgentSpec, AgentTerms, Limits, is_covered, unlimited_last};
 use crate::command::Command;
+use crate::connection::Connection;
 use crate::details::hash_of;
+use crate::gateway::GatewaySpec;
 use crate::instance::EnrolmentSpec;
 use crate::keys::KeyChange;
 use crate::node::NodeSpec;
@@ -64,6 +67,10 @@ pub enum Grantee {
     Platform(PrincipalName),
     /// A federated trust domain.
     TrustDomain(TrustDomain),
+    /// A gateway, which receives the sealed secrets of all connections.
+    Gateway(PrincipalName),
+    /// A connection, and through it every agent and person that has a grant for it.
+    Connection(ConnectionName),
     /// A node, by its name or number. A node is trusted to say who called it.
     Node(String),
     /// The cluster's settings or its workload root.
@@ -118,9 +125,9 @@ impl State {
     pub fn gains(&self, actor: &Actor, command: &Command) -> Vec<Effect> {
         let one = |grantee, gains| Some(Effect { grantee, gains });
         let effect = match command {
-            Command::RegisterAgent(spec) => Some(Effect::on_agent(None, spec)),
+            Command::RegisterAgent(spec) => Some(self.on_agent(None, spec)),
             Command::RegisterAgents(specs) => {
-                return (specs.iter().map(|spec| Effect::on_agent(None, spec))).collect();
+                return (specs.iter().map(|spec| self.on_agent(None, spec))).collect();
             }
             // Kept tokens allow nothing that they did not allow before.
             Command::UpdateAgent {
@@ -129,7 +136,7 @@ impl State {
                 changed_at: _,
             } => {
                 let before = self.agent(&spec.id).map(|record| &record.spec);
-                Some(Effect::on_agent(before, spec))
+                Some(self.on_agent(before, spec))
             }
             Command::AddEnrolment(EnrolmentSpec {
                 agent,
@@ -151,7 +158,7 @@ impl State {
                 keep_tokens: _,
             } => {
                 let before = self.grant_set(name).map_or(&[][..], |set| &set.grants);
-                let gains = new_grants(before, grants).collect();
+                let gains = new_grants(before, grants, self.version()).collect();
                 one(Grantee::GrantSet(name.clone()), gains)
             }
             Command::ShareGrantSet { name, owners } => {
@@ -165,6 +172,11 @@ impl State {
             Command::UpdateOperator(change) => self.of_operator_change(change),
             Command::PutPlatform(spec) => Some(self.of_platform(spec)),
             Command::PutTrustDomain(spec) => Some(of_trust_domain(spec)),
+            Command::PutGateway(spec) => Some(self.of_gateway(spec)),
+            Command::PutConnection {
+                connection,
+                replaces,
+            } => Some(of_connection(connection, replaces.is_none())),
             Command::AdmitNode(NodeSpec {
                 name,
                 peer_key,
@@ -222,6 +234,8 @@ impl State {
             | Command::RemoveService(_)
             | Command::RemovePlatform(_)
             | Command::RemoveTrustDomain(_)
+            | Command::RemoveGateway(_)
+            | Command::RemoveConnection(_)
             | Command::EndInstance(_)
             | Command::SlowAgent { .. }
             | Command::Decline(_)
@@ -248,7 +262,7 @@ impl State {
     /// Somebody else can act as an agent whose registration stays as it is.
     fn new_holder(&self, id: &SpiffeId, gain: Gain) -> Option<Effect> {
         let agent = &self.agent(id)?.spec;
-        let mut effect = Effect::on_agent(Some(agent), agent);
+        let mut effect = self.on_agent(Some(agent), agent);
         effect.gains.push(gain);
         Some(effect)
     }
@@ -273,7 +287,7 @@ impl State {
                 keys: [*key].into(),
                 ..template.clone()
             };
-            Some(Effect::on_agent(None, &copy))
+            Some(self.on_agent(None, &copy))
         })
     }
 
@@ -327,11 +341,24 @@ impl State {
         let grantee = Grantee::Platform(spec.name.clone());
         Effect { grantee, gains }
     }
-}
 
-impl Effect {
+    fn of_gateway(&self, spec: &GatewaySpec) -> Effect {
+        let GatewaySpec {
+            name,
+            keys,
+            addresses,
+        } = spec;
+        let before = self.gateway(name);
+        let mut gains = Vec::from_iter(before.is_none().then_some(Gain::Registration));
+        gains.extend(added(before.map_or(&[][..], |it| &it.keys), keys).map(Gain::Key));
+        let addresses = added(before.map_or(&[][..], |it| it.addresses()), addresses);
+        gains.extend(addresses.map(|address| setting("address", address)));
+        let grantee = Grantee::Gateway(name.clone());
+        Effect { grantee, gains }
+    }
+
     /// The effect of replacing an agent's registration `before` with `after`.
-    pub(crate) fn on_agent(before: Option<&AgentSpec>, after: &AgentSpec) -> Self {
+    pub(crate) fn on_agent(&self, before: Option<&AgentSpec>, after: &AgentSpec) -> Effect {
         let AgentSpec {
             id,
             keys,
@@ -350,7 +377,7 @@ impl Effect {
         let old_keys = before.map_or(&[][..], |before| &before.keys);
 
         let mut gains = Vec::from_iter(before.is_none().then_some(Gain::Registration));
-        gains.extend(new_grants(&old.grants, grants));
+        gains.extend(new_grants(&old.grants, grants, self.version()));
         gains.extend(added(&old.grant_sets, grant_sets).map(Gain::GrantSet));
         gains.extend(added(old_keys, keys).map(Gain::Key));
         gains.extend(added(&old.owners, owners).map(Gain::Owner));
@@ -367,7 +394,7 @@ impl Effect {
             before: before.map(|before| Arc::clone(&before.terms)),
             after: Arc::clone(terms),
         };
-        Self { grantee, gains }
+        Effect { grantee, gains }
     }
 }
 
@@ -400,6 +427,19 @@ fn of_new_operator(spec: &OperatorSpec) -> Effect {
     gains.extend(owners.is_empty().then_some(Gain::AllOwners));
     gains.extend(owners.iter().cloned().map(Gain::Owner));
     let grantee = Grantee::Operator(name.clone());
+    Effect { grantee, gains }
+}
+
+/// A node cannot compare sealed secrets, so every part of a connection counts as new.
+fn of_connection(connection: &Connection, is_new: bool) -> Effect {
+    let Connection { spec, secret } = connection;
+    let mut gains = Vec::from_iter(is_new.then_some(Gain::Registration));
+    gains.extend(spec.upstreams.iter().map(|it| setting("upstream", it)));
+    gains.extend(spec.options().map(|(name, value)| setting(name, value)));
+    gains.push(setting("sealing-key", &secret.key_id));
+    let hash = KeyThumbprint::from_bytes(secret.ciphertext_sha256());
+    gains.push(setting("ciphertext-sha256", hash));
+    let grantee = Grantee::Connection(spec.name.clone());
     Effect { grantee, gains }
 }
 
@@ -469,8 +509,8 @@ fn added<'a, T: Clone + PartialEq>(before: &'a [T], after: &'a [T]) -> impl Iter
     after.iter().filter(|it| !before.contains(it)).cloned()
 }
 
-fn new_grants(before: &[Grant], after: &[Grant]) -> impl Iterator<Item = Gain> {
-    let is_new = |grant: &&Grant| !before.iter().any(|old| old.covers(grant));
+fn new_grants(before: &[Grant], after: &[Grant], version: u32) -> impl Iterator<Item = Gain> {
+    let is_new = move |grant: &&Grant| !is_covered(grant, before, version);
     after.iter().filter(is_new).cloned().map(Gain::Grant)
 }
 
@@ -493,6 +533,8 @@ impl fmt::Display for Grantee {
             Self::Operator(name) => write!(f, "operator:{name}"),
             Self::Platform(name) => write!(f, "platform:{name}"),
             Self::TrustDomain(name) => write!(f, "trust-domain:{name}"),
+            Self::Gateway(name) => write!(f, "gateway:{name}"),
+            Self::Connection(name) => write!(f, "connection:{name}"),
             Self::Node(name) => write!(f, "node:{name}"),
             Self::Cluster => f.write_str("cluster"),
         }

@@ -17,8 +17,8 @@
 //!   requester proves who it is), `access` (who may do what);
 //! - guards: `gains` (what a command widens), and its consumers `escape` (suspensions), `approval` with
 //!   `sensitive` and `removal` (two-person approval), and `team`;
-//! - state: `link`, `agent`, `instance`, `platform`, `trust_domain`, `operator`, `service`, `audience`, `node`, `record`,
-//!   `row`, `state`, `settings`, `bounds`;
+//! - state: `link`, `agent`, `instance`, `platform`, `trust_domain`, `operator`, `service`, `gateway`,
+//!   `connection`, `audience`, `node`, `record`, `row`, `state`, `settings`, `bounds`;
 //! - outcomes: `event`, `rejection`, `directory`, and `precheck`, which predicts them.
 
 #![forbid(unsafe_code)]
@@ -33,6 +33,7 @@ mod authorization;
 mod bounds;
 mod calendar;
 mod command;
+mod connection;
 mod details;
 mod digest;
 mod directory;
@@ -43,6 +44,7 @@ mod evidence;
 mod finding;
 mod former_rules;
 mod gains;
+mod gateway;
 mod inequality;
 mod instance;
 mod key_holders;
@@ -86,7 +88,11 @@ pub use audience::{ALGORITHMS_SINCE, AudienceRecord, STATUS_LISTS_SINCE};
 pub use bounds::*;
 pub use chancery_transparency::RecordsTree;
 pub use command::{Bootstrap, Command, OpenIssuer, ProvedP256Key, Seat};
-pub use directory::{Directory, TokenForm};
+pub use connection::{
+    Connection, ConnectionRecord, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_CONNECTION_NAMES,
+    MAX_CONNECTIONS, MAX_UPSTREAMS, SealedSecret, Upstream, UpstreamCredential,
+};
+pub use directory::{Connections, Directory, TokenForm};
 pub use escape::Escape;
 pub use event::{Answer, Event};
 pub use evidence::{Evidence, EvidenceKind};
@@ -95,6 +101,7 @@ pub use finding::{
     MAX_FINDING_BYTES, MAX_FINDINGS, MAX_SLOWED_AN_HOUR, SLOWED_BY_OPERATOR, Slowed, Slowing,
 };
 pub use gains::{Effect, Gain, Grantee};
+pub use gateway::{GATEWAYS_SINCE, GatewaySpec, GatewayTerms, MAX_GATEWAY_ADDRESSES, MAX_GATEWAYS};
 pub use inequality::Inequality;
 pub use instance::{EnrolmentRecord, EnrolmentSpec, InstanceRecord, Run};
 pub use keys::KeyChange;

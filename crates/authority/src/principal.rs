@@ -75,7 +75,7 @@ pub enum Principal {
     Agent(AgentEntry),
     /// An operator.
     Operator(Arc<OperatorRecord>),
-    /// A service.
+    /// A service or a gateway.
     Service(Arc<ServiceRecord>),
 }
 
@@ -99,7 +99,13 @@ impl Principal {
         }
     }
 
-    /// A service's audiences; empty for other principals.
+    /// Whether it is a gateway.
+    #[must_use]
+    pub fn is_gateway(&self) -> bool {
+        matches!(self, Self::Service(record) if record.is_gateway())
+    }
+
+    /// A service's audiences; empty for gateways and other principals.
     #[must_use]
     pub fn audiences(&self) -> &[Audience] {
         match self {

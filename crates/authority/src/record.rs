@@ -124,6 +124,8 @@ pub struct MetaRecord {
     /// The last revision that changed what is in force, time aside. Never after
     /// the applied revision.
     pub view_revision: Revision,
+    /// The last revision of this lineage that removed a gateway. From cluster version 13 on.
+    pub gateway_removed_at: Option<Revision>,
 }
 
 /// The cluster version: which kinds of commands and rows every node knows. Without this record it
@@ -195,7 +197,7 @@ pub enum Holder {
     Agent(SpiffeId),
     /// An operator.
     Operator(PrincipalName),
-    /// A service.
+    /// A service or a gateway.
     Service(PrincipalName),
     /// A node: its peer key.
     Node(NodeNumber),

@@ -301,6 +301,42 @@ reasons! {
     TrustDomainChanged "TRUST_DOMAIN_CHANGED" FailedPrecondition
         "trust domain {} was changed while its bundle was being fetched"
         "fetch the bundle again"
+    GatewayUnknown "GATEWAY_UNKNOWN" NotFound
+        "gateway {} is not known"
+        "check the name with `chancery gateway list`"
+    GatewaysFull "GATEWAYS_FULL" ResourceExhausted
+        "the cluster already has {} gateways, which is the limit"
+        "remove a gateway first, or run several processes under one registration"
+    AddressesCount "ADDRESSES_COUNT" InvalidArgument
+        "a gateway must have 1 to 8 addresses, not {}"
+        "specify 1 to 8 addresses at which agents reach the gateway"
+    ServiceIsGateway "SERVICE_IS_GATEWAY" FailedPrecondition
+        "{} is the name of a gateway, which the commands for services do not change"
+        "choose another name for the service, or ask an admin to use `chancery gateway`"
+    ConnectionUnknown "CONNECTION_UNKNOWN" NotFound
+        "connection {} is not known, or was removed"
+        "check the name with `chancery connection list`"
+    ConnectionInvalid "CONNECTION_INVALID" InvalidArgument
+        "the connection is invalid, because {}"
+        "correct the invalid value, seal the secret again, and send the command again"
+    ConnectionChanged "CONNECTION_CHANGED" FailedPrecondition
+        "connection {} already exists, or is not at the revision that the command would replace"
+        "read the connection with `chancery connection show`, and send the change again if it is still needed"
+    ConnectionRemoved "CONNECTION_REMOVED" FailedPrecondition
+        "connection {} was removed, and its name is never reused because grants may still refer to it"
+        "choose another name"
+    ConnectionSetName "CONNECTION_SET_NAME" AlreadyExists
+        "a grant set and a connection cannot both exist if the set is named {}, because the connection's tokens carry that name"
+        "choose another name for the grant set or for the connection"
+    ConnectionsFull "CONNECTIONS_FULL" ResourceExhausted
+        "the cluster already has {} connections, which is the limit"
+        "remove a connection first"
+    ConnectionNamesFull "CONNECTION_NAMES_FULL" ResourceExhausted
+        "{} connections were created in this cluster, including removed ones, which is the limit"
+        "change an existing connection instead of creating one"
+    AudienceIsConnection "AUDIENCE_IS_CONNECTION" FailedPrecondition
+        "audience {} belongs to a connection, and only gateways serve connections"
+        "choose another audience for the service"
     AudienceUnknown "AUDIENCE_UNKNOWN" NotFound
         "audience {} has no settings of its own"
         "check the audience with `chancery audience list`, which shows the audiences whose settings differ from the defaults"
@@ -348,7 +384,7 @@ reasons! {
         "an agent must have 1 to 8 owners, not {}"
         "specify 1 to 8 owners"
     KeysCount "KEYS_COUNT" InvalidArgument
-        "an operator or a service must have 1 to 8 keys, and an agent at most 8, not {}"
+        "an operator, a service or a gateway must have 1 to 8 keys, and an agent at most 8, not {}"
         "register 1 to 8 keys; from cluster version 3, an agent whose processes enrol as instances needs no key"
     GrantsCount "GRANTS_COUNT" InvalidArgument
         "an agent or a grant set can have at most 64 grants, not {}"

@@ -93,6 +93,7 @@ impl State {
         meta.next_issuer = meta.next_issuer.saturating_add(ISSUERS);
         meta.next_node = first_node_after(meta.next_node).0;
         (meta.floor, meta.view_revision) = (began, began);
+        meta.gateway_removed_at = None;
         self.put(Row::Meta(meta));
         let epoch = self.epoch().map_or(0, |epoch| epoch.number.0);
         self.put(Row::Epoch(EpochRecord {

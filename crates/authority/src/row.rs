@@ -4,13 +4,15 @@
 use std::sync::Arc;
 
 use chancery_credential::{
-    Audience, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint, NodeNumber, OwnerName,
-    PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId, TrustDomain,
+    Audience, ConnectionName, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint,
+    NodeNumber, OwnerName, PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId,
+    TrustDomain,
 };
 
 use crate::agent::AgentRecord;
 use crate::approval::PendingRecord;
 use crate::audience::AudienceRecord;
+use crate::connection::ConnectionRecord;
 use crate::finding::FindingRecord;
 use crate::instance::{EnrolmentRecord, InstanceRecord};
 use crate::link::Link;
@@ -47,7 +49,7 @@ pub enum Table {
     GrantSet = 7,
     /// Operators.
     Operator = 8,
-    /// Services.
+    /// Services and, from cluster version 13 on, gateways.
     Service = 9,
     /// Nodes.
     Node = 10,
@@ -91,11 +93,13 @@ pub enum Table {
     Link = 29,
     /// Providers' rules that were replaced during a suspension, from cluster version 12 on.
     FormerPlatform = 30,
+    /// Connections, including removed ones, from cluster version 13 on.
+    Connection = 31,
 }
 
 impl Table {
     /// All of them, in order.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 31] = [
         Self::Clock,
         Self::Meta,
         Self::Settings,
@@ -126,6 +130,7 @@ impl Table {
         Self::Pending,
         Self::Link,
         Self::FormerPlatform,
+        Self::Connection,
     ];
 
     /// Whether builds of cluster version 1 know the table. The others are empty until the version
@@ -198,6 +203,8 @@ pub enum RowKey {
     Link(Box<Link>),
     /// A row of [`Table::FormerPlatform`]: the revision at which the rules were replaced.
     FormerPlatform(Revision),
+    /// A row of [`Table::Connection`].
+    Connection(ConnectionName),
 }
 
 impl RowKey {
@@ -235,6 +242,7 @@ impl RowKey {
             Self::Pending(_) => Table::Pending,
             Self::Link(_) => Table::Link,
             Self::FormerPlatform(_) => Table::FormerPlatform,
+            Self::Connection(_) => Table::Connection,
         }
     }
 }
@@ -302,6 +310,8 @@ pub enum Row {
     Link(Box<Link>, u64),
     /// A row of [`Table::FormerPlatform`]. Its `changed_at` is when the rules were replaced.
     FormerPlatform(Arc<PlatformRecord>),
+    /// A row of [`Table::Connection`].
+    Connection(Arc<ConnectionRecord>),
 }
 
 impl Row {
@@ -339,6 +349,7 @@ impl Row {
             Self::Pending(record) => RowKey::Pending(record.number),
             Self::Link(link, _) => RowKey::Link(link.clone()),
             Self::FormerPlatform(record) => RowKey::FormerPlatform(record.changed_at),
+            Self::Connection(record) => RowKey::Connection(record.name.clone()),
         }
     }
 }

@@ -8,6 +8,7 @@ use chancery_credential::{Audience, KeyThumbprint, PrincipalName, Revision};
 use crate::bounds::{MAX_AUDIENCES, MAX_KEYS};
 use crate::details::Details;
 use crate::encoding::Canonical;
+use crate::gateway::{GatewayTerms, MAX_GATEWAY_ADDRESSES};
 use crate::keys::KeyChange;
 use crate::rejection::Rejection;
 use crate::validate::within;
@@ -34,7 +35,7 @@ pub struct ServiceChange {
     pub keys: KeyChange,
 }
 
-/// A registered service.
+/// A registered service or gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceRecord {
     /// Its audiences and keys are sorted and without duplicates.
@@ -43,6 +44,8 @@ pub struct ServiceRecord {
     pub added_at: Revision,
     /// Requests made before this time do not change the record, milliseconds since the Unix epoch.
     pub asked_ms: u64,
+    /// Set for a gateway, which has no audiences. From cluster version 13 on.
+    pub gateway: Option<GatewayTerms>,
 }
 
 impl Deref for ServiceRecord {
@@ -106,17 +109,26 @@ impl ServiceRecord {
                 },
             added_at,
             asked_ms,
+            gateway,
         } = self;
         out.text(name.as_str());
         out.list(audiences, |out, audience| out.text(audience.as_str()));
         out.keys(keys);
         out.u64(added_at.0);
         out.u64(*asked_ms);
+        // Services have the bytes that released builds know.
+        if let Some(GatewayTerms { addresses }) = gateway {
+            out.list(addresses, |out, address| out.text(address));
+        }
     }
 
     pub(crate) fn is_sound(&self, applied: Revision) -> bool {
-        within(&self.audiences, 1, MAX_AUDIENCES)
-            && within(&self.keys, 1, MAX_KEYS)
-            && self.added_at <= applied
+        let has_terms = match &self.gateway {
+            None => within(&self.audiences, 1, MAX_AUDIENCES),
+            Some(GatewayTerms { addresses }) => {
+                self.audiences.is_empty() && (1..=MAX_GATEWAY_ADDRESSES).contains(&addresses.len())
+            }
+        };
+        has_terms && within(&self.keys, 1, MAX_KEYS) && self.added_at <= applied
     }
 }

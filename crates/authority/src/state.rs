@@ -364,15 +364,15 @@ impl State {
         range.map(|(_, record)| record)
     }
 
-    /// A service.
+    /// A service. Gateways have [methods of their own](Self::gateway).
     #[must_use]
     pub fn service(&self, name: &PrincipalName) -> Option<&Arc<ServiceRecord>> {
-        self.tables.services.get(name)
+        self.tables.services.get(name).filter(|it| !it.is_gateway())
     }
 
     /// Every service, in order.
     pub fn services(&self) -> impl Iterator<Item = &Arc<ServiceRecord>> {
-        self.tables.services.values()
+        self.services_after(None)
     }
 
     /// Services in order of their names, those after `name` only: for paging.
@@ -382,7 +382,7 @@ impl State {
     ) -> impl Iterator<Item = &Arc<ServiceRecord>> {
         let from = name.map_or(Bound::Unbounded, Bound::Excluded);
         let range = (self.tables.services).range::<PrincipalName, _>((from, Bound::Unbounded));
-        range.map(|(_, record)| record)
+        (range.map(|(_, record)| record)).filter(|it| !it.is_gateway())
     }
 
     /// The principal or node that a key belongs to.

@@ -7,13 +7,15 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use chancery_credential::{
-    Audience, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint, NodeNumber, OwnerName,
-    PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId, TrustDomain,
+    Audience, ConnectionName, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint,
+    NodeNumber, OwnerName, PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId,
+    TrustDomain,
 };
 
 use crate::agent::{AgentRecord, AgentTerms};
 use crate::approval::PendingRecord;
 use crate::audience::AudienceRecord;
+use crate::connection::ConnectionRecord;
 use crate::digest::RowSetHash;
 use crate::finding::FindingRecord;
 use crate::instance::{EnrolmentRecord, InstanceRecord};
@@ -67,6 +69,9 @@ pub(crate) struct Tables {
     /// With the log time at which each expires; 0: never.
     pub(crate) links: BTreeMap<Link, u64>,
     pub(crate) former_platforms: BTreeMap<Revision, Arc<PlatformRecord>>,
+    pub(crate) connections: BTreeMap<ConnectionName, Arc<ConnectionRecord>>,
+    /// Index: the rows of `services` that are gateways.
+    pub(crate) gateways: BTreeSet<PrincipalName>,
     /// Index: the subjects that are linked to each target. Never an empty set.
     pub(crate) link_subjects: BTreeMap<Linked, BTreeSet<Subject>>,
     /// Index: the principal or node of each key. Exactly the keys of the principals' and the nodes'
@@ -175,6 +180,7 @@ impl Tables {
             RowKey::FormerPlatform(at) => {
                 (self.former_platforms.get(at).cloned()).map(Row::FormerPlatform)
             }
+            RowKey::Connection(name) => self.connections.get(name).cloned().map(Row::Connection),
             RowKey::WorkloadRoot => self.workload_root.clone().map(Row::WorkloadRoot),
             RowKey::PublicKey(key) => self.public_keys.get(key).cloned().map(Row::PublicKey),
             RowKey::TrustDomain(name) => {
@@ -230,6 +236,7 @@ impl Tables {
             .chain(self.pending.values().cloned().map(Row::Pending))
             .chain((self.links.iter()).map(|(link, ends)| Row::Link(Box::new(link.clone()), *ends)))
             .chain((self.former_platforms.values().cloned()).map(Row::FormerPlatform))
+            .chain(self.connections.values().cloned().map(Row::Connection))
     }
 
     pub(crate) fn row_count(&self) -> usize {
@@ -267,6 +274,7 @@ impl Tables {
             + self.pending.len()
             + self.links.len()
             + self.former_platforms.len()
+            + self.connections.len()
     }
 
     pub(crate) fn is_revoked(&self, token: &TokenId) -> bool {
@@ -400,6 +408,9 @@ impl Tables {
             Row::FormerPlatform(record) => {
                 self.former_platforms.insert(record.changed_at, record);
             }
+            Row::Connection(record) => {
+                self.connections.insert(record.name.clone(), record);
+            }
         }
     }
 
@@ -479,6 +490,9 @@ impl Tables {
             RowKey::FormerPlatform(at) => {
                 self.former_platforms.remove(at);
             }
+            RowKey::Connection(name) => {
+                self.connections.remove(name);
+            }
         }
     }
 
@@ -489,6 +503,11 @@ impl Tables {
         if let Row::Link(link, _) = row {
             let subjects = self.link_subjects.entry(link.to.clone()).or_default();
             subjects.insert(link.subject.clone());
+        }
+        if let Row::Service(service) = row
+            && service.is_gateway()
+        {
+            self.gateways.insert(service.name.clone());
         }
         self.ends.extend(end_of(row));
         self.log_time_ends.extend(log_time_end_of(row));
@@ -523,6 +542,9 @@ impl Tables {
         }
         if let Row::Link(link, _) = row {
             remove_from(&mut self.link_subjects, &link.to, &link.subject);
+        }
+        if let Row::Service(service) = row {
+            self.gateways.remove(&service.name);
         }
         if let Some(end) = end_of(row) {
             self.ends.remove(&end);

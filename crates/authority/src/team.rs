@@ -9,7 +9,7 @@ use crate::access::{Operation, Who};
 use crate::agent::AgentSpec;
 use crate::bounds::EFFECTS_SINCE;
 use crate::command::Command;
-use crate::gains::{Effect, Gain};
+use crate::gains::Gain;
 use crate::link::Linked;
 use crate::operator::OperatorRecord;
 use crate::record::{Holder, sorted};
@@ -219,7 +219,7 @@ impl Team<'_> {
             set.is_some_and(|set| (set.shared_with.iter()).any(|it| spec.terms.owners.contains(it)))
         };
         let refuse = |what: &str| Err(Rejection::new(Reason::GrantNotShared, what));
-        let effect = Effect::on_agent(kept.map(|kept| &kept.spec), spec);
+        let effect = self.state.on_agent(kept.map(|kept| &kept.spec), spec);
         effect.gains.iter().try_for_each(|gain| match gain {
             Gain::Grant(_) => refuse("directly"),
             Gain::GrantSet(name) if !is_shared(name) => {

@@ -92,6 +92,9 @@ impl State {
         for pending in tables.pending.values() {
             pending.validate(self)?;
         }
+        for connection in tables.connections.values() {
+            connection.validate(self)?;
+        }
         self.validate_links()?;
         self.validate_principals()?;
         self.validate_keys()?;

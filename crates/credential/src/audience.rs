@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use crate::connection::AUDIENCE_PREFIX;
 use crate::name::checked_text;
 use crate::pattern::Pattern;
 
@@ -49,6 +50,13 @@ checked_text! {
 }
 
 impl Audience {
+    /// The text after `connection:`. A connection of that name need not exist.
+    #[inline]
+    #[must_use]
+    pub fn connection_name(&self) -> Option<&str> {
+        self.as_str().strip_prefix(AUDIENCE_PREFIX)
+    }
+
     /// The spelling of this URL that one of `patterns` matches, or else this one. URL libraries
     /// lower the case of the scheme and host, drop a default port and add `/` as the path, none of
     /// which changes the URL (RFC 3986 §6.2.2.1, §6.2.3).
@@ -119,6 +127,15 @@ impl AudiencePattern {
     #[must_use]
     pub fn matches(&self, audience: &Audience) -> bool {
         self.0.matches(audience.as_str())
+    }
+
+    /// The text after `connection:`, unless the pattern has a wildcard.
+    #[must_use]
+    pub fn connection_name(&self) -> Option<&str> {
+        match &self.0 {
+            Pattern::Exact(text) => text.strip_prefix(AUDIENCE_PREFIX),
+            Pattern::Under(_) | Pattern::Any => None,
+        }
     }
 
     /// Whether every audience that `other` matches is matched by `self`.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::connection::ConnectionName;
 use crate::spiffe::SpiffeId;
 use crate::thumbprint::KeyThumbprint;
 
@@ -112,6 +113,17 @@ impl GrantSetName {
     /// What the names that stand for an instance begin with.
     pub(crate) const INSTANCE: &str = "instance@";
     const TEMPLATE: &str = "template@";
+    const CONNECTION: &str = "connection@";
+
+    pub(crate) fn of_connection(name: &ConnectionName) -> Self {
+        Self(arcstr::format!("{}{name}", Self::CONNECTION))
+    }
+
+    /// The connection's name, if this has the form that [`ConnectionName::set_name`] gives.
+    #[must_use]
+    pub fn connection_name(&self) -> Option<&str> {
+        self.0.strip_prefix(Self::CONNECTION)
+    }
 
     pub(crate) fn of_instance(number: u64) -> Self {
         Self(arcstr::format!("{}{number}", Self::INSTANCE))

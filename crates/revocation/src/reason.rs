@@ -278,6 +278,9 @@ fn cause_and_remedy(subject: &Subject) -> &'static str {
              exited), or was suspended or revoked: mint a new token from a running instance that \
              is not suspended"
         }
+        Subject::GrantSet(name) if name.connection_name().is_some() => {
+            ": mint a new token, unless the connection was removed"
+        }
         _ => ": mint a new token, after any suspension has ended",
     }
 }

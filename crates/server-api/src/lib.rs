@@ -10,6 +10,7 @@
 //! | `cluster` | membership, settings, signing keys and the JWKS, backups |
 //! | `audit` | the audit log, proofs, activity, findings |
 //! | `calls` | `CallService` |
+//! | `gateways` | `GatewayService` |
 //! | [`health`] | readiness, `grpc.health.v1` |
 //!
 //! A service parses its request into the model's types, reads the node's state or proposes a
@@ -35,6 +36,7 @@ mod federation;
     clippy::indexing_slicing
 )]
 pub mod fuzz_targets;
+mod gateways;
 pub mod health;
 mod oauth;
 mod openapi;

@@ -12,9 +12,9 @@ use chancery_wire::v1::{
     backup_service_server::BackupServiceServer, call_service_server::CallServiceServer,
     certificate_service_server::CertificateServiceServer,
     cluster_service_server::ClusterServiceServer, finding_service_server::FindingServiceServer,
-    grant_set_service_server::GrantSetServiceServer, history_service_server::HistoryServiceServer,
-    instance_service_server::InstanceServiceServer, key_service_server::KeyServiceServer,
-    platform_service_server::PlatformServiceServer,
+    gateway_service_server::GatewayServiceServer, grant_set_service_server::GrantSetServiceServer,
+    history_service_server::HistoryServiceServer, instance_service_server::InstanceServiceServer,
+    key_service_server::KeyServiceServer, platform_service_server::PlatformServiceServer,
     principal_service_server::PrincipalServiceServer, proof_service_server::ProofServiceServer,
     revocation_service_server::RevocationServiceServer,
     settings_service_server::SettingsServiceServer, token_service_server::TokenServiceServer,
@@ -36,6 +36,7 @@ use crate::{
         bundle, identity_providers::Platforms, provider_tokens::ProviderTokens,
         trust_domains::TrustDomains,
     },
+    gateways::Gateways,
     health,
     oauth::{self, Assertions, OauthContext},
     openapi,
@@ -181,6 +182,12 @@ fn add_registry(grpc: &mut GrpcServices, node: &Components, provider_tokens: &Ar
     let Components {
         replica, scheduler, ..
     } = node;
+    let gateways = Gateways {
+        replica: replica.clone(),
+        scheduler: scheduler.clone(),
+    };
+    // All connections with their sealed secrets can exceed the other services' limit on responses.
+    grpc.add_service(GatewayServiceServer::new(gateways).max_decoding_message_size(MESSAGE_BYTES));
     add_services!(
         grpc,
         AgentServiceServer(Agents {

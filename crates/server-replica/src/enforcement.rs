@@ -101,6 +101,10 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::CertifyIssuingCas(_)
         | Command::PutTrustDomain(_)
         | Command::RemoveTrustDomain(_)
+        | Command::PutGateway(_)
+        | Command::RemoveGateway(_)
+        | Command::PutConnection { .. }
+        | Command::RemoveConnection(_)
         | Command::SetSettings(_)
         | Command::Approve(_) => true,
         Command::Bootstrap(_)

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::{peer, v1};
+use crate::{log, peer, v1};
 
 impl fmt::Debug for v1::MintResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -124,6 +124,22 @@ impl fmt::Debug for v1::credential::Credential {
             Self::Token(_) => f.write_str("Token(..)"),
             Self::Facts(facts) => f.debug_tuple("Facts").field(facts).finish(),
         }
+    }
+}
+
+impl fmt::Debug for v1::SealedSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SealedSecret")
+            .field("key_id", &self.key_id)
+            .finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for log::SealedSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SealedSecret")
+            .field("key_id", &self.key_id)
+            .finish_non_exhaustive()
     }
 }
 

@@ -70,6 +70,10 @@ impl Command {
             Self::Approve(_) | Self::Decline(_) => Operation::Approve,
             Self::CertifyIssuingCas(_) => Operation::CertifyIssuingCas,
             Self::PutTrustDomain(_) | Self::RemoveTrustDomain(_) => Operation::ManageTrustDomains,
+            Self::PutGateway(_)
+            | Self::RemoveGateway(_)
+            | Self::PutConnection { .. }
+            | Self::RemoveConnection(_) => Operation::ManageGateways,
             Self::SetSettings(_) => Operation::ChangeSettings,
             Self::RaiseVersion(_) => Operation::RaiseVersion,
             Self::OpenIssuer(_) => Operation::OpenIssuer,

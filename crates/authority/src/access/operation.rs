@@ -81,6 +81,9 @@ operations! {
     OfferIssuingCa: "Submit the public key of the node's own issuing CA for certification", Who::NODE, KEY;
     CertifyIssuingCas: "Publish the certificates of the nodes' issuing CAs", Who::ADMIN, KEY;
     ManageTrustDomains: "Add, change and remove federated trust domains", Who::ADMIN, KEY;
+    ManageGateways: "Add, change and remove gateways and connections", Who::ADMIN, KEY;
+    ListConnections: "List gateways and connections, without secrets (an agent gets only the connections that its grants name)", Who::AGENT.or(Who::OPERATOR), KEY_OR_CERTIFICATE;
+    WatchConnections: "Receive connections with their sealed secrets (only gateways, which count as services in this table)", Who::SERVICE, KEY;
     Maintain: "Advance log time, delete expired entries, and refresh the bundles of federated trust domains", Who::LEADER, KEY;
     Bootstrap: "Create the cluster", Who::BOOTSTRAP, NOTHING;
 }

@@ -94,7 +94,7 @@ impl Transition<'_> {
             changed_at: self.revision,
             templates: former.templates.clone(),
         };
-        let narrowed = next.tightens(&former);
+        let narrowed = next.tightens(&former, self.state.version());
         let (lost, gained) = (
             missing(&former.keys, &next.keys),
             missing(&next.keys, &former.keys),

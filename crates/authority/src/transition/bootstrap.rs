@@ -35,6 +35,7 @@ impl Transition<'_> {
             next_node: 1,
             floor: Revision(0),
             view_revision: Revision(0),
+            gateway_removed_at: None,
         }));
         self.put(Row::Settings(Arc::new(Settings {
             former: FormerSpans::default(),

@@ -51,6 +51,7 @@ impl Transition<'_> {
         if spec.audiences.is_empty() || spec.audiences.len() > MAX_AUDIENCES {
             return refuse(Reason::AudiencesCount, spec.audiences.len());
         }
+        self.check_no_connection(spec)?;
         self.check_keys(&spec.keys, own)
     }
 
@@ -144,7 +145,7 @@ fn check_node_name(name: &str) -> Result<(), Rejection> {
     }
 }
 
-fn check_address(address: &str) -> Result<(), Rejection> {
+pub(super) fn check_address(address: &str) -> Result<(), Rejection> {
     let visible = address.bytes().all(|byte| byte.is_ascii_graphic());
     let (host, port) = address.rsplit_once(':').unwrap_or_default();
     let sound = !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port != 0);

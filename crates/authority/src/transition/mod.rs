@@ -10,6 +10,7 @@ mod epochs;
 mod expiry;
 mod findings;
 mod floor;
+mod gateways;
 mod instances;
 mod issuers;
 mod links;
@@ -248,6 +249,13 @@ impl<'a> Transition<'a> {
             Command::SignIn(sign_in) => self.sign_in(sign_in),
             Command::SignOut => self.sign_out(),
             Command::ShareGrantSet { name, owners } => self.share_grant_set(name, owners),
+            Command::PutGateway(spec) => self.put_gateway(spec),
+            Command::RemoveGateway(name) => self.remove_gateway(name),
+            Command::PutConnection {
+                connection,
+                replaces,
+            } => self.put_connection(connection, *replaces),
+            Command::RemoveConnection(name) => self.remove_connection(name),
         }
     }
 

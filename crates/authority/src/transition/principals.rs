@@ -48,6 +48,9 @@ impl Transition<'_> {
         if name.is_reserved() && self.state.version() >= INSTANCES_SINCE {
             return Err(Rejection::new(Reason::NameReserved, name));
         }
+        if (name.connection_name()).is_some_and(|it| self.state.connection(it).is_some()) {
+            return Err(Rejection::new(Reason::ConnectionSetName, name));
+        }
         let former = self.state.grant_set(name).cloned();
         let mut asked_ms = self.asked_ms_to_record();
         if let Some(former) = &former {
@@ -55,7 +58,8 @@ impl Transition<'_> {
             asked_ms = asked_ms.max(former.asked_ms);
         }
         self.link_audiences(name, grants);
-        let narrowed = (former.as_ref()).is_some_and(|former| !covers(grants, &former.grants));
+        let version = self.state.version();
+        let narrowed = (former.as_ref()).is_some_and(|it| !covers(grants, &it.grants, version));
         self.put(Row::GrantSet(Arc::new(GrantSetRecord {
             name: name.clone(),
             grants: grants.into(),
@@ -176,6 +180,7 @@ impl Transition<'_> {
     }
 
     pub(super) fn add_service(&mut self, spec: &ServiceSpec) -> Result<Answer, Rejection> {
+        self.check_not_gateway(&spec.name)?;
         if self.state.service(&spec.name).is_some() {
             return Err(Rejection::new(Reason::ServiceExists, &spec.name));
         }
@@ -196,12 +201,14 @@ impl Transition<'_> {
             spec,
             added_at,
             asked_ms,
+            gateway: None,
         })));
         self.emit(Event::ServiceChanged(name));
     }
 
     pub(super) fn update_service(&mut self, change: &ServiceChange) -> Result<Answer, Rejection> {
         let name = &change.name;
+        self.check_not_gateway(name)?;
         let unknown = || Rejection::new(Reason::ServiceUnknown, name);
         let former = self.state.service(name).cloned().ok_or_else(unknown)?;
         self.check_not_outdated(former.asked_ms, format_args!("service {name}"))?;
@@ -215,6 +222,7 @@ impl Transition<'_> {
     }
 
     pub(super) fn remove_service(&mut self, name: &PrincipalName) -> Result<Answer, Rejection> {
+        self.check_not_gateway(name)?;
         let unknown = || Rejection::new(Reason::ServiceUnknown, name);
         let record = self.state.service(name).cloned().ok_or_else(unknown)?;
         self.erase(RowKey::Service(name.clone()));

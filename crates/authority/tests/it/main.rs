@@ -7,6 +7,7 @@ mod audiences;
 mod directory;
 mod findings;
 mod fleets;
+mod gateways;
 mod idle_agents;
 mod instances;
 mod issuers;

@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 use crate::support::{
     World, agent, agent_id, agent_spec, certification,
     finding::finding,
+    gateway::{self, gateway_spec},
     key, node_spec, operator_spec,
     platform::{enrolment, platform},
     principal, service_spec, set,
@@ -238,6 +239,10 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
             admins,
         ),
         (renewal("other.example", Revision(1), Ok(bundle(1))), nodes),
+        (Command::PutGateway(gateway_spec("g")), admins),
+        (Command::RemoveGateway(principal("g")), admins),
+        (gateway::create("pay"), admins),
+        (gateway::remove("pay"), admins),
         // Only a platform may, which is none of the actors.
         (enrolment(&[], "a new one", Revision(0)), &[]),
         (Command::Approve(Revision(1)), &["root", "rita"]),

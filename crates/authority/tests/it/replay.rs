@@ -6,7 +6,7 @@ use crate::support::histories::{history, setup_steps};
 use crate::support::{
     LINEAGE, World, agent, agent_id, agent_spec, certification,
     finding::finding,
-    operator_spec, owner, peer_key,
+    gateway, operator_spec, owner, peer_key,
     platform::platform,
     service_spec,
     trust_domain::{bundle, renewal, trust_domain},
@@ -112,6 +112,8 @@ fn world_with_all_tables() -> World {
     let put_at = world.state.revision();
     let renewed = renewal("other.example", put_at, Ok(bundle(1)));
     world.must("node:1", renewed);
+    world.must("root", Command::PutGateway(gateway::gateway_spec("g")));
+    world.must("root", gateway::create("github"));
     world.must("node:1", Command::RaiseFinding(finding("b", 100)));
     world.must("root", Command::OpenEpoch { emergency: true });
     world.open_issuer(1, 100);

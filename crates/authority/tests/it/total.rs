@@ -4,15 +4,16 @@ use std::net::Ipv4Addr;
 
 use crate::support::histories::{AGENTS, KEYS, OWNERS, SETS, config, subject};
 use crate::support::{
-    START_MS, World, agent_id, grant, key, operator_spec, owner, peer_key, principal, set,
-    settings, signing_key,
+    START_MS, World, agent_id,
+    gateway::{self, gateway_spec},
+    grant, key, operator_spec, owner, peer_key, principal, set, settings, signing_key,
     trust_domain::{bundle, renewal, trust_domain},
 };
 use chancery_authority::{
     Actor, AgentSpec, AgentTerms, Bootstrap, CLUSTER_VERSION, Command, EnrolmentSpec, Evidence,
-    Limits, Meta, NodeSpec, OpenIssuer, OperatorSpec, PlatformClaim, PlatformEnrolment,
-    PlatformKeys, PlatformRule, PlatformSpec, RequestId, Roles, Seat, ServiceSpec, Settings,
-    SettingsChange, Stamp, Stamped, TrustDomainSpec,
+    GatewaySpec, Limits, Meta, NodeSpec, OpenIssuer, OperatorSpec, PlatformClaim,
+    PlatformEnrolment, PlatformKeys, PlatformRule, PlatformSpec, RequestId, Roles, Seat,
+    ServiceSpec, Settings, SettingsChange, Stamp, Stamped, TrustDomainSpec,
 };
 use chancery_credential::{
     Algorithm, EpochNumber, Grant, InstanceNumber, IssuerNumber, KeyThumbprint, Lineage,
@@ -288,7 +289,33 @@ fn command() -> impl Strategy<Value = Command> {
         }),
         (0..=CLUSTER_VERSION).prop_map(Command::RaiseVersion),
     ];
-    prop_oneof![2 => registry, 2 => revocation, 1 => of_instances()]
+    prop_oneof![2 => registry, 2 => revocation, 1 => of_instances(), 1 => of_gateways()]
+}
+
+fn of_gateways() -> impl Strategy<Value = Command> {
+    let name = || select(vec!["s", "g"]);
+    prop_oneof![
+        (name(), keys(), prop::collection::vec(text(), 0..3)).prop_map(
+            |(name, keys, addresses)| {
+                Command::PutGateway(GatewaySpec {
+                    keys,
+                    addresses,
+                    ..gateway_spec(name)
+                })
+            }
+        ),
+        name().prop_map(|name| Command::RemoveGateway(principal(name))),
+        (name(), prop::option::of(text()), prop::option::of(number())).prop_map(
+            |(name, host, replaces)| {
+                let mut connection = gateway::connection(name);
+                if let Some(host) = host {
+                    connection.spec.upstreams[0].host = host;
+                }
+                gateway::put(connection, replaces.map(Revision))
+            }
+        ),
+        name().prop_map(gateway::remove),
+    ]
 }
 
 fn secret(byte: u8) -> SecretHash {

@@ -66,3 +66,8 @@ fn the_life_of_an_issuer() {
 fn the_life_of_a_revocation() {
     check("revocation.txt");
 }
+
+#[test]
+fn the_life_of_a_gateway_and_a_connection() {
+    check("gateway.txt");
+}

@@ -11,7 +11,7 @@ use super::{
     Undecodable,
     agent::{agent_spec, read_agent_spec, read_agent_specs},
     audience::{algorithm, read_algorithm},
-    check_version, finding,
+    check_version, finding, gateway,
     grant::{grants, read_grants, read_subject, subject},
     instance::{enrolment_spec, read_enrolment_spec, read_secret_hash},
     meta::{read_meta, read_stamp, stamp},
@@ -202,6 +202,13 @@ pub(super) fn command(command: &Command) -> pb::Command {
         Command::NoteRecords(head) => Kind::NoteRecords(records_head::records_head(head)),
         Command::Approve(number) => Kind::Approve(number.0),
         Command::Decline(number) => Kind::Decline(number.0),
+        Command::PutGateway(spec) => Kind::PutGateway(gateway::gateway_spec(spec)),
+        Command::RemoveGateway(name) => Kind::RemoveGateway(text(name)),
+        Command::PutConnection {
+            connection,
+            replaces,
+        } => Kind::PutConnection(gateway::put_connection(connection, *replaces)),
+        Command::RemoveConnection(name) => Kind::RemoveConnection(text(name)),
     };
     pb::Command { kind: Some(kind) }
 }
@@ -350,6 +357,15 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             Kind::NoteRecords(it) => Command::NoteRecords(records_head::read_records_head(it)?),
             Kind::Approve(number) => Command::Approve(Revision(*number)),
             Kind::Decline(number) => Command::Decline(Revision(*number)),
+            Kind::PutGateway(spec) => Command::PutGateway(gateway::read_gateway_spec(spec)?),
+            Kind::RemoveGateway(name) => Command::RemoveGateway(parse("a gateway's name", name)?),
+            Kind::PutConnection(it) => Command::PutConnection {
+                connection: gateway::read_connection(it.spec.as_ref(), it.secret.as_ref())?.into(),
+                replaces: it.replaces.map(Revision),
+            },
+            Kind::RemoveConnection(name) => {
+                Command::RemoveConnection(parse("a connection's name", name)?)
+            }
         },
     )
 }

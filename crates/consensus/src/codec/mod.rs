@@ -13,6 +13,7 @@ mod command;
 mod disk;
 mod embedded;
 mod finding;
+mod gateway;
 mod grant;
 mod history;
 mod instance;

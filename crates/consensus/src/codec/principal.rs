@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use chancery_authority::{
-    KeyChange, OperatorChange, OperatorRecord, OperatorSpec, Roles, ServiceChange, ServiceRecord,
-    ServiceSpec, SignedIn,
+    GatewayTerms, KeyChange, OperatorChange, OperatorRecord, OperatorSpec, Roles, ServiceChange,
+    ServiceRecord, ServiceSpec, SignedIn,
 };
 use chancery_credential::Revision;
 use chancery_wire::log as pb;
@@ -194,10 +194,13 @@ pub(super) fn service(record: &ServiceRecord) -> Bytes {
         spec,
         added_at,
         asked_ms,
+        gateway,
     } = record;
+    let terms = |GatewayTerms { addresses }| pb::GatewayTerms { addresses };
     let row = pb::ServiceRow {
         added_at: added_at.0,
         asked_ms: *asked_ms,
+        gateway: gateway.clone().map(terms),
     };
     join(&service_spec(spec), &row)
 }
@@ -208,5 +211,6 @@ pub(super) fn read_service(row: Bytes) -> Result<ServiceRecord, Undecodable> {
         spec: read_service_spec(&spec)?,
         added_at: Revision(row.added_at),
         asked_ms: row.asked_ms,
+        gateway: (row.gateway).map(|pb::GatewayTerms { addresses }| GatewayTerms { addresses }),
     })
 }

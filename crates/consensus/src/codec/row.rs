@@ -9,7 +9,7 @@ use chancery_wire::log as pb;
 use prost::Message;
 
 use super::{
-    Undecodable, VERSION, agent, audience, check_version, finding,
+    Undecodable, VERSION, agent, audience, check_version, finding, gateway,
     grant::{read_subject, subject},
     instance, pending, platform, principal,
     raft::required,
@@ -42,6 +42,7 @@ pub(crate) fn encode_key(key: &RowKey) -> Bytes {
         RowKey::Audience(audience) => bytes(audience.as_str().as_bytes()),
         RowKey::Platform(name) => bytes(name.as_str().as_bytes()),
         RowKey::TrustDomain(name) => bytes(name.as_str().as_bytes()),
+        RowKey::Connection(name) => bytes(name.as_str().as_bytes()),
         RowKey::Finding(number) | RowKey::Pending(number) | RowKey::FormerPlatform(number) => {
             bytes(&number.0.to_be_bytes())
         }
@@ -101,6 +102,7 @@ pub(crate) fn encode_row(row: &Row) -> Bytes {
         Row::Pending(it) => Kind::Pending(pending::pending(it)),
         Row::Link(it, ends_ms) => Kind::Link(suspension::link(it, *ends_ms)),
         Row::FormerPlatform(it) => Kind::FormerPlatform(platform::platform(it)),
+        Row::Connection(it) => Kind::Connection(gateway::connection_row(it)),
     };
     pb::Row {
         version: VERSION,
@@ -164,6 +166,7 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
             Kind::FormerPlatform(it) => {
                 Row::FormerPlatform(Arc::new(platform::read_platform(&it)?))
             }
+            Kind::Connection(it) => Row::Connection(Arc::new(gateway::read_connection_row(&it)?)),
             Kind::PlatformToken(it) => {
                 Row::PlatformToken(Arc::new(platform::read_platform_token(&it)?))
             }

@@ -207,7 +207,7 @@ pub(crate) fn history_entry(
         revision,
         log_time_ms: state.log_time_ms(),
         ahead_ms: state.ahead_ms(),
-        command: stamped.command,
+        command: stamped.command.without_ciphertext(),
         named,
         meta: stamped.meta,
         verdict: outcome.verdict,

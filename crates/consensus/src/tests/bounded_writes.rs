@@ -3,11 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, AgentSpec, AgentTerms, Answer, Bootstrap, Command, Event, IssuerRecord, IssuerStanding,
-    Limits, MAX_AGENT_GRANT_SETS, MAX_AGENT_OWNERS, MAX_DESCRIPTION_BYTES, MAX_KEYS,
-    MAX_NODE_ISSUERS, MAX_NODES, Meta, NodeRecord, NodeSpec, OperatorSpec, Reason, Rejection,
-    RequestId, RequestKey, RequestRecord, Role, Roles, Row, SWEPT_ROWS, Settings, Stamp, Stamped,
-    State,
+    Actor, AgentSpec, AgentTerms, Answer, Bootstrap, CLUSTER_VERSION, Command, Connection,
+    ConnectionSpec, Event, IssuerRecord, IssuerStanding, Limits, MAX_AGENT_GRANT_SETS,
+    MAX_AGENT_OWNERS, MAX_CIPHERTEXT_BYTES, MAX_DESCRIPTION_BYTES, MAX_KEYS, MAX_NODE_ISSUERS,
+    MAX_NODES, MAX_UPSTREAMS, Meta, NodeRecord, NodeSpec, OperatorSpec, Reason, Rejection,
+    RequestId, RequestKey, RequestRecord, Role, Roles, Row, SWEPT_ROWS, SealedSecret, Settings,
+    Stamp, Stamped, State, Upstream, UpstreamCredential,
 };
 use chancery_credential::{
     EpochNumber, Grant, IssuerNumber, KeyThumbprint, NodeNumber, Revision, SigningKey, SpiffeId,
@@ -112,7 +113,7 @@ impl World {
             revision: self.history.next(),
             log_time_ms: self.state.log_time_ms(),
             ahead_ms: 0,
-            command: stamped.command,
+            command: stamped.command.without_ciphertext(),
             named,
             meta: stamped.meta,
             verdict: Ok(answer.clone()),
@@ -304,5 +305,43 @@ fn the_greatest_registration_is_bounded() {
     assert!((32 << 10..128 << 10).contains(&written), "{written} bytes");
     // The suspension of everything is one row.
     let written = world.by_root(Command::Suspend(chancery_credential::Subject::Everything));
+    assert!(written < 1 << 10, "{written} bytes");
+}
+
+#[test]
+fn the_largest_connection_is_bounded() {
+    let mut world = World::bootstrapped();
+    world.by_root(Command::RaiseVersion(CLUSTER_VERSION));
+    let upstream = |number: usize| Upstream {
+        host: format!("{0}.{0}.{0}.h{number:0>60}", "a".repeat(63)),
+        port: u16::MAX,
+        credential: UpstreamCredential::Header {
+            name: "n".repeat(64),
+            prefix: "p".repeat(128),
+        },
+    };
+    let connection = Box::new(Connection {
+        spec: ConnectionSpec {
+            name: "c".repeat(48).parse().unwrap(),
+            upstreams: (0..MAX_UPSTREAMS).map(upstream).collect(),
+            mcp_path: format!("/{:0>255}", 0),
+            error_format: "anthropic".into(),
+            key_variables: (0..8).map(|it| format!("V{it:0>59}_KEY")).collect(),
+            placeholder_prefix: "p".repeat(32),
+            base_url_variable: format!("V{:0>59}_URL", 0),
+            base_url_path: format!("/{:0>255}", 0),
+        },
+        secret: SealedSecret {
+            key_id: "0".repeat(16),
+            ciphertext: [7; MAX_CIPHERTEXT_BYTES].into(),
+        },
+    });
+    let name = connection.spec.name.clone();
+    let written = world.by_root(Command::PutConnection {
+        connection,
+        replaces: None,
+    });
+    assert!((32 << 10..40 << 10).contains(&written), "{written} bytes");
+    let written = world.by_root(Command::RemoveConnection(name));
     assert!(written < 1 << 10, "{written} bytes");
 }

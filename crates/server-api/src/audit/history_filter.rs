@@ -4,14 +4,17 @@
 use std::{fmt::Display, str::FromStr};
 
 use chancery_authority::Command;
-use chancery_credential::{GrantSetName, OwnerName, PrincipalName, SpiffeId, TokenId};
+use chancery_credential::{
+    ConnectionName, GrantSetName, OwnerName, PrincipalName, SpiffeId, TokenId,
+};
 use chancery_server_replica::parse;
 use chancery_wire::v1;
 use tonic::Status;
 
 const ACTORS: &str = "operator:NAME, agent:SPIFFE-ID, service:NAME, node:NUMBER, birth";
 const SUBJECTS: &str = "agent:SPIFFE-ID, owner:NAME, grant-set:NAME, operator:NAME, service:NAME, \
-                        token:ID, issuer:NUMBER, epoch:NUMBER, node:NUMBER, finding:NUMBER, everything";
+                        gateway:NAME, connection:NAME, token:ID, issuer:NUMBER, epoch:NUMBER, \
+                        node:NUMBER, finding:NUMBER, everything";
 
 /// Checks that an entry can match each filter.
 ///
@@ -48,7 +51,8 @@ fn about(text: &str) -> Result<(), String> {
         Some(("owner", name)) => parsed::<OwnerName>(name),
         Some(("grant-set", name)) => parsed::<GrantSetName>(name),
         // A node is admitted by its name, and known by its number from then on.
-        Some(("operator" | "service" | "node", name)) => parsed::<PrincipalName>(name),
+        Some(("operator" | "service" | "gateway" | "node", name)) => parsed::<PrincipalName>(name),
+        Some(("connection", name)) => parsed::<ConnectionName>(name),
         Some(("token", id)) => parsed::<TokenId>(id),
         Some(("issuer", number)) => parsed::<u32>(number),
         Some(("epoch" | "finding", number)) => parsed::<u64>(number),

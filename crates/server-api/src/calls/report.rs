@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::body::Bytes;
-use chancery_authority::Role;
+use chancery_authority::{Principal, Role};
 use chancery_calls::{AppendError, Batch};
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::{Caller, Identity, QuotaKey, refuse};
@@ -84,10 +84,19 @@ impl Calls {
         Ok(foreign.into_iter().collect())
     }
 
-    /// The audiences of a service. Other callers have none.
-    fn own_audiences(&self, caller: &Caller) -> BTreeSet<String> {
+    fn principal(&self, caller: &Caller) -> Option<Principal> {
         let directory = self.replica.consensus.directory();
-        let principal = (caller.evidence.key()).and_then(|key| directory.principal(key));
+        directory.principal(caller.evidence.key()?)
+    }
+
+    /// The audiences of a service, or those of all connections for a gateway. Other callers have none.
+    fn own_audiences(&self, caller: &Caller) -> BTreeSet<String> {
+        let principal = self.principal(caller);
+        if principal.as_ref().is_some_and(Principal::is_gateway) {
+            let connections = self.replica.consensus.directory().connections();
+            let present = connections.values().filter(|it| it.current.is_some());
+            return present.map(|it| it.name.audience()).collect();
+        }
         let own = principal.iter().flat_map(|it| it.audiences());
         own.map(ToString::to_string).collect()
     }
@@ -97,10 +106,17 @@ impl Calls {
         caller: &Caller,
         report: &v1::ReportCallsRequest,
     ) -> BTreeSet<String> {
-        let own = self.own_audiences(caller);
+        let (directory, principal) = (self.replica.consensus.directory(), self.principal(caller));
+        let is_served = |audience: &str| match (&principal, audience.parse()) {
+            (Some(principal), Ok(audience)) => directory.serves(principal, &audience),
+            _ => false,
+        };
         let tokens = report.tokens.iter().filter_map(|it| it.token.as_ref());
-        let foreign = tokens.filter(|token| !own.contains(&token.audience));
-        foreign.map(|token| token.audience.clone()).collect()
+        let audiences: BTreeSet<&str> = tokens.map(|token| token.audience.as_str()).collect();
+        let foreign = audiences
+            .into_iter()
+            .filter(|audience| !is_served(audience));
+        foreign.map(str::to_owned).collect()
     }
 
     /// Stores a report with this many calls, or counts it as a gap. Returns the number of copies.

@@ -12,8 +12,12 @@ fn grants(agent: &AgentEntry, directory: &Directory, now_s: u64) -> Vec<Grant> {
         .filter(|set| !set.suspended)
         .flat_map(|set| set.record.grants.clone());
     let all = agent.terms.grants.iter().cloned().chain(of_sets);
-    all.filter(|grant| grant.conditions().count_at(now_s))
-        .collect()
+    let connections = directory.connections();
+    let is_usable = |grant: &Grant| {
+        let connection = (grant.audience.connection_name()).and_then(|name| connections.get(name));
+        grant.conditions().count_at(now_s) && connection.is_none_or(|it| it.is_opened_by(grant))
+    };
+    all.filter(is_usable).collect()
 }
 
 /// The spelling of a requested URL that the agent has a grant for, if there is one.
@@ -51,7 +55,11 @@ pub(super) fn scopes_for(
     now_s: u64,
 ) -> Option<Scopes> {
     let mut grants = grants(agent, directory, now_s).into_iter();
-    let grant = grants.find(|grant| grant.audience.matches(audience))?;
+    let connection = directory.connection(audience);
+    let grant = grants.find(|grant| match &connection {
+        Some(connection) => connection.is_opened_by(grant),
+        None => grant.audience.matches(audience),
+    })?;
     let scopes = grant.scopes.iter().map(ToString::to_string);
     let single = scopes.filter(|scope| !scope.ends_with('*'));
     let single: Vec<Scope> = single.filter_map(|scope| scope.parse().ok()).collect();

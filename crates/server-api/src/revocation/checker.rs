@@ -158,7 +158,8 @@ impl Checker {
         presented.map_err(|error| parse::invalid("credential.token", error))
     }
 
-    /// A service may judge tokens for its own audiences only, an operator for any audience.
+    /// A service may judge tokens for its own audiences only, a gateway for those of connections, and
+    /// an operator for any audience.
     pub(crate) async fn may_judge(
         &self,
         caller: &Caller,
@@ -176,7 +177,7 @@ impl Checker {
         }
         let directory = self.replica.consensus.directory();
         let service = (caller.evidence.key()).and_then(|key| directory.principal(key));
-        service.is_some_and(|service| service.audiences().contains(audience))
+        service.is_some_and(|service| directory.serves(&service, audience))
     }
 
     /// The refusal for a service that does not serve `audience`.
@@ -184,7 +185,10 @@ impl Checker {
         let directory = self.replica.consensus.directory();
         let service = (caller.evidence.key()).and_then(|key| directory.principal(key));
         let served = service.iter().flat_map(|service| service.audiences());
-        let hint = audience.near_miss_hint(served.cloned());
+        let hint = match directory.connection(audience) {
+            Some(_) => ", which only gateways serve".to_owned(),
+            None => audience.near_miss_hint(served.cloned()),
+        };
         refuse(
             Code::PermissionDenied,
             "OTHER_AUDIENCE",

@@ -21,8 +21,8 @@ pub enum Shape {
     Pages,
     /// gRPC, with a stream in either direction.
     Streaming,
-    /// As `Streaming`, for the call policy. It has slots of its own, so that it does not halve the
-    /// number of a service's replicas that can watch revocations.
+    /// As `Streaming`, for the call policy and for connections. It has slots of its own, so that it
+    /// does not halve the number of a service's replicas that can watch revocations.
     Policy,
     /// As `Streaming`, with messages of up to [`Limits::BATCH_BYTES`].
     ///
@@ -144,10 +144,11 @@ pub const METRICS_PATH: &str = "/metrics";
 
 use Operation::{
     Approve, BackUp, BeginRun, Certify, CertifyIssuingCas, ChangeSettings, CheckTokens,
-    EndInstance, Enrol, FindSignIns, Introduce, ManageNodes, ManageTrustDomains, Mint, Probe,
-    RaiseVersion, ReadHistory, ReadMetrics, ReadPrincipals, ReadRegistry, RegisterAgents,
-    RegisterOperators, RegisterServices, Resume, RevokeKeys, RevokeToken, RevokeTokenId,
-    RotateKeys, SignIn, SignOut, SlowAgents, Suspend, UseOauth,
+    EndInstance, Enrol, FindSignIns, Introduce, ListConnections, ManageGateways, ManageNodes,
+    ManageTrustDomains, Mint, Probe, RaiseVersion, ReadHistory, ReadMetrics, ReadPrincipals,
+    ReadRegistry, RegisterAgents, RegisterOperators, RegisterServices, Resume, RevokeKeys,
+    RevokeToken, RevokeTokenId, RotateKeys, SignIn, SignOut, SlowAgents, Suspend, UseOauth,
+    WatchConnections,
 };
 use Shape::{Batches, Form, Http, HttpPages, Pages, Policy, Streaming, Unary, Urgent};
 
@@ -276,6 +277,41 @@ pub const ROUTES: &[Route] = &[
     route("/chancery.v1.FindingService/Close", &[SlowAgents], Unary),
     route("/chancery.v1.FindingService/List", &[ReadRegistry], Urgent),
     route("/chancery.v1.FindingService/Slow", &[SlowAgents], Urgent),
+    route(
+        "/chancery.v1.GatewayService/AwaitGateways",
+        &[Introduce],
+        Urgent,
+    ),
+    route(
+        "/chancery.v1.GatewayService/ListConnections",
+        &[ListConnections],
+        Pages,
+    ),
+    route(
+        "/chancery.v1.GatewayService/PutConnection",
+        &[ManageGateways],
+        Unary,
+    ),
+    route(
+        "/chancery.v1.GatewayService/PutGateway",
+        &[ManageGateways],
+        Unary,
+    ),
+    route(
+        "/chancery.v1.GatewayService/RemoveConnection",
+        &[ManageGateways],
+        Urgent,
+    ),
+    route(
+        "/chancery.v1.GatewayService/RemoveGateway",
+        &[ManageGateways],
+        Urgent,
+    ),
+    route(
+        "/chancery.v1.GatewayService/WatchConnections",
+        &[WatchConnections],
+        Policy,
+    ),
     route("/chancery.v1.GrantSetService/Get", &[ReadRegistry], Unary),
     route("/chancery.v1.GrantSetService/List", &[ReadRegistry], Pages),
     route("/chancery.v1.GrantSetService/Put", &[RegisterAgents], Unary),

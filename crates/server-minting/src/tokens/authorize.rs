@@ -1,9 +1,14 @@
 //! Authorizes a mint: the token gets no more than what is requested, what is granted and what the
 //! limits allow. Pure.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
-use chancery_authority::{AccessDenial, AgentEntry, Directory, GrantSetEntry, Settings};
+use chancery_authority::{
+    AccessDenial, AgentEntry, ConnectionRecord, Directory, GrantSetEntry, Settings,
+};
 use chancery_credential::{
     Algorithm, Audience, AudiencePattern, Conditions, Grant, GrantSetName, Restrictions, Scope,
     Scopes, ToolCallRefusal, excess_tool_calls,
@@ -64,6 +69,8 @@ pub enum MintRefusal {
         scopes: String,
         missing: String,
     },
+    #[error("connection `{0}` was removed")]
+    ConnectionRemoved(String),
     #[error("the grant for audience `{audience}` is valid only {when}")]
     NotNow { audience: String, when: String },
     #[error("the grant for audience `{audience}` does not allow these tool calls: {excess}")]
@@ -96,6 +103,7 @@ impl MintRefusal {
             Self::GrantSetSuspended(_) => reasons::GRANT_SET_SUSPENDED,
             Self::EverythingSuspended => reasons::EVERYTHING_SUSPENDED,
             Self::NotGranted { .. } => "NOT_GRANTED",
+            Self::ConnectionRemoved(_) => "CONNECTION_REMOVED",
             Self::NotNow { .. } => "GRANT_NOT_IN_FORCE",
             Self::ToolCallsNotGranted { .. } => "TOOL_CALLS_NOT_GRANTED",
             Self::DelegationNotGranted(_) => "DELEGATION_NOT_GRANTED",
@@ -117,6 +125,9 @@ impl MintRefusal {
             | Self::ToolCallsNotGranted { .. }
             | Self::DelegationNotGranted(_) => {
                 "request less access, or ask a registrar to extend the grants"
+            }
+            Self::ConnectionRemoved(_) => {
+                "use another connection: the name of a removed connection is never used again"
             }
             Self::NotNow { .. } => {
                 "request the token while the grant is valid, or ask a registrar to change the \
@@ -146,6 +157,8 @@ pub struct Allowed {
     /// The audience of that grant.
     pub grant: AudiencePattern,
     pub narrowed: Restrictions,
+    /// The connection that the token is for.
+    pub connection: Option<Arc<ConnectionRecord>>,
 }
 
 /// Finds the one grant that covers audience and scopes together. Grants are not combined, so a
@@ -160,7 +173,11 @@ pub fn authorize(
     now: u64,
 ) -> Result<Allowed, MintRefusal> {
     check_authorization(agent, directory, now)?;
-    let grant = find_grant(wanted, agent, directory, now)?;
+    let connection = directory.connection(&wanted.audience);
+    if let Some(removed) = connection.as_ref().filter(|it| it.current.is_none()) {
+        return Err(MintRefusal::ConnectionRemoved(removed.name.to_string()));
+    }
+    let grant = find_grant(wanted, connection.is_some(), agent, directory, now)?;
     let mut cap = cap(&grant, agent, settings, now);
     if wanted.until != 0 {
         let left = wanted.until.checked_sub(now).filter(|left| *left > 0);
@@ -198,6 +215,7 @@ pub fn authorize(
         set: grant.set,
         grant: grant.audience,
         narrowed,
+        connection,
     })
 }
 
@@ -276,9 +294,10 @@ pub(super) fn check_authorization(
 }
 
 /// The first grant that covers the whole request. Inline grants come first; a request for a bearer token
-/// needs a grant that allows those.
+/// needs a grant that allows those. `is_connection`: the audience is that of a registered connection.
 pub(super) fn find_grant(
     wanted: &TokenRequest,
+    is_connection: bool,
     agent: &AgentEntry,
     directory: &Directory,
     now: u64,
@@ -287,7 +306,7 @@ pub(super) fn find_grant(
     // One that narrows the token counts if no other does.
     let mut narrow = None;
     for grant in &agent.terms.grants {
-        match missing(wanted, grant, now) {
+        match missing(wanted, is_connection, grant, now) {
             None if grant.conditions().narrow_tokens() => {
                 narrow = narrow.or_else(|| Some(Granted::by(grant, None)));
             }
@@ -299,7 +318,7 @@ pub(super) fn find_grant(
         let Some(set) = directory.grant_set(name) else {
             continue;
         };
-        match find_in_set(wanted, &set, now) {
+        match find_in_set(wanted, is_connection, &set, now) {
             Ok(granted) if granted.conditions().narrow_tokens() => {
                 narrow = narrow.or(Some(granted))
             }
@@ -311,7 +330,7 @@ pub(super) fn find_grant(
         let terms = &agent.terms;
         let own = terms.grants.iter().map(|grant| grant.audience.clone());
         let of_sets = (terms.grant_sets.iter()).flat_map(|name| audiences_of(name, directory));
-        closest.refusal(wanted, own.chain(of_sets))
+        closest.refusal(wanted, is_connection, own.chain(of_sets))
     })
 }
 
@@ -323,13 +342,14 @@ fn audiences_of(name: &GrantSetName, directory: &Directory) -> Vec<AudiencePatte
 
 fn find_in_set(
     wanted: &TokenRequest,
+    is_connection: bool,
     set: &GrantSetEntry,
     now: u64,
 ) -> Result<Granted, GrantMismatch> {
     let name = &set.record.name;
     let (mut closest, mut narrow) = (GrantMismatch::Audience, None);
     for grant in &set.record.grants {
-        match missing(wanted, grant, now) {
+        match missing(wanted, is_connection, grant, now) {
             None if set.suspended => closest = GrantMismatch::Suspended(name.clone()),
             None if grant.conditions().narrow_tokens() => {
                 narrow = narrow.or_else(|| Some(Granted::by(grant, Some(name))));
@@ -344,15 +364,16 @@ fn find_in_set(
 /// The grant of a set that covers the whole request, for a person whose set it is.
 pub(super) fn find_for_person(
     wanted: &TokenRequest,
+    is_connection: bool,
     name: &GrantSetName,
     directory: &Directory,
     now: u64,
 ) -> Result<Granted, MintRefusal> {
     let found = match directory.grant_set(name) {
-        Some(set) => find_in_set(wanted, &set, now),
+        Some(set) => find_in_set(wanted, is_connection, &set, now),
         None => Err(GrantMismatch::Audience),
     };
-    found.map_err(|missing| missing.refusal(wanted, audiences_of(name, directory)))
+    found.map_err(|missing| missing.refusal(wanted, is_connection, audiences_of(name, directory)))
 }
 
 /// What keeps a grant from covering a request. The later ones are closer to what was wanted.
@@ -368,8 +389,15 @@ enum GrantMismatch {
     Suspended(GrantSetName),
 }
 
-fn missing(wanted: &TokenRequest, grant: &Grant, now: u64) -> Option<GrantMismatch> {
-    if !grant.audience.matches(&wanted.audience) {
+fn missing(
+    wanted: &TokenRequest,
+    is_connection: bool,
+    grant: &Grant,
+    now: u64,
+) -> Option<GrantMismatch> {
+    if !grant.audience.matches(&wanted.audience)
+        || is_connection && grant.connection_name().is_none()
+    {
         return Some(GrantMismatch::Audience);
     }
     if let Some(scope) = grant.missing_scope(&wanted.scopes) {
@@ -397,6 +425,7 @@ impl GrantMismatch {
     fn refusal(
         self,
         wanted: &TokenRequest,
+        is_connection: bool,
         granted: impl IntoIterator<Item = AudiencePattern>,
     ) -> MintRefusal {
         let audience = wanted.audience.to_string();
@@ -406,6 +435,10 @@ impl GrantMismatch {
             missing,
         };
         match self {
+            Self::Audience if is_connection => not_granted(format!(
+                "a connection needs a grant with exactly its audience and at least one rule, such \
+                 as `{audience} GET /PATH/` or `{audience} tool=NAME`; a wildcard does not count"
+            )),
             Self::Audience => not_granted(format!(
                 "there is no grant for this audience{}",
                 wanted.audience.near_miss_hint(granted)

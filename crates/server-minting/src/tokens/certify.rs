@@ -56,7 +56,7 @@ pub(super) fn authorise_certificate(
             algorithm: Algorithm::default(),
             narrowed: Restrictions::default(),
         };
-        let granted = find_grant(&wanted, agent, directory, now)?;
+        let granted = find_grant(&wanted, false, agent, directory, now)?;
         allowed.ttl_seconds = allowed.ttl_seconds.min(cap(&granted, agent, settings, now));
         if let Some(set) = granted.set.filter(|set| !allowed.sets.contains(set)) {
             allowed.sets.push(set);

@@ -112,7 +112,7 @@ pub fn check_length(claims: &Claims) -> Result<(), NotDelegated> {
         ("tokens", claims.anc.len(), MAX_ANCESTORS),
         ("owners", claims.own.len(), MAX_OWNERS),
         (
-            "grant sets, instances and templates",
+            "grant sets, instances, templates and connections",
             claims.set.len(),
             MAX_GRANT_SETS,
         ),

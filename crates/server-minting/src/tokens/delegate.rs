@@ -2,7 +2,8 @@
 //! The token never allows more than either party may do, and it becomes invalid with any token that
 //! it derives from.
 
-use chancery_credential::{CertificateThumbprint, Claims, GrantSetName, KeyId, SpiffeId};
+use chancery_authority::ConnectionRecord;
+use chancery_credential::{CertificateThumbprint, Claims, GrantSetName, KeyId, SpiffeId, Subject};
 use chancery_revocation::{Clock, Facts, Limits, Reason, Verdict, judge_facts};
 
 use super::{
@@ -43,6 +44,7 @@ impl<C: Clock + Clone> Minter<C> {
         claims: &mut Claims,
         delegator: Delegator<'_>,
         (requester, wanted): (Requester<'_>, &TokenRequest),
+        connection: Option<&ConnectionRecord>,
         ground: &IssuingState,
     ) -> Result<(), MintError> {
         // Its subject would be whoever delegates, and libraries for SPIFFE look at nothing else.
@@ -52,7 +54,13 @@ impl<C: Clock + Clone> Minter<C> {
         match delegator {
             Delegator::Person(person) => {
                 let certificate = requester.certificate;
-                self.act_for_person(claims, person, (certificate, wanted), ground)?;
+                self.act_for_person(
+                    claims,
+                    person,
+                    (certificate, wanted),
+                    connection.is_some(),
+                    ground,
+                )?;
             }
             Delegator::Agent {
                 key_id,
@@ -70,6 +78,14 @@ impl<C: Clock + Clone> Minter<C> {
                 }
                 self.check_parent(key_id, parent, ground)?;
                 act_by(claims, parent, wanted)?;
+                // An older token was minted under any grant that matched, even a wildcard.
+                if let Some(connection) = connection.filter(|it| parent.rev < it.created_at) {
+                    return Err(NotDelegated::NotInForce(Reason::Watermark {
+                        subject: Subject::GrantSet(connection.name.set_name()),
+                        watermark: connection.created_at,
+                    })
+                    .into());
+                }
             }
         }
         claims.client_id = claims.acting_agent().clone();
@@ -100,14 +116,21 @@ impl<C: Clock + Clone> Minter<C> {
         claims: &mut Claims,
         person: &SignedIn<'_>,
         (certificate, wanted): (Option<CertificateThumbprint>, &TokenRequest),
+        is_connection: bool,
         ground: &IssuingState,
     ) -> Result<(), MintError> {
         if (person.is_barred)() {
             return Err(NotDelegated::PersonBarred(person.id.clone()).into());
         }
         let directory = &self.directory;
-        let granted = find_for_person(wanted, &person.grant_set, directory, ground.now)
-            .map_err(|refusal| NotDelegated::Person(Box::new(refusal)))?;
+        let granted = find_for_person(
+            wanted,
+            is_connection,
+            &person.grant_set,
+            directory,
+            ground.now,
+        )
+        .map_err(|refusal| NotDelegated::Person(Box::new(refusal)))?;
         if wanted.bearer == Bearer::AsGranted && !granted.bearer && claims.is_bearer() {
             claims.cnf = Some(certificate.ok_or(MintRefusal::BearerNotGranted)?);
         }

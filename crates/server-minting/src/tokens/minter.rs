@@ -348,8 +348,18 @@ impl<C: Clock + Clone> Minter<C> {
             claims.jti = place.put_into(claims.jti);
         }
         claims.narrowed = allowed.narrowed.boxed();
+        let connection = allowed.connection.as_deref();
+        if let Some(connection) = connection {
+            claims.set.push(connection.name.set_name());
+        }
         if let Some(delegator) = delegator {
-            self.delegate(&mut claims, delegator, (requester, wanted), &ground)?;
+            self.delegate(
+                &mut claims,
+                delegator,
+                (requester, wanted),
+                connection,
+                &ground,
+            )?;
         }
         if let Some(certified) = requester.certified {
             self.derive(&mut claims, certified, &ground)?;

@@ -10,6 +10,8 @@
 mod authorize;
 mod certify;
 mod chain;
+#[cfg(test)]
+mod connection_tests;
 mod delegate;
 #[cfg(test)]
 mod delegation_tests;

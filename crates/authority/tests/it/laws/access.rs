@@ -17,7 +17,10 @@ use crate::support::{
     platform::{HOUR_MS, claims},
 };
 
-pub const AUDIENCES: [&str; 4] = [
+/// The audience of a connection that every history starts with. It is sensitive.
+pub const CONNECTION: &str = "connection:pay";
+pub const AUDIENCES: [&str; 5] = [
+    CONNECTION,
     "files",
     "mail",
     "https://pay.example",
@@ -69,7 +72,12 @@ pub struct Path {
 }
 
 pub fn reaches(grant: &Grant, audience: &str) -> bool {
-    grant.audience.matches(&audience.parse().unwrap())
+    match audience {
+        CONNECTION => {
+            grant.audience.to_string() == CONNECTION && !grant.conditions().tool_calls.is_empty()
+        }
+        _ => grant.audience.matches(&audience.parse().unwrap()),
+    }
 }
 
 /// The claims that a node passes on from a token.

@@ -38,7 +38,17 @@ fn sensitive_access(cluster: &Cluster) -> BTreeSet<String> {
             ("any scope", scopes[0].to_string() == "*"),
             ("long", *max_ttl_seconds == 0),
             ("bearer", *bearer),
-            ("delegable", limited.is_none()),
+            (
+                "delegable",
+                limited.as_ref().is_none_or(|it| it.depth.is_none()),
+            ),
+            (
+                "any path",
+                limited
+                    .iter()
+                    .flat_map(|it| &it.tool_calls)
+                    .all(|it| it.tool.to_string() == "/*"),
+            ),
             ("", true),
         ];
         let reached = audiences.iter().filter(|it| reaches(grant, it));
@@ -95,6 +105,16 @@ fn sensitive_access(cluster: &Cluster) -> BTreeSet<String> {
                     .map(|it| format!("{} for {it}: {part}", set.name)),
             );
         }
+    }
+    for gateway in state.gateways() {
+        access.extend(gateway.keys.iter().map(|it| format!("gateway key {it}")));
+        access.extend((gateway.addresses().iter()).map(|it| format!("gateway at {it}")));
+    }
+    for connection in state.connections().flat_map(|it| &it.current) {
+        access.insert(format!(
+            "{:?} with {:?}",
+            connection.spec, connection.secret.ciphertext
+        ));
     }
     for service in state.services() {
         for audience in service

@@ -8,7 +8,10 @@ use chancery_authority::{
 };
 use chancery_credential::{KeyThumbprint, Lineage, NodeNumber, Revision, Subject};
 
-use super::commands::{SENSITIVE, first_registry};
+use super::{
+    access::CONNECTION,
+    commands::{SENSITIVE, first_registry},
+};
 use crate::support::{
     World, answer, key, node_spec, operator_spec, owner, principal, service_spec,
 };
@@ -80,7 +83,7 @@ impl Cluster {
         }
         let settings = SettingsChange {
             second_person: Some(two_person_approval),
-            sensitive: Some(vec![SENSITIVE.parse().unwrap()]),
+            sensitive: Some([SENSITIVE, CONNECTION].map(|it| it.parse().unwrap()).into()),
             ..SettingsChange::default()
         };
         world.must("root", Command::SetSettings(settings));

@@ -4,20 +4,20 @@
 use std::sync::Arc;
 
 use chancery_authority::{
-    Actor, AgentSpec, AgentTerms, Command, EnrolmentSpec, Evidence, KeyChange, Limits, NONCE,
-    OperatorChange, OperatorSpec, Operators, People, PlatformKeys, PlatformRule, PlatformSpec,
-    Role, Roles, Row, ServiceChange, ServiceSpec, SettingsChange, SignIn,
+    Actor, AgentSpec, AgentTerms, Command, EnrolmentSpec, Evidence, GatewaySpec, KeyChange, Limits,
+    NONCE, OperatorChange, OperatorSpec, Operators, People, PlatformKeys, PlatformRule,
+    PlatformSpec, Role, Roles, Row, ServiceChange, ServiceSpec, SettingsChange, SignIn,
 };
 use chancery_credential::{
     Conditions, Grant, KeyThumbprint, NodeNumber, OwnerName, Revision, SecretHash, Subject,
 };
 
 use super::{
-    access::{AUDIENCES, WORKLOADS, enrolment},
+    access::{AUDIENCES, CONNECTION, WORKLOADS, enrolment},
     cluster::{Cluster, Request},
 };
 use crate::support::{
-    agent, agent_id, key, owner,
+    agent, agent_id, gateway, key, owner,
     platform::{HOUR_MS, claims},
     principal, set,
 };
@@ -84,6 +84,10 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::Approve(_)
         | Command::Decline(_)
         | Command::SignIn(_)
+        | Command::PutGateway(_)
+        | Command::RemoveGateway(_)
+        | Command::PutConnection { .. }
+        | Command::RemoveConnection(_)
         | Command::SignOut => true,
         Command::Bootstrap(_)
         | Command::Tick
@@ -194,7 +198,10 @@ pub fn first_registry() -> Vec<Command> {
     vec![
         Command::PutGrantSet {
             name: set("pay"),
-            grants: vec![grant("https://pay.example/v1")],
+            grants: vec![
+                grant("https://pay.example/v1"),
+                gateway::grant_with_rules(CONNECTION, &["/v1/*"]),
+            ],
             keep_tokens: false,
         },
         Command::PutGrantSet {
@@ -207,6 +214,8 @@ pub fn first_registry() -> Vec<Command> {
         register("template", &[], "alice", &["pay"]),
         Command::PutPlatform(provider("ci", rules)),
         Command::PutPlatform(sso(GROUPS.len())),
+        Command::PutGateway(gateway::gateway_spec("g")),
+        gateway::create("pay"),
     ]
 }
 
@@ -259,7 +268,7 @@ impl<'a> Generator<'a> {
     pub fn steps(&mut self) -> Vec<Step> {
         let state = &self.cluster.state;
         let has_pending = state.all_pending().next().is_some();
-        let step = match self.below(if has_pending { 115 } else { 100 }) {
+        let step = match self.below(if has_pending { 119 } else { 104 }) {
             0..38 => self.registry().map(|it| self.by(&REGISTRARS, it)),
             38..52 => self.suspension().map(|it| self.by(&RESPONDERS, it)),
             52..70 => self.enrolment(),
@@ -283,22 +292,25 @@ impl<'a> Generator<'a> {
             98 if self.one_in(2) => Some(Step::Restore(self.pick(&["anna", "rob", "rita"]))),
             99 if has_pending && self.one_in(3) => return self.flood(),
             98 | 99 => Some(self.by(&["sso1", "sso3"], Command::SignOut)),
+            100..104 => Some(self.gateways()).map(|it| self.by(&ADMINS, it)),
             _ => self.decision(),
         };
         step.into_iter().collect()
     }
 
     fn grant(&mut self) -> Grant {
+        let audience = if self.one_in(10) {
+            self.pick(&["*", "*", "connection:*"])
+        } else {
+            self.pick(&AUDIENCES)
+        };
+        let has_rule = !self.one_in(4) == (audience == CONNECTION);
+        let rule = has_rule.then(|| gateway::rule(self.pick(&["/*", "/v1/*"])));
         let conditions = Conditions {
             from: 0,
             until: 0,
             depth: self.pick(&[None, None, Some(0)]),
-            tool_calls: Vec::new(),
-        };
-        let audience = if self.one_in(12) {
-            "*"
-        } else {
-            self.pick(&AUDIENCES)
+            tool_calls: Vec::from_iter(rule),
         };
         Grant {
             audience: audience.parse().unwrap(),
@@ -523,12 +535,33 @@ impl<'a> Generator<'a> {
             13 => Command::PutPlatform(sso(self.pick(&[3, 4]))),
             _ => Command::SetSettings(SettingsChange {
                 sensitive: Some(
-                    [SENSITIVE, self.pick(&AUDIENCES)]
+                    [SENSITIVE, CONNECTION, self.pick(&AUDIENCES)]
                         .map(|it| it.parse().unwrap())
                         .into(),
                 ),
                 ..SettingsChange::default()
             }),
+        }
+    }
+
+    fn gateways(&mut self) -> Command {
+        let gateway = principal(self.pick(&["g", "g", "h", "s"]));
+        let name = self.pick(&["pay", "chat"]);
+        match self.below(6) {
+            0 | 1 => Command::PutGateway(GatewaySpec {
+                name: gateway,
+                keys: vec![key(self.pick(&["g", "g2", "k1"]))],
+                addresses: vec![self.pick(&["g.example:1", "g.example:2"]).to_owned()],
+            }),
+            2 => Command::RemoveGateway(gateway),
+            3 | 4 => {
+                let mut connection = gateway::connection(name);
+                connection.spec.upstreams[0].port = self.pick(&[443, 8443]);
+                connection.secret.ciphertext = [self.pick(&[1, 2])].into();
+                let present = self.cluster.state.connection(name);
+                gateway::put(connection, present.map(|it| it.changed_at))
+            }
+            _ => gateway::remove(name),
         }
     }
 

@@ -1,8 +1,8 @@
 //! The commands of a story, and their consequences in words.
 
 use chancery_authority::{
-    AgentSpec, Answer, Command, Event, OperatorSpec, Rejection, Role, Roles, Seat, ServiceSpec,
-    SettingsChange,
+    AgentSpec, Answer, Command, Event, GatewaySpec, OperatorSpec, Rejection, Role, Roles, Seat,
+    ServiceSpec, SettingsChange,
 };
 use chancery_credential::{
     EpochNumber, IssuerNumber, NodeNumber, Revision, Subject, UnverifiedToken,
@@ -11,7 +11,7 @@ use chancery_revocation::Change;
 
 use super::{Narrator, Words};
 use crate::support::{
-    self, agent_id, grant, node_spec, owner, peer_key, principal, set, signing_key,
+    self, agent_id, gateway, grant, node_spec, owner, peer_key, principal, set, signing_key,
 };
 
 impl Narrator {
@@ -75,6 +75,22 @@ impl Narrator {
                     .map(|name| self.key(name))
                     .collect(),
             }),
+            "remove-service" => Command::RemoveService(principal(words.word(2))),
+            "gateway" => Command::PutGateway(GatewaySpec {
+                keys: (words.list("keys").into_iter())
+                    .map(|name| self.key(name))
+                    .collect(),
+                ..gateway::gateway_spec(words.word(2))
+            }),
+            "remove-gateway" => Command::RemoveGateway(principal(words.word(2))),
+            "connection" => {
+                let replaces = words
+                    .value("replaces")
+                    .map(|it| Revision(it.parse().unwrap()));
+                gateway::put(gateway::connection(words.word(2)), replaces)
+            }
+            "remove-connection" => gateway::remove(words.word(2)),
+            "version" => Command::RaiseVersion(words.word(2).parse().unwrap()),
             "epoch" => Command::OpenEpoch {
                 emergency: words.flag("emergency"),
             },
@@ -214,6 +230,7 @@ impl Narrator {
                 (None, _) => "a node's key".to_owned(),
             },
             Event::NodeChanged(number) => format!("node {number}"),
+            Event::ConnectionsChanged => "connections".to_owned(),
             Event::SettingsChanged => "settings".to_owned(),
             Event::FindingsChanged => "findings".to_owned(),
             Event::EpochOpened { epoch, emergency } => match emergency {

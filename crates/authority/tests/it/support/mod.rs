@@ -4,6 +4,7 @@
 
 pub mod consumers;
 pub mod finding;
+pub mod gateway;
 pub mod histories;
 pub mod keys;
 pub mod platform;

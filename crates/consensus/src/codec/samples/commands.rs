@@ -10,6 +10,7 @@ use proptest::{collection::vec, option, prelude::*};
 use crate::codec::{
     agent::samples::agent_spec,
     finding::samples::{finding_spec, slowing},
+    gateway::samples::{connection, connection_name, gateway_spec},
     instance::samples::{address, enrolment_spec, secret},
     platform::samples::{platform_enrolment, platform_spec, sign_in},
     trust_domain::samples::{renewal, trust_domain_spec},
@@ -206,6 +207,17 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
         (grant_set_name(), vec(owner_name(), 0..3))
             .prop_map(|(name, owners)| Command::ShareGrantSet { name, owners })
             .boxed(),
+        gateway_spec().prop_map(Command::PutGateway).boxed(),
+        principal_name().prop_map(Command::RemoveGateway).boxed(),
+        (connection(), option::of(revision()))
+            .prop_map(|(connection, replaces)| Command::PutConnection {
+                connection: Box::new(connection),
+                replaces,
+            })
+            .boxed(),
+        connection_name()
+            .prop_map(Command::RemoveConnection)
+            .boxed(),
     ]
 }
 
@@ -284,5 +296,9 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::SignIn(_) => 60,
         Command::SignOut => 61,
         Command::ShareGrantSet { .. } => 62,
+        Command::PutGateway(_) => 63,
+        Command::RemoveGateway(_) => 64,
+        Command::PutConnection { .. } => 65,
+        Command::RemoveConnection(_) => 66,
     }
 }

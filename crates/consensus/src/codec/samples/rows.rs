@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use chancery_authority::{
     AudienceRecord, CLUSTER_VERSION, CalendarRecord, ClockRecord, EpochRecord, FormerCalendar,
-    GrantSetRecord, IssuerRecord, IssuerStanding, MetaRecord, NodeRecord, OperatorRecord,
-    OwnerRecord, PendingRecord, PublicKeyRecord, RequestKey, RequestRecord, Row, ServiceRecord,
-    SignedIn, VersionRecord,
+    GatewayTerms, GrantSetRecord, IssuerRecord, IssuerStanding, MetaRecord, NodeRecord,
+    OperatorRecord, OwnerRecord, PendingRecord, PublicKeyRecord, RequestKey, RequestRecord, Row,
+    ServiceRecord, SignedIn, VersionRecord,
 };
 use chancery_credential::{IssuerKeys, KeyThumbprint};
 use proptest::{collection::vec, option, prelude::*, strategy::Union};
@@ -14,6 +14,7 @@ use proptest::{collection::vec, option, prelude::*, strategy::Union};
 use crate::codec::{
     agent::samples::agent_record,
     finding::samples::finding,
+    gateway::samples::{connection_record, gateway_spec},
     instance::samples::{enrolment_record, instance_record},
     platform::samples::{claims, platform_record, platform_token_record},
     suspension::samples::{link_row, suspension_row},
@@ -112,15 +113,17 @@ fn once() -> Vec<BoxedStrategy<Row>> {
             any::<u32>(),
             any::<u64>(),
             revision(),
-            revision(),
+            (revision(), option::of(revision())),
         )
-            .prop_map(|(lineage, next_issuer, next_node, floor, view_revision)| {
+            .prop_map(|(lineage, next_issuer, next_node, floor, revisions)| {
+                let (view_revision, gateway_removed_at) = revisions;
                 Row::Meta(MetaRecord {
                     lineage,
                     next_issuer,
                     next_node,
                     floor,
                     view_revision,
+                    gateway_removed_at,
                 })
             })
             .boxed(),
@@ -190,12 +193,20 @@ fn principals() -> Vec<BoxedStrategy<Row>> {
                 }))
             })
             .boxed(),
-        (service_spec(), revision(), any::<u64>())
-            .prop_map(|(spec, added_at, asked_ms)| {
+        (
+            service_spec(),
+            revision(),
+            any::<u64>(),
+            option::of(gateway_spec()),
+        )
+            .prop_map(|(spec, added_at, asked_ms, gateway)| {
                 Row::Service(Arc::new(ServiceRecord {
                     spec,
                     added_at,
                     asked_ms,
+                    gateway: gateway.map(|it| GatewayTerms {
+                        addresses: it.addresses,
+                    }),
                 }))
             })
             .boxed(),
@@ -303,6 +314,9 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
         link_row().boxed(),
         platform_record()
             .prop_map(|record| Row::FormerPlatform(Arc::new(record)))
+            .boxed(),
+        connection_record()
+            .prop_map(|record| Row::Connection(Arc::new(record)))
             .boxed(),
     ]);
     rows

@@ -1,0 +1,205 @@
+//! The rules for a connection's fields. A field is refused, never normalized, because the secret is
+//! sealed with it. Every node has to reach the same outcome, so changing a rule needs a new cluster
+//! version. A rejection repeats no value, since a secret may have been put into the wrong field.
+
+use std::net::Ipv4Addr;
+
+use super::{
+    Connection, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_UPSTREAMS, SealedSecret, Upstream,
+    UpstreamCredential,
+};
+use crate::rejection::{Reason, Rejection};
+
+const MAX_KEY_VARIABLES: usize = 8;
+const ERROR_FORMATS: [&str; 5] = ["", "openai", "anthropic", "github", "slack"];
+/// A placeholder must not replace a variable that decides what a program runs, such as `PATH`.
+const KEY_SUFFIXES: [&str; 4] = ["_KEY", "_TOKEN", "_SECRET", "_PASSWORD"];
+/// Headers that route or frame a request, or that apply to one hop (RFC 9110 §7.6.1).
+const RESERVED_HEADERS: [&str; 9] = [
+    "connection",
+    "content-length",
+    "expect",
+    "host",
+    "keep-alive",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+const RESERVED_HEADER_PREFIXES: [&str; 2] = ["chancery-", "proxy-"];
+const PATH_RULE: &str = "must begin with one `/`, and have at most 256 letters, digits and \
+                         characters from `/-._~:@+=,`, without a `.` or `..` segment";
+
+impl Connection {
+    /// Checks every field. The first rule that is broken is the outcome.
+    pub(crate) fn check(&self) -> Result<(), Rejection> {
+        let Self {
+            spec:
+                ConnectionSpec {
+                    name: _,
+                    upstreams,
+                    mcp_path,
+                    error_format,
+                    key_variables,
+                    placeholder_prefix,
+                    base_url_variable,
+                    base_url_path,
+                },
+            secret: SealedSecret { key_id, ciphertext },
+        } = self;
+        check_upstreams(upstreams)?;
+        require(is_path(mcp_path), format_args!("the MCP path {PATH_RULE}"))?;
+        require(
+            ERROR_FORMATS.contains(&error_format.as_str()),
+            "the error format must be `openai`, `anthropic`, `github`, `slack` or empty",
+        )?;
+        require(
+            key_variables.len() <= MAX_KEY_VARIABLES && are_distinct(key_variables.iter()),
+            "it can have at most 8 key variables, all different",
+        )?;
+        require(
+            (key_variables.iter()).all(|it| is_variable(it, &KEY_SUFFIXES)),
+            "a key variable must have at most 64 letters, digits and underscores, end in `_KEY`, \
+             `_TOKEN`, `_SECRET` or `_PASSWORD`, and begin with neither a digit nor `CHANCERY_`",
+        )?;
+        require(
+            is_made_of(placeholder_prefix, 32, "-_"),
+            "the placeholder prefix must have at most 32 letters, digits, hyphens and underscores",
+        )?;
+        require(
+            base_url_variable.is_empty() || is_variable(base_url_variable, &["_URL"]),
+            "the base URL variable must have at most 64 letters, digits and underscores, end in \
+             `_URL`, and begin with neither a digit nor `CHANCERY_`",
+        )?;
+        let is_base_path = is_path(base_url_path);
+        require(is_base_path, format_args!("the base URL path {PATH_RULE}"))?;
+        let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+        require(
+            key_id.len() == 16 && key_id.bytes().all(is_hex),
+            "the sealing key's id must have 16 lower-case hex digits",
+        )?;
+        require(
+            (1..=MAX_CIPHERTEXT_BYTES).contains(&ciphertext.len()),
+            "the sealed secret must have 1 to 16384 bytes",
+        )
+    }
+}
+
+fn require(holds: bool, rule: impl std::fmt::Display) -> Result<(), Rejection> {
+    match holds {
+        true => Ok(()),
+        false => Err(Rejection::new(Reason::ConnectionInvalid, rule)),
+    }
+}
+
+fn check_upstreams(upstreams: &[Upstream]) -> Result<(), Rejection> {
+    require(
+        (1..=MAX_UPSTREAMS).contains(&upstreams.len()),
+        "it must have 1 to 16 upstreams",
+    )?;
+    for (number, upstream) in (1..).zip(upstreams) {
+        if let Some(rule) = broken_rule(upstream) {
+            require(false, format_args!("in upstream {number}, {rule}"))?;
+        }
+    }
+    require(
+        are_distinct(upstreams.iter().map(|it| (&it.host, it.port))),
+        "two upstreams have the same host and port",
+    )
+}
+
+fn broken_rule(upstream: &Upstream) -> Option<&'static str> {
+    let Upstream {
+        host,
+        port,
+        credential,
+    } = upstream;
+    if !is_host(host) {
+        return Some(
+            "the host must be an IPv4 address, or a DNS name in lower case without a wildcard or a \
+             trailing dot",
+        );
+    }
+    if *port == 0 {
+        return Some("the port must not be 0");
+    }
+    match credential {
+        UpstreamCredential::Header { name, .. } if !is_header_name(name) => Some(
+            "the header's name must have 1 to 64 lower-case letters, digits and characters from \
+             `-_.`",
+        ),
+        UpstreamCredential::Header { name, .. } if is_reserved_header(name) => {
+            Some("the header is reserved for HTTP or for Chancery, and cannot carry a secret")
+        }
+        UpstreamCredential::Header { prefix, .. } => {
+            (!is_printable(prefix) || prefix.starts_with(' ')).then_some(
+                "the header's prefix must have at most 128 printable ASCII characters, and not \
+                 begin with a space",
+            )
+        }
+        UpstreamCredential::BasicUser(user) => (!is_printable(user) || user.contains(':'))
+            .then_some(
+                "the user name must have at most 128 printable ASCII characters, and no `:`",
+            ),
+        UpstreamCredential::QueryParameter(name) => {
+            (name.is_empty() || !is_made_of(name, 64, "-._~")).then_some(
+                "the query parameter's name must have 1 to 64 letters, digits and characters from \
+                 `-._~`",
+            )
+        }
+    }
+}
+
+/// Whether a gateway reads the text as this very host.
+pub(super) fn is_host(host: &str) -> bool {
+    let is_label = |label: &str| !label.is_empty() && is_made_of(label, 63, "-");
+    // Resolvers read `0x7f.1` and `2130706433` as addresses.
+    let last = host.rsplit('.').next().unwrap_or_default();
+    match last.starts_with("0x") || last.bytes().all(|byte| byte.is_ascii_digit()) {
+        true => host.parse::<Ipv4Addr>().is_ok(),
+        false => host.len() <= 253 && is_lower_case(host) && host.split('.').all(is_label),
+    }
+}
+
+fn is_header_name(name: &str) -> bool {
+    !name.is_empty() && is_made_of(name, 64, "-_.") && is_lower_case(name)
+}
+
+fn is_reserved_header(name: &str) -> bool {
+    RESERVED_HEADERS.contains(&name)
+        || (RESERVED_HEADER_PREFIXES.iter()).any(|prefix| name.starts_with(prefix))
+}
+
+/// An empty path is no path, and is accepted.
+fn is_path(path: &str) -> bool {
+    let is_dots = |segment: &str| !segment.is_empty() && segment.bytes().all(|byte| byte == b'.');
+    (path.is_empty() || path.starts_with('/') && !path.starts_with("//"))
+        && is_made_of(path, 256, "/-._~:@+=,")
+        && !path.split('/').any(is_dots)
+}
+
+fn is_variable(name: &str, suffixes: &[&str]) -> bool {
+    is_made_of(name, 64, "_")
+        && !name.starts_with(|first: char| first.is_ascii_digit())
+        && !name.starts_with("CHANCERY_")
+        && suffixes.iter().any(|suffix| name.ends_with(suffix))
+}
+
+/// Whether a text has at most `most` ASCII letters, digits and characters of `others`.
+fn is_made_of(text: &str, most: usize, others: &str) -> bool {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || others.contains(it);
+    text.len() <= most && text.chars().all(is_allowed)
+}
+
+fn is_lower_case(text: &str) -> bool {
+    !text.bytes().any(|byte| byte.is_ascii_uppercase())
+}
+
+fn is_printable(text: &str) -> bool {
+    text.len() <= 128 && text.bytes().all(|byte| matches!(byte, b' '..=b'~'))
+}
+
+fn are_distinct<T: Ord>(mut items: impl Iterator<Item = T>) -> bool {
+    let mut seen = std::collections::BTreeSet::new();
+    items.all(|item| seen.insert(item))
+}

@@ -1,0 +1,286 @@
+//! Connections: outside APIs, each with a secret that only gateways can open. As in
+//! [`agent`](crate::agent), each function destructures all fields.
+
+mod checks;
+
+use std::fmt;
+use std::sync::Arc;
+
+use chancery_credential::{ConnectionName, Grant, Revision};
+use sha2::{Digest as _, Sha256};
+
+use crate::details::Details;
+use crate::encoding::Canonical;
+use crate::state::State;
+use crate::validate::{Broken, ensure};
+
+/// Connections at a time. All of them fit into one gRPC message.
+pub const MAX_CONNECTIONS: usize = 256;
+/// Connections ever created. A removed connection keeps a row, so that its name is not reused.
+pub const MAX_CONNECTION_NAMES: usize = 16_384;
+/// Servers of a connection.
+pub const MAX_UPSTREAMS: usize = 16;
+/// Longest sealed secret, in bytes.
+pub const MAX_CIPHERTEXT_BYTES: usize = 16 * 1_024;
+
+/// An outside API. The secret is sealed with these fields as associated data, so they are stored
+/// exactly as they were given.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConnectionSpec {
+    /// Never used for another connection.
+    pub name: ConnectionName,
+    /// The 1 to 16 different servers that receive the secret.
+    pub upstreams: Vec<Upstream>,
+    /// The path of the MCP endpoint; empty for an HTTP API.
+    pub mcp_path: String,
+    /// The API whose error format refusals have; empty for plain JSON.
+    pub error_format: String,
+    /// The environment variables that get a placeholder key.
+    pub key_variables: Vec<String>,
+    /// How a placeholder key begins.
+    pub placeholder_prefix: String,
+    /// The environment variable that gets a local base URL; may be empty.
+    pub base_url_variable: String,
+    /// The path that the base URL ends in; may be empty.
+    pub base_url_path: String,
+}
+
+/// A server of a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Upstream {
+    /// A DNS name in lower case without a trailing dot, or an IPv4 address.
+    pub host: String,
+    /// Not 0.
+    pub port: u16,
+    /// Where the secret goes in a request.
+    pub credential: UpstreamCredential,
+}
+
+/// Where a gateway puts the secret in a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UpstreamCredential {
+    /// In a header.
+    Header {
+        /// The header's name, in lower case.
+        name: String,
+        /// The text before the secret.
+        prefix: String,
+    },
+    /// As the password of HTTP Basic authentication, with this user name.
+    BasicUser(String),
+    /// In the query parameter with this name.
+    QueryParameter(String),
+}
+
+/// A secret that only gateways can open.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SealedSecret {
+    /// The id of the sealing key: 16 hex digits.
+    pub key_id: String,
+    /// At most 16 KiB. Empty in the audit log.
+    pub ciphertext: Arc<[u8]>,
+}
+
+/// An outside API with its sealed secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Connection {
+    /// The API.
+    pub spec: ConnectionSpec,
+    /// Its secret.
+    pub secret: SealedSecret,
+}
+
+/// A connection that exists or existed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConnectionRecord {
+    /// The key of the table.
+    pub name: ConnectionName,
+    /// The connection, which has the same name; `None` once it is removed.
+    pub current: Option<Connection>,
+    /// Never after the revision that new tokens are minted with.
+    pub created_at: Revision,
+    /// Not before `created_at`, and never after the applied revision.
+    pub changed_at: Revision,
+}
+
+impl SealedSecret {
+    /// The SHA-256 of the ciphertext.
+    #[must_use]
+    pub fn ciphertext_sha256(&self) -> [u8; 32] {
+        Sha256::digest(&self.ciphertext).into()
+    }
+}
+
+/// Omits the ciphertext.
+impl fmt::Debug for SealedSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SealedSecret")
+            .field("key_id", &self.key_id)
+            .finish_non_exhaustive()
+    }
+}
+
+/// `api.example:443[header "authorization" after "Bearer "]`.
+impl fmt::Display for Upstream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            host,
+            port,
+            credential,
+        } = self;
+        // The audit log also has rejected commands, whose texts can be anything.
+        match checks::is_host(host) {
+            true => write!(f, "{host}:{port}")?,
+            false => write!(f, "{host:?}:{port}")?,
+        }
+        match credential {
+            UpstreamCredential::Header { name, prefix } if prefix.is_empty() => {
+                write!(f, "[header {name:?}]")
+            }
+            UpstreamCredential::Header { name, prefix } => {
+                write!(f, "[header {name:?} after {prefix:?}]")
+            }
+            UpstreamCredential::BasicUser(user) => write!(f, "[basic {user:?}]"),
+            UpstreamCredential::QueryParameter(name) => write!(f, "[query {name:?}]"),
+        }
+    }
+}
+
+impl ConnectionSpec {
+    /// The fields after the upstreams that are not empty, by name.
+    pub(crate) fn options(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        let Self {
+            name: _,
+            upstreams: _,
+            mcp_path,
+            error_format,
+            key_variables,
+            placeholder_prefix,
+            base_url_variable,
+            base_url_path,
+        } = self;
+        let single = [
+            ("mcp-path", mcp_path),
+            ("error-format", error_format),
+            ("placeholder-prefix", placeholder_prefix),
+            ("base-url-variable", base_url_variable),
+            ("base-url-path", base_url_path),
+        ];
+        let variables = key_variables.iter().map(|it| ("key-variable", it));
+        (single.into_iter().chain(variables)).filter(|(_, value)| !value.is_empty())
+    }
+}
+
+impl Connection {
+    pub(crate) fn describe(&self, details: &mut Details) {
+        for upstream in &self.spec.upstreams {
+            details.field("upstream", upstream);
+        }
+        let key = [("sealing-key", &self.secret.key_id)];
+        for (name, value) in self.spec.options().chain(key) {
+            let value = details.word(value);
+            details.field(name, value);
+        }
+    }
+
+    fn encode(&self, out: &mut Canonical) {
+        let Self {
+            spec:
+                ConnectionSpec {
+                    name: _,
+                    upstreams,
+                    mcp_path,
+                    error_format,
+                    key_variables,
+                    placeholder_prefix,
+                    base_url_variable,
+                    base_url_path,
+                },
+            secret: SealedSecret { key_id, ciphertext },
+        } = self;
+        out.list(upstreams, |out, upstream| upstream.encode(out));
+        out.text(mcp_path);
+        out.text(error_format);
+        out.list(key_variables, |out, variable| out.text(variable));
+        out.text(placeholder_prefix);
+        out.text(base_url_variable);
+        out.text(base_url_path);
+        out.text(key_id);
+        out.bytes(ciphertext);
+    }
+}
+
+impl Upstream {
+    fn encode(&self, out: &mut Canonical) {
+        let Self {
+            host,
+            port,
+            credential,
+        } = self;
+        out.text(host);
+        out.u32((*port).into());
+        match credential {
+            UpstreamCredential::Header { name, prefix } => {
+                out.u8(1);
+                out.text(name);
+                out.text(prefix);
+            }
+            UpstreamCredential::BasicUser(user) => {
+                out.u8(2);
+                out.text(user);
+            }
+            UpstreamCredential::QueryParameter(name) => {
+                out.u8(3);
+                out.text(name);
+            }
+        }
+    }
+}
+
+impl ConnectionRecord {
+    /// Whether tokens for the connection may be minted under a grant.
+    #[must_use]
+    pub fn is_opened_by(&self, grant: &Grant) -> bool {
+        self.current.is_some() && grant.connection_name() == Some(self.name.as_str())
+    }
+
+    /// Writes the record's canonical bytes, for the digest of the state.
+    pub(crate) fn encode(&self, out: &mut Canonical) {
+        let Self {
+            name,
+            current,
+            created_at,
+            changed_at,
+        } = self;
+        out.text(name.as_str());
+        out.u64(created_at.0);
+        out.u64(changed_at.0);
+        out.flag(current.is_some());
+        if let Some(connection) = current {
+            connection.encode(out);
+        }
+    }
+
+    pub(crate) fn validate(&self, state: &State) -> Result<(), Broken> {
+        let is_valid = |it: &Connection| it.spec.name == self.name && it.check().is_ok();
+        ensure(
+            self.current.as_ref().is_none_or(is_valid)
+                && self.created_at <= state.view_revision()
+                && (self.created_at..=state.revision()).contains(&self.changed_at),
+            format_args!("the stored record of connection {} is invalid", self.name),
+        )
+    }
+}
+
+impl State {
+    /// The record of a connection that exists or existed.
+    #[must_use]
+    pub fn connection(&self, name: &str) -> Option<&Arc<ConnectionRecord>> {
+        self.tables.connections.get(name)
+    }
+
+    /// Every connection that is not removed, in order.
+    pub fn connections(&self) -> impl Iterator<Item = &Arc<ConnectionRecord>> {
+        (self.tables.connections.values()).filter(|it| it.current.is_some())
+    }
+}

@@ -1,0 +1,81 @@
+//! Gateways, connections and their grants.
+
+use chancery_authority::{
+    Command, Connection, ConnectionSpec, GatewaySpec, SealedSecret, Upstream, UpstreamCredential,
+};
+use chancery_credential::{Conditions, Grant, Revision, ToolCalls};
+
+use super::{key, principal};
+
+/// A gateway with a key of its name.
+pub fn gateway_spec(name: &str) -> GatewaySpec {
+    GatewaySpec {
+        name: principal(name),
+        keys: vec![key(name)],
+        addresses: vec!["gateway.example.org:7443".to_owned()],
+    }
+}
+
+pub fn connection(name: &str) -> Connection {
+    Connection {
+        spec: ConnectionSpec {
+            name: name.parse().unwrap(),
+            upstreams: vec![Upstream {
+                host: "api.example".to_owned(),
+                port: 443,
+                credential: UpstreamCredential::Header {
+                    name: "authorization".to_owned(),
+                    prefix: "Bearer ".to_owned(),
+                },
+            }],
+            mcp_path: String::new(),
+            error_format: "github".to_owned(),
+            key_variables: vec!["API_KEY".to_owned()],
+            placeholder_prefix: "sk-".to_owned(),
+            base_url_variable: "API_URL".to_owned(),
+            base_url_path: "/v1".to_owned(),
+        },
+        secret: SealedSecret {
+            key_id: "0123456789abcdef".to_owned(),
+            ciphertext: [199; 64].into(),
+        },
+    }
+}
+
+pub fn put(connection: Connection, replaces: Option<Revision>) -> Command {
+    Command::PutConnection {
+        connection: Box::new(connection),
+        replaces,
+    }
+}
+
+pub fn create(name: &str) -> Command {
+    put(connection(name), None)
+}
+
+pub fn remove(name: &str) -> Command {
+    Command::RemoveConnection(name.parse().unwrap())
+}
+
+/// A rule for every method at a path.
+pub fn rule(path: &str) -> ToolCalls {
+    ToolCalls {
+        tool: path.parse().unwrap(),
+        actions: Vec::new(),
+        locations: Vec::new(),
+        arguments: Vec::new(),
+    }
+}
+
+/// A grant with one rule for each path.
+pub fn grant_with_rules(audience: &str, paths: &[&str]) -> Grant {
+    let conditions = Conditions {
+        tool_calls: paths.iter().map(|path| rule(path)).collect(),
+        ..Conditions::default()
+    };
+    Grant {
+        audience: audience.parse().unwrap(),
+        limited: conditions.boxed(),
+        ..super::grant("any:read")
+    }
+}

@@ -1,0 +1,74 @@
+//! The names by which grants and tokens refer to a connection: an outside API behind a gateway.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::grant::Grant;
+use crate::name::{GrantSetName, checked_text};
+
+/// What the audience of a connection's tokens begins with.
+pub(crate) const AUDIENCE_PREFIX: &str = "connection:";
+const MAX_NAME_BYTES: usize = 48;
+
+/// A text is not the name of a connection.
+#[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a connection's name must have 1 to 48 lower-case letters, digits and hyphens, and begin with \
+     a letter"
+)]
+pub struct ConnectionNameError;
+
+fn check(text: &str) -> Result<(), ConnectionNameError> {
+    let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+    let is_name = text.len() <= MAX_NAME_BYTES
+        && text.starts_with(|first: char| first.is_ascii_lowercase())
+        && text.bytes().all(is_allowed);
+    is_name.then_some(()).ok_or(ConnectionNameError)
+}
+
+checked_text! {
+    /// The name of a connection. 1 to 48 of `[a-z0-9-]`, beginning with a letter.
+    ConnectionName, check, ConnectionNameError
+}
+
+impl ConnectionName {
+    /// The audience of the connection's tokens.
+    #[must_use]
+    pub fn audience(&self) -> String {
+        format!("{AUDIENCE_PREFIX}{self}")
+    }
+
+    /// The name that the connection's tokens list among their grant sets, so that every verifier
+    /// revokes them when the connection is removed.
+    #[must_use]
+    pub fn set_name(&self) -> GrantSetName {
+        GrantSetName::of_connection(self)
+    }
+}
+
+impl Grant {
+    /// The connection that the grant gives access to. That takes the exact audience and at least
+    /// one rule, so that a wildcard grant never opens a connection.
+    #[must_use]
+    pub fn connection_name(&self) -> Option<&str> {
+        let has_rules = !self.conditions().tool_calls.is_empty();
+        self.audience.connection_name().filter(|_| has_rules)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_name_makes_a_valid_audience_and_set_name() {
+        let name: ConnectionName = "a".repeat(48).parse().unwrap();
+        let audience: crate::Audience = name.audience().parse().unwrap();
+        assert_eq!(audience.connection_name(), Some(name.as_str()));
+        let set: GrantSetName = name.set_name().as_str().parse().unwrap();
+        assert_eq!(set.connection_name(), Some(name.as_str()));
+        for bad in ["", "1a", "-a", "Git", "a.b", "a/b", &"a".repeat(49)] {
+            assert!(bad.parse::<ConnectionName>().is_err(), "{bad}");
+        }
+    }
+}

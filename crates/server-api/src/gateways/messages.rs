@@ -1,0 +1,142 @@
+//! Converts gateways and connections to and from the API. A `ConnectionSpec` has to encode to the same
+//! bytes after the round trip, because it is the associated data of its sealed secret.
+
+use chancery_authority::{
+    Connection, ConnectionRecord, ConnectionSpec, SealedSecret, ServiceRecord, State, Upstream,
+    UpstreamCredential,
+};
+use chancery_server_replica::parse;
+use chancery_wire::v1::{self, upstream::Credential};
+use tonic::Status;
+
+/// The state machine checks the values.
+pub(super) fn read_connection(
+    spec: Option<v1::ConnectionSpec>,
+    secret: Option<v1::SealedSecret>,
+) -> Result<Connection, Status> {
+    let v1::ConnectionSpec {
+        name,
+        upstreams,
+        mcp_path,
+        error_format,
+        key_variables,
+        placeholder_prefix,
+        base_url_variable,
+        base_url_path,
+    } = parse::required("spec", spec)?;
+    let v1::SealedSecret { key_id, ciphertext } = parse::required("secret", secret)?;
+    let upstreams = upstreams.into_iter().map(read_upstream);
+    Ok(Connection {
+        spec: ConnectionSpec {
+            name: parse::field("spec.name", &name)?,
+            upstreams: upstreams.collect::<Result<_, _>>()?,
+            mcp_path,
+            error_format,
+            key_variables,
+            placeholder_prefix,
+            base_url_variable,
+            base_url_path,
+        },
+        secret: SealedSecret {
+            key_id,
+            ciphertext: ciphertext.into(),
+        },
+    })
+}
+
+fn read_upstream(upstream: v1::Upstream) -> Result<Upstream, Status> {
+    let v1::Upstream {
+        host,
+        port,
+        credential,
+    } = upstream;
+    Ok(Upstream {
+        host,
+        port: u16::try_from(port)
+            .map_err(|_| parse::invalid("spec.upstreams.port", "expected 1 to 65535"))?,
+        credential: match parse::required("spec.upstreams.credential", credential)? {
+            Credential::Header(v1::HeaderCredential { name, prefix }) => {
+                UpstreamCredential::Header { name, prefix }
+            }
+            Credential::BasicUser(user) => UpstreamCredential::BasicUser(user),
+            Credential::QueryParameter(name) => UpstreamCredential::QueryParameter(name),
+        },
+    })
+}
+
+/// A connection without its ciphertext; `None` if it was removed.
+pub(super) fn connection_message(record: &ConnectionRecord) -> Option<v1::Connection> {
+    let Connection { spec, secret } = record.current.as_ref()?;
+    Some(v1::Connection {
+        spec: Some(spec_message(spec.clone())),
+        secret: Some(v1::SealedSecret {
+            key_id: secret.key_id.clone(),
+            ciphertext: Vec::new(),
+        }),
+        ciphertext_sha256: secret.ciphertext_sha256().to_vec(),
+        created_revision: record.created_at.0,
+        changed_revision: record.changed_at.0,
+    })
+}
+
+/// The same with the ciphertext, for a gateway.
+pub(super) fn connection_with_ciphertext(record: &ConnectionRecord) -> Option<v1::Connection> {
+    let mut message = connection_message(record)?;
+    message.secret.as_mut()?.ciphertext = record.current.as_ref()?.secret.ciphertext.to_vec();
+    Some(message)
+}
+
+fn spec_message(spec: ConnectionSpec) -> v1::ConnectionSpec {
+    let ConnectionSpec {
+        name,
+        upstreams,
+        mcp_path,
+        error_format,
+        key_variables,
+        placeholder_prefix,
+        base_url_variable,
+        base_url_path,
+    } = spec;
+    v1::ConnectionSpec {
+        name: name.to_string(),
+        upstreams: upstreams.into_iter().map(upstream_message).collect(),
+        mcp_path,
+        error_format,
+        key_variables,
+        placeholder_prefix,
+        base_url_variable,
+        base_url_path,
+    }
+}
+
+fn upstream_message(upstream: Upstream) -> v1::Upstream {
+    let Upstream {
+        host,
+        port,
+        credential,
+    } = upstream;
+    v1::Upstream {
+        host,
+        port: port.into(),
+        credential: Some(match credential {
+            UpstreamCredential::Header { name, prefix } => {
+                Credential::Header(v1::HeaderCredential { name, prefix })
+            }
+            UpstreamCredential::BasicUser(user) => Credential::BasicUser(user),
+            UpstreamCredential::QueryParameter(name) => Credential::QueryParameter(name),
+        }),
+    }
+}
+
+pub(super) fn gateway_message(record: &ServiceRecord) -> v1::Gateway {
+    v1::Gateway {
+        name: record.name.to_string(),
+        key_thumbprints: record.keys.iter().map(ToString::to_string).collect(),
+        addresses: record.addresses().to_vec(),
+    }
+}
+
+pub(super) fn trust_domain(state: &State) -> String {
+    let settings = state.settings();
+    settings.map_or_else(String::new, |it| it.trust_domain.to_string())
+}

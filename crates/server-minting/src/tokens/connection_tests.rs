@@ -1,0 +1,181 @@
+//! Tokens for connections.
+
+use chancery_authority::{
+    Command, Connection, ConnectionSpec, SealedSecret, Upstream, UpstreamCredential,
+};
+use chancery_credential::{
+    Algorithm, Claims, Conditions, Grant, Restrictions, ToolCalls, UnverifiedToken,
+};
+use chancery_revocation::{Verdict, check};
+use chancery_server_replica::test_support::{agent, grant, key};
+
+use super::{
+    Bearer, Delegator, MintError, Requester, SignedIn, TokenRequest,
+    test_support::{MinterFixture, NOW, certificate},
+};
+
+const AUDIENCE: &str = "connection:github";
+
+fn with_rule(audience: &str) -> Grant {
+    let conditions = Conditions {
+        tool_calls: vec![ToolCalls {
+            tool: "/repos/*".parse().unwrap(),
+            actions: Vec::new(),
+            locations: Vec::new(),
+            arguments: Vec::new(),
+        }],
+        ..Conditions::default()
+    };
+    Grant {
+        limited: conditions.boxed(),
+        ..grant(audience, &[], 0, true)
+    }
+}
+
+/// Grants that match the audience, but do not open the connection.
+fn near_misses() -> Vec<Grant> {
+    let plain = |audience| grant(audience, &[], 0, true);
+    let wildcards = [plain("*"), with_rule("*"), with_rule("connection:*")];
+    wildcards.into_iter().chain([plain(AUDIENCE)]).collect()
+}
+
+/// `wild` has only the near misses, and `triage` also has a grant for the connection.
+fn node() -> MinterFixture {
+    let mut node = MinterFixture::default();
+    let both = [near_misses(), vec![with_rule(AUDIENCE)]].concat();
+    for (name, grants) in [("wild", near_misses()), ("triage", both)] {
+        (node.fixture).order(Command::RegisterAgent(agent(name, grants.clone())));
+        node.fixture.order(Command::PutGrantSet {
+            name: name.parse().unwrap(),
+            grants,
+            keep_tokens: false,
+        });
+    }
+    node
+}
+
+fn create_connection(node: &mut MinterFixture) {
+    let connection = Box::new(Connection {
+        spec: ConnectionSpec {
+            name: "github".parse().unwrap(),
+            upstreams: vec![Upstream {
+                host: "api.example".to_owned(),
+                port: 443,
+                credential: UpstreamCredential::QueryParameter("key".to_owned()),
+            }],
+            mcp_path: String::new(),
+            error_format: String::new(),
+            key_variables: Vec::new(),
+            placeholder_prefix: String::new(),
+            base_url_variable: String::new(),
+            base_url_path: String::new(),
+        },
+        secret: SealedSecret {
+            key_id: "0".repeat(16),
+            ciphertext: [7; 64].into(),
+        },
+    });
+    node.fixture.order(Command::PutConnection {
+        connection,
+        replaces: None,
+    });
+}
+
+fn mint(
+    node: &MinterFixture,
+    name: &str,
+    delegator: Option<Delegator<'_>>,
+) -> Result<String, &'static str> {
+    let requester = Requester {
+        agent: &agent(name, Vec::new()).id,
+        key: key(name),
+        certificate: Some(certificate()),
+        certified: None,
+        address: None,
+    };
+    let wanted = TokenRequest {
+        audience: AUDIENCE.parse().unwrap(),
+        scopes: Default::default(),
+        ttl_seconds: 0,
+        until: 0,
+        bearer: Bearer::No,
+        algorithm: Algorithm::default(),
+        narrowed: Restrictions::default(),
+    };
+    match node.minter.mint_for(requester, &wanted, delegator) {
+        Ok(minted) => Ok(minted.token),
+        Err(MintError::Refused(refusal)) => Err(refusal.code()),
+        Err(MintError::NotDelegated(refusal)) => Err(refusal.code()),
+        Err(other) => panic!("{other}"),
+    }
+}
+
+fn claims(token: &str) -> Claims {
+    UnverifiedToken::parse(token).unwrap().claims().clone()
+}
+
+fn exchange(node: &MinterFixture, name: &str, token: &str) -> Result<String, &'static str> {
+    let delegator = Delegator::Agent {
+        key_id: UnverifiedToken::parse(token).unwrap().key_id(),
+        claims: &claims(token),
+        is_proved: true,
+    };
+    mint(node, name, Some(delegator))
+}
+
+#[test]
+fn only_an_exact_grant_with_a_rule_opens_a_connection() {
+    let mut node = node();
+    let before = claims(&mint(&node, "wild", None).unwrap());
+    assert!(before.set.is_empty(), "an ordinary audience so far");
+    create_connection(&mut node);
+    assert_eq!(mint(&node, "wild", None), Err("NOT_GRANTED"));
+
+    let after = claims(&mint(&node, "triage", None).unwrap());
+    let rules = with_rule(AUDIENCE).conditions().tool_calls.clone();
+    assert_eq!(after.restrictions().tool_calls, rules);
+    let created_at = node.fixture.state.connection("github").unwrap().created_at;
+    assert!(before.rev < created_at && created_at <= after.rev);
+}
+
+#[test]
+fn both_parties_of_an_exchange_need_a_grant_for_the_connection() {
+    let mut node = node();
+    let under_wildcard = mint(&node, "wild", None).unwrap();
+    create_connection(&mut node);
+    let refused = exchange(&node, "triage", &under_wildcard);
+    assert_eq!(refused, Err("SUBJECT_TOKEN_NOT_IN_FORCE"));
+    let token = mint(&node, "triage", None).unwrap();
+    assert_eq!(exchange(&node, "wild", &token), Err("NOT_GRANTED"));
+    let narrowed = exchange(&node, "triage", &token).unwrap();
+    assert_eq!(claims(&narrowed).set, claims(&token).set);
+
+    let for_person_in = |grant_set: &str| {
+        let person = SignedIn {
+            id: "spiffe://example.org/people/ann".parse().unwrap(),
+            grant_set: grant_set.parse().unwrap(),
+            expires_at: NOW.wall + 60,
+            is_barred: &|| false,
+        };
+        mint(&node, "triage", Some(Delegator::Person(&person))).map(drop)
+    };
+    assert_eq!(for_person_in("wild"), Err("PERSON_NOT_GRANTED"));
+    assert_eq!(for_person_in("triage"), Ok(()));
+}
+
+#[test]
+fn removing_a_connection_revokes_its_tokens_and_ends_minting() {
+    let mut node = node();
+    create_connection(&mut node);
+    let (token, unrelated) = (mint(&node, "triage", None).unwrap(), node.token());
+    let is_valid = |node: &MinterFixture, token: &str| {
+        let verdict = check(token, &node.expected(), &node.fixture.view, &NOW);
+        matches!(verdict, Verdict::Valid(..))
+    };
+    assert!(is_valid(&node, &token));
+    (node.fixture).order(Command::RemoveConnection("github".parse().unwrap()));
+    assert!(!is_valid(&node, &token) && is_valid(&node, &unrelated));
+    for name in ["triage", "wild"] {
+        assert_eq!(mint(&node, name, None), Err("CONNECTION_REMOVED"));
+    }
+}
