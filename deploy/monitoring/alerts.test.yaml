@@ -259,3 +259,56 @@ tests:
               action: >-
                 `chancery history --about everything` shows who suspended everything, and why. After a restore,
                 everything stays suspended until you run `chancery resume everything`.
+
+  - name: one gateway is down, and later the other is not ready
+    interval: 30s
+    input_series:
+      - { series: 'up{job="gateway-chancery", instance="g1"}', values: '0x30' }
+      - { series: 'up{job="gateway-chancery", instance="g2"}', values: '1x30' }
+      - { series: 'chancery_gateway_ready{job="gateway-chancery", instance="g2"}', values: '1x14 0x15' }
+    alert_rule_test:
+      - { eval_time: 6m, alertname: ChanceryNoGatewayReady }
+      - { eval_time: 15m, alertname: ChanceryNotServing }
+      - eval_time: 6m
+        alertname: ChanceryGatewayNotReady
+        exp_alerts:
+          - exp_labels: { severity: warning, job: gateway-chancery, instance: g1 }
+            exp_annotations:
+              summary: The gateway g1 is down or not ready.
+              action: >-
+                The gateway's `/readyz` says why it is not ready. It must be registered (`chancery gateway list`),
+                and reach a node.
+      - eval_time: 10m
+        alertname: ChanceryNoGatewayReady
+        exp_alerts:
+          - exp_labels: { severity: critical, job: gateway-chancery }
+            exp_annotations:
+              summary: No gateway of gateway-chancery is ready. Agents cannot call outside APIs.
+              action: Run `chancery doctor`. Gateways stop forwarding when they reach no node that is ready.
+
+  - name: a gateway lacks a sealing key, and an API echoes its secret
+    interval: 30s
+    input_series:
+      - { series: 'chancery_gateway_unusable_connections{job="g", instance="g1"}', values: '0x4 1x16' }
+      - { series: 'chancery_gateway_secrets_scrubbed_total{job="g", connection="api"}', values: '0x14 1x6' }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: ChanceryGatewayCannotOpenSecret }
+      - { eval_time: 5m, alertname: ChanceryGatewaySecretEchoed }
+      - eval_time: 9m
+        alertname: ChanceryGatewayCannotOpenSecret
+        exp_alerts:
+          - exp_labels: { severity: warning, job: g, instance: g1 }
+            exp_annotations:
+              summary: The gateway g1 cannot decrypt the latest secret of a connection.
+              action: >-
+                `chancery doctor` names the connection. Copy its sealing key to the gateway, or seal the secret
+                again with `chancery connection rotate`.
+      - eval_time: 9m
+        alertname: ChanceryGatewaySecretEchoed
+        exp_alerts:
+          - exp_labels: { severity: warning, job: g, connection: api }
+            exp_annotations:
+              summary: The API of the connection api returned its secret in a response.
+              action: >-
+                The gateway removed the secret, but can miss other encodings. Find the rule with
+                `chancery calls --audience connection:NAME`, narrow it, and rotate the secret.

@@ -168,3 +168,46 @@ groups:
           action: >-
             `chancery history --about everything` shows who suspended everything, and why. After a restore,
             everything stays suspended until you run `chancery resume everything`.
+
+  - name: chancery-gateway
+    rules:
+      - alert: ChanceryGatewayNotReady
+        expr: up{job=~"gateway-chancery.*"} == 0 or chancery_gateway_ready == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The gateway {{ $labels.instance }} is down or not ready.
+          action: >-
+            The gateway's `/readyz` says why it is not ready. It must be registered (`chancery gateway list`), and
+            reach a node.
+
+      - alert: ChanceryNoGatewayReady
+        expr: (sum by (job) (chancery_gateway_ready) or sum by (job) (up{job=~"gateway-chancery.*"}) * 0) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: No gateway of {{ $labels.job }} is ready. Agents cannot call outside APIs.
+          action: Run `chancery doctor`. Gateways stop forwarding when they reach no node that is ready.
+
+      - alert: ChanceryGatewayCannotOpenSecret
+        expr: chancery_gateway_unusable_connections > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The gateway {{ $labels.instance }} cannot decrypt the latest secret of a connection.
+          action: >-
+            `chancery doctor` names the connection. Copy its sealing key to the gateway, or seal the secret again
+            with `chancery connection rotate`.
+
+      - alert: ChanceryGatewaySecretEchoed
+        expr: sum by (job, connection) (increase(chancery_gateway_secrets_scrubbed_total[15m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The API of the connection {{ $labels.connection }} returned its secret in a response.
+          action: >-
+            The gateway removed the secret, but can miss other encodings. Find the rule with
+            `chancery calls --audience connection:NAME`, narrow it, and rotate the secret.
