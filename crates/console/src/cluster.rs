@@ -17,7 +17,10 @@ const MAX_PRINCIPALS: usize = 10_000;
 
 /// Whether the node runs a release that lacks the method.
 pub(crate) fn is_unknown_method(error: &Error) -> bool {
-    matches!(error, Error::Refused(refusal) if refusal.reason == "METHOD_NOT_IN_TABLE")
+    let Error::Refused(refusal) = error else {
+        return false;
+    };
+    refusal.reason == "METHOD_NOT_IN_TABLE" || refusal.code == tonic::Code::Unimplemented
 }
 
 /// The cluster, as the operator may read it.

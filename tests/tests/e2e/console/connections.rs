@@ -60,7 +60,6 @@ async fn an_operator_sees_who_uses_a_connection_and_stops_an_agent_at_the_gatewa
     picture(&browser, "console-connections.png");
     follow_every_link(&browser, &console);
 
-    // A paused gateway cannot acknowledge, so the page reports success only once its view is stale.
     let caller = deployment.caller(0, &triage, "api").await;
     let stream = caller.open("/sse?label=triage").await;
     press(&browser, "triage");
