@@ -18,8 +18,8 @@ pub const SECOND_PERSON_NEEDED: &str = "SECOND_PERSON_NEEDED";
 
 const HELP: &str = "\
 With two-person approval (`chancery settings set --second-person true`), some changes wait until a \
-second operator approves them. These are changes to operators, nodes, identity providers and \
-settings, and any change that gives more access to a sensitive audience.
+second operator approves them. These are changes to operators, nodes, identity providers, gateways, \
+connections and settings, and any change that gives more access to a sensitive audience.
 
 Each pending change shows its number, when it was sent and by whom, the command, the objects that \
 it affects (`about`), its other parameters (`details`) and the sender's reason.
@@ -52,7 +52,8 @@ Terms in `gains`:
   all-owners              The operator may manage the agents of all owners
   audience AUDIENCE       The service may verify and redeem tokens for this audience
   rule RULE               This identity provider rule is new, or may match more tokens
-  setting NAME=VALUE      A setting, or a trusted issuer, key or root certificate, changes
+  setting NAME=VALUE      A setting, or a trusted issuer, key or root certificate, changes;
+                          or a gateway's address, or a connection's host or secret
   (drops AUDIENCE)        This audience is no longer sensitive";
 
 /// Arguments of `approve`.

@@ -39,8 +39,8 @@ pub struct HistoryArgs {
     #[arg(long, value_name = "ACTOR")]
     actor: Option<String>,
     /// Show only commands that affect this subject: agent:NAME, owner:NAME, grant-set:NAME,
-    /// operator:NAME, service:NAME, instance:NUMBER, token:ID, issuer:NUMBER, epoch:NUMBER,
-    /// node:NUMBER or everything
+    /// operator:NAME, service:NAME, gateway:NAME, connection:NAME, instance:NUMBER, token:ID,
+    /// issuer:NUMBER, epoch:NUMBER, node:NUMBER or everything
     #[arg(long, value_name = "KIND:NAME")]
     about: Option<String>,
     /// Show only commands that were received by the node with this number

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     ffi::OsString,
     fs::{self, File},
+    net::TcpStream,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
@@ -11,6 +12,7 @@ use std::{
 
 use chancery_tests::{
     chancery::{binary, succeed},
+    gateway::Upstream,
     until::until,
 };
 use rustix::process::{Pid, Signal, kill_process};
@@ -40,9 +42,18 @@ impl Dev {
         directory: Option<&str>,
         environment: &BTreeMap<&'static str, OsString>,
     ) -> Self {
+        Self::start_with_options(home, directory, environment, &[]).await
+    }
+
+    async fn start_with_options(
+        home: &Path,
+        directory: Option<&str>,
+        environment: &BTreeMap<&'static str, OsString>,
+        options: &[String],
+    ) -> Self {
         let [api, peer, admin] = free_addresses();
         let mut command = Command::new(binary());
-        command.arg("dev").args(directory);
+        command.arg("dev").args(directory).args(options);
         let exists = directory.is_some_and(|directory| home.join(directory).exists());
         if !exists {
             command
@@ -146,6 +157,50 @@ async fn the_commands_that_dev_prints_work_and_a_restart_keeps_the_data() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dev_runs_a_gateway_that_survives_a_restart_and_ends_with_it() {
+    let (home, upstream) = (tempfile::tempdir().unwrap(), Upstream::start());
+    let (home, environment) = (home.path(), BTreeMap::new());
+    let options = upstream.flags(home);
+    let start = || Dev::start_with_options(home, Some("d"), &environment, &options);
+    let script = |script: &str| {
+        let output = run_script(home, script, Some("d/profile"));
+        assert!(output.status.success(), "{script}: {}", stderr(&output));
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let address = || script("chancery gateway list | awk '$3 == \"ready\" { printf $2 }'");
+    // Without the placeholder, the proxy would not send the host to the gateway.
+    let call = r#"chancery agent run triage -- sh -c 'test "${GH_TOKEN#ghp_}" != "$GH_TOKEN" &&
+        curl -fsS -H "Authorization: token $GH_TOKEN" https://api.github.com/repos/acme/app/issues'"#;
+
+    let mut dev = start().await;
+    assert!(dev.guide().contains("Isolation needs separate users"));
+    fs::write(home.join("token.txt"), "the-real-github-token\n").unwrap();
+    script("chancery connection add github --preset github --secret-file token.txt");
+    script("chancery allow triage 'connection:github GET /repos/acme/'");
+    assert!(!script(call).contains("the-real-github-token"));
+    let received = upstream.requests().pop().unwrap();
+    assert_eq!(
+        received.headers["authorization"],
+        "Bearer the-real-github-token"
+    );
+    let first = address();
+    assert_eq!(dev.stop(), Some(0), "{}", dev.log());
+    assert!(TcpStream::connect(&first).is_err(), "the gateway has ended");
+    assert!(!dev.log().contains("gateway has exited"), "{}", dev.log());
+
+    let dev = start().await;
+    script(call);
+    assert!(script("chancery stop triage").contains("at all gateways"));
+    let second = address();
+    assert!(TcpStream::connect(&second).is_ok());
+    drop(dev);
+    until("the gateway had ended with its killed parent", async || {
+        TcpStream::connect(&second).err()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dev_creates_no_files_when_it_cannot_serve() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
@@ -167,6 +222,11 @@ async fn dev_creates_no_files_when_it_cannot_serve() {
         message.contains("would be assigned to two listeners"),
         "{message}"
     );
+    let with = |option, value| [ports(&api, &peer, &admin), vec![option, value]].concat();
+    let message = fails(home, 1, &with("--gateway-port", &occupied));
+    assert!(message.contains("--gateway-port"), "{message}");
+    let message = fails(home, 1, &with("--upstream-ca", "missing.pem"));
+    assert!(message.contains("missing.pem"), "{message}");
     let three = |ports: Vec<_>| [ports, vec!["--nodes", "3"]].concat();
     let message = fails(home, 2, &three(ports("20001", "20002", "20011")));
     assert!(
@@ -221,7 +281,10 @@ async fn dev_creates_the_same_files_as_the_commands_for_operators() {
                 --issuer-url https://dev.internal --operator o --ca ca --profile profile \
                 --admission node.admission.json";
     let join = "join --dir node node.admission.json";
-    for command in [request, init, join] {
+    let gateway = "gateway init gateway --profile profile";
+    let seal = "connection seal a --preset openai --secret-file gateway/sealing-key.pub \
+                --sealing-key gateway/sealing-key.pub --trust-domain dev.internal --profile profile";
+    for command in [request, init, join, gateway, seal] {
         succeed(&by_hand, &command.split_whitespace().collect::<Vec<_>>());
     }
     assert_eq!(modes(&home.path().join("dev")), modes(&by_hand));
@@ -237,6 +300,7 @@ fn modes(directory: &Path) -> BTreeMap<PathBuf, u32> {
         "node/checkpoint.key",
         "ca/workload-root.key",
         "ca/workload-root.pem",
+        "gateway.log",
     ]
     .map(|path| directory.join(path));
     let files = chancery_tests::trace::files(directory);
@@ -245,7 +309,13 @@ fn modes(directory: &Path) -> BTreeMap<PathBuf, u32> {
     files
         .map(|file| {
             let mode = fs::metadata(&file).unwrap().permissions().mode() & 0o777;
-            (file.strip_prefix(directory).unwrap().to_owned(), mode)
+            let file = file.strip_prefix(directory).unwrap();
+            // A sealing key is named after its random id.
+            let keys = Path::new("gateway/sealing-keys");
+            (
+                if file.starts_with(keys) { keys } else { file }.to_owned(),
+                mode,
+            )
         })
         .collect()
 }

@@ -6,7 +6,7 @@ use chancery_tests::chancery::run;
 
 /// Every option and argument that reads a file, as the help texts show it. `saved_files.rs` tries
 /// each of them with each form.
-const READERS: [&str; 31] = [
+const READERS: [&str; 33] = [
     "agent enrol FILE",
     "agent register --public-key",
     "agent register-fleet FILE",
@@ -15,7 +15,9 @@ const READERS: [&str; 31] = [
     "agent update --public-key",
     "backup create --for",
     "backup verify --key",
+    "connection add --secret-file",
     "findings --webhook-key",
+    "gateway add --public-key",
     "init --request",
     "join BUNDLE",
     "key protect FILE",
@@ -40,9 +42,13 @@ const READERS: [&str; 31] = [
     "whoami --root --identity",
 ];
 /// Options that read the same file as one of those, with the same code.
-const ALIKE: [&str; 25] = [
+const ALIKE: [&str; 29] = [
     "agent public-key FILE",
+    "connection rotate --secret-file",
+    "connection seal --secret-file",
+    "dev --upstream-ca",
     "findings --webhook-roots",
+    "gateway run --upstream-ca",
     "join --token",
     "login --client-secret-file",
     "node readmit --request",

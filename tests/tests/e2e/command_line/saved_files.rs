@@ -117,6 +117,16 @@ async fn every_command_reads_files_in_every_form() {
         command(
             "service add s@ --audience AUDIENCE --public-key service@/identity.pub --profile profile",
         );
+        command("gateway init g@ --profile profile");
+        fs::write(home.join("secret"), form("sk-1\n")).unwrap();
+        for file in ["identity.pub", "sealing-key.pub"] {
+            save(&home, &[&format!("g{number}/{file}")], form);
+        }
+        command(
+            "connection add c@ --host api.test --query key --secret-file secret --sealing-key \
+             g@/sealing-key.pub --profile profile",
+        );
+        command("gateway add g@ --public-key g@/identity.pub --address API --profile profile");
         command("agent key late@ --profile profile");
         save(&home, &[&format!("late{number}/identity.pub")], form);
         command("service update s@ --add-key late@/identity.pub --profile profile");
