@@ -1,6 +1,6 @@
 //! `chancery whoami`: shows the caller's identity, roles and grants.
 
-use chancery_client::OTHER_CLUSTER;
+use chancery_client::{OTHER_CLUSTER, v1};
 use clap::Args;
 use serde::Serialize;
 
@@ -26,6 +26,9 @@ pub struct WhoAmIArgs {
 #[derive(Serialize)]
 struct WhoAmIView {
     principal: String,
+    /// Present if the service is a gateway.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gateway: Option<bool>,
     roles: Vec<&'static str>,
     role_names: Vec<&'static str>,
     key_thumbprint: String,
@@ -48,8 +51,9 @@ struct RoleLimitView {
     owners: Vec<String>,
 }
 
-const COLUMNS: [Column; 8] = [
+const COLUMNS: [Column; 9] = [
     ("principal", "/principal"),
+    ("gateway", "/gateway"),
     ("roles", "/role_names"),
     ("owners", "/owners"),
     ("limited roles", "/role_limits"),
@@ -73,6 +77,13 @@ pub async fn run(args: &WhoAmIArgs, output: Output) -> Result<(), Failure> {
         }
         who => who?,
     };
+    // A gateway is a service, and the only one that may open this stream.
+    let is_gateway = who.principal.starts_with("service:")
+        && (cluster
+            .client()?
+            .watch_connections(v1::WatchConnectionsRequest {}))
+        .await
+        .is_ok();
     let operator = who.operator.unwrap_or_default();
     let limits = operator.role_limits.into_iter().map(|limit| RoleLimitView {
         role: role_name(limit.role),
@@ -81,6 +92,7 @@ pub async fn run(args: &WhoAmIArgs, output: Output) -> Result<(), Failure> {
     output.record(
         &WhoAmIView {
             principal: who.principal,
+            gateway: is_gateway.then_some(true),
             role_names: who.roles.iter().copied().map(role_name).collect(),
             roles: who.roles.into_iter().map(api_role_name).collect(),
             key_thumbprint: who.key_thumbprint,

@@ -129,6 +129,11 @@ async fn mistakes_are_explained_and_change_nothing() {
         ("gateway init g1", 1, "will not be overwritten"),
         ("gateway run nowhere", 1, "nowhere"),
         (
+            "gateway run g1 --listen 127.0.0.1:0 --max-connections 0",
+            USAGE,
+            "between 1 and",
+        ),
+        (
             "gateway run g1 --connect-to api.test",
             USAGE,
             "HOST:PORT=IP:PORT",
@@ -382,6 +387,7 @@ async fn doctor_finds_gateways_that_cannot_serve() {
     let flags = d.flags();
     assert!(!text(&d.run(&["doctor"])).contains("gateway"));
     assert_eq!(json(&d, "gateway list")[0]["state"], "ready");
+    assert_eq!(json(&d, "whoami --profile g1")["gateway"], true);
 
     assert_eq!(d.gateways[0].stop().await, Some(0));
     expect(&d, "doctor", UNWELL, "is unreachable");

@@ -149,8 +149,14 @@ impl DevGateway {
             Ok::<_, Failure>((!exited.is_cancelled()).then_some(address))
         };
         started.await.unwrap_or_else(|failure| {
-            let Failure { message, next, .. } = failure;
-            let note = format!("the cluster runs without a gateway: {message}; {next}");
+            let next = match failure.reason.as_str() {
+                "VERSION_TOO_LOW" => "run `chancery cluster upgrade`, and restart `chancery dev`",
+                _ => &failure.next,
+            };
+            let note = format!(
+                "the cluster runs without a gateway: {}; {next}",
+                failure.message
+            );
             output.note_always(note.trim_end_matches("; "));
             None
         })

@@ -3,8 +3,8 @@
 use std::{ffi::OsString, net::SocketAddr, path::PathBuf};
 
 use chancery_connection::Authority;
-use chancery_gateway::{Config, Gateway, IpNet, Limits};
-use clap::{Args, builder::RangedU64ValueParser};
+use chancery_gateway::{Config, Error, Gateway, IpNet, Limits};
+use clap::Args;
 use serde_json::json;
 
 use super::directory::DirectoryArgs;
@@ -106,24 +106,20 @@ impl UpstreamArgs {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Limits")]
 struct LimitArgs {
-    /// Maximum size of a request's headers
-    #[arg(long, value_name = "BYTES", default_value_t = Limits::default().header_bytes,
-          value_parser = count(1 << 10, 1 << 20))]
+    /// Maximum size of a request's headers, from 1 KiB to 1 MiB
+    #[arg(long, value_name = "BYTES", default_value_t = Limits::default().header_bytes)]
     max_header_bytes: usize,
     /// Maximum size of a body that the gateway must read to check it, such as an MCP request. Other
     /// bodies are streamed
-    #[arg(long, value_name = "BYTES", default_value_t = Limits::default().buffered_body_bytes,
-          value_parser = count(1, 1 << 30))]
+    #[arg(long, value_name = "BYTES", default_value_t = Limits::default().buffered_body_bytes)]
     max_buffered_body_bytes: usize,
     /// Maximum number of requests and streams that one agent may have open
-    #[arg(long, value_name = "COUNT", default_value_t = Limits::default().streams_per_agent,
-          value_parser = count(1, 1 << 24))]
+    #[arg(long, value_name = "COUNT", default_value_t = Limits::default().streams_per_agent)]
     max_streams_per_agent: usize,
     /// Maximum number of TCP connections from all agents
-    #[arg(long, value_name = "COUNT", default_value_t = Limits::default().connections,
-          value_parser = count(1, 1 << 24))]
+    #[arg(long, value_name = "COUNT", default_value_t = Limits::default().connections)]
     max_connections: usize,
-    /// Maximum duration of one request or stream
+    /// Maximum duration of one request or stream, up to 7d
     #[arg(long, value_name = "DURATION", default_value_t = DurationArg(Limits::default().stream_age))]
     max_stream_age: DurationArg,
     /// How long open requests may continue after SIGTERM
@@ -131,28 +127,16 @@ struct LimitArgs {
     drain_timeout: DurationArg,
 }
 
-fn count(least: u64, most: u64) -> RangedU64ValueParser<usize> {
-    RangedU64ValueParser::new().range(least..=most)
-}
-
 impl LimitArgs {
-    fn limits(&self) -> Result<Limits, Failure> {
-        const YEAR: std::time::Duration = std::time::Duration::from_secs(365 * 86_400);
-        let (stream_age, drain) = (self.max_stream_age.0, self.drain_timeout.0);
-        if stream_age.is_zero() || stream_age.max(drain) > YEAR {
-            return Err(Failure::usage(
-                "--max-stream-age and --drain-timeout must be at most 365d, and --max-stream-age \
-                 cannot be 0",
-            ));
-        }
-        Ok(Limits {
+    const fn limits(&self) -> Limits {
+        Limits {
             header_bytes: self.max_header_bytes,
             buffered_body_bytes: self.max_buffered_body_bytes,
             streams_per_agent: self.max_streams_per_agent,
             connections: self.max_connections,
-            stream_age,
-            drain,
-        })
+            stream_age: self.max_stream_age.0,
+            drain: self.drain_timeout.0,
+        }
     }
 }
 
@@ -176,7 +160,7 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         allow_networks: args.upstreams.networks.clone(),
         extra_roots: args.upstreams.roots.clone(),
         resolve: args.upstreams.connect_to.clone(),
-        limits: args.limits.limits()?,
+        limits: args.limits.limits(),
     };
     let (root, key) = (args.root.clone(), args.identity.clone());
     let cluster = ClusterArgs::for_directory(&args.directory.dir, &args.endpoints, root, key);
@@ -186,7 +170,10 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
             .next("give a directory that `chancery gateway init` created, or --identity FILE")
     })?;
     let gateway = Gateway::bind(config, client.clone(), identity).await;
-    let gateway = gateway.map_err(Failure::local)?;
+    let gateway = gateway.map_err(|error| match error {
+        Error::Limit(_) => Failure::usage(error),
+        _ => Failure::local(error),
+    })?;
     let (address, health) = (gateway.address(), gateway.health_address());
     if output.is_json() {
         output.event(
