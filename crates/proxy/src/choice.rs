@@ -13,7 +13,11 @@ use crate::{
     credentials::Presented,
 };
 
-/// A JSON-RPC `tools/call` request to an MCP server.
+/// The MCP methods that every grant allows, beside notifications.
+const SESSION_METHODS: [&str; 4] = ["initialize", "ping", "server/discover", "tools/list"];
+
+/// A JSON-RPC request to an MCP server that needs a rule. For a method other than `tools/call`, the
+/// method takes the place of the tool.
 pub(crate) struct ToolRequest {
     id: Option<Value>,
     tool: String,
@@ -24,12 +28,19 @@ impl ToolRequest {
     /// `None` for any other message.
     pub(crate) fn parse(body: &[u8]) -> Option<Self> {
         let mut message: Map<String, Value> = serde_json::from_slice(body).ok()?;
-        message.get("method").filter(|it| *it == "tools/call")?;
-        let mut params = message.remove("params")?;
+        let mut params = message.remove("params").unwrap_or_default();
+        let (tool, arguments) = match message.get("method")?.as_str()? {
+            "tools/call" => (
+                params.get("name")?.as_str()?.to_owned(),
+                params.get_mut("arguments").map(Value::take),
+            ),
+            it if SESSION_METHODS.contains(&it) || it.starts_with("notifications/") => return None,
+            method => (method.to_owned(), Some(params)),
+        };
         Some(Self {
             id: message.remove("id"),
-            tool: params.get("name")?.as_str()?.to_owned(),
-            arguments: match params.get_mut("arguments").map(Value::take) {
+            tool,
+            arguments: match arguments {
                 Some(Value::Object(arguments)) => arguments,
                 _ => Map::new(),
             },
@@ -156,13 +167,16 @@ impl Call<'_> {
         let name = &connection.spec.name;
         if connection.is_removed {
             let message = format!("the connection `{name}` was removed: ask an admin for another");
-            return Refusal::new(StatusCode::FORBIDDEN, "CONNECTION_UNKNOWN", message);
+            return Refusal::new(StatusCode::NOT_FOUND, "UNKNOWN_CONNECTION", message);
         }
-        let grant = match (connection.spec.mcp_path.is_empty(), self.tool) {
-            (true, _) => self.http.missing_grant(name),
+        let (reason, grant) = match (connection.spec.mcp_path.is_empty(), self.tool) {
+            (true, _) => ("CALL_NOT_GRANTED", self.http.missing_grant(name)),
             (false, tool) => {
                 let tool = tool.map_or("NAME", ToolRequest::printable_tool);
-                format!("{} tool={tool}", audience(name))
+                (
+                    "TOOL_CALL_NOT_ALLOWED",
+                    format!("{} tool={tool}", audience(name)),
+                )
             }
         };
         let message = format!(
@@ -170,7 +184,7 @@ impl Call<'_> {
         );
         Refusal {
             request_id: self.tool.and_then(|it| it.id.clone().map(Box::new)),
-            ..Refusal::new(StatusCode::FORBIDDEN, "NOT_GRANTED", message)
+            ..Refusal::new(StatusCode::FORBIDDEN, reason, message)
         }
     }
 }
@@ -236,6 +250,7 @@ mod tests {
         for (method, limit, expected) in [
             ("tools/call", 10, "docs search true"),
             ("tools/call", 11, "docs search false"),
+            ("search", 11, "docs search false"),
             ("tools/list", 11, "docs fetch true"),
         ] {
             let params = json!({ "name": "search", "arguments": { "limit": limit } });

@@ -1,11 +1,8 @@
 //! Forwards one request for a connection's host to a gateway, with a token for it.
 
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chancery_client::{Error, Minted, reasons};
+use chancery_client::{Error, reasons};
 use chancery_connection::{Authority, HttpCall, REASON_HEADER, Refusal, Route, Target, WEBSOCKET};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header,
@@ -20,6 +17,7 @@ use crate::{
     choice::{Call, Choice, ToolRequest},
     credentials::Presented,
     gateways::{Failure, Outgoing},
+    record::record,
     replay::Replay,
 };
 
@@ -60,9 +58,15 @@ pub(crate) async fn forward(
 ) -> Response<Body> {
     let user_agent = request.headers().get(header::USER_AGENT);
     let is_git = user_agent.is_some_and(|it| it.as_bytes().starts_with(b"git/"));
+    let method = request.method().clone();
     let mut response = match Prepared::new(shared, request, &to).await {
-        Ok(prepared) => prepared.send(shared, to.upstream).await,
-        Err(refusal) => refuse_for_host(shared, to.upstream, &refusal),
+        Ok(prepared) => prepared.send(shared, to.upstream, is_git).await,
+        Err(refusal) => {
+            if to.is_authenticated {
+                record(&shared.catalog.table(), &method, &to, &refusal).await;
+            }
+            refuse_for_host(shared, to.upstream, &refusal)
+        }
     };
     if is_git && response.headers().contains_key(REASON_HEADER) {
         // git shows the body of an error only if it is plain text.
@@ -89,7 +93,7 @@ pub(crate) fn invalid_target(why: impl ToString) -> Refusal {
 
 pub(crate) fn unknown_host(upstream: &Authority) -> Refusal {
     let message = format!("the agent has no connection for `{upstream}`");
-    Refusal::new(StatusCode::FORBIDDEN, "CONNECTION_UNKNOWN", message)
+    Refusal::new(StatusCode::FORBIDDEN, "HOST_NOT_IN_CONNECTION", message)
 }
 
 /// A request without its credentials and hop-by-hop headers.
@@ -151,7 +155,7 @@ impl Prepared {
         })
     }
 
-    async fn send(self, shared: &Shared, upstream: &Authority) -> Response<Body> {
+    async fn send(self, shared: &Shared, upstream: &Authority, is_git: bool) -> Response<Body> {
         let target = match Target::parse(&self.target) {
             Ok(target) => target,
             Err(why) => return refuse_for_host(shared, upstream, &invalid_target(why)),
@@ -168,7 +172,15 @@ impl Prepared {
         let mut sent = self.send_by(&shared.catalog.table(), &call, false).await;
         if sent.is_none() {
             shared.catalog.refresh().await;
-            sent = self.send_by(&shared.catalog.table(), &call, true).await;
+            let table = shared.catalog.table();
+            sent = self.send_by(&table, &call, true).await;
+            // git hides the body of a refused POST.
+            if is_git
+                && self.method == Method::POST
+                && let Some(choice) = call.choose(&table, now()).filter(|it| !it.is_allowed)
+            {
+                (shared.notify)(&call.not_granted(&table.agent, choice.connection).message);
+            }
         }
         let mut response = sent.unwrap_or_else(|| refuse(&unknown_host(upstream), None));
         let is_upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS;
@@ -185,8 +197,7 @@ impl Prepared {
         call: &Call<'_>,
         is_fresh: bool,
     ) -> Option<Response<Body>> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let Some(choice) = call.choose(table, now.unwrap_or_default().as_secs()) else {
+        let Some(choice) = call.choose(table, now()) else {
             let upstream = call.http.upstream;
             let mut refusal = unknown_host(upstream);
             if let Some(delegated) = &self.presented.delegated {
@@ -228,7 +239,7 @@ impl Prepared {
         let Some(grant) = choice.grant else {
             return Err(call.not_granted(&table.agent, choice.connection));
         };
-        let mut token: Arc<Minted> = grant.tokens.token().await.map_err(mint_refusal)?;
+        let mut token = grant.tokens.token().await.map_err(mint_refusal)?;
         let mut tokens = 1;
         loop {
             let mut response = self.send_with(table, call, choice, &token.token).await?;
@@ -263,14 +274,11 @@ impl Prepared {
             upstream: call.http.upstream.clone(),
             target: call.http.target,
         };
-        let authorization = HeaderValue::try_from(format!("Bearer {token}"));
-        let mut authorization = authorization.map_err(invalid_target)?;
-        authorization.set_sensitive(true);
         let outgoing = Outgoing {
             method: &self.method,
             route: route.to_string().try_into().map_err(invalid_target)?,
             headers: &self.headers,
-            authorization,
+            token,
             body: &self.body,
             is_upgrade: self.websocket.is_some(),
         };
@@ -290,6 +298,12 @@ impl Prepared {
             ),
         })
     }
+}
+
+/// Seconds since the Unix epoch.
+pub(crate) fn now() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.unwrap_or_default().as_secs()
 }
 
 fn unavailable(reason: &str, message: String) -> Refusal {

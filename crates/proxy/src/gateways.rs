@@ -49,7 +49,7 @@ pub(crate) struct Outgoing<'a> {
     pub(crate) method: &'a Method,
     pub(crate) route: uri::PathAndQuery,
     pub(crate) headers: &'a HeaderMap,
-    pub(crate) authorization: HeaderValue,
+    pub(crate) token: &'a str,
     pub(crate) body: &'a Replay,
     pub(crate) is_upgrade: bool,
 }
@@ -201,7 +201,10 @@ impl Address {
         *message.method_mut() = request.method.clone();
         let headers = message.headers_mut();
         headers.clone_from(request.headers);
-        headers.insert(header::AUTHORIZATION, request.authorization.clone());
+        let authorization = HeaderValue::try_from(format!("Bearer {}", request.token));
+        let mut authorization = authorization.map_err(|error| not_sent(&error.to_string()))?;
+        authorization.set_sensitive(true);
+        headers.insert(header::AUTHORIZATION, authorization);
         let mut uri = Uri::builder().path_and_query(request.route.clone());
         if !request.is_upgrade {
             uri = uri.scheme("https").authority(self.authority.clone());

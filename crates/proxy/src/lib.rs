@@ -20,6 +20,7 @@ mod forward;
 mod gateways;
 mod listener;
 mod peer;
+mod record;
 mod replay;
 mod tunnel;
 
@@ -47,6 +48,9 @@ use crate::{
 };
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Receives a message for the user.
+pub type Notify = Box<dyn Fn(&str) + Send + Sync>;
 
 /// Why the proxy did not start.
 #[derive(Debug, Error)]
@@ -87,6 +91,8 @@ pub struct Config<'a> {
     pub inherited: &'a Variables,
     /// Where CA bundles are written. The caller removes it.
     pub directory: &'a Path,
+    /// Shows the user a refusal whose message the program would hide.
+    pub notify: Notify,
 }
 
 /// A running proxy. Dropping it closes the listener.
@@ -102,6 +108,7 @@ struct Shared {
     certificates: CertificateAuthority,
     tunnels: Tunnels,
     peers: Peers,
+    notify: Notify,
 }
 
 impl Proxy {
@@ -119,6 +126,7 @@ impl Proxy {
             certificates: CertificateAuthority::generate()?,
             tunnels: Tunnels::new(config.inherited, config.nodes),
             peers: Peers::new(address),
+            notify: config.notify,
         });
         let environment = Environment::new(&environment::Inputs {
             address,

@@ -226,6 +226,7 @@ impl Running {
             nodes: &[],
             inherited: &[("SSL_CERT_FILE", "/dev/null")].into_iter().collect(),
             directory: directory.path(),
+            notify: Box::new(|_| {}),
         });
         let (proxy, environment) = started.await.unwrap();
         Self {
@@ -329,12 +330,12 @@ async fn each_request_in_a_tunnel_is_checked_and_sent_with_only_its_token() {
             (400, "INVALID_TARGET"),
         ),
         (foreign, (403, "FOREIGN_CREDENTIAL")),
-        (other, (403, "CONNECTION_UNKNOWN")),
+        (other, (403, "HOST_NOT_IN_CONNECTION")),
     ] {
         assert_eq!(refusal_of(&send(request).await.unwrap()), expected);
     }
     let refused = send(Request::post("https://api.test/a?b")).await.unwrap();
-    assert_eq!(refusal_of(&refused), (403, "NOT_GRANTED"));
+    assert_eq!(refusal_of(&refused), (403, "CALL_NOT_GRANTED"));
     let message = json_of(refused).await["message"].to_string();
     assert!(message.contains("allow spiffe://td/a 'connection:api POST /a'"));
 }

@@ -47,6 +47,7 @@ impl ProgramProxy {
         who: &v1::WhoAmIResponse,
         listed: v1::ListConnectionsResponse,
         directory: &Path,
+        output: Output,
     ) -> Result<Self, Failure> {
         let profile = Profile::read(&instance.home).map_err(Failure::local)?;
         let has_gateway = !listed.gateways.is_empty();
@@ -57,6 +58,7 @@ impl ProgramProxy {
             nodes: &profile.endpoints,
             inherited: &inherited(),
             directory,
+            notify: Box::new(move |message| output.note_always(message)),
         });
         let (proxy, mut environment) = started.await.map_err(|error| {
             Failure::local(error)

@@ -83,7 +83,8 @@ impl CredentialRenewer {
         let mut proxy = None;
         if !args.no_proxy && !listed.connections.is_empty() {
             let directory = &endpoint.directory.path;
-            proxy = Some(ProgramProxy::start(instance, &client, &who, listed, directory).await?);
+            let started = ProgramProxy::start(instance, &client, &who, listed, directory, output);
+            proxy = Some(started.await?);
         }
         Ok(Self {
             endpoint,
