@@ -14,7 +14,10 @@ pub enum Error {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// A sealing key, its directory or a root certificate cannot be read.
+    /// A file cannot be read, or other users may read a sealing key. The text names the file.
+    #[error("{0}")]
+    Unreadable(String),
+    /// A sealing key, its directory or a root certificate cannot be used.
     #[error("cannot use {}: {problem}", path.display())]
     File {
         /// The file or directory.
@@ -43,6 +46,10 @@ impl Error {
             path: path.into(),
             problem: problem.to_string(),
         }
+    }
+
+    pub(crate) fn unreadable(error: chancery_files::FileError) -> Self {
+        Self::Unreadable(error.to_string())
     }
 
     pub(crate) fn setup(cause: impl ToString) -> Self {

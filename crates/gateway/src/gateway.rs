@@ -67,7 +67,7 @@ impl Gateway {
         config.limits.check()?;
         let telemetry = Arc::new(Telemetry::new()?);
         let connections = Connections::new(config.sealing_keys.clone(), telemetry.clone())?;
-        let dialer = Dialer::new(&config, telemetry.upstream_sockets.clone())?;
+        let dialer = Dialer::new(&config)?;
         let acceptor = TlsAcceptor::from(Arc::new(tls::server(identity).map_err(Error::setup)?));
         let listener = listen(config.listen).await?;
         let health = match config.health_listen {
@@ -123,22 +123,35 @@ impl Gateway {
         if let Some((listener, _)) = self.health {
             background.spawn(health::serve(listener, shared.clone()));
         }
-        background.spawn(listener::serve(self.listener.0, self.acceptor, shared.clone()));
+        background.spawn(listener::serve(
+            self.listener.0,
+            self.acceptor,
+            shared.clone(),
+        ));
         shutdown.await;
 
         let open_streams = shared.agents.open_streams();
         tracing::info!(open_streams, "shutting down");
         shared.draining.cancel();
         shared.tasks.close();
-        if timeout(shared.limits.drain, shared.tasks.wait()).await.is_err() {
+        if timeout(shared.limits.drain, shared.tasks.wait())
+            .await
+            .is_err()
+        {
             let open_streams = shared.agents.open_streams();
-            tracing::warn!(open_streams, "the drain timeout has passed: cutting what is open");
+            tracing::warn!(
+                open_streams,
+                "the drain timeout has passed: cutting what is open"
+            );
         }
         shared.verifier.close().await;
         let _ = timeout(CUT_GRACE, shared.tasks.wait()).await;
         shared.closing.cancel();
         shared.tasks.wait().await;
-        if timeout(FLUSH_TIMEOUT, shared.verifier.flush_calls()).await.is_err() {
+        if timeout(FLUSH_TIMEOUT, shared.verifier.flush_calls())
+            .await
+            .is_err()
+        {
             tracing::warn!("no node accepted the last calls, so the call log lacks them");
         }
         Ok(())

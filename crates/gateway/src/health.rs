@@ -28,7 +28,10 @@ pub(crate) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
         });
         let mut builder = http1::Builder::new();
         builder.keep_alive(false).max_buf_size(16 << 10);
-        connections.spawn(timeout(TIMEOUT, builder.serve_connection(TokioIo::new(tcp), service)));
+        connections.spawn(timeout(
+            TIMEOUT,
+            builder.serve_connection(TokioIo::new(tcp), service),
+        ));
     }
 }
 
@@ -40,7 +43,10 @@ fn respond(shared: &Shared, request: &Request<Incoming>) -> Response<Full<Bytes>
             Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why.into()),
         },
         "/metrics" => (StatusCode::OK, shared.telemetry.render(shared)),
-        _ => (StatusCode::NOT_FOUND, "use /healthz, /readyz or /metrics\n".into()),
+        _ => (
+            StatusCode::NOT_FOUND,
+            "use /healthz, /readyz or /metrics\n".into(),
+        ),
     };
     let mut response = Response::new(Full::from(text));
     *response.status_mut() = status;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chancery_client::{Ended, Rejected};
 use chancery_connection::Refusal;
+use chancery_credential::Claims;
 use http::StatusCode;
 
 /// A reason code, and the status of its responses.
@@ -31,8 +32,10 @@ pub(crate) const BODY_TOO_LARGE: Code = Code(StatusCode::PAYLOAD_TOO_LARGE, "BOD
 pub(crate) const ENCODING: Code = Code(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_ENCODING");
 pub(crate) const TOO_MANY_STREAMS: Code = Code(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_STREAMS");
 pub(crate) const BUFFERS_FULL: Code = Code(StatusCode::TOO_MANY_REQUESTS, "BUFFERS_FULL");
-pub(crate) const HEADERS_TOO_LARGE: Code =
-    Code(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "HEADERS_TOO_LARGE");
+pub(crate) const HEADERS_TOO_LARGE: Code = Code(
+    StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+    "HEADERS_TOO_LARGE",
+);
 pub(crate) const ADDRESS: Code = Code(StatusCode::BAD_GATEWAY, "ADDRESS_NOT_ALLOWED");
 pub(crate) const UNREACHABLE: Code = Code(StatusCode::BAD_GATEWAY, "UPSTREAM_UNREACHABLE");
 pub(crate) const UPSTREAM_FAILED: Code = Code(StatusCode::BAD_GATEWAY, "UPSTREAM_FAILED");
@@ -58,6 +61,12 @@ fn refusal(status: StatusCode, code: &str, message: String) -> Refusal {
         retry_after: is_temporary.then_some(Duration::from_secs(1)),
         ..Refusal::new(status, code, message)
     }
+}
+
+/// The command that gives a grant to the token's acting agent. `grant` must have no single quote.
+pub(crate) fn allow_command(token: &Claims, grant: &str) -> String {
+    let agent = token.acting_agent().path().trim_start_matches('/');
+    format!("chancery allow {agent} '{grant}'")
 }
 
 /// The refusal of a token that was not admitted.

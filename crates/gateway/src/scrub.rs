@@ -34,7 +34,11 @@ impl Scrubber {
         patterns.retain(|pattern| !pattern.is_empty());
         patterns.sort_by(|one, other| one.as_slice().cmp(other));
         patterns.dedup();
-        let is_first = |byte| patterns.iter().any(|it| it.first().map(|b| usize::from(*b)) == Some(byte));
+        let is_first = |byte| {
+            patterns
+                .iter()
+                .any(|it| it.first().map(|b| usize::from(*b)) == Some(byte))
+        };
         let is_first_byte = std::array::from_fn(is_first);
         let finder = AhoCorasick::builder()
             .match_kind(MatchKind::LeftmostLongest)
@@ -111,7 +115,8 @@ impl Scrubber {
         let is_start = |at: &usize| {
             let rest = text.get(*at..).unwrap_or_default();
             let is_first = |byte: &u8| self.is_first_byte.get(usize::from(*byte)) == Some(&true);
-            let continues = |pattern: &Text| pattern.len() > rest.len() && pattern.starts_with(rest);
+            let continues =
+                |pattern: &Text| pattern.len() > rest.len() && pattern.starts_with(rest);
             rest.first().is_some_and(is_first) && self.patterns.iter().any(continues)
         };
         (from..text.len()).find(is_start).unwrap_or(text.len())
@@ -123,6 +128,10 @@ impl Scrubber {
 pub(crate) struct Held(Vec<u8>);
 
 impl Held {
+    pub(crate) const fn new() -> Self {
+        Self(Vec::new())
+    }
+
     pub(crate) const fn len(&self) -> usize {
         self.0.len()
     }
@@ -133,9 +142,14 @@ fn encodings(text: &[u8]) -> Vec<Text> {
     let mut all = vec![text.to_vec(), text.to_ascii_lowercase()];
     // Percent-encoders differ in what they leave alone, and in the case of their digits.
     for kept in ["", "-._~", "-._~/", "-._*", "-._~!*'()"] {
-        let is_escaped = |byte: u8| !byte.is_ascii_alphanumeric() && !kept.contains(char::from(byte));
-        all.push(escape(text, |byte| is_escaped(byte).then(|| format!("%{byte:02X}"))));
-        all.push(escape(text, |byte| is_escaped(byte).then(|| format!("%{byte:02x}"))));
+        let is_escaped =
+            |byte: u8| !byte.is_ascii_alphanumeric() && !kept.contains(char::from(byte));
+        all.push(escape(text, |byte| {
+            is_escaped(byte).then(|| format!("%{byte:02X}"))
+        }));
+        all.push(escape(text, |byte| {
+            is_escaped(byte).then(|| format!("%{byte:02x}"))
+        }));
         all.push(escape(text, |byte| match byte {
             b' ' => Some("+".to_owned()),
             _ => is_escaped(byte).then(|| format!("%{byte:02X}")),
@@ -143,9 +157,17 @@ fn encodings(text: &[u8]) -> Vec<Text> {
     }
     // A URL inside the query of another URL.
     let is_reserved = |byte: u8| !byte.is_ascii_alphanumeric() && !b"-._~".contains(&byte);
-    all.push(escape(text, |byte| is_reserved(byte).then(|| format!("%25{byte:02X}"))));
+    all.push(escape(text, |byte| {
+        is_reserved(byte).then(|| format!("%25{byte:02X}"))
+    }));
     // JSON: the required escapes, then those that PHP, Go, Gson and .NET add.
-    for (extra, is_upper) in [("", false), ("/", false), ("<>&", false), ("<>&='", false), ("<>&'+`", true)] {
+    for (extra, is_upper) in [
+        ("", false),
+        ("/", false),
+        ("<>&", false),
+        ("<>&='", false),
+        ("<>&'+`", true),
+    ] {
         all.push(escape(text, |byte| match byte {
             b'"' | b'\\' => Some(format!("\\{}", char::from(byte))),
             b'\n' => Some("\\n".to_owned()),
@@ -161,7 +183,10 @@ fn encodings(text: &[u8]) -> Vec<Text> {
     for skipped in 0..3 {
         let rest = text.get(skipped..).unwrap_or_default();
         let groups = rest.get(..rest.len() / 3 * 3).unwrap_or_default();
-        let encoded = [STANDARD_NO_PAD.encode(groups), URL_SAFE_NO_PAD.encode(groups)];
+        let encoded = [
+            STANDARD_NO_PAD.encode(groups),
+            URL_SAFE_NO_PAD.encode(groups),
+        ];
         let encoded = encoded.map(String::into_bytes).into_iter();
         all.extend(encoded.filter(|it| it.len() >= MIN_BASE64_BYTES));
     }

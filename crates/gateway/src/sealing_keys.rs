@@ -21,7 +21,7 @@ pub fn read_sealing_keys(directory: &Path) -> Result<Vec<SealingKey>, Error> {
             continue;
         }
         let path = entry.path();
-        let text = chancery_files::read_secret(&path).map_err(|error| Error::file(&path, error))?;
+        let text = chancery_files::read_secret(&path).map_err(Error::unreadable)?;
         let key = SealingKey::from_secret_text(&text).map_err(|error| Error::file(&path, error))?;
         keys.push(key);
     }

@@ -3,8 +3,8 @@
 use chancery_connection::Refusal;
 use http::StatusCode;
 use metrics::{
-    Counter, Gauge, Histogram, counter, describe_counter, describe_gauge, describe_histogram,
-    gauge, histogram, with_local_recorder,
+    Counter, Histogram, counter, describe_counter, describe_gauge, describe_histogram, gauge,
+    histogram, with_local_recorder,
 };
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 
@@ -27,30 +27,31 @@ pub(crate) struct Telemetry {
     recorder: PrometheusRecorder,
     /// For requests that name no registered connection.
     pub(crate) unknown: Meters,
-    pub(crate) upstream_sockets: Gauge,
 }
 
 impl Telemetry {
     pub(crate) fn new() -> Result<Self, Error> {
         let builder = PrometheusBuilder::new().set_buckets(&BUCKETS);
         let recorder = builder.map_err(Error::setup)?.build_recorder();
-        let (unknown, upstream_sockets) = with_local_recorder(&recorder, || {
+        let unknown = with_local_recorder(&recorder, || {
             describe_counter!(REQUESTS, "Requests, by connection and outcome.");
             describe_counter!(STREAMS_CUT, "Responses that were cut after they began.");
             describe_counter!(SCRUBBED, "Occurrences of a secret removed from responses.");
-            describe_histogram!(UPSTREAM_SECONDS, "Time until the upstream's response headers.");
+            describe_histogram!(
+                UPSTREAM_SECONDS,
+                "Time until the upstream's response headers."
+            );
             describe_gauge!(READY, "1 if the gateway can serve requests.");
-            describe_gauge!(UNUSABLE, "Connections whose latest secret cannot be opened.");
+            describe_gauge!(
+                UNUSABLE,
+                "Connections whose latest secret cannot be opened."
+            );
             describe_gauge!(OPEN_STREAMS, "Open requests, streams and WebSockets.");
             describe_gauge!(CLIENT_SOCKETS, "Open sockets from agents.");
             describe_gauge!(UPSTREAM_SOCKETS, "Open sockets to upstream servers.");
-            (Meters::register(""), gauge!(UPSTREAM_SOCKETS))
+            Meters::register("")
         });
-        Ok(Self {
-            recorder,
-            unknown,
-            upstream_sockets,
-        })
+        Ok(Self { recorder, unknown })
     }
 
     pub(crate) fn meters(&self, connection: &str) -> Meters {
@@ -69,6 +70,7 @@ impl Telemetry {
             gauge!(UNUSABLE).set(status.unusable_revisions.len() as f64);
             gauge!(OPEN_STREAMS).set(shared.agents.open_streams() as f64);
             gauge!(CLIENT_SOCKETS).set(shared.peers.count() as f64);
+            gauge!(UPSTREAM_SOCKETS).set(shared.dialer.open_sockets() as f64);
         });
         self.recorder.handle().render()
     }
@@ -91,9 +93,7 @@ pub(crate) struct Meters {
 impl Meters {
     fn register(connection: &str) -> Self {
         let name = || connection.to_owned();
-        let outcome = |metric: &'static str, outcome: &'static str| {
-            counter!(metric, "connection" => name(), "outcome" => outcome)
-        };
+        let outcome = |metric: &'static str, outcome: &'static str| counter!(metric, "connection" => name(), "outcome" => outcome);
         Self {
             forwarded: outcome(REQUESTS, "forwarded"),
             refused: outcome(REQUESTS, "refused"),

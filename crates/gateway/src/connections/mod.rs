@@ -66,18 +66,26 @@ impl Connections {
     }
 
     /// Waits briefly for a connection, unless the table is at least as new as the token.
-    pub(crate) async fn wait_for(&self, name: &str, token: Revision) -> Result<Arc<Connection>, Refusal> {
+    pub(crate) async fn wait_for(
+        &self,
+        name: &str,
+        token: Revision,
+    ) -> Result<Arc<Connection>, Refusal> {
         let is_settled = |table: &Table| {
-            table.connections.contains_key(name) || table.state.is_some_and(|it| it.revision >= token)
+            table.connections.contains_key(name)
+                || table.state.is_some_and(|it| it.revision >= token)
         };
         let mut tables = self.table.subscribe();
         let _ = timeout(CATCH_UP, tables.wait_for(is_settled)).await.is_ok();
-        self.get(name).ok_or_else(|| match self.table.borrow().state {
-            Some(_) => UNKNOWN_CONNECTION.because(format!(
-                "there is no connection `{name}`: see `chancery connection list`"
-            )),
-            None => NOT_READY.because("the gateway has not received the connections yet: try again"),
-        })
+        self.get(name)
+            .ok_or_else(|| match self.table.borrow().state {
+                Some(_) => UNKNOWN_CONNECTION.because(format!(
+                    "there is no connection `{name}`: see `chancery connection list`"
+                )),
+                None => {
+                    NOT_READY.because("the gateway has not received the connections yet: try again")
+                }
+            })
     }
 
     pub(crate) fn session_keys(&self) -> Arc<SessionKeys> {
@@ -93,7 +101,10 @@ impl Connections {
     pub(crate) async fn follow(&self, client: &Client) {
         let (mut pause, mut last_problem) = (MIN_PAUSE, String::new());
         loop {
-            let problem = match client.watch_connections(v1::WatchConnectionsRequest {}).await {
+            let problem = match client
+                .watch_connections(v1::WatchConnectionsRequest {})
+                .await
+            {
                 Ok(mut stream) => loop {
                     match stream.message().await {
                         Ok(Some(message)) => self.update(message).await,
@@ -124,7 +135,10 @@ impl Connections {
         if secrets.any(|secret| !ids.contains(&secret.key_id)) {
             self.read_keys(&mut sources).await;
         }
-        tracing::info!(count = message.connections.len(), "received the connections");
+        tracing::info!(
+            count = message.connections.len(),
+            "received the connections"
+        );
         sources.latest = Some(message);
         self.publish(&sources);
     }
@@ -171,7 +185,8 @@ impl Connections {
     }
 
     fn publish(&self, sources: &Sources) {
-        let next = (self.table.borrow()).next(sources.latest.as_ref(), &sources.keys, &self.telemetry);
+        let next =
+            (self.table.borrow()).next(sources.latest.as_ref(), &sources.keys, &self.telemetry);
         self.table.send_replace(next);
     }
 }

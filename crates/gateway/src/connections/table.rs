@@ -107,7 +107,10 @@ impl Table {
         let (spec, sealed) = (registered.spec.as_ref()?, registered.secret.as_ref()?);
         let audience = chancery_connection::audience(&spec.name).parse().ok()?;
         let meters = telemetry.meters(&spec.name);
-        let previous = self.connections.get(&spec.name).filter(|it| it.spec == *spec);
+        let previous = self
+            .connections
+            .get(&spec.name)
+            .filter(|it| it.spec == *spec);
         let mut secret = previous.and_then(|it| it.secret.clone());
         let mut problem = None;
         if secret.as_ref().is_none_or(|it| it.sealed != *sealed) {
@@ -118,7 +121,12 @@ impl Table {
         }
         if problem.is_some() && previous.is_none_or(|it| it.problem != problem) {
             let (connection, uses_previous_secret) = (&spec.name, secret.is_some());
-            tracing::error!(connection, problem, uses_previous_secret, "cannot open a secret");
+            tracing::error!(
+                connection,
+                problem,
+                uses_previous_secret,
+                "cannot open a secret"
+            );
         }
         Some(Connection {
             spec: spec.clone(),
@@ -156,19 +164,25 @@ fn open(
     let id = &sealed.key_id;
     let key = keys.iter().find(|key| key.public().id() == *id);
     let key = key.ok_or_else(|| format!("copy {id}.key into this gateway's sealing keys"))?;
-    let secret = key.open(trust_domain, spec, sealed).map_err(|error| error.to_string())?;
+    let secret = key
+        .open(trust_domain, spec, sealed)
+        .map_err(|error| error.to_string())?;
     let (mut upstreams, mut texts) = (Vec::new(), Vec::new());
     for upstream in &spec.upstreams {
         let authority = Authority::of(upstream).map_err(|error| error.to_string())?;
         let host = authority.to_string();
-        let placement = upstream.credential.as_ref().ok_or("a host has no credential")?;
+        let placement = upstream
+            .credential
+            .as_ref()
+            .ok_or("a host has no credential")?;
         texts.extend(revealing_texts(placement, &secret));
         upstreams.push(Upstream {
             authority: Arc::new(authority),
             host_header: host.parse().map_err(|_| "a host is invalid")?,
             uri_authority: host.parse().map_err(|_| "a host is invalid")?,
-            credential: Credential::new(placement, &secret)
-                .ok_or("the secret has a line break or another character that no header can carry")?,
+            credential: Credential::new(placement, &secret).ok_or(
+                "the secret has a line break or another character that no header can carry",
+            )?,
             is_http1: AtomicBool::new(false),
         });
     }

@@ -9,7 +9,12 @@ use super::*;
 fn store(directory: &TempDir, key: &SealingKey) {
     let path = directory.path().join(format!("{}.key", key.public().id()));
     let mut options = fs::OpenOptions::new();
-    let mut file = options.write(true).create_new(true).mode(0o600).open(path).unwrap();
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
+        .unwrap();
     file.write_all(key.to_secret_text().as_bytes()).unwrap();
 }
 
@@ -21,7 +26,12 @@ fn start() -> (Connections, SealingKey, TempDir) {
     (connections.unwrap(), key, directory)
 }
 
-fn message(revision: u64, key: &SealingKey, host: &str, secret: &str) -> v1::WatchConnectionsResponse {
+fn message(
+    revision: u64,
+    key: &SealingKey,
+    host: &str,
+    secret: &str,
+) -> v1::WatchConnectionsResponse {
     let spec = v1::ConnectionSpec {
         name: "api".to_owned(),
         upstreams: vec![v1::Upstream {
@@ -67,7 +77,9 @@ async fn the_previous_secret_is_used_until_the_new_key_arrives() {
     let (connections, key, directory) = start();
     let next_key = SealingKey::generate().unwrap();
     connections.update(message(1, &key, "a.test", "one")).await;
-    connections.update(message(2, &next_key, "a.test", "two")).await;
+    connections
+        .update(message(2, &next_key, "a.test", "two"))
+        .await;
     assert_eq!(attached(&connections).unwrap(), "?key=one");
     assert_eq!(connections.status().unusable_revisions, [2]);
 
@@ -82,7 +94,16 @@ async fn the_previous_secret_is_not_used_for_a_changed_connection() {
     let (connections, key, _directory) = start();
     connections.update(message(1, &key, "a.test", "one")).await;
     let mut moved = message(2, &key, "b.test", "unused");
-    moved.connections[0].secret = connections.sources.lock().await.latest.clone().unwrap().connections[0].secret.clone();
+    moved.connections[0].secret = connections
+        .sources
+        .lock()
+        .await
+        .latest
+        .clone()
+        .unwrap()
+        .connections[0]
+        .secret
+        .clone();
     connections.update(moved).await;
     assert_eq!(attached(&connections), None);
 }
@@ -105,6 +126,10 @@ async fn a_request_waits_for_a_connection_that_is_on_its_way() {
         connections.update(message(3, &key, "a.test", "one")),
     );
     assert!(found.is_ok());
-    let refusal = connections.wait_for("other", Revision(3)).await.err().unwrap();
+    let refusal = connections
+        .wait_for("other", Revision(3))
+        .await
+        .err()
+        .unwrap();
     assert_eq!(refusal.reason, "UNKNOWN_CONNECTION");
 }

@@ -11,10 +11,23 @@ use crate::refusals::{ENCODING, FOREIGN_CREDENTIAL, METHOD, OVERRIDE, UNSCRUBBAB
 fn is_credential_header(name: &str) -> bool {
     matches!(
         name.strip_prefix("x-").unwrap_or(name),
-        "authorization" | "proxy-authorization" | "forwarded-authorization" | "cookie" | "cookie2"
-            | "dpop" | "api-key" | "apikey" | "api-token" | "auth-token" | "auth-key"
-            | "access-token" | "private-token" | "job-token" | "goog-api-key"
-            | "amz-security-token" | "ocp-apim-subscription-key"
+        "authorization"
+            | "proxy-authorization"
+            | "forwarded-authorization"
+            | "cookie"
+            | "cookie2"
+            | "dpop"
+            | "api-key"
+            | "apikey"
+            | "api-token"
+            | "auth-token"
+            | "auth-key"
+            | "access-token"
+            | "private-token"
+            | "job-token"
+            | "goog-api-key"
+            | "amz-security-token"
+            | "ocp-apim-subscription-key"
     )
 }
 
@@ -22,10 +35,24 @@ fn is_credential_header(name: &str) -> bool {
 fn is_override_header(name: &str) -> bool {
     matches!(
         name.strip_prefix("x-").unwrap_or_default(),
-        "http-method-override" | "http-method" | "method-override" | "original-method"
-            | "forwarded-method" | "original-url" | "original-uri" | "rewrite-url" | "override-url"
-            | "forwarded-uri" | "forwarded-path" | "forwarded-prefix" | "envoy-original-path"
-            | "host" | "original-host" | "forwarded-host" | "forwarded-server" | "http-host-override"
+        "http-method-override"
+            | "http-method"
+            | "method-override"
+            | "original-method"
+            | "forwarded-method"
+            | "original-url"
+            | "original-uri"
+            | "rewrite-url"
+            | "override-url"
+            | "forwarded-uri"
+            | "forwarded-path"
+            | "forwarded-prefix"
+            | "envoy-original-path"
+            | "host"
+            | "original-host"
+            | "forwarded-host"
+            | "forwarded-server"
+            | "http-host-override"
     )
 }
 
@@ -33,9 +60,20 @@ fn is_override_header(name: &str) -> bool {
 fn is_credential_parameter(name: &str) -> bool {
     matches!(
         name,
-        "accesstoken" | "oauthtoken" | "bearertoken" | "authtoken" | "apitoken" | "privatetoken"
-            | "jobtoken" | "apikey" | "xapikey" | "clientsecret" | "authorization"
-            | "subscriptionkey" | "xamzcredential" | "xamzsecuritytoken"
+        "accesstoken"
+            | "oauthtoken"
+            | "bearertoken"
+            | "authtoken"
+            | "apitoken"
+            | "privatetoken"
+            | "jobtoken"
+            | "apikey"
+            | "xapikey"
+            | "clientsecret"
+            | "authorization"
+            | "subscriptionkey"
+            | "xamzcredential"
+            | "xamzsecuritytoken"
     )
 }
 
@@ -44,8 +82,14 @@ fn is_hop_by_hop(name: &str) -> bool {
     name.starts_with("chancery-")
         || matches!(
             name,
-            "connection" | "keep-alive" | "proxy-connection" | "proxy-authenticate" | "te"
-                | "transfer-encoding" | "upgrade" | "http2-settings"
+            "connection"
+                | "keep-alive"
+                | "proxy-connection"
+                | "proxy-authenticate"
+                | "te"
+                | "transfer-encoding"
+                | "upgrade"
+                | "http2-settings"
         )
 }
 
@@ -68,7 +112,11 @@ fn is_withheld_from_upstream(name: &str) -> bool {
 
 /// Whether a response header or trailer is removed. A cookie could outlive a revocation.
 fn is_withheld_from_agent(name: &str) -> bool {
-    is_hop_by_hop(name) || matches!(name, "set-cookie" | "set-cookie2" | "alt-svc" | "accept-ranges")
+    is_hop_by_hop(name)
+        || matches!(
+            name,
+            "set-cookie" | "set-cookie2" | "alt-svc" | "accept-ranges"
+        )
 }
 
 /// The headers and parameters in which one connection's servers expect a credential.
@@ -83,8 +131,12 @@ impl CredentialNames {
         let mut names = Self::default();
         for upstream in &spec.upstreams {
             match &upstream.credential {
-                Some(Placement::Header(header)) => names.headers.push(header.name.replace('_', "-")),
-                Some(Placement::QueryParameter(name)) => names.parameters.push(parameter_name(name)),
+                Some(Placement::Header(header)) => {
+                    names.headers.push(header.name.replace('_', "-"))
+                }
+                Some(Placement::QueryParameter(name)) => {
+                    names.parameters.push(parameter_name(name))
+                }
                 Some(Placement::BasicUser(_)) | None => {}
             }
         }
@@ -103,7 +155,11 @@ impl CredentialNames {
 pub(crate) fn check_method(method: &Method) -> Result<(), Refusal> {
     let name = method.as_str();
     let is_plain = name.len() <= 32 && name.bytes().all(|it| it.is_ascii_uppercase() || it == b'-');
-    match is_plain && !matches!(name, "TRACE" | "TRACK" | "CONNECT" | chancery_connection::WEBSOCKET) {
+    match is_plain
+        && !matches!(
+            name,
+            "TRACE" | "TRACK" | "CONNECT" | chancery_connection::WEBSOCKET
+        ) {
         true => Ok(()),
         false => Err(METHOD.because(
             "the gateway does not forward TRACE, CONNECT, or a method that is not in upper case",
@@ -140,7 +196,9 @@ pub(crate) fn check_request(
         })?;
     }
     if !has_only(headers, &header::TRANSFER_ENCODING, "chunked") {
-        return Err(ENCODING.because("send the body with no transfer encoding other than `chunked`"));
+        return Err(
+            ENCODING.because("send the body with no transfer encoding other than `chunked`")
+        );
     }
     for pair in query.into_iter().flat_map(|query| query.split(['&', ';'])) {
         let sent = pair.split_once('=').map_or(pair, |(name, _)| name);
@@ -151,7 +209,9 @@ pub(crate) fn check_request(
         // Plain `method` is an ordinary parameter. PHP reads `.method` and ` method` as `_method`.
         let is_override = match name.as_str() {
             "method" => !decoded(sent).starts_with(|it: char| it.is_ascii_alphabetic()),
-            name => name.ends_with("methodoverride") || matches!(name, "httpmethod" | "xhttpmethod"),
+            name => {
+                name.ends_with("methodoverride") || matches!(name, "httpmethod" | "xhttpmethod")
+            }
         };
         if is_override {
             return Err(overriding("query parameter", sent));
@@ -163,7 +223,10 @@ pub(crate) fn check_request(
 /// Removes the request headers that are not forwarded, and asks for an uncompressed response.
 pub(crate) fn clean_request(headers: &mut HeaderMap) {
     remove(headers, is_withheld_from_upstream);
-    headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+    headers.insert(
+        header::ACCEPT_ENCODING,
+        HeaderValue::from_static("identity"),
+    );
 }
 
 /// Refuses a response whose body the scrubber could not read.
@@ -195,7 +258,9 @@ pub(crate) fn members<'a>(
 ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let values = headers.get_all(name).into_iter();
     let members = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
-    members.map(<[u8]>::trim_ascii).filter(|member| !member.is_empty())
+    members
+        .map(<[u8]>::trim_ascii)
+        .filter(|member| !member.is_empty())
 }
 
 /// Whether a header is absent, or lists nothing but one `member`.
@@ -229,7 +294,10 @@ fn parameter_name(sent: &str) -> String {
     let name = decoded(sent);
     let mut parts = name.split(['[', '=', '\0']);
     let name = parts.find(|part| !part.is_empty()).unwrap_or_default();
-    let letters = name.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase);
+    let letters = name
+        .chars()
+        .flat_map(char::to_uppercase)
+        .flat_map(char::to_lowercase);
     letters.filter(|it| it.is_alphanumeric()).collect()
 }
 
@@ -242,7 +310,9 @@ fn decoded(sent: &str) -> String {
             break;
         }
         let escapes = text.replace("%u00", "%").replace("%U00", "%");
-        text = percent_decode_str(&escapes).decode_utf8_lossy().into_owned();
+        text = percent_decode_str(&escapes)
+            .decode_utf8_lossy()
+            .into_owned();
     }
     text
 }

@@ -16,7 +16,9 @@ fn reason(header: &str, query: &str) -> Option<String> {
         parameters: vec![parameter_name("app_id")],
     };
     let headers = headers(&format!("authorization: Bearer token\n{header}"));
-    check_request(&headers, Some(query), &own).err().map(|it| it.reason)
+    check_request(&headers, Some(query), &own)
+        .err()
+        .map(|it| it.reason)
 }
 
 #[test]
@@ -31,7 +33,11 @@ fn other_credentials_are_refused_in_every_spelling() {
         "x.own: other",
         "sec-websocket-protocol: realtime, openai-insecure-api-key.other",
     ] {
-        assert_eq!(reason(header, "").unwrap(), "FOREIGN_CREDENTIAL", "{header}");
+        assert_eq!(
+            reason(header, "").unwrap(),
+            "FOREIGN_CREDENTIAL",
+            "{header}"
+        );
     }
     for query in [
         "access_token=x",
@@ -61,21 +67,32 @@ fn overrides_are_refused() {
         ("", ".method=DELETE"),
         ("", "$httpMethod=DELETE"),
     ] {
-        assert_eq!(reason(header, query).unwrap(), "OVERRIDE_NOT_ALLOWED", "{header}{query}");
+        assert_eq!(
+            reason(header, query).unwrap(),
+            "OVERRIDE_NOT_ALLOWED",
+            "{header}{query}"
+        );
     }
 }
 
 #[test]
 fn ordinary_requests_pass() {
     let header = "idempotency-key: 1\ntransfer-encoding: chunked\nsec-websocket-protocol: chat";
-    assert_eq!(reason(header, "method=list&token=next&key=a&q=access_token&&=1"), None);
+    assert_eq!(
+        reason(header, "method=list&token=next&key=a&q=access_token&&=1"),
+        None
+    );
 }
 
 #[test]
 fn methods_that_echo_or_tunnel_are_refused() {
     let is_allowed = |method: &str| check_method(&method.parse().unwrap()).is_ok();
     assert!(["GET", "PROPFIND"].into_iter().all(is_allowed));
-    assert!(!["TRACE", "trace", "TRACK", "CONNECT", "WEBSOCKET"].into_iter().any(is_allowed));
+    assert!(
+        !["TRACE", "trace", "TRACK", "CONNECT", "WEBSOCKET"]
+            .into_iter()
+            .any(is_allowed)
+    );
 }
 
 #[test]
@@ -86,7 +103,10 @@ fn only_end_to_end_headers_are_forwarded() {
          x-forwarded-for: 1\nsec-websocket-extensions: permessage-deflate\naccept: a\naccept: b",
     );
     clean_request(&mut request);
-    assert_eq!(request, headers("accept: a\naccept: b\naccept-encoding: identity"));
+    assert_eq!(
+        request,
+        headers("accept: a\naccept: b\naccept-encoding: identity")
+    );
 
     let mut response = headers(
         "set-cookie: a=1\nchancery-reason: REVOKED\ntransfer-encoding: chunked\n\

@@ -1,0 +1,153 @@
+//! What each agent may use of the gateway, so that one agent cannot starve another.
+
+use std::{collections::HashMap, sync::Arc};
+
+use chancery_connection::Refusal;
+use chancery_credential::SpiffeId;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::{
+    Limits,
+    refusals::{BUFFERS_FULL, TOO_MANY_STREAMS},
+    upstream::Pool,
+};
+
+const MIN_BUFFER_BYTES_PER_AGENT: usize = 16 << 20;
+/// How many agents must fill their buffers before others are refused.
+const BUFFER_SHARES: usize = 16;
+
+/// The agents that have open streams or pooled sockets.
+pub(crate) struct Agents {
+    all: Mutex<HashMap<SpiffeId, Arc<Agent>>>,
+    streams_each: usize,
+    buffer_bytes_each: usize,
+    buffers: Arc<Semaphore>,
+}
+
+pub(crate) struct Agent {
+    max_streams: usize,
+    streams: Arc<Semaphore>,
+    own_buffers: Arc<Semaphore>,
+    all_buffers: Arc<Semaphore>,
+    pub(crate) pool: Arc<Pool>,
+}
+
+/// Bytes of request bodies that are held in memory.
+#[derive(Default)]
+pub(crate) struct Reservation(Option<[OwnedSemaphorePermit; 2]>);
+
+impl Agents {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        let each = MIN_BUFFER_BYTES_PER_AGENT.max(4 * limits.buffered_body_bytes);
+        Self {
+            all: Mutex::default(),
+            streams_each: limits.streams_per_agent,
+            buffer_bytes_each: each,
+            buffers: Arc::new(Semaphore::new(each * BUFFER_SHARES)),
+        }
+    }
+
+    pub(crate) fn get(&self, id: &SpiffeId) -> Arc<Agent> {
+        let mut all = self.all.lock();
+        if let Some(agent) = all.get(id) {
+            return agent.clone();
+        }
+        let agent = Arc::new(Agent {
+            max_streams: self.streams_each,
+            streams: Arc::new(Semaphore::new(self.streams_each)),
+            own_buffers: Arc::new(Semaphore::new(self.buffer_bytes_each)),
+            all_buffers: self.buffers.clone(),
+            pool: Arc::new(Pool::new(self.streams_each)),
+        });
+        all.insert(id.clone(), agent.clone());
+        agent
+    }
+
+    pub(crate) fn open_streams(&self) -> usize {
+        self.all
+            .lock()
+            .values()
+            .map(|agent| agent.open_streams())
+            .sum()
+    }
+
+    /// Closes idle sockets, and forgets the agents that use nothing.
+    pub(crate) fn sweep(&self) {
+        let agents: Vec<_> = self.all.lock().values().cloned().collect();
+        agents.into_iter().for_each(|agent| agent.pool.sweep());
+        self.all.lock().retain(|_, agent| {
+            Arc::strong_count(agent) > 1 || agent.open_streams() > 0 || !agent.pool.is_empty()
+        });
+    }
+}
+
+impl Agent {
+    /// Counts a stream until the permit is dropped.
+    pub(crate) fn open_stream(&self) -> Result<OwnedSemaphorePermit, Refusal> {
+        self.streams.clone().try_acquire_owned().map_err(|_| {
+            TOO_MANY_STREAMS.because(format!(
+                "the agent has {} open requests and streams at this gateway, which is the limit: \
+                 close some, or raise `--max-streams-per-agent`",
+                self.max_streams
+            ))
+        })
+    }
+
+    /// Adds bytes to a reservation.
+    pub(crate) fn reserve(
+        &self,
+        reservation: &mut Reservation,
+        bytes: usize,
+    ) -> Result<(), Refusal> {
+        let take = |from: &Arc<Semaphore>| {
+            let permit = from
+                .clone()
+                .try_acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX));
+            permit.map_err(|_| BUFFERS_FULL.because("too many large requests are open: try again"))
+        };
+        let more = [take(&self.own_buffers)?, take(&self.all_buffers)?];
+        match &mut reservation.0 {
+            Some(held) => held
+                .iter_mut()
+                .zip(more)
+                .for_each(|(held, more)| held.merge(more)),
+            None => reservation.0 = Some(more),
+        }
+        Ok(())
+    }
+
+    fn open_streams(&self) -> usize {
+        self.max_streams - self.streams.available_permits()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_agent_at_its_limits_leaves_room_for_others() {
+        let agents = Agents::new(&Limits {
+            streams_per_agent: 1,
+            ..Limits::default()
+        });
+        let agent = |name: &str| agents.get(&format!("spiffe://test/{name}").parse().unwrap());
+        let stream = agent("a").open_stream().unwrap();
+        let mut buffered = Reservation::default();
+        for _ in 0..2 {
+            agent("a")
+                .reserve(&mut buffered, MIN_BUFFER_BYTES_PER_AGENT / 2)
+                .unwrap();
+        }
+        agents.sweep();
+        assert!(agent("a").open_stream().is_err());
+        assert!(agent("a").reserve(&mut Reservation::default(), 1).is_err());
+        assert!(agent("b").open_stream().is_ok());
+        assert!(agent("b").reserve(&mut Reservation::default(), 1).is_ok());
+
+        drop((stream, buffered));
+        agents.sweep();
+        assert!(agents.all.lock().is_empty());
+    }
+}

@@ -1,0 +1,58 @@
+//! The bodies that cross the gateway.
+
+mod request;
+mod response;
+
+use std::sync::Arc;
+
+use chancery_client::Ended;
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+
+pub(crate) use self::{
+    request::{RequestBody, buffer},
+    response::{Relayed, ResponseBody},
+};
+use crate::{
+    connections::{Connection, Secret},
+    listener::Busy,
+};
+
+/// An admitted request. It counts against the agent's limit until both of its bodies have ended.
+pub(crate) struct Stream {
+    pub(crate) connection: Arc<Connection>,
+    /// The version of the secret that the request carries.
+    pub(crate) secret: Arc<Secret>,
+    /// When the stream reaches the maximum age.
+    pub(crate) deadline: Instant,
+    pub(crate) _permit: OwnedSemaphorePermit,
+    pub(crate) _busy: Busy,
+}
+
+/// Why a stream ended before it was complete.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Cut {
+    #[error("{0}")]
+    Ended(Ended),
+    #[error("the stream has reached the maximum age")]
+    TooOld,
+    #[error("the other side of the stream has failed")]
+    Failed,
+}
+
+impl Stream {
+    pub(crate) fn is_too_old(&self) -> bool {
+        Instant::now() >= self.deadline
+    }
+
+    pub(crate) fn count(&self, cut: &Cut) {
+        let (meters, connection) = (&self.connection.meters, &self.connection.spec.name);
+        tracing::debug!(connection, %cut, "a stream was cut");
+        let counter = match cut {
+            Cut::Ended(Ended::Stale) => &meters.cut_stale,
+            Cut::Ended(_) => &meters.cut_revoked,
+            Cut::TooOld => &meters.cut_too_old,
+            Cut::Failed => &meters.cut_failed,
+        };
+        counter.increment(1);
+    }
+}

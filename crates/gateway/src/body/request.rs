@@ -1,0 +1,107 @@
+//! Request bodies. Trailers are never forwarded, because they could carry a credential.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use chancery_connection::Refusal;
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+
+use super::{Cut, Stream};
+use crate::refusals::INCOMPLETE;
+
+/// A body of at most this declared length is read before the request is sent. It then goes out in
+/// one write with the headers, and can be sent again if the server declines it.
+const SMALL_BYTES: u64 = 64 << 10;
+const BUFFER_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(crate) enum RequestBody {
+    Buffered(Bytes),
+    Streamed(Incoming, Arc<Stream>),
+}
+
+impl RequestBody {
+    pub(crate) async fn of(body: Incoming, stream: &Arc<Stream>) -> Result<Self, Refusal> {
+        if body.is_end_stream() {
+            return Ok(Self::Buffered(Bytes::new()));
+        }
+        match body.size_hint().exact() {
+            Some(..=SMALL_BYTES) => Ok(Self::Buffered(buffer(body, |_, _| Ok(())).await?)),
+            _ => Ok(Self::Streamed(body, stream.clone())),
+        }
+    }
+
+    pub(crate) fn try_clone(&self) -> Option<Self> {
+        match self {
+            Self::Buffered(bytes) => Some(Self::Buffered(bytes.clone())),
+            Self::Streamed(..) => None,
+        }
+    }
+}
+
+/// Reads a whole body. `admit` gets the length so far and that of the next chunk, and may refuse it.
+pub(crate) async fn buffer(
+    mut body: Incoming,
+    mut admit: impl FnMut(usize, usize) -> Result<(), Refusal>,
+) -> Result<Bytes, Refusal> {
+    let read = async {
+        // A copy, because each chunk would keep a whole read buffer alive.
+        let mut whole = Vec::new();
+        while let Some(frame) = body.frame().await {
+            let frame = frame.map_err(|_| INCOMPLETE.because("the request's body broke off"))?;
+            if let Some(chunk) = frame.data_ref() {
+                admit(whole.len(), chunk.len())?;
+                whole.extend_from_slice(chunk);
+            }
+            if body.is_end_stream() {
+                break;
+            }
+        }
+        Ok(whole.into())
+    };
+    let late = |_| INCOMPLETE.because(format!("the request's body took over {BUFFER_TIMEOUT:?}"));
+    tokio::time::timeout(BUFFER_TIMEOUT, read)
+        .await
+        .map_err(late)?
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = Cut;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Cut>>> {
+        Poll::Ready(match self.get_mut() {
+            Self::Buffered(bytes) if bytes.is_empty() => None,
+            Self::Buffered(bytes) => Some(Ok(Frame::data(std::mem::take(bytes)))),
+            Self::Streamed(body, stream) => match ready!(Pin::new(body).poll_frame(cx)) {
+                _ if stream.is_too_old() => Some(Err(Cut::TooOld)),
+                Some(Ok(frame)) => frame.is_data().then_some(Ok(frame)),
+                Some(Err(_)) => Some(Err(Cut::Failed)),
+                None => None,
+            },
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Buffered(bytes) => bytes.is_empty(),
+            Self::Streamed(body, _) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Buffered(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Self::Streamed(body, _) => body.size_hint(),
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Response bodies. A relayed body is scrubbed, and ends with an error unless it is complete.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::{Either, Full};
+use hyper::body::Incoming;
+use tokio::time::{Sleep, sleep_until};
+
+use super::{Cut, Stream};
+use crate::{hygiene, scrub::Held, upstream::Lease};
+
+/// The gateway's own text, or an upstream server's body.
+pub(crate) type ResponseBody = Either<Full<Bytes>, Relayed>;
+
+pub(crate) struct Relayed {
+    body: Incoming,
+    lease: Lease,
+    stream: Arc<Stream>,
+    held: Held,
+    /// Set only once the body has had to wait.
+    timer: Option<Pin<Box<Sleep>>>,
+    /// What is returned after the last data.
+    ending: Option<Ending>,
+}
+
+enum Ending {
+    Complete(Option<Box<HeaderMap>>),
+    Cut(Cut),
+}
+
+impl Relayed {
+    pub(crate) const fn new(body: Incoming, lease: Lease, stream: Arc<Stream>) -> Self {
+        Self {
+            body,
+            lease,
+            stream,
+            held: Held::new(),
+            timer: None,
+            ending: None,
+        }
+    }
+
+    /// The next data, which may be empty. Sets `ending` after the last.
+    fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Cut>> {
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        if let Some(ended) = self.lease.socket().ended() {
+            return Poll::Ready(Err(Cut::Ended(ended)));
+        }
+        if self.stream.is_too_old() {
+            return Poll::Ready(Err(Cut::TooOld));
+        }
+        let Poll::Ready(frame) = polled else {
+            let deadline = self.stream.deadline;
+            let timer = self
+                .timer
+                .get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+            return timer.as_mut().poll(cx).map(|()| Err(Cut::TooOld));
+        };
+        let scrubber = &self.stream.secret.scrubber;
+        let data = match frame
+            .transpose()
+            .map_err(|_| Cut::Failed)?
+            .map(Frame::into_data)
+        {
+            Some(Ok(data)) => {
+                self.ending = self.body.is_end_stream().then_some(Ending::Complete(None));
+                data
+            }
+            last => {
+                let mut trailers = last.and_then(|frame| frame.err()?.into_trailers().ok());
+                if let Some(trailers) = &mut trailers {
+                    hygiene::clean_response(trailers);
+                    scrubber.headers(trailers);
+                }
+                self.ending = Some(Ending::Complete(trailers.map(Box::new)));
+                Bytes::new()
+            }
+        };
+        Poll::Ready(Ok(scrubber.chunk(
+            &mut self.held,
+            data,
+            self.ending.is_some(),
+        )))
+    }
+}
+
+impl Body for Relayed {
+    type Data = Bytes;
+    type Error = Cut;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Cut>>> {
+        let this = self.get_mut();
+        loop {
+            match &mut this.ending {
+                Some(Ending::Complete(trailers)) => {
+                    return Poll::Ready(trailers.take().map(|it| Ok(Frame::trailers(*it))));
+                }
+                Some(Ending::Cut(cut)) => {
+                    return Poll::Ready(Some(Err(std::mem::replace(cut, Cut::Failed))));
+                }
+                None => {}
+            }
+            match std::task::ready!(this.poll_data(cx)) {
+                Ok(data) if data.is_empty() => {}
+                Ok(data) => return Poll::Ready(Some(Ok(Frame::data(data)))),
+                Err(cut) => {
+                    this.stream.count(&cut);
+                    this.ending = Some(Ending::Cut(cut));
+                    // At an error hyper discards what it has buffered, so let it write first.
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.ending {
+            Some(ending) => matches!(ending, Ending::Complete(None)),
+            None => self.held.len() == 0 && self.body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let rest = self.body.size_hint().exact();
+        let exact = rest.map(|rest| rest.saturating_add(self.held.len() as u64));
+        exact.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}

@@ -1,0 +1,97 @@
+//! A fuzz target for each parser of this crate (see `chancery-fuzzing`).
+
+use bytes::BytesMut;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+
+use crate::{
+    hygiene::{self, CredentialNames},
+    mcp::message::Message,
+    scrub::Scrubber,
+    websocket::frames::{Frames, messages},
+};
+
+/// The input is a query, followed by lines of `name: value`. Of an accepted request, no credential,
+/// override, framing or hop-by-hop header is forwarded.
+pub fn gateway_headers(input: &[u8]) -> bool {
+    const NEVER_FORWARDED: &str = "authorization proxy-authorization cookie x-api-key api-key host \
+        connection upgrade te transfer-encoding content-length range chancery-token \
+        x-http-method-override x-original-url x-forwarded-host sec-websocket-extensions";
+    let text = String::from_utf8_lossy(input);
+    let (query, lines) = text.split_once('\n').unwrap_or((&text, ""));
+    let mut headers = HeaderMap::new();
+    for (name, value) in lines
+        .lines()
+        .take(100)
+        .filter_map(|line| line.split_once(':'))
+    {
+        if let (Ok(name), Ok(value)) = (
+            name.parse::<HeaderName>(),
+            value.trim().parse::<HeaderValue>(),
+        ) {
+            headers.append(name, value);
+        }
+    }
+    if hygiene::check_request(&headers, Some(query), &CredentialNames::default()).is_err() {
+        return false;
+    }
+    hygiene::clean_request(&mut headers);
+    for name in headers.keys() {
+        let name = name.as_str().replace('_', "-");
+        assert!(
+            !NEVER_FORWARDED.split(' ').any(|never| never == name),
+            "{name}"
+        );
+    }
+    assert!(headers.get_all("accept-encoding").iter().eq(["identity"]));
+    for name in query.split('&').filter_map(|pair| pair.split('=').next()) {
+        let name = percent_decode_str(name)
+            .decode_utf8_lossy()
+            .to_ascii_lowercase();
+        assert!(!["access_token", "api_key", "_method"].contains(&name.as_str()));
+    }
+    true
+}
+
+/// An ordinary JSON parser finds the same method, tool and arguments in an accepted message.
+pub fn mcp_message(input: &[u8]) -> bool {
+    let Ok(message) = Message::parse(input) else {
+        return false;
+    };
+    let plain: Value = serde_json::from_slice(input).unwrap();
+    assert_eq!(message.method(), plain["method"].as_str());
+    if plain["method"] == "tools/call" {
+        let (tool, arguments) = message.guarded_call().unwrap();
+        assert_eq!(Some(tool), plain["params"]["name"].as_str());
+        assert_eq!(arguments, plain["params"]["arguments"].as_object());
+    }
+    true
+}
+
+/// Accepted frames yield the same messages with the secret overwritten, however they are read.
+pub fn websocket_frames(input: &[u8]) -> bool {
+    let scrubber = Scrubber::of("SECRET");
+    let mut expected = messages(input);
+    for (_, payload) in &mut expected {
+        *payload = scrubber.whole(payload.clone().into()).into();
+        assert!(!payload.windows(6).any(|it| it == b"SECRET"));
+    }
+    for chunk_bytes in [1, 5, usize::MAX] {
+        let (mut frames, mut pending, mut output) =
+            (Frames::default(), BytesMut::new(), Vec::new());
+        for chunk in input.chunks(chunk_bytes) {
+            pending.extend_from_slice(chunk);
+            if frames.scrub(&scrubber, &mut pending, &mut output).is_err() {
+                return false;
+            }
+        }
+        assert_eq!(messages(&output), expected);
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    chancery_fuzzing::exercise! { gateway_headers, mcp_message, websocket_frames }
+}

@@ -1,0 +1,192 @@
+//! Bounds the connections from agents. At the limit, the longest-idle connection makes room. Only
+//! admitted requests keep a connection busy, and those are limited for each agent, so neither an
+//! agent nor an anonymous client can lock others out by opening connections.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// How many connections over the limit are accepted, only to be told why they are refused.
+const MAX_REFUSED: usize = 64;
+/// The time for the handshake and the headers of the first request.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(crate) struct Peers {
+    registry: Arc<Mutex<Registry>>,
+    limit: usize,
+}
+
+#[derive(Default)]
+struct Registry {
+    served: HashMap<u64, Arc<Peer>>,
+    refused: usize,
+    next_id: u64,
+}
+
+/// One connection from an agent.
+pub(crate) struct Peer {
+    /// Whether the connection is over the limit, so that its requests are refused.
+    pub(crate) is_refused: bool,
+    /// Cancelled to close the connection gracefully.
+    pub(crate) closing: CancellationToken,
+    activity: Mutex<Activity>,
+}
+
+struct Activity {
+    streams: usize,
+    /// When a request last began or ended, or the connection was accepted.
+    last: Instant,
+    idle_timeout: Duration,
+}
+
+/// Counts a connection until it is dropped.
+pub(super) struct Slot {
+    pub(super) peer: Arc<Peer>,
+    id: u64,
+    registry: Arc<Mutex<Registry>>,
+}
+
+/// Marks a connection as busy until it is dropped.
+pub(crate) struct Busy(Arc<Peer>);
+
+impl Peers {
+    pub(crate) fn new(limit: usize) -> Self {
+        Self {
+            registry: Arc::default(),
+            limit,
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.registry.lock().served.len()
+    }
+
+    /// Returns `None` if the connection must be closed at once.
+    pub(super) fn admit(&self, closing: CancellationToken) -> Option<Slot> {
+        let mut registry = self.registry.lock();
+        let is_refused = registry.served.len() >= self.limit && !registry.evict();
+        if is_refused && registry.refused >= MAX_REFUSED {
+            return None;
+        }
+        let peer = Arc::new(Peer {
+            is_refused,
+            closing,
+            activity: Mutex::new(Activity {
+                streams: 0,
+                last: Instant::now(),
+                idle_timeout: FIRST_REQUEST_TIMEOUT,
+            }),
+        });
+        registry.next_id += 1;
+        let id = registry.next_id;
+        if is_refused {
+            registry.refused += 1;
+        } else {
+            registry.served.insert(id, peer.clone());
+        }
+        let registry = self.registry.clone();
+        Some(Slot { peer, id, registry })
+    }
+}
+
+impl Registry {
+    fn evict(&mut self) -> bool {
+        let idle = self
+            .served
+            .iter()
+            .filter_map(|(id, peer)| Some((peer.idle_since()?, *id)));
+        let evicted = idle.min().and_then(|(_, id)| self.served.remove(&id));
+        evicted.inspect(|peer| peer.closing.cancel()).is_some()
+    }
+}
+
+impl Peer {
+    /// Notes that a request has arrived.
+    pub(crate) fn touch(&self) {
+        let mut activity = self.activity.lock();
+        (activity.last, activity.idle_timeout) = (Instant::now(), IDLE_TIMEOUT);
+    }
+
+    pub(crate) fn busy(self: &Arc<Self>) -> Busy {
+        self.activity.lock().streams += 1;
+        Busy(self.clone())
+    }
+
+    fn idle_since(&self) -> Option<Instant> {
+        let activity = self.activity.lock();
+        (activity.streams == 0).then_some(activity.last)
+    }
+
+    pub(super) fn idle_for(&self) -> Option<Duration> {
+        self.idle_since().map(|since| since.elapsed())
+    }
+
+    /// Whether the connection has been idle for too long, or has only streams that are over the
+    /// maximum age. Such streams remain if the client does not read them.
+    pub(super) fn is_expired(&self, stream_age: Duration) -> bool {
+        let activity = self.activity.lock();
+        let streaming = if activity.streams > 0 {
+            stream_age
+        } else {
+            Duration::ZERO
+        };
+        activity.last.elapsed() >= activity.idle_timeout + streaming
+    }
+}
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        let mut activity = self.0.activity.lock();
+        activity.streams -= 1;
+        activity.last = Instant::now();
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut registry = self.registry.lock();
+        registry.served.remove(&self.id);
+        registry.refused -= usize::from(self.peer.is_refused);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_connection_makes_room_and_a_busy_one_does_not() {
+        let peers = Peers::new(2);
+        let admit = || peers.admit(CancellationToken::new());
+        let (busy, idle) = (admit().unwrap(), admit().unwrap());
+        let _stream = busy.peer.busy();
+        let third = admit().unwrap();
+        assert!(idle.peer.closing.is_cancelled() && !busy.peer.closing.is_cancelled());
+        assert!(!third.peer.is_refused);
+
+        let _stream = third.peer.busy();
+        let refused: Vec<_> = std::iter::from_fn(admit).collect();
+        assert_eq!(refused.len(), MAX_REFUSED);
+        assert!(refused.iter().all(|slot| slot.peer.is_refused));
+        drop((refused, third));
+        assert!(!admit().unwrap().peer.is_refused);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_expires_without_requests_or_with_only_old_streams() {
+        let age = Duration::from_secs(600);
+        let slot = Peers::new(1).admit(CancellationToken::new()).unwrap();
+        tokio::time::advance(FIRST_REQUEST_TIMEOUT).await;
+        assert!(slot.peer.is_expired(age));
+
+        slot.peer.touch();
+        let _stream = slot.peer.busy();
+        tokio::time::advance(age).await;
+        assert!(!slot.peer.is_expired(age));
+        tokio::time::advance(IDLE_TIMEOUT).await;
+        assert!(slot.peer.is_expired(age));
+    }
+}

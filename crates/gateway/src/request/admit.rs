@@ -1,0 +1,77 @@
+//! Authenticates a request by its token.
+
+use std::borrow::Cow;
+
+use chancery_client::{Accepted, Expectations, IncomingCall, Presented, RecordCall, Verifier};
+use chancery_connection::{InvalidTarget, Refusal, Route};
+use chancery_credential::CertificateThumbprint;
+use http::{HeaderValue, Uri, header, request::Parts};
+
+use crate::{
+    connections::Connection,
+    hygiene,
+    refusals::{self, INVALID_TARGET, MALFORMED, NO_TOKEN},
+};
+
+/// The first segment of the path. It selects the audience, so that even a request with an invalid
+/// target is recorded for its agent.
+pub(super) fn connection_name(uri: &Uri) -> &str {
+    uri.path().split('/').nth(1).unwrap_or_default()
+}
+
+/// Verifies the token and applies throttles. A refusal has been recorded.
+pub(super) async fn token(
+    verifier: &Verifier,
+    connection: Option<&Connection>,
+    certificate: Option<CertificateThumbprint>,
+    request: &Parts,
+) -> Result<Accepted, Refusal> {
+    let expected = match connection {
+        Some(connection) => Cow::Borrowed(&connection.expected),
+        None => Cow::Owned(expectations(request)?),
+    };
+    let method = request.method.as_str();
+    let header = request.headers.get(header::AUTHORIZATION);
+    let Some(token) = header.and_then(bearer) else {
+        verifier.record_unreadable(&expected.audience, method, header.is_none());
+        let code = if header.is_none() {
+            NO_TOKEN
+        } else {
+            MALFORMED
+        };
+        return Err(code.because("send a Chancery token as `Authorization: Bearer TOKEN`"));
+    };
+    let presented = Presented {
+        certificate,
+        ..Presented::default()
+    };
+    let call = IncomingCall {
+        method,
+        record: RecordCall::IfRefused,
+        ..IncomingCall::default()
+    };
+    let admitted = verifier.admit(token, &expected, &presented, &call).await;
+    admitted.map_err(|rejected| refusals::rejected(&rejected))
+}
+
+/// For a connection that the gateway does not know, or does not know yet.
+fn expectations(request: &Parts) -> Result<Expectations, Refusal> {
+    let name = connection_name(&request.uri);
+    let is_name = Route::parse(&format!("/{name}/host/")).is_ok();
+    match chancery_connection::audience(name).parse() {
+        Ok(audience) if is_name => Ok(Expectations::of(audience)),
+        _ => {
+            // `CONNECT` has no path.
+            hygiene::check_method(&request.method)?;
+            Err(INVALID_TARGET.because(InvalidTarget::Route.to_string()))
+        }
+    }
+}
+
+/// RFC 6750 §2.1.
+fn bearer(header: &HeaderValue) -> Option<&str> {
+    let (scheme, token) = header.to_str().ok()?.split_once(' ')?;
+    scheme
+        .eq_ignore_ascii_case("bearer")
+        .then(|| token.trim_start())
+}

@@ -1,0 +1,194 @@
+//! Takes an admitted request through every check, sends it, and prepares the response.
+
+use std::sync::Arc;
+
+use chancery_client::Accepted;
+use chancery_connection::{Refusal, Route, WEBSOCKET};
+use chancery_credential::SpiffeId;
+use http::{Response, StatusCode, header, request::Parts};
+use http_body::Body;
+use http_body_util::{Either, Full};
+use hyper::{body::Incoming, upgrade::OnUpgrade};
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    authorize::{self, Buffering},
+    record::Record,
+};
+use crate::{
+    agents::{Agent, Reservation},
+    body::{Relayed, RequestBody, ResponseBody, Stream},
+    connections::{Connection, Upstream},
+    gateway::Shared,
+    hygiene,
+    listener::Peer,
+    mcp::Session,
+    refusals::{HOST, INVALID_TARGET, NO_SECRET, STREAM_TOO_OLD},
+    upstream::{self, Destination, Head, Lease},
+    websocket,
+};
+
+pub(super) async fn forward(
+    shared: &Shared,
+    peer: &Arc<Peer>,
+    connection: &Arc<Connection>,
+    token: &Accepted,
+    record: &mut Record<'_>,
+    mut head: Parts,
+    body: Incoming,
+) -> Result<Response<ResponseBody>, Refusal> {
+    authorize::token(token, connection)?;
+    authorize::header_size(&head.headers, shared.limits.header_bytes)?;
+    hygiene::check_method(&head.method)?;
+    let uri = std::mem::take(&mut head.uri);
+    let route = Route::parse(uri.path_and_query().map_or("", |it| it.as_str()));
+    let route = route.map_err(|why| INVALID_TARGET.because(why.to_string()))?;
+    let agent = shared.agents.get(token.acting_agent());
+    let stream = open_stream(shared, peer, connection, &agent)?;
+    let upstream = find_upstream(&stream, &route)?;
+    hygiene::check_request(
+        &head.headers,
+        route.target.query(),
+        &connection.credential_names,
+    )?;
+    let is_websocket = websocket::is_handshake(&head, !body.is_end_stream())?;
+    if is_websocket {
+        WEBSOCKET.clone_into(&mut record.method);
+    }
+    let upgrade = head
+        .extensions
+        .remove::<OnUpgrade>()
+        .filter(|_| is_websocket);
+    let accepts_trailers = hygiene::members(&head.headers, &header::TE).any(|it| it == b"trailers");
+    // From here on, the headers that are checked are those that are sent.
+    hygiene::clean_request(&mut head.headers);
+
+    let (mut session, mut reservation) = (None, Reservation::default());
+    let body = if connection.spec.mcp_path.is_empty() {
+        authorize::http(token, &route, record)?;
+        RequestBody::of(body, &stream).await?
+    } else {
+        authorize::mcp_endpoint(connection, &route, &head, is_websocket)?;
+        let buffering = Buffering {
+            limit: shared.limits.buffered_body_bytes,
+            agent: &agent,
+            reservation: &mut reservation,
+        };
+        let body = authorize::mcp_message(token, &mut head, body, buffering, record).await?;
+        let chain = [&token.sub]
+            .into_iter()
+            .chain(&token.act)
+            .map(SpiffeId::as_str);
+        let (keys, owner) = (
+            shared.connections.session_keys(),
+            [route.connection].into_iter().chain(chain),
+        );
+        session = Some(Session::open(keys, owner, &mut head.headers)?);
+        RequestBody::Buffered(body)
+    };
+
+    let mut target = route.target.as_str().to_owned();
+    if is_websocket {
+        websocket::announce(&mut head.headers);
+    }
+    upstream.credential.attach(&mut head.headers, &mut target);
+    let head = Head {
+        method: head.method,
+        target: target
+            .try_into()
+            .map_err(|_| INVALID_TARGET.because("the URL is too long"))?,
+        headers: head.headers,
+        is_websocket,
+        accepts_trailers,
+    };
+    let destination = Destination {
+        dialer: &shared.dialer,
+        verifier: &shared.verifier,
+        token,
+        pool: &agent.pool,
+        upstream,
+    };
+    let sent_at = Instant::now();
+    let sending = upstream::send(&destination, head, body, || record.accept());
+    let (response, lease) = timeout_at(stream.deadline, sending).await.map_err(|_| {
+        STREAM_TOO_OLD.because(format!(
+            "{} did not respond within the maximum stream age, and may have executed the request",
+            route.upstream
+        ))
+    })??;
+    connection.meters.upstream_seconds.record(sent_at.elapsed());
+    let mut response = relay(shared, response, lease, stream.clone(), upgrade)?;
+    if let Some(session) = session {
+        session.bind(stream.secret.key_id(), response.headers_mut());
+    }
+    connection.meters.forwarded.increment(1);
+    Ok(response)
+}
+
+fn open_stream(
+    shared: &Shared,
+    peer: &Arc<Peer>,
+    connection: &Arc<Connection>,
+    agent: &Agent,
+) -> Result<Arc<Stream>, Refusal> {
+    let secret = connection.secret.clone().ok_or_else(|| {
+        NO_SECRET.because("this gateway cannot open the connection's secret: its log says why")
+    })?;
+    Ok(Arc::new(Stream {
+        _permit: agent.open_stream()?,
+        _busy: peer.busy(),
+        connection: connection.clone(),
+        secret,
+        deadline: Instant::now() + shared.limits.stream_age,
+    }))
+}
+
+fn find_upstream<'a>(stream: &'a Stream, route: &Route<'_>) -> Result<&'a Upstream, Refusal> {
+    let mut upstreams = stream.secret.upstreams.iter();
+    upstreams
+        .find(|it| *it.authority == route.upstream)
+        .ok_or_else(|| {
+            let (host, name) = (&route.upstream, route.connection);
+            HOST.because(format!(
+                "{host} is not a host of this connection: see `chancery connection show {name}`"
+            ))
+        })
+}
+
+/// Builds the agent's response from only the status, the cleaned headers and the scrubbed body.
+fn relay(
+    shared: &Shared,
+    response: Response<Incoming>,
+    lease: Lease,
+    stream: Arc<Stream>,
+    upgrade: Option<OnUpgrade>,
+) -> Result<Response<ResponseBody>, Refusal> {
+    let (mut head, body) = response.into_parts();
+    let is_switching = head.status == StatusCode::SWITCHING_PROTOCOLS;
+    if is_switching {
+        websocket::check_response(&head.headers)?;
+    } else if !body.is_end_stream() {
+        hygiene::check_response(&head.headers)?;
+    }
+    hygiene::clean_response(&mut head.headers);
+    stream.secret.scrubber.headers(&mut head.headers);
+    let body = if is_switching {
+        let both = upgrade.zip(head.extensions.remove::<OnUpgrade>());
+        let (agent, server) = both.ok_or_else(websocket::unrequested)?;
+        websocket::announce(&mut head.headers);
+        let relay = websocket::relay(agent, server, lease, stream);
+        shared.tasks.spawn(
+            shared
+                .closing
+                .child_token()
+                .run_until_cancelled_owned(Box::pin(relay)),
+        );
+        Either::Left(Full::default())
+    } else {
+        Either::Right(Relayed::new(body, lease, stream))
+    };
+    let mut response = Response::new(body);
+    *response.status_mut() = head.status;
+    *response.headers_mut() = head.headers;
+    Ok(response)
+}

@@ -1,0 +1,98 @@
+//! Serves one request. Nothing carries over from an earlier request on the same connection.
+
+mod admit;
+mod authorize;
+mod forward;
+mod record;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chancery_connection::Refusal;
+use chancery_credential::CertificateThumbprint;
+use http::{HeaderValue, Method, Request, Response, header};
+use http_body_util::{Either, Full};
+use hyper::body::Incoming;
+
+use self::record::Record;
+use crate::{
+    body::ResponseBody, connections::Connection, gateway::Shared, listener::Peer,
+    refusals::GATEWAY_FULL,
+};
+
+pub(crate) async fn handle(
+    shared: Arc<Shared>,
+    peer: Arc<Peer>,
+    certificate: Option<CertificateThumbprint>,
+    request: Request<Incoming>,
+) -> Response<ResponseBody> {
+    peer.touch();
+    if request.method() == Method::GET && request.uri().path() == "/" && !peer.is_refused {
+        return status(&shared).await;
+    }
+    let mut connection = shared
+        .connections
+        .get(admit::connection_name(request.uri()));
+    let mut refusal = match serve(&shared, &peer, certificate, &mut connection, request).await {
+        Ok(response) => return response,
+        Err(refusal) => refusal,
+    };
+    let connection = connection.as_deref();
+    // Only these can quote an upstream server.
+    if refusal.status.is_server_error()
+        && let Some(secret) = connection.and_then(|it| it.secret.as_ref())
+    {
+        let scrubbed = secret.scrubber.whole(refusal.message.into());
+        refusal.message = String::from_utf8_lossy(&scrubbed).into_owned();
+    }
+    let spec = connection.map(|it| &it.spec);
+    // The message may quote a path, which the log must not keep.
+    tracing::debug!(
+        connection = spec.map(|it| &it.name),
+        reason = refusal.reason,
+        "refused a request"
+    );
+    (connection.map_or(&shared.telemetry.unknown, |it| &it.meters)).count_refusal(&refusal);
+    refusal
+        .response(spec)
+        .map(|text| Either::Left(Full::new(text)))
+}
+
+/// Sets `known` if the connection arrives while the request waits for it.
+async fn serve(
+    shared: &Shared,
+    peer: &Arc<Peer>,
+    certificate: Option<CertificateThumbprint>,
+    known: &mut Option<Arc<Connection>>,
+    request: Request<Incoming>,
+) -> Result<Response<ResponseBody>, Refusal> {
+    if peer.is_refused {
+        peer.closing.cancel();
+        return Err(GATEWAY_FULL.because(
+            "the gateway is at its limit of connections: try again, or raise `--max-connections`",
+        ));
+    }
+    let (head, body) = request.into_parts();
+    let token = admit::token(&shared.verifier, known.as_deref(), certificate, &head).await?;
+    let mut record = Record::new(&shared.verifier, &token, &head.method);
+    let served = async {
+        let connection = match known {
+            Some(connection) => connection,
+            None => {
+                let name = admit::connection_name(&head.uri);
+                known.insert(shared.connections.wait_for(name, token.rev).await?)
+            }
+        };
+        forward::forward(shared, peer, connection, &token, &mut record, head, body).await
+    };
+    served.await.map_err(|refusal| record.refuse(refusal))
+}
+
+async fn status(shared: &Shared) -> Response<ResponseBody> {
+    shared.connections.reload_keys().await;
+    let status = serde_json::to_vec(&shared.status()).unwrap_or_default();
+    let mut response = Response::new(Either::Left(Full::new(Bytes::from(status))));
+    let json = HeaderValue::from_static("application/json");
+    response.headers_mut().insert(header::CONTENT_TYPE, json);
+    response
+}

@@ -1,0 +1,260 @@
+//! Opens a TLS connection to an upstream server, directly or through the outbound proxy.
+
+use std::{
+    collections::HashMap,
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use chancery_client::Hold;
+use chancery_connection::{Authority, Refusal};
+use chancery_outbound::causes;
+use futures::future::select_ok;
+use http::Uri;
+use hyper_util::{
+    client::{
+        legacy::connect::proxy::Tunnel,
+        proxy::matcher::{Intercept, Matcher},
+    },
+    rt::TokioIo,
+};
+use ipnet::IpNet;
+use rustls::pki_types::ServerName;
+use tokio::net::{TcpStream, lookup_host};
+use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio_util::task::TaskTracker;
+use tower::ServiceExt;
+
+use super::{
+    address::is_allowed,
+    socket::{self, Socket, SocketHandle},
+};
+use crate::{
+    Config, Error,
+    refusals::{self, ADDRESS, UNREACHABLE},
+};
+
+const MAX_ROOTS_BYTES: usize = 4 << 20;
+/// The delay before the next address of a host is tried as well (RFC 8305 §5).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+pub(crate) struct Dialer {
+    any_http: TlsConnector,
+    only_http1: TlsConnector,
+    proxies: Matcher,
+    fixed: HashMap<Authority, SocketAddr>,
+    allowed: Arc<[IpNet]>,
+    /// One task for each open socket.
+    guards: TaskTracker,
+    /// With more open sockets than this, none is kept idle.
+    max_kept: usize,
+}
+
+/// Where the TCP connection goes.
+enum Hop {
+    /// An address from the gateway's configuration.
+    Fixed(SocketAddr),
+    /// The outbound proxy, which resolves the server's name itself.
+    Proxy(Box<Intercept>),
+    /// The server, if all of its addresses pass the check.
+    Direct,
+}
+
+impl Dialer {
+    pub(crate) fn new(config: &Config) -> Result<Self, Error> {
+        let mut roots = chancery_outbound::system_roots();
+        for path in &config.extra_roots {
+            let text = chancery_files::read(path, MAX_ROOTS_BYTES).map_err(Error::unreadable)?;
+            for root in chancery_files::certificates(&text).map_err(|it| Error::file(path, it))? {
+                roots.add(root).map_err(|error| Error::file(path, error))?;
+            }
+        }
+        if roots.is_empty() {
+            tracing::warn!(
+                "no root certificate is trusted: install `ca-certificates`, or pass `--upstream-ca`"
+            );
+        }
+        let tls = chancery_outbound::trusting(roots).map_err(Error::Setup)?;
+        let connector = |protocols: &[&str]| {
+            let mut tls = tls.clone();
+            tls.alpn_protocols = protocols.iter().map(|it| it.as_bytes().to_vec()).collect();
+            TlsConnector::from(Arc::new(tls))
+        };
+        Ok(Self {
+            any_http: connector(&["h2", "http/1.1"]),
+            only_http1: connector(&["http/1.1"]),
+            proxies: Matcher::from_env(),
+            fixed: config.resolve.iter().cloned().collect(),
+            allowed: config.allow_networks.as_slice().into(),
+            guards: TaskTracker::new(),
+            max_kept: config.limits.connections,
+        })
+    }
+
+    pub(crate) fn open_sockets(&self) -> usize {
+        self.guards.len()
+    }
+
+    pub(super) fn may_keep_idle(&self) -> bool {
+        self.open_sockets() <= self.max_kept
+    }
+
+    /// Connects, and verifies the server's certificate for exactly this host.
+    pub(super) async fn dial(
+        &self,
+        server: &Arc<Authority>,
+        hold: Hold,
+        offers_http2: bool,
+    ) -> Result<(TlsStream<Socket>, SocketHandle), Refusal> {
+        let uri = format!("https://{}:{}", server.host(), server.port()).parse::<Uri>();
+        let uri = uri.map_err(|error| unreachable(server, &error))?;
+        let hop = self.hop(server, &uri)?;
+        let proxy = match &hop {
+            Hop::Proxy(proxy) => Some(proxy.clone()),
+            Hop::Fixed(_) | Hop::Direct => None,
+        };
+        let connecting = Box::pin(connect(hop, server.clone(), self.allowed.clone()));
+        let (mut socket, handle) = socket::open(Box::new(hold), connecting, &self.guards).await?;
+        let failed = |error: &dyn std::error::Error| match handle.ended() {
+            Some(ended) => refusals::ended(&ended),
+            None => unreachable(server, error),
+        };
+        if let Some(proxy) = proxy {
+            socket = tunnel(socket, &proxy, uri)
+                .await
+                .map_err(|error| failed(&error))?;
+        }
+        let name =
+            ServerName::try_from(server.host().to_owned()).map_err(|error| failed(&error))?;
+        let connector = if offers_http2 {
+            &self.any_http
+        } else {
+            &self.only_http1
+        };
+        let tls = connector
+            .connect(name, socket)
+            .await
+            .map_err(|error| failed(&error))?;
+        Ok((tls, handle))
+    }
+
+    fn hop(&self, server: &Authority, uri: &Uri) -> Result<Hop, Refusal> {
+        if let Some(address) = self.fixed.get(server) {
+            return Ok(Hop::Fixed(*address));
+        }
+        if let Ok(literal) = server.host().parse() {
+            check(server, [literal], &self.allowed)?;
+        }
+        match self.proxies.intercept(uri) {
+            None => Ok(Hop::Direct),
+            Some(proxy) if proxy.uri().scheme_str() == Some("http") => {
+                Ok(Hop::Proxy(Box::new(proxy)))
+            }
+            Some(_) => {
+                Err(UNREACHABLE.because("the gateway's outbound proxy must have an `http://` URL"))
+            }
+        }
+    }
+}
+
+/// Resolves the host once, and connects only to addresses from that answer.
+async fn connect(
+    hop: Hop,
+    server: Arc<Authority>,
+    allowed: Arc<[IpNet]>,
+) -> Result<TcpStream, Refusal> {
+    let failed = |error: io::Error| unreachable(&server, &error);
+    match hop {
+        Hop::Fixed(address) => TcpStream::connect(address).await.map_err(failed),
+        Hop::Proxy(proxy) => {
+            let host = proxy
+                .uri()
+                .host()
+                .unwrap_or_default()
+                .trim_matches(['[', ']']);
+            let connected = TcpStream::connect((host, proxy.uri().port_u16().unwrap_or(80))).await;
+            connected
+                .map_err(|error| failed(io::Error::other(format!("the outbound proxy: {error}"))))
+        }
+        Hop::Direct => {
+            let resolved = lookup_host((server.host(), server.port())).await;
+            let addresses: Vec<SocketAddr> = resolved.map_err(failed)?.collect();
+            check(&server, addresses.iter().map(SocketAddr::ip), &allowed)?;
+            connect_to_any(addresses).await.map_err(failed)
+        }
+    }
+}
+
+fn check(
+    server: &Authority,
+    addresses: impl IntoIterator<Item = IpAddr>,
+    allowed: &[IpNet],
+) -> Result<(), Refusal> {
+    let Some(address) = addresses.into_iter().find(|it| !is_allowed(*it, allowed)) else {
+        return Ok(());
+    };
+    // Only the operator learns the address.
+    tracing::warn!(%server, %address, "an upstream address is not public; see `--allow-network`");
+    Err(ADDRESS.because(format!(
+        "{server} has a private or reserved address: if that is intended, start the gateway with \
+         `--allow-network` for its range"
+    )))
+}
+
+async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    if addresses.is_empty() {
+        return Err(io::Error::other("the host has no address"));
+    }
+    let attempts = addresses
+        .into_iter()
+        .zip(0..)
+        .map(|(address, earlier): (_, u32)| {
+            Box::pin(async move {
+                if earlier > 0 {
+                    tokio::time::sleep(ATTEMPT_DELAY * earlier).await;
+                }
+                TcpStream::connect(address).await
+            })
+        });
+    Ok(select_ok(attempts).await?.0)
+}
+
+/// Sends `CONNECT` on a socket to the proxy.
+async fn tunnel(socket: Socket, proxy: &Intercept, server: Uri) -> io::Result<Socket> {
+    let mut socket = Some(TokioIo::new(socket));
+    let connected = tower::service_fn(move |_: Uri| {
+        std::future::ready(
+            socket
+                .take()
+                .ok_or(io::Error::from(io::ErrorKind::NotConnected)),
+        )
+    });
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), connected);
+    if let Some(credential) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(credential.clone());
+    }
+    let tunnelled = tunnel.oneshot(server).await.map(TokioIo::into_inner);
+    tunnelled.map_err(|error| io::Error::other(format!("the outbound proxy: {}", causes(&error))))
+}
+
+pub(super) fn unreachable(server: &Authority, error: &dyn std::error::Error) -> Refusal {
+    UNREACHABLE.because(format!(
+        "the gateway cannot connect to {server}: {}",
+        causes(error)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_internal_address_among_public_ones_refuses_the_host() {
+        let addresses = ["140.82.112.5", "10.0.0.1"].map(|it| it.parse().unwrap());
+        let refusal = check(&"api.test".parse().unwrap(), addresses, &[]).unwrap_err();
+        assert_eq!(refusal.reason, "ADDRESS_NOT_ALLOWED");
+        assert!(!refusal.message.contains("10.0.0.1"));
+    }
+}

@@ -1,0 +1,203 @@
+//! Sends authorized requests to upstream servers.
+//!
+//! ```text
+//! send ─► pool: one agent's sockets, by token and server
+//!           └► dial: address ─► socket (guarded by a hold) ─► [proxy] ─► TLS ─► HTTP
+//! ```
+
+mod address;
+mod dial;
+mod pool;
+mod socket;
+
+use std::sync::Arc;
+
+use chancery_client::{Accepted, Verifier};
+use chancery_connection::Refusal;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri, Version, header, uri};
+use http_body::Body;
+use hyper::body::Incoming;
+
+pub(crate) use self::{
+    dial::Dialer,
+    pool::{Lease, Pool},
+};
+use crate::{
+    body::RequestBody,
+    connections::Upstream,
+    refusals::{self, INVALID_TARGET, UNREACHABLE, UPSTREAM_FAILED},
+};
+
+/// The attempts that may use a pooled socket. One more uses a new socket.
+const POOLED_ATTEMPTS: usize = 3;
+
+/// Where a request goes, and for which token.
+pub(crate) struct Destination<'a> {
+    pub(crate) dialer: &'a Dialer,
+    pub(crate) verifier: &'a Verifier,
+    pub(crate) token: &'a Accepted,
+    pub(crate) pool: &'a Arc<Pool>,
+    pub(crate) upstream: &'a Upstream,
+}
+
+/// A request without its body, with the credential attached.
+pub(crate) struct Head {
+    pub(crate) method: Method,
+    pub(crate) target: uri::PathAndQuery,
+    pub(crate) headers: HeaderMap,
+    pub(crate) is_websocket: bool,
+    pub(crate) accepts_trailers: bool,
+}
+
+/// Sends a request, and follows no redirect. `on_dispatch` is called before any byte is sent. The
+/// lease must be kept until the response has ended.
+///
+/// A request is sent again only if the server has not processed it, or if it is safe (RFC 9110
+/// §9.2.1) and a reused socket has died under it.
+pub(crate) async fn send(
+    to: &Destination<'_>,
+    head: Head,
+    mut body: RequestBody,
+    mut on_dispatch: impl FnMut(),
+) -> Result<(Response<Incoming>, Lease), Refusal> {
+    for attempt in 0..=POOLED_ATTEMPTS {
+        let is_pooled = attempt < POOLED_ATTEMPTS && !head.is_websocket;
+        let lease = match is_pooled.then(|| Pool::reuse(to)).flatten() {
+            Some(lease) => lease,
+            // Boxed, because few requests need these large futures.
+            None if is_pooled => Box::pin(Pool::connect(to)).await?,
+            None => Box::pin(Lease::unpooled(to, !head.is_websocket)).await?,
+        };
+        let copy = body.try_clone();
+        let request = head.request(to.upstream, lease.is_http2(), body)?;
+        on_dispatch();
+        let mut failure = match lease.send(request).await {
+            Ok(response) => return Ok((response, lease)),
+            Err(failure) => failure,
+        };
+        if let Some(unsent) = failure.take_message() {
+            lease.retire();
+            body = unsent.into_body();
+            continue;
+        }
+        if let Some(ended) = lease.socket().ended() {
+            return Err(refusals::interrupted(&ended));
+        }
+        let cause = chancery_outbound::causes(failure.error());
+        let may_repeat = is_declined(&cause) || lease.is_reused() && head.method.is_safe();
+        if may_repeat {
+            lease.retire();
+        }
+        body = copy.filter(|_| may_repeat).ok_or_else(|| {
+            let host = &to.upstream.authority;
+            UPSTREAM_FAILED.because(format!(
+                "{host} did not respond, and may have executed the request: {cause}"
+            ))
+        })?;
+    }
+    let host = &to.upstream.authority;
+    Err(UNREACHABLE.because(format!(
+        "{host} closed each connection without accepting the request"
+    )))
+}
+
+/// Whether an HTTP/2 server has stated that it did not process the request (RFC 9113 §8.7). hyper
+/// exposes this only as text.
+fn is_declined(cause: &str) -> bool {
+    cause.starts_with("http2 error: connection error received: not a result of an error")
+        || cause.starts_with("http2 error: stream error received: refused stream")
+}
+
+impl Head {
+    fn request(
+        &self,
+        upstream: &Upstream,
+        is_http2: bool,
+        body: RequestBody,
+    ) -> Result<Request<RequestBody>, Refusal> {
+        let mut headers = self.headers.clone();
+        let mut uri = uri::Parts::default();
+        uri.path_and_query = Some(self.target.clone());
+        if is_http2 {
+            uri.scheme = Some(uri::Scheme::HTTPS);
+            uri.authority = Some(upstream.uri_authority.clone());
+            if self.accepts_trailers {
+                headers.insert(header::TE, HeaderValue::from_static("trailers"));
+            }
+        } else {
+            headers.insert(header::HOST, upstream.host_header.clone());
+        }
+        // The framing comes from the body itself, never from a header that the agent sent.
+        match body.size_hint().exact() {
+            Some(0) if !matches!(self.method, Method::POST | Method::PUT | Method::PATCH) => None,
+            Some(length) => headers.insert(header::CONTENT_LENGTH, length.into()),
+            None if is_http2 => None,
+            None => headers.insert(
+                header::TRANSFER_ENCODING,
+                HeaderValue::from_static("chunked"),
+            ),
+        };
+        let mut request = Request::new(body);
+        *request.uri_mut() =
+            Uri::from_parts(uri).map_err(|it| INVALID_TARGET.because(it.to_string()))?;
+        *request.method_mut() = self.method.clone();
+        *request.version_mut() = if is_http2 {
+            Version::HTTP_2
+        } else {
+            Version::HTTP_11
+        };
+        *request.headers_mut() = headers;
+        Ok(request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    /// The error of a request that an HTTP/2 server answers with this frame.
+    async fn cause(kind: u8, stream: u8, payload: &[u8]) -> String {
+        const HEADERS: u8 = 1;
+        const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+        let (near, mut far) = tokio::io::duplex(4_096);
+        let handshake =
+            hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(near));
+        let (mut sender, connection) = handshake.await.unwrap();
+        tokio::spawn(connection);
+        let request = Request::post("https://api.test/").body(RequestBody::Buffered(Bytes::new()));
+        let response = sender.send_request(request.unwrap());
+        far.read_exact(&mut [0; 24]).await.unwrap();
+        let mut header = [0; 9];
+        while header[3] != HEADERS {
+            far.read_exact(&mut header).await.unwrap();
+            far.read_exact(&mut vec![0; header[2].into()])
+                .await
+                .unwrap();
+        }
+        let header = [0, 0, payload.len() as u8, kind, 0, 0, 0, 0, stream];
+        far.write_all(&[&SETTINGS, &header, payload].concat())
+            .await
+            .unwrap();
+        far.shutdown().await.unwrap();
+        chancery_outbound::causes(&response.await.unwrap_err())
+    }
+
+    #[tokio::test]
+    async fn only_a_request_that_the_server_did_not_process_counts_as_declined() {
+        const RST_STREAM: u8 = 3;
+        const GOAWAY: u8 = 7;
+        for (kind, stream, payload, expected) in [
+            (GOAWAY, 0, &[0, 0, 0, 0, 0, 0, 0, 0][..], true),
+            (GOAWAY, 0, &[0, 0, 0, 1, 0, 0, 0, 0], false),
+            (RST_STREAM, 1, &[0, 0, 0, 7], true),
+            (RST_STREAM, 1, &[0, 0, 0, 0], false),
+        ] {
+            let cause = cause(kind, stream, payload).await;
+            assert_eq!(is_declined(&cause), expected, "{payload:?}: {cause}");
+        }
+    }
+}

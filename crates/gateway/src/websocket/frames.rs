@@ -1,0 +1,210 @@
+//! Scrubs the frames that a WebSocket server sends, in constant memory (RFC 6455 §5).
+//!
+//! Bytes that may begin the secret move into the message's next fragment. An intermediary may change
+//! the fragmentation if no extension is in use (§5.4).
+
+use bytes::{Buf, BytesMut};
+
+use crate::scrub::{Held, Scrubber};
+
+const FINAL: u8 = 0x80;
+const CONTINUATION: u8 = 0;
+const MAX_CONTROL_BYTES: u64 = 125;
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the server sent an invalid WebSocket frame")]
+pub(crate) struct InvalidFrame;
+
+/// The state of one WebSocket.
+#[derive(Default)]
+pub(crate) struct Frames {
+    /// The data frame whose payload is arriving.
+    current: Option<Header>,
+    is_within_message: bool,
+    held: Held,
+}
+
+struct Header {
+    is_final: bool,
+    opcode: u8,
+    /// The bytes of payload that are still to come.
+    length: u64,
+}
+
+impl Frames {
+    /// Consumes `input`, except for an incomplete header or control frame.
+    pub(crate) fn scrub(
+        &mut self,
+        scrubber: &Scrubber,
+        input: &mut BytesMut,
+        output: &mut Vec<u8>,
+    ) -> Result<(), InvalidFrame> {
+        loop {
+            if let Some(frame) = &mut self.current {
+                let available = input
+                    .len()
+                    .min(frame.length.try_into().unwrap_or(usize::MAX));
+                frame.length -= available as u64;
+                let is_last = frame.is_final && frame.length == 0;
+                let payload =
+                    scrubber.chunk(&mut self.held, input.split_to(available).freeze(), is_last);
+                if !frame.is_final && (!payload.is_empty() || frame.opcode != CONTINUATION) {
+                    write_header(output, frame.opcode, payload.len() as u64);
+                    frame.opcode = CONTINUATION;
+                }
+                output.extend_from_slice(&payload);
+                if frame.length > 0 {
+                    return Ok(());
+                }
+                self.current = None;
+            }
+            let Some((frame, header_bytes)) = read_header(input)? else {
+                return Ok(());
+            };
+            if is_control(frame.opcode) {
+                let length = usize::try_from(frame.length).map_err(|_| InvalidFrame)?;
+                if input.len() < header_bytes + length {
+                    return Ok(());
+                }
+                input.advance(header_bytes);
+                write_header(output, FINAL | frame.opcode, frame.length);
+                output.extend_from_slice(&scrubber.whole(input.split_to(length).freeze()));
+                continue;
+            }
+            if (frame.opcode == CONTINUATION) != self.is_within_message {
+                return Err(InvalidFrame);
+            }
+            input.advance(header_bytes);
+            self.is_within_message = !frame.is_final;
+            if frame.is_final {
+                write_header(
+                    output,
+                    FINAL | frame.opcode,
+                    frame.length + self.held.len() as u64,
+                );
+            }
+            self.current = Some(frame);
+        }
+    }
+}
+
+const fn is_control(opcode: u8) -> bool {
+    opcode >= 8
+}
+
+/// The header and its size, or `None` if it is incomplete.
+fn read_header(input: &[u8]) -> Result<Option<(Header, usize)>, InvalidFrame> {
+    let [first, second, rest @ ..] = input else {
+        return Ok(None);
+    };
+    let (length, size) = match *second {
+        // A server never masks.
+        128.. => return Err(InvalidFrame),
+        127 => (rest.first_chunk().map(|it| u64::from_be_bytes(*it)), 10),
+        126 => (
+            rest.first_chunk().map(|it| u16::from_be_bytes(*it).into()),
+            4,
+        ),
+        length => (Some(length.into()), 2),
+    };
+    let Some(length) = length else {
+        return Ok(None);
+    };
+    // The reserved bits count as part of the opcode, so any of them makes it unknown.
+    let (is_final, opcode) = (first & FINAL != 0, first & !FINAL);
+    let is_valid = match opcode {
+        0..=2 => length < 1 << 62,
+        8..=10 => is_final && length <= MAX_CONTROL_BYTES,
+        _ => false,
+    };
+    let header = Header {
+        is_final,
+        opcode,
+        length,
+    };
+    is_valid.then_some(Some((header, size))).ok_or(InvalidFrame)
+}
+
+fn write_header(output: &mut Vec<u8>, first: u8, length: u64) {
+    output.push(first);
+    match length {
+        0..=125 => output.push(length as u8),
+        126..=0xffff => {
+            output.push(126);
+            output.extend((length as u16).to_be_bytes());
+        }
+        _ => {
+            output.push(127);
+            output.extend(length.to_be_bytes());
+        }
+    }
+}
+
+/// The opcode and payload of each complete message and control frame.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn messages(mut frames: &[u8]) -> Vec<(u8, Vec<u8>)> {
+    let (mut messages, mut partial) = (Vec::new(), None);
+    while let Ok(Some((header, size))) = read_header(frames) {
+        let end = usize::try_from(header.length).map_or(usize::MAX, |length| size + length);
+        let (Some(payload), Some(rest)) = (frames.get(size..end), frames.get(end..)) else {
+            break;
+        };
+        frames = rest;
+        if is_control(header.opcode) {
+            messages.push((header.opcode, payload.to_vec()));
+            continue;
+        }
+        let (_, message) = partial.get_or_insert((header.opcode, Vec::new()));
+        message.extend_from_slice(payload);
+        messages.extend(partial.take_if(|_| header.is_final));
+    }
+    messages
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn scrubbed(frames: &[u8], chunk_bytes: usize) -> Result<Vec<u8>, InvalidFrame> {
+        let (scrubber, mut state) = (Scrubber::of("SECRET"), Frames::default());
+        let (mut input, mut output) = (BytesMut::new(), Vec::new());
+        for chunk in frames.chunks(chunk_bytes) {
+            input.extend_from_slice(chunk);
+            state.scrub(&scrubber, &mut input, &mut output)?;
+        }
+        Ok(output)
+    }
+
+    #[test]
+    fn the_secret_is_found_across_fragments_and_in_control_frames() {
+        let frames = b"\x01\x04a SE\x89\x06SECRET\x00\x02CR\x80\x05ET SE\x82\x00";
+        for chunk_bytes in 1..=frames.len() {
+            let expected = [
+                (9, b"******".to_vec()),
+                (1, b"a ****** SE".to_vec()),
+                (2, Vec::new()),
+            ];
+            assert_eq!(messages(&scrubbed(frames, chunk_bytes).unwrap()), expected);
+        }
+    }
+
+    #[test]
+    fn an_unfragmented_message_keeps_its_frame() {
+        for length in [125, 126, 0xffff, 0x1_0000] {
+            let mut frame = Vec::new();
+            write_header(&mut frame, FINAL | 2, length);
+            frame.resize(frame.len() + length as usize, b'S');
+            assert_eq!(messages(&frame)[0].1.len() as u64, length);
+            assert_eq!(scrubbed(&frame, 1_000).unwrap(), frame);
+        }
+    }
+
+    #[test]
+    fn a_frame_that_could_hide_the_secret_is_refused() {
+        let (compressed, masked, interleaved) =
+            (b"\xc1\x01x", b"\x81\x81mask.", b"\x01\x01S\x81\x01E");
+        for frames in [&compressed[..], masked, interleaved] {
+            assert_eq!(scrubbed(frames, 1), Err(InvalidFrame));
+        }
+    }
+}
