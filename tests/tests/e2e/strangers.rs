@@ -65,6 +65,8 @@ async fn every_method_refuses_unauthorized_callers() {
     let may = [
         "CertificateService/Authorities",
         "CertificateService/Issue",
+        "GatewayService/AwaitGateways",
+        "GatewayService/ListConnections",
         "TokenService/Exchange",
         "TokenService/Nonce",
         "TokenService/Mint",

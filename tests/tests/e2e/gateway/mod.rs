@@ -7,4 +7,5 @@ mod interop;
 mod limits;
 mod proxy;
 mod published_faults;
+mod registry;
 mod stop;
