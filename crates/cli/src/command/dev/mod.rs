@@ -113,6 +113,8 @@ pub async fn run(args: &DevArgs, output: Output) -> Result<(), Failure> {
         peer: config.peer_listen.port(),
         admin: config.admin_listen.port(),
     };
+    // A second `chancery dev` for a directory must not register the first one's gateway elsewhere.
+    ports.must_be_free(count, false)?;
     if existing > 0 {
         args.gateway.check(ports, count)?;
     }
@@ -129,7 +131,6 @@ pub async fn run(args: &DevArgs, output: Output) -> Result<(), Failure> {
         gateway.stop().await;
         return served;
     }
-    ports.must_be_free(count, false)?;
     let mut cluster = nodes::Cluster::new(args, &directory, output);
     let served = tokio::select! {
         served = cluster.run(count, ports, &gateway) => served,
