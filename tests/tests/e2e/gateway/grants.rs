@@ -43,15 +43,15 @@ async fn rules_limit_method_path_and_host_and_a_refusal_names_a_grant_that_works
     ] {
         call(&caller, method, target)
             .await
-            .assert_refused(403, "NOT_GRANTED");
+            .assert_refused(403, "CALL_NOT_GRANTED");
     }
     let disguised = caller
         .request("POST", "/issues")
         .header("x-http-method-override", "DELETE");
     let disguised = caller.fetch(disguised.body(text_body("")).unwrap()).await;
-    assert!(disguised.reason().is_some(), "{disguised:?}");
+    disguised.assert_refused(400, "OVERRIDE_NOT_ALLOWED");
     let refusal = caller.websocket("/repos/ws").await.unwrap_err();
-    refusal.assert_refused(403, "NOT_GRANTED");
+    refusal.assert_refused(403, "CALL_NOT_GRANTED");
     assert_eq!(deployment.upstream.requests().len(), 4);
 
     let missing = "connection:api WEBSOCKET /repos/ws";
@@ -137,11 +137,11 @@ async fn a_delegate_gets_no_more_than_it_was_given() {
     caller
         .get("/repos/other/a")
         .await
-        .assert_refused(403, "NOT_GRANTED");
+        .assert_refused(403, "CALL_NOT_GRANTED");
     caller
         .post("/repos/acme/a", "")
         .await
-        .assert_refused(403, "NOT_GRANTED");
+        .assert_refused(403, "CALL_NOT_GRANTED");
     deployment.succeed(&["stop", "lead"]);
     assert_eq!(caller.get("/repos/acme/a").await.status, 401);
     assert_eq!(deployment.upstream.requests().len(), 1);
@@ -188,7 +188,7 @@ async fn an_mcp_grant_limits_tools_and_their_arguments() {
         let forwarded = deployment.upstream.requests().len();
         for refused in [tool("search", 11), tool("erase", 1)] {
             let answer = post("/mcp", refused.to_string(), None).await;
-            let error = answer.assert_refused(200, "NOT_GRANTED").json();
+            let error = answer.assert_refused(200, "TOOL_CALL_NOT_ALLOWED").json();
             assert_eq!(error["id"], 7);
             assert!(
                 error["error"]["message"]
@@ -243,7 +243,7 @@ async fn a_refusal_has_the_error_format_of_its_api() {
         ] {
             caller.get("/echo").await.assert_ok();
             let answer = caller.post("/v1/files?private=1", "").await;
-            let error = answer.assert_refused(403, "NOT_GRANTED").json();
+            let error = answer.assert_refused(403, "CALL_NOT_GRANTED").json();
             let message = error.pointer(pointer).unwrap().as_str().unwrap();
             let grant = format!("'connection:{name} POST /v1/files'");
             assert!(message.contains(&grant), "{message}");
@@ -270,7 +270,7 @@ async fn every_call_is_recorded_by_its_rule_and_can_be_throttled() {
     caller
         .post("/repos/private-path", "")
         .await
-        .assert_refused(403, "NOT_GRANTED");
+        .assert_refused(403, "CALL_NOT_GRANTED");
     // A call that the agent's proxy refuses is recorded too.
     let program = Program::of_agent(&deployment, "a");
     let answer = call(
@@ -279,7 +279,7 @@ async fn every_call_is_recorded_by_its_rule_and_can_be_throttled() {
         "/private-path",
     )
     .await;
-    answer.assert_refused(403, "NOT_GRANTED");
+    answer.assert_refused(403, "CALL_NOT_GRANTED");
     program.finish();
 
     let operator = deployment.cluster.operator();
@@ -306,7 +306,7 @@ async fn every_call_is_recorded_by_its_rule_and_can_be_throttled() {
     let mut summary: Vec<_> = summary.collect();
     summary.sort_unstable();
     let accepted = ("GET", "/repos/*", "", 1);
-    let refused = |method| (method, "", "NOT_GRANTED", 1);
+    let refused = |method| (method, "", "CALL_NOT_GRANTED", 1);
     assert_eq!(
         summary,
         [

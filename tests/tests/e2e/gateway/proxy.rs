@@ -106,7 +106,7 @@ async fn the_proxy_serves_only_its_own_program() {
 }
 
 #[tokio::test]
-async fn a_real_looking_key_in_the_environment_is_replaced_or_warned_of() {
+async fn a_real_key_in_the_environment_and_a_runtime_that_ignores_proxies_cause_warnings() {
     const KEY: &str = "sk-ant-api03-Vb7Qx2Lm9Tz4Kd8Rw1Hs6Jn3Pf5Yc0Ga";
     let deployment = Deployment::start(&[]).await;
     deployment.agent("a", &["connection:api GET /"]).await;
@@ -123,6 +123,23 @@ async fn a_real_looking_key_in_the_environment_is_replaced_or_warned_of() {
         !errors.contains(KEY) && !errors.contains(SECRET),
         "{errors}"
     );
+
+    let node = deployment.cluster.path().join("node");
+    for (version, is_warned_of) in [("v20.20.2", true), ("v24.16.0", false)] {
+        // A shell writes the script: a file that this process has open cannot be executed.
+        let script = format!("printf '#!/bin/sh\\necho {version}\\n' >$0 && chmod +x $0");
+        let written = Command::new("sh").args(["-c", &script]).arg(&node).status();
+        assert!(written.unwrap().success());
+        let output = deployment
+            .agent_run("a", &[node.to_str().unwrap()])
+            .output();
+        let errors = String::from_utf8(output.unwrap().stderr).unwrap();
+        assert_eq!(
+            errors.contains("ignores HTTPS_PROXY"),
+            is_warned_of,
+            "{errors}"
+        );
+    }
 }
 
 #[tokio::test]
@@ -206,7 +223,7 @@ async fn a_call_with_a_delegated_token_has_only_that_tokens_rules() {
         assert!(!answer.assert_ok().body.contains(&token));
     }
     for answer in [in_header("/user").await, as_key.get("/user").await] {
-        answer.assert_refused(403, "NOT_GRANTED");
+        answer.assert_refused(403, "CALL_NOT_GRANTED");
     }
     // The proxy does not fall back to the agent's own token.
     deployment.succeed(&["stop", "lead"]);

@@ -77,7 +77,7 @@ async fn no_response_contains_a_newly_created_secret() {
     caller
         .post("/api_keys", "")
         .await
-        .assert_refused(403, "NOT_GRANTED");
+        .assert_refused(403, "CALL_NOT_GRANTED");
     let requests = deployment.upstream.requests();
     assert_eq!(requests.len(), 1);
     assert_eq!(
@@ -225,7 +225,7 @@ async fn dot_segments_and_repeated_encoding_do_not_leave_a_path_prefix() {
         }
         for path in ["/repos/acme-other/x", "/repos/acme%2fx", "/x?/repos/acme/"] {
             let answer = caller.get(&format!("{path}?&label=refused")).await;
-            answer.assert_refused(403, "NOT_GRANTED");
+            answer.assert_refused(403, "CALL_NOT_GRANTED");
         }
         let unusual = "/repos/acme/a%2Fb//%7e?q=../%zz+1";
         assert_eq!(caller.get(unusual).await.json()["target"], unusual);
@@ -249,7 +249,7 @@ async fn a_tunnel_is_not_authorized_only_once() {
         caller
             .get("/other")
             .await
-            .assert_refused(403, "NOT_GRANTED");
+            .assert_refused(403, "CALL_NOT_GRANTED");
         caller.get("/allowed/2").await.assert_ok();
     }
     assert_eq!(direct.with_token("").get("/allowed/3").await.status, 401);
