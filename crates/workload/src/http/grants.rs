@@ -67,7 +67,10 @@ impl Grants {
 
     /// The audience of the grants that are valid now, if they name exactly one.
     pub(super) fn only_audience(&self, now_s: u64) -> Option<Audience> {
-        let is_for_tokens = |grant: &Grant| !grant.audience.to_string().starts_with("dns:");
+        let is_for_tokens = |grant: &Grant| {
+            let is_for_proxy = grant.audience.connection_name().is_some() && !grant.bearer;
+            !is_for_proxy && !grant.audience.to_string().starts_with("dns:")
+        };
         let mut valid = (self.0.iter()).filter(|it| it.counts_at(now_s) && is_for_tokens(it));
         let first = &valid.next()?.audience;
         let audience = first.to_string().parse().ok()?;
@@ -222,6 +225,16 @@ mod tests {
         Grants::of(grants)
             .scopes(&audience.parse().unwrap(), wanted.as_ref(), 100)
             .map(|scopes| scopes.to_string())
+    }
+
+    #[test]
+    fn a_grant_for_a_connection_leaves_the_default_audience() {
+        let grants = [
+            grant("connection:github", "", false),
+            grant("https://a/v1", "read", true),
+        ];
+        let only = Grants::of(&grants).only_audience(100).unwrap();
+        assert_eq!(only.as_str(), "https://a/v1");
     }
 
     #[test]
