@@ -146,7 +146,7 @@ powercut: setup ## Simulate power failures on real nodes: ROUNDS=100; FROM=n con
 
 # Benchmarks use a release build. BINARY=… measures another chancery binary, such as a packaged one.
 MEASURED := $(if $(BINARY),CHANCERY_MEASURED="$(abspath $(BINARY))") "$$CARGO_TARGET_DIR/release"
-bench: setup ## Compare each operation with its baseline (15 minutes): PART=calls, https, signatures, verifier, reporting, cluster, idle, agents or 'call-log [CALLS]'
+bench: setup ## Compare each operation with its baseline (15 minutes): PART=calls, https, signatures, verifier, reporting, gateway, cluster, idle, agents or 'call-log [CALLS]'
 	@$(CARGO) build --release --workspace --bin chancery --bin bench-report
 	@$(MEASURED)/bench-report "$$CARGO_TARGET_DIR/bench" $(PART)
 
@@ -197,6 +197,7 @@ interop-tools: ## Install the third-party programs that `make test-extended` nee
 	@tests/interop/tools.sh "$(TARGET)/interop"
 	@tests/interop/kube-apiserver.sh "$(TARGET)/interop/kube-apiserver"
 	@crates/workload/tests/spiffe_and_envoy/tools.sh "$(TARGET)/interop/workload"
+	@tests/interop/gateway/install.sh "$(TARGET)/interop/gateway"
 
 interop: setup ## Test third-party programs and all examples against real nodes
 	@tests/steps.sh test-interop clients oauth-clients examples conformance console
@@ -204,8 +205,9 @@ interop: setup ## Test third-party programs and all examples against real nodes
 test-interop: binary interop-tools
 	@tests/rust.sh extended interop:: --workspace
 
-oauth-clients: binary install-oauth ## Test the OAuth clients of docs/reference/compatible-clients.md against a node, and lint the test programs
+oauth-clients: binary install-oauth interop-tools ## Test the OAuth clients of docs/reference/compatible-clients.md against a node, and lint the test programs
 	@tests/interop/clients/lint.sh "$(TARGET)/clients/oauth"
+	@tests/interop/gateway/lint.sh "$(TARGET)/interop/gateway" "$(TARGET)/clients/oauth"
 	@$(WITH_BINARY) tests/interop/clients/run.sh "$(TARGET)/clients/oauth"
 
 examples: binary interop-tools install-oauth ## Run the examples, including those for nginx and Envoy, against a node

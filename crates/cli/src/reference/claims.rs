@@ -63,7 +63,7 @@ const CLAIMS: [(&str, &str, &str); 19] = [
     (
         "set",
         "If there are any",
-        "The grant sets under which the token was minted. It also names the agent's instance (`instance@NUMBER`) and template (`template@HASH`).",
+        "The grant sets under which the token was minted. It also names the agent's instance (`instance@NUMBER`) and template (`template@HASH`), and the token's connection (`connection@NAME`).",
     ),
     (
         "cnf",

@@ -9,7 +9,7 @@ use super::sources::upper_snake_literals;
 use crate::Chancery;
 
 /// Variables by topic, with their meanings.
-const VARIABLES: [(&str, &[(&str, &str)]); 3] = [
+const VARIABLES: [(&str, &[(&str, &str)]); 4] = [
     (
         "Read by commands and nodes",
         &[
@@ -104,6 +104,41 @@ const VARIABLES: [(&str, &[(&str, &str)]); 3] = [
                 "CHANCERY_RUN",
                 "With `--exclusive`: a secret that the SDK and the command line send with each call, so that a node can detect a copied key.",
             ),
+        ],
+    ),
+    (
+        "Also set by `chancery agent run` if the agent has connections",
+        &[
+            (
+                "HTTPS_PROXY",
+                "The URL of the loopback proxy, with the run's secret. Also set in lower case. Other hosts are tunnelled through the proxy that this variable named before.",
+            ),
+            (
+                "NO_PROXY",
+                "Loopback, the cluster's nodes, and the previous entries that cover no host of a connection. Also set in lower case.",
+            ),
+            (
+                "NODE_USE_ENV_PROXY",
+                "`1`, so that Node.js reads `HTTPS_PROXY`.",
+            ),
+            (
+                "NODE_EXTRA_CA_CERTS",
+                "A file with the previous certificates and the run's CA.",
+            ),
+            ("DENO_CERT", "Like `NODE_EXTRA_CA_CERTS`."),
+            (
+                "SSL_CERT_FILE",
+                "A file with the previous root certificates and the run's CA.",
+            ),
+            ("AWS_CA_BUNDLE", "Like `SSL_CERT_FILE`."),
+            ("CARGO_HTTP_CAINFO", "Like `SSL_CERT_FILE`."),
+            ("CURL_CA_BUNDLE", "Like `SSL_CERT_FILE`."),
+            ("GIT_SSL_CAINFO", "Like `SSL_CERT_FILE`."),
+            ("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", "Like `SSL_CERT_FILE`."),
+            ("HTTPLIB2_CA_CERTS", "Like `SSL_CERT_FILE`."),
+            ("NIX_SSL_CERT_FILE", "Like `SSL_CERT_FILE`."),
+            ("PIP_CERT", "Like `SSL_CERT_FILE`."),
+            ("REQUESTS_CA_BUNDLE", "Like `SSL_CERT_FILE`."),
         ],
     ),
     (

@@ -168,7 +168,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["client", "connection", "credential", "files", "outbound"],
     ),
     ("proxy", &["client", "connection", "credential", "outbound"]),
-    ("console", &["client"]),
+    ("console", &["client", "connection"]),
     ("load", &[]),
     (
         "backup",

@@ -1,0 +1,5 @@
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    chancery_proxy::fuzz_targets::socket_table_row(input);
+});
