@@ -16,14 +16,15 @@ use zeroize::Zeroizing;
 const MASK: u8 = b'*';
 /// A shorter piece of base64 would match by chance.
 const MIN_BASE64_BYTES: usize = 8;
+/// How many leading bytes of a pattern decide whether text is held back.
+const HEAD_BYTES: usize = 3;
 
 type Text = Zeroizing<Vec<u8>>;
 
 /// Finds one secret in all of its encodings.
 pub(crate) struct Scrubber {
-    patterns: Vec<Text>,
     finder: AhoCorasick,
-    is_first_byte: [bool; 256],
+    outlines: Vec<Outline>,
     found: Counter,
 }
 
@@ -34,21 +35,17 @@ impl Scrubber {
         patterns.retain(|pattern| !pattern.is_empty());
         patterns.sort_by(|one, other| one.as_slice().cmp(other));
         patterns.dedup();
-        let is_first = |byte| {
-            patterns
-                .iter()
-                .any(|it| it.first().map(|b| usize::from(*b)) == Some(byte))
-        };
-        let is_first_byte = std::array::from_fn(is_first);
+        let mut outlines: Vec<Outline> = patterns.iter().map(|it| Outline::of(it)).collect();
+        outlines.sort();
+        outlines.dedup();
         let finder = AhoCorasick::builder()
             .match_kind(MatchKind::LeftmostLongest)
             // A DFA for the longest secrets would take tens of megabytes.
             .kind(Some(AhoCorasickKind::ContiguousNFA))
             .build(patterns.iter().map(|pattern| pattern.as_slice()))?;
         Ok(Self {
-            patterns,
             finder,
-            is_first_byte,
+            outlines,
             found,
         })
     }
@@ -108,18 +105,68 @@ impl Scrubber {
         }
     }
 
-    /// The first position at or after `from` where the rest of `text` is an incomplete pattern.
+    /// The first position at or after `from` where the rest of `text` may be an incomplete pattern.
+    ///
+    /// An agent can see what is held back, and many APIs return text that it chose. If this compared
+    /// whole prefixes, the agent could guess the secret one byte at a time. It therefore depends
+    /// only on each pattern's [`Outline`].
     fn possible_start(&self, text: &[u8], from: usize) -> usize {
-        let longest = self.finder.max_pattern_len();
-        let from = from.max(text.len().saturating_sub(longest));
-        let is_start = |at: &usize| {
-            let rest = text.get(*at..).unwrap_or_default();
-            let is_first = |byte: &u8| self.is_first_byte.get(usize::from(*byte)) == Some(&true);
-            let continues =
-                |pattern: &Text| pattern.len() > rest.len() && pattern.starts_with(rest);
-            rest.first().is_some_and(is_first) && self.patterns.iter().any(continues)
+        let start = |outline: &Outline| {
+            let from = from.max((text.len() + 1).saturating_sub(outline.length));
+            let tail = text.get(from..)?;
+            let foreign = tail.iter().rposition(|byte| !outline.alphabet.has(*byte));
+            let begins = |at: &usize| {
+                let rest = text.get(*at..).unwrap_or_default();
+                rest.iter()
+                    .zip(&outline.head)
+                    .all(|(one, other)| one == other)
+            };
+            (from + foreign.map_or(0, |at| at + 1)..text.len()).find(begins)
         };
-        (from..text.len()).find(is_start).unwrap_or(text.len())
+        self.outlines
+            .iter()
+            .filter_map(start)
+            .min()
+            .unwrap_or(text.len())
+    }
+}
+
+/// What may be disclosed of a pattern. Most keys begin with a public prefix such as `sk-`.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Outline {
+    head: Vec<u8>,
+    length: usize,
+    alphabet: Alphabet,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Alphabet {
+    /// The characters of tokens, of base64 and of escapes.
+    Token,
+    /// Everything but the line feed that ends a server-sent event.
+    Line,
+    Any,
+}
+
+impl Outline {
+    fn of(pattern: &[u8]) -> Self {
+        let covers = |alphabet: &Alphabet| pattern.iter().all(|byte| alphabet.has(*byte));
+        let alphabet = [Alphabet::Token, Alphabet::Line].into_iter().find(covers);
+        Self {
+            head: pattern.iter().copied().take(HEAD_BYTES).collect(),
+            length: pattern.len(),
+            alphabet: alphabet.unwrap_or(Alphabet::Any),
+        }
+    }
+}
+
+impl Alphabet {
+    fn has(self, byte: u8) -> bool {
+        match self {
+            Self::Token => byte.is_ascii_alphanumeric() || b"-._~+/=:%\\".contains(&byte),
+            Self::Line => byte != b'\n',
+            Self::Any => true,
+        }
     }
 }
 
@@ -260,6 +307,14 @@ mod tests {
         assert_eq!(next("data: sk-\n\n"), "data: sk-\n\n");
         assert_eq!(next("data: sk-T"), "data: ");
         assert_eq!(next("ea\n\n"), "sk-Tea\n\n");
+    }
+
+    #[test]
+    fn what_is_held_back_does_not_confirm_a_guess() {
+        let scrubber = Scrubber::of(SECRET);
+        let released = |guess: &'static str| scrubber.chunk(&mut Held::new(), guess.into(), false);
+        assert_eq!(released("a sk-Top/S"), released("a sk-Top/X"));
+        assert_eq!(released("a sk-T"), released("a sk-X"));
     }
 
     #[test]

@@ -63,6 +63,10 @@ impl Relayed {
                 .get_or_insert_with(|| Box::pin(sleep_until(deadline)));
             return timer.as_mut().poll(cx).map(|()| Err(Cut::TooOld));
         };
+        // hyper reports a reset with the code NO_ERROR as the end of the body.
+        if frame.is_none() && self.lease.is_http2() && !self.body.is_end_stream() {
+            return Poll::Ready(Err(Cut::Failed));
+        }
         let scrubber = &self.stream.secret.scrubber;
         let data = match frame
             .transpose()

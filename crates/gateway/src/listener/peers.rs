@@ -175,18 +175,18 @@ mod tests {
         assert!(!admit().unwrap().peer.is_refused);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_connection_expires_without_requests_or_with_only_old_streams() {
+    #[test]
+    fn a_connection_expires_without_requests_or_with_only_old_streams() {
         let age = Duration::from_secs(600);
         let slot = Peers::new(1).admit(CancellationToken::new()).unwrap();
-        tokio::time::advance(FIRST_REQUEST_TIMEOUT).await;
+        slot.peer.activity.lock().last -= FIRST_REQUEST_TIMEOUT;
         assert!(slot.peer.is_expired(age));
 
         slot.peer.touch();
         let _stream = slot.peer.busy();
-        tokio::time::advance(age).await;
+        slot.peer.activity.lock().last -= age;
         assert!(!slot.peer.is_expired(age));
-        tokio::time::advance(IDLE_TIMEOUT).await;
+        slot.peer.activity.lock().last -= IDLE_TIMEOUT;
         assert!(slot.peer.is_expired(age));
     }
 }

@@ -99,14 +99,16 @@ impl Pool {
     /// An open connection with room for a request.
     pub(super) fn reuse(to: &Destination<'_>) -> Option<Lease> {
         let links = to.pool.links.lock();
-        let mut own = (links.iter())
+        let own = (links.iter())
             .filter(|link| link.key.0 == to.token.jti && link.key.1 == to.upstream.authority);
-        let link = own.find(|link| match &link.sender {
-            Sender::Http1(sender) => leases(link) == 0 && sender.lock().is_ready(),
-            Sender::Http2(sender, limit) => {
-                leases(link) < limit.load(Ordering::Relaxed) && sender.is_ready()
-            }
-        })?;
+        let link = own
+            .filter(|link| link.socket.ended().is_none())
+            .find(|link| match &link.sender {
+                Sender::Http1(sender) => leases(link) == 0 && sender.lock().is_ready(),
+                Sender::Http2(sender, limit) => {
+                    leases(link) < limit.load(Ordering::Relaxed) && sender.is_ready()
+                }
+            })?;
         Some(Lease::new(to, link.clone(), true))
     }
 
@@ -269,7 +271,7 @@ impl Lease {
         &self.link.socket
     }
 
-    pub(super) fn is_http2(&self) -> bool {
+    pub(crate) fn is_http2(&self) -> bool {
         matches!(self.link.sender, Sender::Http2(..))
     }
 
