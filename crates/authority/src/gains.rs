@@ -176,7 +176,7 @@ impl State {
             Command::PutConnection {
                 connection,
                 replaces,
-            } => Some(of_connection(connection, replaces.is_none())),
+            } => Some(self.of_connection(connection, replaces.is_none())),
             Command::AdmitNode(NodeSpec {
                 name,
                 peer_key,
@@ -357,6 +357,22 @@ impl State {
         Effect { grantee, gains }
     }
 
+    /// A node cannot compare sealed secrets, so every part of a connection counts as new.
+    fn of_connection(&self, connection: &Connection, is_new: bool) -> Effect {
+        let Connection { spec, secret } = connection;
+        let mut gains = Vec::from_iter(is_new.then_some(Gain::Registration));
+        // Before cluster version 13 such grants could be added beside `*` without approval.
+        let holders = self.tables.connection_holders.get(spec.name.as_str());
+        gains.extend(holders.map(|count| setting("agents-and-grant-sets-with-access", count)));
+        gains.extend(spec.upstreams.iter().map(|it| setting("upstream", it)));
+        gains.extend(spec.options().map(|(name, value)| setting(name, value)));
+        gains.push(setting("sealing-key", &secret.key_id));
+        let hash = KeyThumbprint::from_bytes(secret.ciphertext_sha256());
+        gains.push(setting("ciphertext-sha256", hash));
+        let grantee = Grantee::Connection(spec.name.clone());
+        Effect { grantee, gains }
+    }
+
     /// The effect of replacing an agent's registration `before` with `after`.
     pub(crate) fn on_agent(&self, before: Option<&AgentSpec>, after: &AgentSpec) -> Effect {
         let AgentSpec {
@@ -427,19 +443,6 @@ fn of_new_operator(spec: &OperatorSpec) -> Effect {
     gains.extend(owners.is_empty().then_some(Gain::AllOwners));
     gains.extend(owners.iter().cloned().map(Gain::Owner));
     let grantee = Grantee::Operator(name.clone());
-    Effect { grantee, gains }
-}
-
-/// A node cannot compare sealed secrets, so every part of a connection counts as new.
-fn of_connection(connection: &Connection, is_new: bool) -> Effect {
-    let Connection { spec, secret } = connection;
-    let mut gains = Vec::from_iter(is_new.then_some(Gain::Registration));
-    gains.extend(spec.upstreams.iter().map(|it| setting("upstream", it)));
-    gains.extend(spec.options().map(|(name, value)| setting(name, value)));
-    gains.push(setting("sealing-key", &secret.key_id));
-    let hash = KeyThumbprint::from_bytes(secret.ciphertext_sha256());
-    gains.push(setting("ciphertext-sha256", hash));
-    let grantee = Grantee::Connection(spec.name.clone());
     Effect { grantee, gains }
 }
 

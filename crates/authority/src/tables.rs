@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use chancery_credential::{
-    Audience, ConnectionName, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint,
+    Audience, ConnectionName, Grant, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint,
     NodeNumber, OwnerName, PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId,
     TrustDomain,
 };
@@ -72,6 +72,9 @@ pub(crate) struct Tables {
     pub(crate) connections: BTreeMap<ConnectionName, Arc<ConnectionRecord>>,
     /// Index: the rows of `services` that are gateways.
     pub(crate) gateways: BTreeSet<PrincipalName>,
+    /// Index: how many agents and grant sets have a grant that opens a connection of this name,
+    /// whether it exists or not. Never 0.
+    pub(crate) connection_holders: BTreeMap<String, u64>,
     /// Index: the subjects that are linked to each target. Never an empty set.
     pub(crate) link_subjects: BTreeMap<Linked, BTreeSet<Subject>>,
     /// Index: the principal or node of each key. Exactly the keys of the principals' and the nodes'
@@ -510,6 +513,9 @@ impl Tables {
             self.gateways.insert(service.name.clone());
         }
         self.ends.extend(end_of(row));
+        for name in granted_connections(row) {
+            increment(&mut self.connection_holders, &name);
+        }
         self.log_time_ends.extend(log_time_end_of(row));
         for (key, holder) in held_keys(row) {
             self.keys.insert(key, holder);
@@ -545,6 +551,9 @@ impl Tables {
         }
         if let Row::Service(service) = row {
             self.gateways.remove(&service.name);
+        }
+        for name in granted_connections(row) {
+            decrement(&mut self.connection_holders, &name);
         }
         if let Some(end) = end_of(row) {
             self.ends.remove(&end);
@@ -613,6 +622,17 @@ fn log_time_end_of(row: &Row) -> Option<(u64, RowKey)> {
         Row::Link(_, ends_ms) if *ends_ms != 0 => Some((*ends_ms, row.key())),
         _ => None,
     }
+}
+
+/// The names of the connections that the grants in a row open.
+fn granted_connections(row: &Row) -> BTreeSet<String> {
+    let grants: &[Grant] = match row {
+        Row::Agent(agent) => &agent.terms.grants,
+        Row::GrantSet(set) => &set.grants,
+        _ => &[],
+    };
+    let names = grants.iter().filter_map(Grant::connection_name);
+    names.map(str::to_owned).collect()
 }
 
 /// The keys in a row, each with its principal or node.

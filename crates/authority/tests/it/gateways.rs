@@ -1,7 +1,7 @@
 //! Gateways and connections: their fields, their names, and how grants for them are compared.
 
 use chancery_authority::{
-    Answer, Command, Connection, ConnectionRecord, Directory, GATEWAYS_SINCE, GatewaySpec,
+    Answer, Command, Connection, ConnectionRecord, Directory, GATEWAYS_SINCE, Gain, GatewaySpec,
     KeyChange, MAX_CONNECTION_NAMES, MAX_CONNECTIONS, MAX_GATEWAYS, OperatorSpec, Reason, Role,
     Row, ServiceChange, ServiceSpec, SettingsChange, State, UpstreamCredential,
 };
@@ -279,6 +279,30 @@ fn a_second_admin_approves_gateways_and_connections_but_not_their_removal() {
     );
     let pending = world.state.all_pending().count();
     assert_eq!(pending, 0, "a pending change would undo the removal");
+}
+
+#[test]
+fn the_approver_of_a_connection_is_shown_that_grants_for_it_exist_already() {
+    let mut world = world_at(GATEWAYS_SINCE - 1);
+    let holders = |world: &World| {
+        let effects = world
+            .state
+            .gains(&World::actor("root").0, &create("github"));
+        effects[0].gains.iter().find_map(|gain| match gain {
+            Gain::Setting { name, value } if name.ends_with("with-access") => Some(value.clone()),
+            _ => None,
+        })
+    };
+    let wildcard = [grant_with_rules("*", &[])];
+    let opening = ["/a", "/b"].map(|path| grant_with_rules(GITHUB, &[path]));
+    world.must("rita", Command::RegisterAgent(agent_spec("a")));
+    world.must("rita", update(&[&wildcard[..], &opening].concat()));
+    world.must("rita", put_set("base", &opening));
+    world.must("root", Command::RaiseVersion(GATEWAYS_SINCE));
+    assert_eq!(holders(&world).as_deref(), Some("2"));
+    world.must("rita", update(&wildcard));
+    world.must("rita", Command::RemoveGrantSet(set("base")));
+    assert_eq!(holders(&world), None);
 }
 
 #[test]

@@ -304,7 +304,7 @@ impl<'a> Generator<'a> {
         } else {
             self.pick(&AUDIENCES)
         };
-        let has_rule = !self.one_in(4) == (audience == CONNECTION);
+        let has_rule = self.one_in(4) != (audience == CONNECTION);
         let rule = has_rule.then(|| gateway::rule(self.pick(&["/*", "/v1/*"])));
         let conditions = Conditions {
             from: 0,
