@@ -290,7 +290,6 @@ impl Caller {
 }
 
 /// A request body.
-#[must_use]
 pub fn text_body(text: &str) -> Body {
     Body::from(text.to_owned())
 }

@@ -169,7 +169,9 @@ impl Deployment {
         };
         register(&operator, spec).await.unwrap();
         if !grants.is_empty() {
-            self.succeed(&[&["allow", &agent.id, "--until=nodes"], grants].concat());
+            let mut update = vec!["agent", "update", &agent.id, "--until=nodes"];
+            update.extend(grants.iter().flat_map(|grant| ["--grant", grant]));
+            self.succeed(&update);
         }
         let (profile, identity) = (self.profile(name), agent.identity());
         fs::create_dir_all(&profile).unwrap();

@@ -56,7 +56,7 @@ async fn rules_limit_method_path_and_host_and_a_refusal_names_a_grant_that_works
 
     let missing = "connection:api WEBSOCKET /repos/ws";
     assert!(refusal.body.contains(missing), "{refusal:?}");
-    deployment.succeed(&["allow", "a", missing, "--until=nodes"]);
+    deployment.succeed(&["allow", "a", missing]);
     let caller = deployment.http1_caller(0, &agent, "api").await;
     caller.websocket("/repos/ws").await.unwrap();
 }

@@ -185,12 +185,7 @@ async fn a_call_with_a_delegated_token_has_only_that_tokens_rules() {
     let helper = deployment
         .agent("helper", &["connection:api GET / bearer"])
         .await;
-    deployment.succeed(&[
-        "allow",
-        "lead",
-        "connection:api GET /repos/acme/ bearer",
-        "--until=nodes",
-    ]);
+    deployment.succeed(&["allow", "lead", "connection:api GET /repos/acme/ bearer"]);
     let request = v1::MintRequest {
         audience: "connection:api".to_owned(),
         tool_calls: vec!["/repos/acme/*(action:GET)".parse::<ToolLimit>().unwrap().0],

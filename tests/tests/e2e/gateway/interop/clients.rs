@@ -176,8 +176,7 @@ impl Clients<'_> {
                 .iter()
                 .any(|it| it.target.ends_with("/git-receive-pack"))
         );
-        self.deployment
-            .succeed(&["allow", "agent", refusal, "--until=nodes"]);
+        self.deployment.succeed(&["allow", "agent", refusal]);
         self.run(&push, true, &["[new branch]"]);
     }
 
