@@ -219,12 +219,14 @@ impl Running {
             gateways.push(gateway(*mock).await);
         }
         let directory = tempfile::tempdir().unwrap();
+        let who = who(&[]);
+        let inherited = [("SSL_CERT_FILE", "/dev/null")].into_iter().collect();
         let started = Proxy::start(Config {
             caller: caller(),
-            who: &who(&[]),
+            who: &who,
             listed: listed(&[spec("api", "api.test")], &gateways),
             nodes: &[],
-            inherited: &[("SSL_CERT_FILE", "/dev/null")].into_iter().collect(),
+            inherited: &inherited,
             directory: directory.path(),
             notify: Box::new(|_| {}),
         });

@@ -51,12 +51,13 @@ impl ProgramProxy {
     ) -> Result<Self, Failure> {
         let profile = Profile::read(&instance.home).map_err(Failure::local)?;
         let has_gateway = !listed.gateways.is_empty();
+        let inherited = inherited();
         let started = Proxy::start(Config {
             caller: caller(instance, client)?,
             who,
             listed,
             nodes: &profile.endpoints,
-            inherited: &inherited(),
+            inherited: &inherited,
             directory,
             notify: Box::new(move |message| output.note_always(message)),
         });
