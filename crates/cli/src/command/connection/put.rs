@@ -128,17 +128,20 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
             ),
         );
     }
-    let mut view = change.put(&spec, args.replace, output).await?;
-    if !exists {
-        view.granted_to = grants::holders(&change.client, &view.audience).await;
-    }
-    output.record(&view, &COLUMNS)?;
-    if !view.granted_to.is_empty() {
+    let granted_to = match exists {
+        true => Vec::new(),
+        false => grants::holders(&change.client, &audience(&args.name)).await,
+    };
+    // Before the change, so that it is also shown for one that waits for approval.
+    if !granted_to.is_empty() {
         output.note_always(&format!(
-            "existing grants already name this connection: {}",
-            view.granted_to.join(", ")
+            "existing grants already name this connection, including those of {}",
+            granted_to.join(", ")
         ));
     }
+    let mut view = change.put(&spec, args.replace, output).await?;
+    view.granted_to = granted_to;
+    output.record(&view, &COLUMNS)?;
     delivery::report(&view.gateways, output)?;
     if !exists {
         output.note(&format!(
