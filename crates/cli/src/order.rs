@@ -251,18 +251,17 @@ impl WriteRequest {
 
     /// The wait for gateways, which is over at once if this command does not wait for them.
     pub fn gateway_wait(&self, committed: &v1::Committed) -> GatewayWait<'_> {
+        let reported = committed.enforcement.clone().unwrap_or_default();
         let is_wanted = match self.until {
             Some(stage) => matches!(stage, Stage::Gateways | Stage::Verifiers),
             // The cluster waits for the nodes if the command changes something that exists.
             None => {
                 self.is_stop
-                    || committed.enforcement.as_ref().is_some_and(|reported| {
-                        reported.state() == v1::EnforcementState::Enforced
-                            || !reported.waiting_for.is_empty()
-                    })
+                    || reported.state() == v1::EnforcementState::Enforced
+                    || !reported.waiting_for.is_empty()
             }
         };
-        let client = self.client.get().filter(|_| is_wanted);
+        let client = (self.client.get()).filter(|_| is_wanted && reported.may_have_gateways);
         GatewayWait::new(client, &committed.consistency_token)
     }
 
@@ -507,6 +506,26 @@ mod tests {
             view.reached,
             "committed, not yet enforced by every node: at most 1.2 s more"
         );
+    }
+
+    #[tokio::test]
+    async fn no_further_call_is_needed_unless_the_answer_says_that_there_may_be_gateways() {
+        let order = WriteRequest::new("", None, WAITS).unwrap();
+        order
+            .client
+            .set(crate::stop::tests::unused_client())
+            .unwrap();
+        for may_have_gateways in [false, true] {
+            let committed = v1::Committed {
+                enforcement: Some(v1::Enforcement {
+                    state: v1::EnforcementState::Enforced.into(),
+                    may_have_gateways,
+                    ..v1::Enforcement::default()
+                }),
+                ..v1::Committed::default()
+            };
+            assert_eq!(order.gateway_wait(&committed).is_over(), !may_have_gateways);
+        }
     }
 
     #[test]

@@ -67,6 +67,14 @@ impl Stop {
         }
     }
 
+    /// Marks a command that can remove its caller's own key. See
+    /// [`GatewayWait::may_remove_caller`].
+    #[must_use]
+    pub const fn may_remove_caller(mut self) -> Self {
+        self.may_remove_caller = true;
+        self
+    }
+
     /// The metadata for the request message.
     pub fn meta(&self) -> Option<v1::CommandMeta> {
         self.order.meta()
@@ -220,10 +228,7 @@ pub async fn remove<T>(
     is_gone: impl AsyncFn() -> Result<bool, Failure>,
 ) -> Result<(CommittedView, Option<T>), Failure> {
     loop {
-        let stop = Stop {
-            may_remove_caller: true,
-            ..begin()?
-        };
+        let stop = begin()?.may_remove_caller();
         match send(&stop).await {
             Ok((committed, answer)) => return Ok((stop.committed(committed).await?, Some(answer))),
             Err(failure) if !stop.is_too_old(&failure) => return Err(failure),
@@ -267,6 +272,7 @@ async fn present_state(client: &Client) -> Result<v1::Committed, Failure> {
         consistency_token: status.consistency_token,
         enforcement: Some(v1::Enforcement {
             state: v1::EnforcementState::Committed.into(),
+            may_have_gateways: true,
             ..v1::Enforcement::default()
         }),
         reason_cut: false,
@@ -289,7 +295,7 @@ pub async fn interrupted() {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::cell::Cell;
 
     use chancery_client::{Config, Identity, RetryPolicy};
@@ -314,7 +320,7 @@ mod tests {
     }
 
     /// A client that is never used.
-    fn unused_client() -> Client {
+    pub(crate) fn unused_client() -> Client {
         Client::new(Config {
             endpoints: vec!["127.0.0.1:1".to_owned()],
             root: Identity::generate().unwrap().certificate_pem(),

@@ -127,7 +127,7 @@ impl Replica {
     pub fn committed(&self, done: &CommittedCommand) -> v1::Committed {
         v1::Committed {
             consistency_token: self.token_for(done.revision),
-            enforcement: Some(enforcement::message(&done.enforcement)),
+            enforcement: Some(self.enforcement_message(done.revision, &done.enforcement)),
             reason_cut: done.reason_cut,
         }
     }

@@ -43,6 +43,20 @@ impl Replica {
         }
         enforcement
     }
+
+    /// The API form of the enforcement state of the change at `revision`.
+    #[must_use]
+    pub fn enforcement_message(
+        &self,
+        revision: Revision,
+        enforcement: &Enforcement,
+    ) -> v1::Enforcement {
+        // A node that lacks the change may also lack a gateway that was registered before it.
+        let may_have_gateways = self.consensus.view().revision() < revision
+            || (self.consensus)
+                .read_state(|state| state.has_gateways() || state.gateway_removed_at().is_some());
+        message(enforcement, may_have_gateways)
+    }
 }
 
 /// How far a command waits to be enforced.
@@ -143,7 +157,7 @@ const fn changes_existing(command: &Command) -> bool {
     }
 }
 
-pub fn message(enforcement: &Enforcement) -> v1::Enforcement {
+fn message(enforcement: &Enforcement, may_have_gateways: bool) -> v1::Enforcement {
     let state = match enforcement.state {
         EnforcementState::Unknown => v1::EnforcementState::Unknown,
         EnforcementState::Committed => v1::EnforcementState::Committed,
@@ -158,6 +172,7 @@ pub fn message(enforcement: &Enforcement) -> v1::Enforcement {
         at_most: span(enforcement.at_most),
         verifiers: enforcement.verifiers,
         verifiers_at_most: span(enforcement.verifiers_at_most),
+        may_have_gateways,
     }
 }
 

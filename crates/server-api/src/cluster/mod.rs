@@ -348,7 +348,7 @@ impl Clusters {
     fn committed_message(&self, revision: Revision, enforcement: &Enforcement) -> v1::Committed {
         v1::Committed {
             consistency_token: self.replica.token_for(revision),
-            enforcement: Some(enforcement::message(enforcement)),
+            enforcement: Some(self.replica.enforcement_message(revision, enforcement)),
             reason_cut: false,
         }
     }

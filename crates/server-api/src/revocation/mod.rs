@@ -154,7 +154,10 @@ impl RevocationService for Revocations {
         };
         Ok(Response::new(v1::AwaitEnforcedResponse {
             consistency_token: message.consistency_token,
-            enforcement: Some(enforcement::message(&enforcement)),
+            enforcement: Some(
+                self.replica
+                    .enforcement_message(token.revision, &enforcement),
+            ),
         }))
     }
 

@@ -298,10 +298,8 @@ fn is_gateway(state: &State, watcher: &QuotaKey) -> bool {
     let QuotaKey::Service(name) = watcher else {
         return false;
     };
-    match state.service(name) {
-        Some(service) => service.is_gateway(),
-        None => state.gateway_removed_at().is_some(),
-    }
+    state.gateway(name).is_some()
+        || (state.service(name).is_none() && state.gateway_removed_at().is_some())
 }
 
 /// The verifier max age (V): the one that was requested, as far as the cluster allows it.

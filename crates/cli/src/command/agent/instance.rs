@@ -266,7 +266,7 @@ fn whole_seconds(span: Duration) -> String {
 }
 
 pub async fn end(args: &EndArgs, output: Output) -> Result<(), Failure> {
-    let order = args.order.stop(&args.cluster, output)?;
+    let order = args.order.stop(&args.cluster, output)?.may_remove_caller();
     let request = v1::EndInstanceRequest {
         meta: order.meta(),
         number: args.number,

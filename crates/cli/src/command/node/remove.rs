@@ -136,6 +136,10 @@ pub(super) async fn remove(
             }
             answer => answer?,
         };
+        if answer.done && how == Departure::Compromised {
+            // Its tokens are revoked, so gateways have to cut their streams.
+            return order.committed(answer.committed).await;
+        }
         if answer.done {
             return order.view(answer.committed);
         }
