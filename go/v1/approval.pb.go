@@ -246,8 +246,8 @@ func (x *PendingCommand) GetGainsOmitted() uint32 {
 type Gain struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The subject that gains access: `agent:<SPIFFE ID>`, `grant-set:<name>`, `service:<name>`,
-	// `operator:<name>`, `platform:<name>`, `trust-domain:<name>`, `node:<name or number>` or
-	// `cluster`.
+	// `operator:<name>`, `platform:<name>`, `trust-domain:<name>`, `gateway:<name>`,
+	// `connection:<name>`, `node:<name or number>` or `cluster`.
 	Subject string `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
 	// The kind of gain: `registration`, `grant`, `grant-set`, `rate`, `expiry`, `key`,
 	// `enrolment-secret`, `owner`, `leaves-owner`, `leaves-grant-set`, `role`, `all-owners`,
@@ -264,7 +264,8 @@ type Gain struct {
 	// The identity provider's rule, if `kind` is `rule`.
 	Rule *PlatformRule `protobuf:"bytes,5,opt,name=rule,proto3" json:"rule,omitempty"`
 	// Whether the gain covers a sensitive audience, or changes what the cluster trusts: its
-	// operators, nodes or settings, or the keys of an identity provider or trust domain.
+	// operators, nodes, gateways, connections or settings, or the keys of an identity provider or
+	// trust domain.
 	Sensitive bool `protobuf:"varint,6,opt,name=sensitive,proto3" json:"sensitive,omitempty"`
 	// If the subject is a grant set: the number of agents that have the set.
 	Agents uint64 `protobuf:"varint,7,opt,name=agents,proto3" json:"agents,omitempty"`

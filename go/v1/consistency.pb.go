@@ -157,6 +157,9 @@ type Enforcement struct {
 	// An upper bound on the remaining time until the change is enforced at all verifiers. Unset if
 	// unknown.
 	VerifiersAtMost *durationpb.Duration `protobuf:"bytes,6,opt,name=verifiers_at_most,json=verifiersAtMost,proto3" json:"verifiers_at_most,omitempty"`
+	// Whether gateways may have to enforce the change too. If so, `GatewayService.AwaitGateways`
+	// waits for them.
+	MayHaveGateways bool `protobuf:"varint,7,opt,name=may_have_gateways,json=mayHaveGateways,proto3" json:"may_have_gateways,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -231,6 +234,13 @@ func (x *Enforcement) GetVerifiersAtMost() *durationpb.Duration {
 		return x.VerifiersAtMost
 	}
 	return nil
+}
+
+func (x *Enforcement) GetMayHaveGateways() bool {
+	if x != nil {
+		return x.MayHaveGateways
+	}
+	return false
 }
 
 // An idempotency key for a command. A retry with the same id returns the first outcome, and does
@@ -567,7 +577,7 @@ var File_chancery_v1_consistency_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_consistency_proto_rawDesc = "" +
 	"\n" +
-	"\x1dchancery/v1/consistency.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"\x9b\x02\n" +
+	"\x1dchancery/v1/consistency.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"\xc7\x02\n" +
 	"\vEnforcement\x123\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1d.chancery.v1.EnforcementStateR\x05state\x12\x1d\n" +
 	"\n" +
@@ -576,7 +586,8 @@ const file_chancery_v1_consistency_proto_rawDesc = "" +
 	"waitingFor\x122\n" +
 	"\aat_most\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x06atMost\x12\x1c\n" +
 	"\tverifiers\x18\x05 \x01(\bR\tverifiers\x12E\n" +
-	"\x11verifiers_at_most\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x0fverifiersAtMost\"<\n" +
+	"\x11verifiers_at_most\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x0fverifiersAtMost\x12*\n" +
+	"\x11may_have_gateways\x18\a \x01(\bR\x0fmayHaveGateways\"<\n" +
 	"\tRequestId\x12\x17\n" +
 	"\atime_ms\x18\x01 \x01(\x04R\x06timeMs\x12\x16\n" +
 	"\x06random\x18\x02 \x01(\fR\x06random\"\xc0\x01\n" +

@@ -30,8 +30,8 @@ type ListHistoryRequest struct {
 	// `node:<number>`, or `birth` for the creation of the cluster.
 	Actor string `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"`
 	// Filters by an object that the command affects: `agent:<SPIFFE ID>`, `owner:<name>`,
-	// `grant-set:<name>`, `operator:<name>`, `service:<name>`, `token:<id>`, `issuer:<number>`,
-	// `epoch:<number>`, `node:<number>` or `everything`.
+	// `grant-set:<name>`, `operator:<name>`, `service:<name>`, `gateway:<name>`, `connection:<name>`,
+	// `token:<id>`, `issuer:<number>`, `epoch:<number>`, `node:<number>` or `everything`.
 	About string `protobuf:"bytes,3,opt,name=about,proto3" json:"about,omitempty"`
 	// Filters by the number of the node that authenticated the sender. 0 matches any node.
 	Via uint64 `protobuf:"varint,4,opt,name=via,proto3" json:"via,omitempty"`

@@ -149,8 +149,8 @@ class Gain(_message.Message):
     UNPROTECTED_FIELD_NUMBER: _builtins.int
     subject: _builtins.str
     """The subject that gains access: `agent:<SPIFFE ID>`, `grant-set:<name>`, `service:<name>`,
-    `operator:<name>`, `platform:<name>`, `trust-domain:<name>`, `node:<name or number>` or
-    `cluster`.
+    `operator:<name>`, `platform:<name>`, `trust-domain:<name>`, `gateway:<name>`,
+    `connection:<name>`, `node:<name or number>` or `cluster`.
     """
     kind: _builtins.str
     """The kind of gain: `registration`, `grant`, `grant-set`, `rate`, `expiry`, `key`,
@@ -164,7 +164,8 @@ class Gain(_message.Message):
     """
     sensitive: _builtins.bool
     """Whether the gain covers a sensitive audience, or changes what the cluster trusts: its
-    operators, nodes or settings, or the keys of an identity provider or trust domain.
+    operators, nodes, gateways, connections or settings, or the keys of an identity provider or
+    trust domain.
     """
     agents: _builtins.int
     """If the subject is a grant set: the number of agents that have the set."""

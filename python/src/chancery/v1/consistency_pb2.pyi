@@ -106,12 +106,17 @@ class Enforcement(_message.Message):
     AT_MOST_FIELD_NUMBER: _builtins.int
     VERIFIERS_FIELD_NUMBER: _builtins.int
     VERIFIERS_AT_MOST_FIELD_NUMBER: _builtins.int
+    MAY_HAVE_GATEWAYS_FIELD_NUMBER: _builtins.int
     state: Global___EnforcementState.ValueType
     """The state of enforcement on the nodes."""
     verifiers: _builtins.bool
     """Whether the change is also enforced at every verifier that subscribes to
     `RevocationService.Watch`. Each of them has either applied the change, or rejects all tokens
     because its view is older than its max age.
+    """
+    may_have_gateways: _builtins.bool
+    """Whether gateways may have to enforce the change too. If so, `GatewayService.AwaitGateways`
+    waits for them.
     """
     @_builtins.property
     def waited_out(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -142,10 +147,11 @@ class Enforcement(_message.Message):
         at_most: _duration_pb2.Duration | None = ...,
         verifiers: _builtins.bool = ...,
         verifiers_at_most: _duration_pb2.Duration | None = ...,
+        may_have_gateways: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["at_most", b"at_most", "verifiers_at_most", b"verifiers_at_most"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_most", b"at_most", "state", b"state", "verifiers", b"verifiers", "verifiers_at_most", b"verifiers_at_most", "waited_out", b"waited_out", "waiting_for", b"waiting_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_most", b"at_most", "may_have_gateways", b"may_have_gateways", "state", b"state", "verifiers", b"verifiers", "verifiers_at_most", b"verifiers_at_most", "waited_out", b"waited_out", "waiting_for", b"waiting_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -42,8 +42,8 @@ class ListHistoryRequest(_message.Message):
     """
     about: _builtins.str
     """Filters by an object that the command affects: `agent:<SPIFFE ID>`, `owner:<name>`,
-    `grant-set:<name>`, `operator:<name>`, `service:<name>`, `token:<id>`, `issuer:<number>`,
-    `epoch:<number>`, `node:<number>` or `everything`.
+    `grant-set:<name>`, `operator:<name>`, `service:<name>`, `gateway:<name>`, `connection:<name>`,
+    `token:<id>`, `issuer:<number>`, `epoch:<number>`, `node:<number>` or `everything`.
     """
     via: _builtins.int
     """Filters by the number of the node that authenticated the sender. 0 matches any node."""
