@@ -356,3 +356,14 @@ async fn a_gateway_that_is_cut_off_or_removed_is_never_reported_as_stopped_too_s
     assert_eq!(stopped["committed"]["reached"], "enforced");
     assert_eq!(stopped["committed"].get("gateways"), None);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_instance_can_end_itself_although_it_cannot_ask_about_gateways_afterwards() {
+    let deployment = Deployment::start(&[]).await;
+    deployment.agent("a", &[GRANT]).await;
+    deployment.succeed(&["agent", "secret", "a", "--out=a.secret"]);
+    deployment.succeed(&["agent", "enrol", "a.secret", "instance"]);
+    let number = deployment.json(&["agent", "instances", "a"])[0]["number"].to_string();
+    let end = ["agent", "end-instance", &number, "--reason=done"];
+    deployment.succeed(&[&end[..], &["--profile=instance"]].concat());
+}
