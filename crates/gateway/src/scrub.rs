@@ -18,6 +18,8 @@ const MASK: u8 = b'*';
 const MIN_BASE64_BYTES: usize = 8;
 /// How many leading bytes of a pattern decide whether text is held back.
 const HEAD_BYTES: usize = 3;
+/// A shorter secret cannot spare its leading bytes, so none of them decides.
+const MIN_BYTES_WITH_HEAD: usize = 20;
 
 type Text = Zeroizing<Vec<u8>>;
 
@@ -35,7 +37,12 @@ impl Scrubber {
         patterns.retain(|pattern| !pattern.is_empty());
         patterns.sort_by(|one, other| one.as_slice().cmp(other));
         patterns.dedup();
-        let mut outlines: Vec<Outline> = patterns.iter().map(|it| Outline::of(it)).collect();
+        let is_short = texts.iter().any(|text| text.len() < MIN_BYTES_WITH_HEAD);
+        let head_bytes = if is_short { 0 } else { HEAD_BYTES };
+        let mut outlines: Vec<Outline> = patterns
+            .iter()
+            .map(|it| Outline::of(it, head_bytes))
+            .collect();
         outlines.sort();
         outlines.dedup();
         let finder = AhoCorasick::builder()
@@ -149,11 +156,11 @@ enum Alphabet {
 }
 
 impl Outline {
-    fn of(pattern: &[u8]) -> Self {
+    fn of(pattern: &[u8], head_bytes: usize) -> Self {
         let covers = |alphabet: &Alphabet| pattern.iter().all(|byte| alphabet.has(*byte));
         let alphabet = [Alphabet::Token, Alphabet::Line].into_iter().find(covers);
         Self {
-            head: pattern.iter().copied().take(HEAD_BYTES).collect(),
+            head: pattern.iter().copied().take(head_bytes).collect(),
             length: pattern.len(),
             alphabet: alphabet.unwrap_or(Alphabet::Any),
         }
@@ -315,6 +322,11 @@ mod tests {
         let released = |guess: &'static str| scrubber.chunk(&mut Held::new(), guess.into(), false);
         assert_eq!(released("a sk-Top/S"), released("a sk-Top/X"));
         assert_eq!(released("a sk-T"), released("a sk-X"));
+
+        let short = Scrubber::of("hunter2");
+        let released = |guess: &'static str| short.chunk(&mut Held::new(), guess.into(), false);
+        assert_eq!(released("a h"), released("a x"));
+        assert_eq!(released("data: h\n\n"), "data: h\n\n");
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The bodies that cross the gateway.
 
+mod received;
 mod request;
 mod response;
 
@@ -9,6 +10,7 @@ use chancery_client::Ended;
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 pub(crate) use self::{
+    received::Received,
     request::{RequestBody, buffer},
     response::{Relayed, ResponseBody},
 };

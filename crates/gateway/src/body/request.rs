@@ -11,9 +11,8 @@ use bytes::Bytes;
 use chancery_connection::Refusal;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 
-use super::{Cut, Stream};
+use super::{Cut, Received, Stream};
 use crate::refusals::INCOMPLETE;
 
 /// A body of at most this declared length is read before the request is sent. It then goes out in
@@ -23,11 +22,11 @@ const BUFFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) enum RequestBody {
     Buffered(Bytes),
-    Streamed(Incoming, Arc<Stream>),
+    Streamed(Received, Arc<Stream>),
 }
 
 impl RequestBody {
-    pub(crate) async fn of(body: Incoming, stream: &Arc<Stream>) -> Result<Self, Refusal> {
+    pub(crate) async fn of(body: Received, stream: &Arc<Stream>) -> Result<Self, Refusal> {
         if body.is_end_stream() {
             return Ok(Self::Buffered(Bytes::new()));
         }
@@ -47,7 +46,7 @@ impl RequestBody {
 
 /// Reads a whole body. `admit` gets the length so far and that of the next chunk, and may refuse it.
 pub(crate) async fn buffer(
-    mut body: Incoming,
+    mut body: Received,
     mut admit: impl FnMut(usize, usize) -> Result<(), Refusal>,
 ) -> Result<Bytes, Refusal> {
     let read = async {
@@ -85,8 +84,7 @@ impl Body for RequestBody {
             Self::Streamed(body, stream) => match ready!(Pin::new(body).poll_frame(cx)) {
                 _ if stream.is_too_old() => Some(Err(Cut::TooOld)),
                 Some(Ok(frame)) => frame.is_data().then_some(Ok(frame)),
-                Some(Err(_)) => Some(Err(Cut::Failed)),
-                None => None,
+                end => end,
             },
         })
     }

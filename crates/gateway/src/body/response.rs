@@ -10,17 +10,16 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{Either, Full};
-use hyper::body::Incoming;
 use tokio::time::{Sleep, sleep_until};
 
-use super::{Cut, Stream};
+use super::{Cut, Received, Stream};
 use crate::{hygiene, scrub::Held, upstream::Lease};
 
 /// The gateway's own text, or an upstream server's body.
 pub(crate) type ResponseBody = Either<Full<Bytes>, Relayed>;
 
 pub(crate) struct Relayed {
-    body: Incoming,
+    body: Received,
     lease: Lease,
     stream: Arc<Stream>,
     held: Held,
@@ -36,7 +35,7 @@ enum Ending {
 }
 
 impl Relayed {
-    pub(crate) const fn new(body: Incoming, lease: Lease, stream: Arc<Stream>) -> Self {
+    pub(crate) const fn new(body: Received, lease: Lease, stream: Arc<Stream>) -> Self {
         Self {
             body,
             lease,
@@ -63,16 +62,8 @@ impl Relayed {
                 .get_or_insert_with(|| Box::pin(sleep_until(deadline)));
             return timer.as_mut().poll(cx).map(|()| Err(Cut::TooOld));
         };
-        // hyper reports a reset with the code NO_ERROR as the end of the body.
-        if frame.is_none() && self.lease.is_http2() && !self.body.is_end_stream() {
-            return Poll::Ready(Err(Cut::Failed));
-        }
         let scrubber = &self.stream.secret.scrubber;
-        let data = match frame
-            .transpose()
-            .map_err(|_| Cut::Failed)?
-            .map(Frame::into_data)
-        {
+        let data = match frame.transpose()?.map(Frame::into_data) {
             Some(Ok(data)) => {
                 self.ending = self.body.is_end_stream().then_some(Ending::Complete(None));
                 data

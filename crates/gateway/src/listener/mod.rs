@@ -62,7 +62,7 @@ pub(crate) async fn accept(listener: &TcpListener) -> TcpStream {
 fn http(limits: &Limits) -> Builder<TokioExecutor> {
     // Above the gateway's own limits, so that it can explain them in a refusal.
     let head_bytes = 2 * (limits.header_bytes + MAX_TARGET_BYTES);
-    let streams = (2 * limits.streams_per_agent).max(1_024);
+    let streams = (2 * limits.streams_per_agent).max(128);
     let mut builder = Builder::new(TokioExecutor::new());
     // `Peer::is_expired` bounds the time for headers, for both versions of HTTP.
     (builder.http1().header_read_timeout(None)).max_buf_size(head_bytes.max(BUFFER_BYTES));

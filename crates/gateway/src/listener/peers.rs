@@ -10,7 +10,10 @@ use tokio_util::sync::CancellationToken;
 
 /// How many connections over the limit are accepted, only to be told why they are refused.
 const MAX_REFUSED: usize = 64;
-/// The time for the handshake and the headers of the first request.
+/// How many requests a connection may send before one is admitted. Each response takes memory
+/// until the client reads it.
+const MAX_ANONYMOUS_REQUESTS: usize = 32;
+/// The time until the first request must have been admitted.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -37,9 +40,10 @@ pub(crate) struct Peer {
 
 struct Activity {
     streams: usize,
-    /// When a request last began or ended, or the connection was accepted.
+    /// When an admitted request last began or ended, or the connection was accepted.
     last: Instant,
-    idle_timeout: Duration,
+    /// `None` once a request has been admitted.
+    anonymous_requests: Option<usize>,
 }
 
 /// Counts a connection until it is dropped.
@@ -77,7 +81,7 @@ impl Peers {
             activity: Mutex::new(Activity {
                 streams: 0,
                 last: Instant::now(),
-                idle_timeout: FIRST_REQUEST_TIMEOUT,
+                anonymous_requests: Some(0),
             }),
         });
         registry.next_id += 1;
@@ -104,10 +108,20 @@ impl Registry {
 }
 
 impl Peer {
-    /// Notes that a request has arrived.
-    pub(crate) fn touch(&self) {
+    /// Notes that a request's token was accepted.
+    pub(crate) fn note_admitted(&self) {
         let mut activity = self.activity.lock();
-        (activity.last, activity.idle_timeout) = (Instant::now(), IDLE_TIMEOUT);
+        (activity.last, activity.anonymous_requests) = (Instant::now(), None);
+    }
+
+    /// Notes a request without a valid token.
+    pub(crate) fn note_anonymous(&self) {
+        if let Some(count) = &mut self.activity.lock().anonymous_requests {
+            *count += 1;
+            if *count >= MAX_ANONYMOUS_REQUESTS {
+                self.closing.cancel();
+            }
+        }
     }
 
     pub(crate) fn busy(self: &Arc<Self>) -> Busy {
@@ -133,7 +147,10 @@ impl Peer {
         } else {
             Duration::ZERO
         };
-        activity.last.elapsed() >= activity.idle_timeout + streaming
+        let timeout = activity
+            .anonymous_requests
+            .map_or(IDLE_TIMEOUT, |_| FIRST_REQUEST_TIMEOUT);
+        activity.last.elapsed() >= timeout + streaming
     }
 }
 
@@ -176,13 +193,25 @@ mod tests {
     }
 
     #[test]
+    fn a_connection_with_only_anonymous_requests_is_closed() {
+        let peers = Peers::new(2);
+        let [anonymous, agent] = [(); 2].map(|()| peers.admit(CancellationToken::new()).unwrap());
+        agent.peer.note_admitted();
+        for _ in 0..MAX_ANONYMOUS_REQUESTS {
+            anonymous.peer.note_anonymous();
+            agent.peer.note_anonymous();
+        }
+        assert!(anonymous.peer.closing.is_cancelled() && !agent.peer.closing.is_cancelled());
+    }
+
+    #[test]
     fn a_connection_expires_without_requests_or_with_only_old_streams() {
         let age = Duration::from_secs(600);
         let slot = Peers::new(1).admit(CancellationToken::new()).unwrap();
         slot.peer.activity.lock().last -= FIRST_REQUEST_TIMEOUT;
         assert!(slot.peer.is_expired(age));
 
-        slot.peer.touch();
+        slot.peer.note_admitted();
         let _stream = slot.peer.busy();
         slot.peer.activity.lock().last -= age;
         assert!(!slot.peer.is_expired(age));

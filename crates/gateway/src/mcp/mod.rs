@@ -20,7 +20,11 @@ use crate::{
 pub(crate) fn check_header_names(headers: &HeaderMap) -> Result<(), Refusal> {
     let is_disguised = |name: &&header::HeaderName| {
         with_hyphens(name, |plain| {
-            plain != name.as_str() && matches!(plain, "mcp-method" | "mcp-name" | "mcp-session-id")
+            plain != name.as_str()
+                && matches!(
+                    plain,
+                    "mcp-method" | "mcp-name" | "mcp-session-id" | "last-event-id"
+                )
         })
     };
     match headers.keys().find(is_disguised) {

@@ -10,7 +10,7 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use chancery_connection::{Refusal, SealingKey};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::refusals::UNKNOWN_SESSION;
+use crate::refusals::{INVALID_MCP, UNKNOWN_SESSION};
 
 const SESSION_ID: HeaderName = HeaderName::from_static("mcp-session-id");
 const LABEL: &[u8] = b"chancery mcp session v1";
@@ -62,6 +62,9 @@ impl Session {
             })?;
             headers.insert(SESSION_ID, id.clone());
             session.sent = Some((bound, id));
+        } else if headers.contains_key("last-event-id") {
+            // Outside a session, nothing says whose events the server would replay.
+            return Err(INVALID_MCP.because("`Last-Event-ID` needs an `Mcp-Session-Id`"));
         }
         Ok(session)
     }
@@ -138,6 +141,7 @@ mod tests {
             (old, &["wiki", "a"], &bound),
             (old, &["docs", "a"], &plain),
             (new, &["docs", "a"], &bound),
+            (old, &["docs", "a"], &headers("last-event-id: 7")),
         ] {
             assert!(open(keys, owner, &mut sent.clone()).is_err(), "{owner:?}");
         }

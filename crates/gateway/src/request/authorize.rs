@@ -5,12 +5,11 @@ use chancery_connection::{HttpCall, Refusal, Route, Rule};
 use chancery_credential::Claims;
 use http::{HeaderMap, Method, request::Parts};
 use http_body::Body;
-use hyper::body::Incoming;
 
 use super::record::Record;
 use crate::{
     agents::{Agent, Reservation},
-    body::buffer,
+    body::{Received, buffer},
     connections::Connection,
     mcp::{self, message::Message},
     refusals::{
@@ -103,7 +102,7 @@ pub(super) fn mcp_endpoint(
 pub(super) async fn mcp_message(
     token: &Claims,
     head: &mut Parts,
-    body: Incoming,
+    body: Received,
     buffering: Buffering<'_>,
     record: &mut Record<'_>,
 ) -> Result<Bytes, Refusal> {

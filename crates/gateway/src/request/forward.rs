@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     agents::{Agent, Reservation},
-    body::{Relayed, RequestBody, ResponseBody, Stream},
+    body::{Received, Relayed, RequestBody, ResponseBody, Stream},
     connections::{Connection, Upstream},
     gateway::Shared,
     hygiene,
@@ -35,7 +35,7 @@ pub(super) async fn forward(
     token: &Accepted,
     record: &mut Record<'_>,
     mut head: Parts,
-    body: Incoming,
+    body: Received,
 ) -> Result<Response<ResponseBody>, Refusal> {
     authorize::token(token, connection)?;
     authorize::header_size(&head.headers, shared.limits.header_bytes)?;
@@ -185,7 +185,11 @@ fn relay(
         );
         Either::Left(Full::default())
     } else {
-        Either::Right(Relayed::new(body, lease, stream))
+        Either::Right(Relayed::new(
+            Received::new(body, head.version),
+            lease,
+            stream,
+        ))
     };
     let mut response = Response::new(body);
     *response.status_mut() = head.status;

@@ -16,7 +16,10 @@ use hyper::body::Incoming;
 
 use self::record::Record;
 use crate::{
-    body::ResponseBody, connections::Connection, gateway::Shared, listener::Peer,
+    body::{Received, ResponseBody},
+    connections::Connection,
+    gateway::Shared,
+    listener::Peer,
     refusals::GATEWAY_FULL,
 };
 
@@ -26,8 +29,8 @@ pub(crate) async fn handle(
     certificate: Option<CertificateThumbprint>,
     request: Request<Incoming>,
 ) -> Response<ResponseBody> {
-    peer.touch();
     if request.method() == Method::GET && request.uri().path() == "/" && !peer.is_refused {
+        peer.note_anonymous();
         return status(&shared).await;
     }
     let mut connection = shared
@@ -73,7 +76,15 @@ async fn serve(
         ));
     }
     let (head, body) = request.into_parts();
-    let token = admit::token(&shared.verifier, known.as_deref(), certificate, &head).await?;
+    let body = Received::new(body, head.version);
+    let admitted = admit::token(&shared.verifier, known.as_deref(), certificate, &head).await;
+    // A refusal that asks for a retry may have been for a valid token.
+    let token = admitted.inspect_err(|refusal| {
+        if refusal.retry_after.is_none() {
+            peer.note_anonymous();
+        }
+    })?;
+    peer.note_admitted();
     let mut record = Record::new(&shared.verifier, &token, &head.method);
     let served = async {
         let connection = match known {

@@ -11,7 +11,7 @@ use std::{
 use chancery_client::Hold;
 use chancery_connection::{Authority, Refusal};
 use chancery_outbound::causes;
-use futures::future::select_ok;
+use futures::future::{BoxFuture, TryFutureExt, select_ok};
 use http::Uri;
 use hyper_util::{
     client::{
@@ -22,13 +22,14 @@ use hyper_util::{
 };
 use ipnet::IpNet;
 use rustls::pki_types::ServerName;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
 use super::{
     address::is_allowed,
+    resolver::Resolver,
     socket::{self, Socket, SocketHandle},
 };
 use crate::{
@@ -44,6 +45,7 @@ pub(crate) struct Dialer {
     any_http: TlsConnector,
     only_http1: TlsConnector,
     proxies: Matcher,
+    resolver: Resolver,
     fixed: HashMap<Authority, SocketAddr>,
     allowed: Arc<[IpNet]>,
     /// One task for each open socket.
@@ -86,6 +88,7 @@ impl Dialer {
             any_http: connector(&["h2", "http/1.1"]),
             only_http1: connector(&["http/1.1"]),
             proxies: Matcher::from_env(),
+            resolver: Resolver::default(),
             fixed: config.resolve.iter().cloned().collect(),
             allowed: config.allow_networks.as_slice().into(),
             guards: TaskTracker::new(),
@@ -111,17 +114,13 @@ impl Dialer {
         let uri = format!("https://{}:{}", server.host(), server.port()).parse::<Uri>();
         let uri = uri.map_err(|error| unreachable(server, &error))?;
         let hop = self.hop(server, &uri)?;
-        let proxy = match &hop {
-            Hop::Proxy(proxy) => Some(proxy.clone()),
-            Hop::Fixed(_) | Hop::Direct => None,
-        };
-        let connecting = Box::pin(connect(hop, server.clone(), self.allowed.clone()));
+        let connecting = self.connect(&hop, server);
         let (mut socket, handle) = socket::open(Box::new(hold), connecting, &self.guards).await?;
         let failed = |error: &dyn std::error::Error| match handle.ended() {
             Some(ended) => refusals::ended(&ended),
             None => unreachable(server, error),
         };
-        if let Some(proxy) = proxy {
+        if let Hop::Proxy(proxy) = hop {
             socket = tunnel(socket, &proxy, uri)
                 .await
                 .map_err(|error| failed(&error))?;
@@ -157,33 +156,44 @@ impl Dialer {
             }
         }
     }
-}
 
-/// Resolves the host once, and connects only to addresses from that answer.
-async fn connect(
-    hop: Hop,
-    server: Arc<Authority>,
-    allowed: Arc<[IpNet]>,
-) -> Result<TcpStream, Refusal> {
-    let failed = |error: io::Error| unreachable(&server, &error);
-    match hop {
-        Hop::Fixed(address) => TcpStream::connect(address).await.map_err(failed),
-        Hop::Proxy(proxy) => {
-            let host = proxy
-                .uri()
-                .host()
-                .unwrap_or_default()
-                .trim_matches(['[', ']']);
-            let connected = TcpStream::connect((host, proxy.uri().port_u16().unwrap_or(80))).await;
-            connected
-                .map_err(|error| failed(io::Error::other(format!("the outbound proxy: {error}"))))
-        }
-        Hop::Direct => {
-            let resolved = lookup_host((server.host(), server.port())).await;
-            let addresses: Vec<SocketAddr> = resolved.map_err(failed)?.collect();
-            check(&server, addresses.iter().map(SocketAddr::ip), &allowed)?;
+    /// Resolves the host once, and connects only to addresses from that answer.
+    fn connect(
+        &self,
+        hop: &Hop,
+        server: &Arc<Authority>,
+    ) -> BoxFuture<'static, Result<TcpStream, Refusal>> {
+        let server = server.clone();
+        let ((host, port), allowed) = match hop {
+            Hop::Fixed(address) => {
+                let connecting = TcpStream::connect(*address);
+                return Box::pin(connecting.map_err(move |error| unreachable(&server, &error)));
+            }
+            Hop::Proxy(proxy) => {
+                let host = proxy
+                    .uri()
+                    .host()
+                    .unwrap_or_default()
+                    .trim_matches(['[', ']']);
+                ((host, proxy.uri().port_u16().unwrap_or(80)), None)
+            }
+            Hop::Direct => ((server.host(), server.port()), Some(self.allowed.clone())),
+        };
+        let lookup = self.resolver.resolve(host, port);
+        Box::pin(async move {
+            let failed = |error: io::Error| match allowed {
+                Some(_) => unreachable(&server, &error),
+                None => unreachable(
+                    &server,
+                    &io::Error::other(format!("the outbound proxy: {error}")),
+                ),
+            };
+            let addresses = lookup.await.map_err(io::Error::other).map_err(failed)?;
+            if let Some(allowed) = &allowed {
+                check(&server, addresses.iter().map(SocketAddr::ip), allowed)?;
+            }
             connect_to_any(addresses).await.map_err(failed)
-        }
+        })
     }
 }
 

@@ -8,6 +8,7 @@
 mod address;
 mod dial;
 mod pool;
+mod resolver;
 mod socket;
 
 use std::sync::Arc;
@@ -152,52 +153,4 @@ impl Head {
 }
 
 #[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-    use hyper_util::rt::{TokioExecutor, TokioIo};
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-    use super::*;
-
-    /// The error of a request that an HTTP/2 server answers with this frame.
-    async fn cause(kind: u8, stream: u8, payload: &[u8]) -> String {
-        const HEADERS: u8 = 1;
-        const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
-        let (near, mut far) = tokio::io::duplex(4_096);
-        let handshake =
-            hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(near));
-        let (mut sender, connection) = handshake.await.unwrap();
-        tokio::spawn(connection);
-        let request = Request::post("https://api.test/").body(RequestBody::Buffered(Bytes::new()));
-        let response = sender.send_request(request.unwrap());
-        far.read_exact(&mut [0; 24]).await.unwrap();
-        let mut header = [0; 9];
-        while header[3] != HEADERS {
-            far.read_exact(&mut header).await.unwrap();
-            far.read_exact(&mut vec![0; header[2].into()])
-                .await
-                .unwrap();
-        }
-        let header = [0, 0, payload.len() as u8, kind, 0, 0, 0, 0, stream];
-        far.write_all(&[&SETTINGS, &header, payload].concat())
-            .await
-            .unwrap();
-        far.shutdown().await.unwrap();
-        chancery_outbound::causes(&response.await.unwrap_err())
-    }
-
-    #[tokio::test]
-    async fn only_a_request_that_the_server_did_not_process_counts_as_declined() {
-        const RST_STREAM: u8 = 3;
-        const GOAWAY: u8 = 7;
-        for (kind, stream, payload, expected) in [
-            (GOAWAY, 0, &[0, 0, 0, 0, 0, 0, 0, 0][..], true),
-            (GOAWAY, 0, &[0, 0, 0, 1, 0, 0, 0, 0], false),
-            (RST_STREAM, 1, &[0, 0, 0, 7], true),
-            (RST_STREAM, 1, &[0, 0, 0, 0], false),
-        ] {
-            let cause = cause(kind, stream, payload).await;
-            assert_eq!(is_declined(&cause), expected, "{payload:?}: {cause}");
-        }
-    }
-}
+pub(crate) mod tests;

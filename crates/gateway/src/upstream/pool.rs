@@ -271,7 +271,7 @@ impl Lease {
         &self.link.socket
     }
 
-    pub(crate) fn is_http2(&self) -> bool {
+    pub(super) fn is_http2(&self) -> bool {
         matches!(self.link.sender, Sender::Http2(..))
     }
 

@@ -58,6 +58,8 @@ struct Shared {
     open: Mutex<Option<Open>>,
     ended: OnceLock<Ended>,
     closed: CancellationToken,
+    /// Cancelled when the handle is dropped.
+    released: CancellationToken,
 }
 
 struct Open {
@@ -109,11 +111,20 @@ pub(super) async fn open(
             })),
             ended: OnceLock::new(),
             closed: CancellationToken::new(),
+            released: CancellationToken::new(),
         });
         drop(sender.send(Ok((Socket(shared.clone()), SocketHandle(shared.clone())))));
         let mut linger = None;
         poll_fn(|cx| shared.poll_finished(cx, &mut linger)).await;
-        shared.close();
+        // A response may still be buffered above the closed socket. It ends with the token too.
+        if let Some(mut hold) = shared.close()
+            && shared.ended.get().is_none()
+        {
+            let ended = poll_fn(|cx| hold.poll_ended(cx));
+            if let Some(ended) = shared.released.run_until_cancelled(ended).await {
+                shared.ended.get_or_init(|| ended);
+            }
+        }
     });
     // The task is dropped early only when the runtime shuts down.
     receiver
@@ -154,17 +165,15 @@ impl Shared {
             .poll(cx)
     }
 
-    fn close(&self) {
-        let open = self.open.lock().take();
-        if let Some(Open {
+    /// Resets the socket, and returns its hold.
+    fn close(&self) -> Option<Box<dyn Permission>> {
+        let Open {
             tcp, hold, wakers, ..
-        }) = open
-        {
-            drop(tcp);
-            drop(hold);
-            wakers.into_iter().flatten().for_each(Waker::wake);
-        }
+        } = self.open.lock().take()?;
+        drop(tcp);
+        wakers.into_iter().flatten().for_each(Waker::wake);
         self.closed.cancel();
+        Some(hold)
     }
 
     /// Runs one operation on the socket, if the token is valid and the view is fresh right now.
@@ -210,7 +219,7 @@ impl Open {
 }
 
 impl SocketHandle {
-    /// Why the token's hold has ended, if it ended while the socket was open.
+    /// Why the token's hold has ended, if it has.
     pub(crate) fn ended(&self) -> Option<Ended> {
         self.0.ended.get().cloned()
     }
@@ -222,6 +231,7 @@ impl SocketHandle {
 
 impl Drop for SocketHandle {
     fn drop(&mut self) {
+        self.0.released.cancel();
         if let Some(open) = self.0.open.lock().as_mut() {
             open.has_handle = false;
             open.wake_guard();

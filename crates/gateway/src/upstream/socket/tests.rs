@@ -118,3 +118,12 @@ async fn a_hold_is_released_while_its_connection_attempt_is_not_polled() {
     control.stop().await;
     assert_eq!(opening.await.err().unwrap().reason, "CLUSTER_RESTORED");
 }
+
+#[tokio::test]
+async fn a_response_that_outlives_its_socket_learns_that_the_token_has_ended() {
+    let (socket, handle, control, server) = connected().await;
+    drop((socket, server));
+    handle.closed().await;
+    control.stop().await;
+    assert_eq!(handle.ended(), Some(Ended::Restored));
+}
