@@ -122,7 +122,7 @@ async fn dns_rebinding_does_not_reach_a_private_address() {
     assert!(deployment.upstream.requests().is_empty());
 
     let mut flags = deployment.flags();
-    flags.push("--allow-network=127.0.0.1/32".to_owned());
+    flags.extend(["127.0.0.1/32", "::1/128"].map(|range| format!("--allow-network={range}")));
     deployment.gateways[0].kill();
     deployment.gateways[0].start(&flags).await;
     let caller = deployment.caller(0, &agent, "local").await;

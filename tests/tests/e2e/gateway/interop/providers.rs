@@ -45,8 +45,8 @@ pub fn router(repositories: &Path) -> Router {
 }
 
 async fn authenticate(request: Request, next: Next) -> Response {
-    let header = |name| request.headers().get(name)?.to_str().ok();
-    let (name, expected) = match request.uri().host().or(header("host")) {
+    let host = request.headers().get("host").map(|it| it.to_str().unwrap());
+    let (name, expected) = match request.uri().host().or(host) {
         Some("api.openai.com") => ("authorization", format!("Bearer {OPENAI_KEY}")),
         Some("api.anthropic.com") => ("x-api-key", ANTHROPIC_KEY.to_owned()),
         Some("api.github.com") => ("authorization", format!("Bearer {GITHUB_TOKEN}")),
