@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 
 use crate::{
     Shared,
-    body::{Body, refuse},
+    body::{Body, Relayed, refuse},
     catalog::Table,
     choice::{Call, Choice, ToolRequest},
     credentials::Presented,
@@ -133,7 +133,7 @@ impl Prepared {
             headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
             headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
         }
-        let body = Replay::new(body);
+        let body = Replay::new(Relayed::new(body, head.version, None));
         let is_mcp = (table.serving(to.upstream)).any(|it| it.spec.mcp_path == target.path());
         let mut tool = None;
         // Even with one grant: a tool that it does not allow may have been granted a moment ago.

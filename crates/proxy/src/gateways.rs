@@ -15,13 +15,16 @@ use chancery_connection::{GatewayStatus, REASON_HEADER, tls};
 use chancery_outbound::causes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header, uri};
 use http_body_util::BodyExt;
-use hyper::client::conn::{TrySendError, http1, http2};
+use hyper::{
+    body::Incoming,
+    client::conn::{TrySendError, http1, http2},
+};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 
 use crate::{
-    body::Body,
+    body::{Body, Relayed},
     replay::{Attempt, Replay},
 };
 
@@ -120,6 +123,11 @@ impl Gateways {
     }
 }
 
+fn relayed(response: Response<Incoming>, stream: Option<Arc<()>>) -> Response<Body> {
+    let version = response.version();
+    response.map(|body| Relayed::new(body, version, stream).boxed_unsync())
+}
+
 fn is_not_ready(response: &Response<Body>) -> bool {
     response.status() == StatusCode::SERVICE_UNAVAILABLE
         && response.headers().contains_key(REASON_HEADER)
@@ -155,13 +163,8 @@ impl Address {
             } = self.connection().await?;
             let sent = sender.try_send_request(message).await;
             let connection = Arc::downgrade(&streams);
-            let outcome = sent.map_err(|error| self.failure(error)).map(|response| {
-                let holding_stream = move |error| {
-                    let _ = &streams;
-                    error
-                };
-                response.map(|body| body.map_err(holding_stream).boxed_unsync())
-            });
+            let outcome = sent.map_err(|error| self.failure(error));
+            let outcome = outcome.map(|response| relayed(response, Some(streams)));
             let is_declined = matches!(outcome, Err(Failure::NotSent(_)));
             let is_not_ready = outcome.as_ref().is_ok_and(is_not_ready);
             if is_declined || is_not_ready {
@@ -190,7 +193,7 @@ impl Address {
         tokio::spawn(connection.with_upgrades());
         let sent = sender.try_send_request(message).await;
         let response = sent.map_err(|error| self.failure(error))?;
-        Ok(response.map(BodyExt::boxed_unsync))
+        Ok(relayed(response, None))
     }
 
     fn message(&self, request: &Outgoing<'_>) -> Result<Request<Attempt>, Failure> {
