@@ -107,6 +107,8 @@ fn opened_by(command: &Command) -> Option<Way> {
         | OpenEpoch { .. }
         | OpenIssuer(_)
         | PutAudience { .. }
+        | PutConnection { .. }
+        | PutGateway(_)
         | PutTrustDomain(_)
         | RaiseFinding(_)
         | RaiseFloor(_)
@@ -114,6 +116,8 @@ fn opened_by(command: &Command) -> Option<Way> {
         | ReadmitNode { .. }
         | RemoveAgent(_)
         | RemoveAudience(_)
+        | RemoveConnection(_)
+        | RemoveGateway(_)
         | RemoveGrantSet(_)
         | RemoveNode { .. }
         | RemoveOperator(_)
