@@ -8,6 +8,7 @@ mod record;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chancery_client::v1::ConnectionSpec;
 use chancery_connection::Refusal;
 use chancery_credential::CertificateThumbprint;
 use http::{HeaderValue, Method, Request, Response, header};
@@ -33,6 +34,7 @@ pub(crate) async fn handle(
         peer.note_anonymous();
         return status(&shared).await;
     }
+    let is_head = request.method() == Method::HEAD;
     let mut connection = shared
         .connections
         .get(admit::connection_name(request.uri()));
@@ -56,9 +58,23 @@ pub(crate) async fn handle(
         "refused a request"
     );
     (connection.map_or(&shared.telemetry.unknown, |it| &it.meters)).count_refusal(&refusal);
-    refusal
-        .response(spec)
-        .map(|text| Either::Left(Full::new(text)))
+    refusal_response(&refusal, spec, is_head)
+}
+
+/// On HTTP/2, hyper would send a body even in answer to `HEAD`, which is a protocol error.
+fn refusal_response(
+    refusal: &Refusal,
+    spec: Option<&ConnectionSpec>,
+    is_head: bool,
+) -> Response<ResponseBody> {
+    let body = |text| {
+        if is_head {
+            Full::default()
+        } else {
+            Full::new(text)
+        }
+    };
+    refusal.response(spec).map(|text| Either::Left(body(text)))
 }
 
 /// Sets `known` if the connection arrives while the request waits for it.
@@ -106,4 +122,19 @@ async fn status(shared: &Shared) -> Response<ResponseBody> {
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body::Body;
+
+    use super::*;
+
+    #[test]
+    fn the_refusal_of_a_head_request_has_no_body() {
+        for is_head in [false, true] {
+            let response = refusal_response(&GATEWAY_FULL.because("full"), None, is_head);
+            assert_eq!(response.body().is_end_stream(), is_head);
+        }
+    }
 }
