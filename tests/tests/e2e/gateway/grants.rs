@@ -57,7 +57,13 @@ async fn rules_limit_method_path_and_host_and_a_refusal_names_a_grant_that_works
     let missing = "connection:api WEBSOCKET /repos/ws";
     assert!(refusal.body.contains(missing), "{refusal:?}");
     deployment.succeed(&["allow", "a", missing]);
+    // A token has the rules of one grant, so the request names the rule that it needs.
+    let client = agent.at(&deployment.cluster, &[0]);
+    let minted = client
+        .mint(request_for("/repos/ws(action:WEBSOCKET)"))
+        .await;
     let caller = deployment.http1_caller(0, &agent, "api").await;
+    let caller = caller.with_token(&minted.unwrap().token);
     caller.websocket("/repos/ws").await.unwrap();
 }
 

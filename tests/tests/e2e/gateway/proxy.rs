@@ -124,15 +124,14 @@ async fn a_real_key_in_the_environment_and_a_runtime_that_ignores_proxies_cause_
         "{errors}"
     );
 
-    let node = deployment.cluster.path().join("node");
+    // A shell writes the scripts: a file that this process has open cannot be executed.
+    let write = r#"printf '#!/bin/sh\necho %s\n' "$0" >node
+        echo "#!/usr/bin/env $PWD/node" >agent.js; chmod +x node agent.js"#;
     for (version, is_warned_of) in [("v20.20.2", true), ("v24.16.0", false)] {
-        // A shell writes the script: a file that this process has open cannot be executed.
-        let script = format!("printf '#!/bin/sh\\necho {version}\\n' >$0 && chmod +x $0");
-        let written = Command::new("sh").args(["-c", &script]).arg(&node).status();
-        assert!(written.unwrap().success());
-        let output = deployment
-            .agent_run("a", &[node.to_str().unwrap()])
-            .output();
+        let mut shell = Command::new("sh");
+        shell.args(["-c", write, version]).current_dir(deployment.cluster.path());
+        assert!(shell.status().unwrap().success());
+        let output = deployment.agent_run("a", &["./agent.js"]).output();
         let errors = String::from_utf8(output.unwrap().stderr).unwrap();
         assert_eq!(
             errors.contains("ignores HTTPS_PROXY"),

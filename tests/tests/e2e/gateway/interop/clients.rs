@@ -9,6 +9,7 @@ use std::{
     net::{Ipv4Addr, TcpStream},
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    time::Instant,
 };
 
 use aho_corasick::AhoCorasick;
@@ -109,7 +110,9 @@ impl Clients<'_> {
     /// The program has to exit as `succeeds` says, and to print each of `texts` and no secret.
     fn run(&mut self, program: &[&str], succeeds: bool, texts: &[&str]) {
         let mut command = self.deployment.agent_run("agent", program);
+        let start = Instant::now();
         let output = command.output().unwrap();
+        println!("{:.1?}: {program:?}", start.elapsed());
         let printed = [output.stdout, output.stderr].concat();
         let printed = String::from_utf8_lossy(&printed);
         if output.status.success() != succeeds
