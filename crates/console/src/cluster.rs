@@ -16,7 +16,7 @@ const PAGE_SIZE: u32 = 1_000;
 const MAX_PRINCIPALS: usize = 10_000;
 
 /// Whether the node runs a release that lacks the method.
-pub(crate) fn is_unknown_method(error: &Error) -> bool {
+fn is_unknown_method(error: &Error) -> bool {
     let Error::Refused(refusal) = error else {
         return false;
     };

@@ -12,7 +12,6 @@ use chancery_client::{
 
 use super::Progress;
 use crate::{
-    cluster::is_unknown_method,
     fields::Fields,
     problem::Problem,
     text::{grouped, short, span},
@@ -191,7 +190,7 @@ impl OperatorAction {
                 let committed = suspended.committed.unwrap_or_default();
                 let (is_enforced, gateways) = tokio::join!(
                     is_enforced(client, &committed),
-                    await_gateways(client, &committed.consistency_token),
+                    await_gateways(client, &committed),
                 );
                 if suspended.unknown {
                     return Ok(Progress::Warning(format!(
@@ -275,9 +274,13 @@ enum Gateways {
     Unconfirmed,
 }
 
-async fn await_gateways(client: &Client, consistency_token: &str) -> Gateways {
+async fn await_gateways(client: &Client, committed: &v1::Committed) -> Gateways {
+    // A release without gateways leaves the field unset.
+    if (committed.enforcement.as_ref()).is_some_and(|it| !it.may_have_gateways) {
+        return Gateways::Absent;
+    }
     let request = v1::AwaitGatewaysRequest {
-        consistency_token: consistency_token.to_owned(),
+        consistency_token: committed.consistency_token.clone(),
         wait_at_most: GATEWAY_POLL.try_into().ok(),
     };
     let began = Instant::now();
@@ -285,8 +288,6 @@ async fn await_gateways(client: &Client, consistency_token: &str) -> Gateways {
         match client.await_gateways(request.clone()).await {
             Ok(answer) if !answer.has_gateways => return Gateways::Absent,
             Ok(answer) if answer.enforced => return Gateways::Enforced,
-            // Gateways can be registered only once every node knows this method.
-            Err(error) if is_unknown_method(&error) => return Gateways::Absent,
             Ok(_) | Err(Error::Unavailable { .. } | Error::Unknown { .. }) => {}
             Err(_) => break,
         }
