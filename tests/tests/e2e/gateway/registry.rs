@@ -79,7 +79,7 @@ async fn agent(cluster: &Cluster, name: &str, audience: &str) -> Agent {
     let agent = Agent::unregistered(name, OWNER);
     let mut spec = agent.spec();
     spec.grants = vec![v1::Grant {
-        audience: audience.to_owned(),
+        limited_audience: audience.to_owned(),
         bearer: true,
         tool_calls: vec![v1::ToolCalls {
             tool: "/repos/*".to_owned(),
