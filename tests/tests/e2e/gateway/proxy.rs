@@ -125,11 +125,13 @@ async fn a_real_key_in_the_environment_and_a_runtime_that_ignores_proxies_cause_
     );
 
     // A shell writes the scripts: a file that this process has open cannot be executed.
-    let write = r#"printf '#!/bin/sh\necho %s\n' "$0" >node
-        echo "#!/usr/bin/env $PWD/node" >agent.js; chmod +x node agent.js"#;
+    let write = r##"printf '#!/bin/sh\necho %s\n' "$0" >node
+        echo "#!/usr/bin/env $PWD/node" >agent.js; chmod +x node agent.js"##;
     for (version, is_warned_of) in [("v20.20.2", true), ("v24.16.0", false)] {
         let mut shell = Command::new("sh");
-        shell.args(["-c", write, version]).current_dir(deployment.cluster.path());
+        shell
+            .args(["-c", write, version])
+            .current_dir(deployment.cluster.path());
         assert!(shell.status().unwrap().success());
         let output = deployment.agent_run("a", &["./agent.js"]).output();
         let errors = String::from_utf8(output.unwrap().stderr).unwrap();
