@@ -5,11 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{TokenPolicy, TokenSource, v1};
+use chancery_client::{Client, TokenPolicy, TokenSource, v1};
 use chancery_connection::{Authority, Route, audience};
 use parking_lot::Mutex;
 
-use crate::{Caller, credentials::tag, gateways::Gateways};
+use crate::{credentials::tag, gateways::Gateways};
 
 const REFRESH_EVERY: Duration = Duration::from_secs(10);
 /// A refused call waits for a refresh. This leaves time to fail over from one silent node.
@@ -29,7 +29,7 @@ pub(crate) struct Table {
     /// its calls are refused and do not go to the host directly.
     pub(crate) connections: Vec<Connection>,
     pub(crate) gateways: Arc<Gateways>,
-    caller: Arc<Caller>,
+    caller: Arc<Client>,
     who: v1::WhoAmIResponse,
     listed: v1::ListConnectionsResponse,
 }
@@ -55,7 +55,7 @@ pub(crate) struct Grant {
 
 impl Catalog {
     pub(crate) fn new(
-        caller: Caller,
+        caller: Client,
         who: &v1::WhoAmIResponse,
         listed: v1::ListConnectionsResponse,
     ) -> Self {
@@ -70,7 +70,7 @@ impl Catalog {
         self.table.lock().clone()
     }
 
-    pub(crate) fn replace_caller(&self, caller: Caller) {
+    pub(crate) fn replace_caller(&self, caller: Client) {
         let mut table = self.table.lock();
         let (who, listed) = (table.who.clone(), table.listed.clone());
         *table = Arc::new(Table::new(Arc::new(caller), who, listed, Some(&table)));
@@ -96,7 +96,7 @@ impl Catalog {
         if *refreshed > called {
             return;
         }
-        let (began, client) = (Instant::now(), self.table().caller.client.clone());
+        let (began, client) = (Instant::now(), self.table().caller.clone());
         let who = client.who_am_i(v1::WhoAmIRequest::default());
         let listed = client.list_connections(v1::ListConnectionsRequest::default());
         let both = async { tokio::try_join!(who.into_future(), listed.into_future()) };
@@ -110,7 +110,7 @@ impl Catalog {
 impl Table {
     /// Tokens and gateway connections of `previous` are kept where they still apply.
     fn new(
-        caller: Arc<Caller>,
+        caller: Arc<Client>,
         who: v1::WhoAmIResponse,
         listed: v1::ListConnectionsResponse,
         previous: Option<&Self>,
@@ -140,7 +140,7 @@ impl Table {
         }
         let gateways = match reusable.filter(|table| table.listed.gateways == listed.gateways) {
             Some(table) => table.gateways.clone(),
-            None => Arc::new(Gateways::new(&listed.gateways, &caller.identity)),
+            None => Arc::new(Gateways::new(&listed.gateways, caller.identity())),
         };
         Self {
             agent: who.principal.trim_start_matches("agent:").to_owned(),
@@ -187,7 +187,7 @@ impl Connection {
 }
 
 impl Grant {
-    fn new(caller: &Caller, grant: &v1::Grant) -> Self {
+    fn new(caller: &Client, grant: &v1::Grant) -> Self {
         let request = v1::MintRequest {
             limited_audience: grant.audience.clone(),
             tool_calls: grant.tool_calls.clone(),
@@ -202,7 +202,7 @@ impl Grant {
         Self {
             grant: grant.clone(),
             rules: grant.tool_calls.iter().map(Into::into).collect(),
-            tokens: TokenSource::new(caller.client.clone(), request, policy),
+            tokens: TokenSource::new(caller.clone(), request, policy),
         }
     }
 

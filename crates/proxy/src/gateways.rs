@@ -92,7 +92,7 @@ struct Pooled {
 }
 
 impl Gateways {
-    pub(crate) fn new(gateways: &[v1::Gateway], identity: &Identity) -> Self {
+    pub(crate) fn new(gateways: &[v1::Gateway], identity: Option<&Identity>) -> Self {
         let addresses = gateways.iter().flat_map(|gateway| {
             let addresses = gateway.addresses.iter();
             addresses.filter_map(move |address| Address::new(gateway, address, identity))
@@ -134,8 +134,8 @@ fn is_not_ready(response: &Response<Body>) -> bool {
 }
 
 impl Address {
-    fn new(gateway: &v1::Gateway, address: &str, identity: &Identity) -> Option<Self> {
-        let http1 = tls::client(&gateway.key_thumbprints, Some(identity)).ok()?;
+    fn new(gateway: &v1::Gateway, address: &str, identity: Option<&Identity>) -> Option<Self> {
+        let http1 = tls::client(&gateway.key_thumbprints, identity).ok()?;
         let mut http2 = http1.clone();
         http2.alpn_protocols = vec![b"h2".to_vec()];
         Some(Self {

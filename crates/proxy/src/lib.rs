@@ -37,7 +37,7 @@ use std::{
     sync::Arc,
 };
 
-use chancery_client::{Client, Identity, v1};
+use chancery_client::{Client, v1};
 use thiserror::Error;
 use tokio::{net::TcpListener, task::JoinSet};
 
@@ -69,18 +69,10 @@ pub enum Error {
     Write(PathBuf, io::Error),
 }
 
-/// The agent instance as which the proxy calls.
-pub struct Caller {
-    /// Mints the tokens.
-    pub client: Client,
-    /// The identity of `client`. Tokens are bound to its certificate.
-    pub identity: Identity,
-}
-
 /// What [`Proxy::start`] needs.
 pub struct Config<'a> {
-    /// The agent instance.
-    pub caller: Caller,
+    /// Calls as the agent. Its identity also authenticates the proxy to gateways.
+    pub caller: Client,
     /// The cluster's answer to `WhoAmI`.
     pub who: &'a v1::WhoAmIResponse,
     /// The cluster's answer to `ListConnections`.
@@ -149,7 +141,7 @@ impl Proxy {
     }
 
     /// Continues as another instance, after the agent has enrolled again.
-    pub fn replace_caller(&self, caller: Caller) {
+    pub fn replace_caller(&self, caller: Client) {
         self.shared.catalog.replace_caller(caller);
     }
 }

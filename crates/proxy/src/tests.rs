@@ -8,7 +8,7 @@ use base64::{
     prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
 };
 use bytes::Bytes;
-use chancery_client::{RetryPolicy, ToolLimit};
+use chancery_client::{Identity, RetryPolicy, ToolLimit};
 use chancery_connection::{Refusal, audience, tls};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -37,19 +37,18 @@ use super::*;
 use crate::tunnel::Stream;
 
 /// An instance whose cluster is unreachable.
-pub(crate) fn caller() -> Caller {
+pub(crate) fn caller() -> Client {
     let identity = Identity::generate().unwrap();
     let client = Client::new(chancery_client::Config {
         endpoints: vec!["127.0.0.1:1".to_owned()],
         root: identity.certificate_pem(),
-        identity: None,
+        identity: Some(identity),
         retry: RetryPolicy {
             deadline: std::time::Duration::from_millis(50),
             ..RetryPolicy::default()
         },
     });
-    let client = client.unwrap();
-    Caller { client, identity }
+    client.unwrap()
 }
 
 pub(crate) fn spec(name: &str, host: &str) -> v1::ConnectionSpec {

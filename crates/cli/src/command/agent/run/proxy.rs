@@ -2,13 +2,13 @@
 
 use std::{ffi::OsStr, path::Path, process::Command};
 
-use chancery_client::{Client, Identity, Profile, v1};
+use chancery_client::{Client, Profile, v1};
 use chancery_connection::AUDIENCE_PREFIX;
-use chancery_proxy::{Caller, Config, Environment, Proxy, Variables, check_runtime};
+use chancery_proxy::{Config, Environment, Proxy, Variables, check_runtime};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use super::home::Instance;
-use crate::{failure::Failure, output::Output, profile::IDENTITY_FILE};
+use crate::{failure::Failure, output::Output};
 
 /// The registered connections that the agent has grants for. The cluster is asked only if a grant
 /// names one.
@@ -34,7 +34,6 @@ pub(super) async fn list_connections(
 pub(super) struct ProgramProxy {
     proxy: Proxy,
     environment: Environment,
-    instance: Instance,
     /// The key to which the proxy's tokens are bound.
     key_thumbprint: String,
 }
@@ -53,7 +52,7 @@ impl ProgramProxy {
         let has_gateway = !listed.gateways.is_empty();
         let inherited = inherited();
         let started = Proxy::start(Config {
-            caller: caller(instance, client)?,
+            caller: client.clone(),
             who,
             listed,
             nodes: &profile.endpoints,
@@ -75,7 +74,6 @@ impl ProgramProxy {
         Ok(Self {
             proxy,
             environment,
-            instance: instance.clone(),
             key_thumbprint: who.key_thumbprint.clone(),
         })
     }
@@ -103,27 +101,14 @@ impl ProgramProxy {
     }
 
     /// Switches to the instance's new key after it has enrolled again.
-    pub(super) fn follow(
-        &mut self,
-        client: &Client,
-        who: &v1::WhoAmIResponse,
-    ) -> Result<(), Failure> {
+    pub(super) fn follow(&mut self, client: &Client, who: &v1::WhoAmIResponse) {
         if self.key_thumbprint != who.key_thumbprint {
-            self.proxy.replace_caller(caller(&self.instance, client)?);
+            self.proxy.replace_caller(client.clone());
             self.key_thumbprint.clone_from(&who.key_thumbprint);
         }
-        Ok(())
     }
 }
 
 fn inherited() -> Variables {
     std::env::vars_os().collect()
-}
-
-fn caller(instance: &Instance, client: &Client) -> Result<Caller, Failure> {
-    let identity = Identity::from_file(&instance.home.join(IDENTITY_FILE));
-    Ok(Caller {
-        client: client.clone(),
-        identity: identity.map_err(Failure::local)?,
-    })
 }

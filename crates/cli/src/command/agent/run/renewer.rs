@@ -154,7 +154,7 @@ impl CredentialRenewer {
         }
         let who = asked?;
         if let Some(proxy) = &mut self.proxy {
-            proxy.follow(&client, &who)?;
+            proxy.follow(&client, &who);
         }
         if let (Some(probe), None) = (&mut self.probe, self.tokens.first()) {
             probe.check(&client, &who).await?;
