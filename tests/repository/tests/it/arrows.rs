@@ -315,7 +315,8 @@ fn pure_crates_use_no_io_clocks_or_random_numbers() {
 fn the_end_to_end_tests_depend_on_the_sdk_only() {
     let metadata = metadata();
     let crates = crates(&metadata);
-    let allowed = ["client", "load", "testing", "tests"].map(|name| format!("chancery-{name}"));
+    let allowed =
+        ["client", "connection", "load", "testing", "tests"].map(|name| format!("chancery-{name}"));
     for package in metadata.workspace_packages() {
         if package.name != "chancery-tests" && package.name != "chancery-tools" {
             continue;

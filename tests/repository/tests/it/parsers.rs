@@ -458,6 +458,30 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ("storage/src/row.rs", "parse", By("row_key")),
     ("storage/src/row.rs", "parse_key", By("row_key")),
     ("storage/src/state/mod.rs", "parse", By("applied")),
+    (
+        "cli/src/command/agent/http_rule.rs",
+        "HttpRule",
+        By("http_rule_argument"),
+    ),
+    (
+        "connection/src/seal.rs",
+        "PublicSealingKey",
+        By("sealing_key"),
+    ),
+    ("connection/src/target.rs", "Authority", By("gateway_route")),
+    ("connection/src/target.rs", "parse", By("gateway_route")),
+    (
+        "gateway/src/hygiene/mod.rs",
+        "decoded",
+        By("gateway_headers"),
+    ),
+    ("gateway/src/mcp/json.rs", "parse", By("mcp_message")),
+    ("gateway/src/mcp/message.rs", "parse", By("mcp_message")),
+    ("proxy/src/choice.rs", "parse", By("proxy_tool_request")),
+    ("proxy/src/credentials.rs", "decoded", By("proxy_request")),
+    ("proxy/src/credentials.rs", "parse", By("proxy_request")),
+    ("proxy/src/listener.rs", "parse", By("proxy_request")),
+    ("proxy/src/peer.rs", "parse", By("socket_table_row")),
 ];
 
 /// The name of the parser that a line declares, if it declares one.
