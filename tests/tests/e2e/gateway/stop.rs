@@ -321,7 +321,7 @@ async fn no_byte_of_an_agent_or_its_delegate_arrives_after_stop_has_returned() {
         times.sort();
         let (median, worst) = (times[rounds / 2], times[rounds - 1]);
         println!(
-            "fault {fault:?}, {streams} streams, {rounds} rounds: median {median:.0?}, worst {worst:.0?}"
+            "fault {fault:?}, {streams} streams, {rounds} rounds: median {median:.2?}, worst {worst:.2?}"
         );
     }
 }
