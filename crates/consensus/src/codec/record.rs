@@ -27,6 +27,7 @@ pub(super) fn meta(record: &MetaRecord) -> pb::Lineages {
         next_node,
         floor,
         view_revision,
+        gateway_removed_at,
     } = *record;
     pb::Lineages {
         lineage: Some(lineage(&bootstrapped)),
@@ -34,6 +35,7 @@ pub(super) fn meta(record: &MetaRecord) -> pb::Lineages {
         next_node,
         floor: floor.0,
         view_revision: view_revision.0,
+        gateway_removed_at: gateway_removed_at.map(|revision| revision.0),
     }
 }
 
@@ -44,6 +46,7 @@ pub(super) fn read_meta(row: &pb::Lineages) -> Result<MetaRecord, Undecodable> {
         next_node: row.next_node,
         floor: Revision(row.floor),
         view_revision: Revision(row.view_revision),
+        gateway_removed_at: row.gateway_removed_at.map(Revision),
     })
 }
 
