@@ -13,7 +13,12 @@ cd "$(dirname "$0")"
 for line in mcp1 mcp2; do
     wanted=$(cat "tests/requirements-$line.txt" tests/requirements-grpc.txt ../examples/python/requirements.txt)
     installed=$tools/$line/installed.txt
-    [ -e "$installed" ] && [ "$(cat "$installed")" = "$wanted" ] && continue
+    if [ -e "$installed" ] && [ "$(cat "$installed")" = "$wanted" ]; then
+        # The editable install may point to another checkout.
+        grep -qxsF "$(pwd -P)/src" "$tools/$line"/lib/*/site-packages/*.pth ||
+            "$tools/$line/bin/pip" install --quiet --disable-pip-version-check --no-deps -e .
+        continue
+    fi
     python3 -m venv --clear "$tools/$line"
     "$tools/$line/bin/pip" install --quiet --disable-pip-version-check -r "tests/requirements-$line.txt" -e .
     printf '%s\n' "$wanted" >"$installed"

@@ -19,8 +19,6 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-import uvicorn
-
 ROOT = Path(__file__).parents[2]
 CHANCERY = os.environ.get("CHANCERY_BIN") or str(ROOT / "target/debug/chancery")
 
@@ -41,6 +39,8 @@ def wait_for(condition: Callable[[], object], what: str, seconds: float = 180) -
 @contextmanager
 def served(app: Any, url: str) -> Iterator[None]:
     """Serves an app at the port of `url`, in a thread."""
+    import uvicorn  # Not at the top: grpc_examples.py runs with only the standard library.
+
     port = urlsplit(url).port or 80
     config = uvicorn.Config(app, port=port, log_level="warning", timeout_graceful_shutdown=1)
     server = uvicorn.Server(config)
