@@ -3,8 +3,8 @@
 usage: python3 tests/handbook CHANCERY PAGE[,PAGE…]…
 
 Pages that are joined by commas run in one shell, so that each continues with the cluster of the one before.
-Each argument has a directory and, where Linux permits it, a loopback interface of its own, so that its nodes
-have the ports that it shows. page.py says what is compared. A command has to succeed unless the page shows
+Each argument has a directory of its own. Where Linux permits it, the run has its own loopback interface, so
+that nodes have the ports shown. page.py says what is compared. A command has to succeed unless the page shows
 its error. One that can be typed again is repeated until it prints what the page shows, for a while.
 
 REWRITE=1 writes what was printed to the pages: read the difference.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import select
 import shlex
 import signal
 import subprocess
@@ -22,6 +23,15 @@ class Answer:
 
     code: int | None
     printed: list[str]
+
+
+def _processes_in(session: int) -> list[int]:
+    found = []
+    for entry in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(ProcessLookupError):
+            if os.getsid(int(entry.name)) == session:
+                found.append(int(entry.name))
+    return found
 
 
 class Shell:
@@ -44,6 +54,11 @@ class Shell:
 
     def __exit__(self, *_: object) -> None:
         self._kill()
+        # The nodes of `chancery dev` are in other process groups, and the next page needs their ports.
+        for pid in _processes_in(self._bash.pid):
+            with contextlib.suppress(ProcessLookupError), os.fdopen(os.pidfd_open(pid)) as process:
+                signal.pidfd_send_signal(process.fileno(), signal.SIGKILL)
+                select.select([process], [], [], LIMIT_SECONDS)
         self._bash.wait()
 
     def run(self, command: str) -> Answer:
