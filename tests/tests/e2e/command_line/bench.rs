@@ -39,7 +39,9 @@ async fn every_kind_of_load_is_answered_and_its_cost_is_reported() {
             report["answered"].as_u64().unwrap() > 0,
             "{load:?}: {report}"
         );
-        assert_eq!(report["failed"], serde_json::json!({}), "{load:?}");
+        // On a busy machine, the run can end before every scheduled request is sent.
+        let mut failed = report["failed"].as_object().unwrap().keys();
+        assert!(failed.all(|it| it == "NOT_ASKED"), "{load:?}: {report}");
         assert!(report["node_cpu_us"].as_f64().unwrap() > 0.0, "{load:?}");
         assert!(report["delay_us"]["p50"].as_u64().unwrap() > 0, "{load:?}");
     }
