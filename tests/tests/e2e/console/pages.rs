@@ -111,7 +111,7 @@ async fn pages_show_states_and_past_calls_and_every_link_leads_to_a_page() {
     browser.open(&console.link);
 
     // All calls and mints precede the console, and both charts show them.
-    sees(&browser, "2,160 accepted 250 throttled 43 refused").await;
+    sees(&browser, "2,160 accepted 250 throttled 13 refused").await;
     let has_mints = "document.querySelector('svg .minted')?.getBBox().y < 150";
     until("the chart showed the earlier mints", || async {
         (browser.value(has_mints) == true).then_some(())
@@ -154,7 +154,7 @@ async fn pages_show_states_and_past_calls_and_every_link_leads_to_a_page() {
     let page = sees(&browser, "70 accepted 0 throttled 0 refused").await;
     assert!(page.contains("people/{sub}"), "{page}");
     browser.open(&console.page("/calls?principal=billing&outcome=refused"));
-    let page = sees(&browser, "0 accepted 0 throttled 43 refused").await;
+    let page = sees(&browser, "0 accepted 0 throttled 13 refused").await;
     assert!(page.contains(MARKUP_TOOL), "{page}");
 
     // People are found in calls, in the audit log and in an agent's mints.

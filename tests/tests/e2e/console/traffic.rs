@@ -14,8 +14,8 @@ pub fn id(path: &str) -> String {
     format!("spiffe://{TRUST_DOMAIN}/{path}")
 }
 
-/// Registers the service `ledger`, which reports 2,160 accepted, 250 throttled and 43 refused calls
-/// by `billing`. 70 of them are for the person `people/ann`.
+/// Registers the service `ledger`, which reports 2,160 accepted, 250 throttled and 13 refused calls
+/// by `billing`. 70 of them are for the person `people/ann`. The refusals are too few for a finding.
 pub async fn report_an_hour(cluster: &Cluster, dropped: u64) {
     let now = now_ms();
     let calls = |ago_s: u64, count, tool: &str, outcome: CallOutcome| v1::CallCount {
@@ -39,7 +39,7 @@ pub async fn report_an_hour(cluster: &Cluster, dropped: u64) {
     own.calls.extend([
         calls(120, 210, "ledger.read", CallOutcome::Accepted),
         calls(62, 260, "ledger.read", CallOutcome::Accepted),
-        calls(61, 42, "pay.send", CallOutcome::Refused),
+        calls(61, 12, "pay.send", CallOutcome::Refused),
         calls(2, 120, "ledger.read", CallOutcome::Accepted),
         calls(1, 250, "ledger.read", CallOutcome::Throttled),
         calls(1_800, 1, MARKUP_TOOL, CallOutcome::Refused),
