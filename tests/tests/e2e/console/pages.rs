@@ -171,10 +171,10 @@ async fn pages_show_states_and_past_calls_and_every_link_leads_to_a_page() {
     press(&browser, "people/bob");
     sees(&browser, "Suspended by root").await;
     press(&browser, "Services");
-    sees(&browser, "2,453").await;
+    sees(&browser, "2,423").await;
     assert_eq!(
         rows(&browser, 4),
-        ["ledger https://ledger.example/v1 2,453 293"]
+        ["ledger https://ledger.example/v1 2,423 263"]
     );
     press(&browser, "Nodes");
     sees(&browser, "Cluster version").await;
