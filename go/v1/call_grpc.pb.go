@@ -31,8 +31,9 @@ const (
 // Records the calls that agents make to services, and tells services which agents to throttle. An
 // enforcement point is the process that verifies a call's token.
 type CallServiceClient interface {
-	// Adds a batch of calls to the call log. A retry with the same `process` and `sequence` counts
-	// once, at any node. A service may report calls to its own audiences, and an admin any call.
+	// Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
+	// idempotent, at any node. A service may report calls to its own audiences, and an admin may
+	// report any call.
 	ReportCalls(ctx context.Context, in *ReportCallsRequest, opts ...grpc.CallOption) (*ReportCallsResponse, error)
 	// Lists calls from the call logs of all nodes. Any operator may call it.
 	ListCalls(ctx context.Context, in *ListCallsRequest, opts ...grpc.CallOption) (*ListCallsResponse, error)
@@ -95,8 +96,9 @@ type CallService_WatchCallPolicyClient = grpc.ServerStreamingClient[WatchCallPol
 // Records the calls that agents make to services, and tells services which agents to throttle. An
 // enforcement point is the process that verifies a call's token.
 type CallServiceServer interface {
-	// Adds a batch of calls to the call log. A retry with the same `process` and `sequence` counts
-	// once, at any node. A service may report calls to its own audiences, and an admin any call.
+	// Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
+	// idempotent, at any node. A service may report calls to its own audiences, and an admin may
+	// report any call.
 	ReportCalls(context.Context, *ReportCallsRequest) (*ReportCallsResponse, error)
 	// Lists calls from the call logs of all nodes. Any operator may call it.
 	ListCalls(context.Context, *ListCallsRequest) (*ListCallsResponse, error)

@@ -59,8 +59,9 @@ class CallServiceServicer(object):
     """
 
     def ReportCalls(self, request, context):
-        """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` counts
-        once, at any node. A service may report calls to its own audiences, and an admin any call.
+        """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
+        idempotent, at any node. A service may report calls to its own audiences, and an admin may
+        report any call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -36,8 +36,9 @@ class CallServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> CallServiceAsyncStub: ...
     ReportCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.ReportCallsRequest, _call_pb2.ReportCallsResponse]
-    """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` counts
-    once, at any node. A service may report calls to its own audiences, and an admin any call.
+    """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
+    idempotent, at any node. A service may report calls to its own audiences, and an admin may
+    report any call.
     """
     ListCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.ListCallsRequest, _call_pb2.ListCallsResponse]
     """Lists calls from the call logs of all nodes. Any operator may call it."""
@@ -54,8 +55,9 @@ class CallServiceAsyncStub(CallServiceStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ReportCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.ReportCallsRequest, _call_pb2.ReportCallsResponse]  # type: ignore[assignment]
-    """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` counts
-    once, at any node. A service may report calls to its own audiences, and an admin any call.
+    """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
+    idempotent, at any node. A service may report calls to its own audiences, and an admin may
+    report any call.
     """
     ListCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.ListCallsRequest, _call_pb2.ListCallsResponse]  # type: ignore[assignment]
     """Lists calls from the call logs of all nodes. Any operator may call it."""
@@ -75,8 +77,9 @@ class CallServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _call_pb2.ReportCallsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_call_pb2.ReportCallsResponse, _abc.Awaitable[_call_pb2.ReportCallsResponse]]:
-        """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` counts
-        once, at any node. A service may report calls to its own audiences, and an admin any call.
+        """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
+        idempotent, at any node. A service may report calls to its own audiences, and an admin may
+        report any call.
         """
 
     @_abc_1.abstractmethod
