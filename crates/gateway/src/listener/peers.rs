@@ -4,8 +4,12 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 
 /// How many connections over the limit are accepted, only to be told why they are refused.
@@ -13,6 +17,10 @@ const MAX_REFUSED: usize = 64;
 /// How many requests a connection may send before one is admitted. Each response takes memory
 /// until the client reads it.
 const MAX_ANONYMOUS_REQUESTS: usize = 32;
+/// How many bodies of the gateway's own responses may wait to be read: on each connection, and
+/// beyond that on all of them together.
+const MAX_UNREAD_EACH: usize = 4;
+const MAX_UNREAD_SHARED: usize = 16_384;
 /// The time until the first request must have been admitted.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -20,6 +28,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Peers {
     registry: Arc<Mutex<Registry>>,
     limit: usize,
+    unread: Arc<Semaphore>,
 }
 
 #[derive(Default)]
@@ -36,6 +45,20 @@ pub(crate) struct Peer {
     /// Cancelled to close the connection gracefully.
     pub(crate) closing: CancellationToken,
     activity: Mutex<Activity>,
+    /// The connection's own allowance of unread bodies, and the shared one.
+    unread: [Arc<Semaphore>; 2],
+}
+
+/// A body that counts as unread until the HTTP library drops it.
+struct Unread {
+    body: Bytes,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Unread {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
 }
 
 struct Activity {
@@ -47,8 +70,8 @@ struct Activity {
 }
 
 /// Counts a connection until it is dropped.
-pub(super) struct Slot {
-    pub(super) peer: Arc<Peer>,
+pub(crate) struct Slot {
+    pub(crate) peer: Arc<Peer>,
     id: u64,
     registry: Arc<Mutex<Registry>>,
 }
@@ -61,6 +84,7 @@ impl Peers {
         Self {
             registry: Arc::default(),
             limit,
+            unread: Arc::new(Semaphore::new(MAX_UNREAD_SHARED)),
         }
     }
 
@@ -69,7 +93,7 @@ impl Peers {
     }
 
     /// Returns `None` if the connection must be closed at once.
-    pub(super) fn admit(&self, closing: CancellationToken) -> Option<Slot> {
+    pub(crate) fn admit(&self, closing: CancellationToken) -> Option<Slot> {
         let mut registry = self.registry.lock();
         let is_refused = registry.served.len() >= self.limit && !registry.evict();
         if is_refused && registry.refused >= MAX_REFUSED {
@@ -83,6 +107,10 @@ impl Peers {
                 last: Instant::now(),
                 anonymous_requests: Some(0),
             }),
+            unread: [
+                Arc::new(Semaphore::new(MAX_UNREAD_EACH)),
+                self.unread.clone(),
+            ],
         });
         registry.next_id += 1;
         let id = registry.next_id;
@@ -122,6 +150,14 @@ impl Peer {
                 self.closing.cancel();
             }
         }
+    }
+
+    /// Counts the body of one of the gateway's own responses until it is sent. Returns `None` if too
+    /// many are waiting. A response without a body needs no flow-control window, and so no memory.
+    pub(crate) fn count_unread(&self, body: Bytes) -> Option<Bytes> {
+        let take = |allowance: &Arc<Semaphore>| allowance.clone().try_acquire_owned().ok();
+        let _permit = self.unread.iter().find_map(take)?;
+        Some(Bytes::from_owner(Unread { body, _permit }))
     }
 
     pub(crate) fn busy(self: &Arc<Self>) -> Busy {
@@ -202,6 +238,19 @@ mod tests {
             agent.peer.note_anonymous();
         }
         assert!(anonymous.peer.closing.is_cancelled() && !agent.peer.closing.is_cancelled());
+    }
+
+    #[test]
+    fn a_client_that_reads_no_refusal_holds_few_and_others_still_get_theirs() {
+        let peers = Peers::new(2);
+        let [deaf, other] = [(); 2].map(|()| peers.admit(CancellationToken::new()).unwrap());
+        let refuse = |slot: &Slot| slot.peer.count_unread(Bytes::from_static(b"no"));
+        let most = MAX_UNREAD_EACH + MAX_UNREAD_SHARED;
+        let mut unread: Vec<_> = (0..2 * most).filter_map(|_| refuse(&deaf)).collect();
+        assert_eq!(unread.len(), most);
+        assert_eq!(refuse(&other).unwrap(), "no");
+        unread.pop();
+        assert!(refuse(&deaf).is_some());
     }
 
     #[test]

@@ -8,7 +8,6 @@ mod record;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chancery_client::v1::ConnectionSpec;
 use chancery_connection::Refusal;
 use chancery_credential::CertificateThumbprint;
 use http::{HeaderValue, Method, Request, Response, header};
@@ -32,7 +31,7 @@ pub(crate) async fn handle(
 ) -> Response<ResponseBody> {
     if request.method() == Method::GET && request.uri().path() == "/" && !peer.is_refused {
         peer.note_anonymous();
-        return status(&shared).await;
+        return status(&shared, &peer).await;
     }
     let is_head = request.method() == Method::HEAD;
     let mut connection = shared
@@ -58,23 +57,15 @@ pub(crate) async fn handle(
         "refused a request"
     );
     (connection.map_or(&shared.telemetry.unknown, |it| &it.meters)).count_refusal(&refusal);
-    refusal_response(&refusal, spec, is_head)
+    own_response(refusal.response(spec), &peer, is_head)
 }
 
 /// On HTTP/2, hyper would send a body even in answer to `HEAD`, which is a protocol error.
-fn refusal_response(
-    refusal: &Refusal,
-    spec: Option<&ConnectionSpec>,
-    is_head: bool,
-) -> Response<ResponseBody> {
-    let body = |text| {
-        if is_head {
-            Full::default()
-        } else {
-            Full::new(text)
-        }
-    };
-    refusal.response(spec).map(|text| Either::Left(body(text)))
+fn own_response(response: Response<Bytes>, peer: &Peer, is_head: bool) -> Response<ResponseBody> {
+    response.map(|text| {
+        let body = peer.count_unread(text).filter(|_| !is_head);
+        Either::Left(body.map(Full::new).unwrap_or_default())
+    })
 }
 
 /// Sets `known` if the connection arrives while the request waits for it.
@@ -115,25 +106,33 @@ async fn serve(
     served.await.map_err(|refusal| record.refuse(refusal))
 }
 
-async fn status(shared: &Shared) -> Response<ResponseBody> {
+async fn status(shared: &Shared, peer: &Peer) -> Response<ResponseBody> {
     shared.connections.reload_keys().await;
     let status = serde_json::to_vec(&shared.status()).unwrap_or_default();
-    let mut response = Response::new(Either::Left(Full::new(Bytes::from(status))));
+    let mut response = Response::new(Bytes::from(status));
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
-    response
+    own_response(response, peer, false)
 }
 
 #[cfg(test)]
 mod tests {
     use http_body::Body;
+    use tokio_util::sync::CancellationToken;
 
     use super::*;
+    use crate::listener::Peers;
 
     #[test]
     fn the_refusal_of_a_head_request_has_no_body() {
+        let peer = Peers::new(1)
+            .admit(CancellationToken::new())
+            .unwrap()
+            .peer
+            .clone();
         for is_head in [false, true] {
-            let response = refusal_response(&GATEWAY_FULL.because("full"), None, is_head);
+            let refusal = GATEWAY_FULL.because("full").response(None);
+            let response = own_response(refusal, &peer, is_head);
             assert_eq!(response.body().is_end_stream(), is_head);
         }
     }
