@@ -10,6 +10,8 @@ pub(crate) const MAX_BATCH_BYTES: usize = 128 << 10;
 /// A batch is stored in parts of about this size, so that a search for one agent decompresses
 /// little else.
 const PART_BYTES: usize = 8 << 10;
+/// The field number of [`Batch::tokens`].
+const TOKENS_TAG: u32 = 7;
 
 /// A report, or a part of one.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -53,22 +55,25 @@ pub struct Gap {
 }
 
 impl Batch {
-    /// The batch for a report from `reporter`.
+    /// The [id](Self::id) and the encoding of the batch for a report from `reporter`.
     #[must_use]
-    pub fn of(reporter: String, report: &v1::ReportCallsRequest) -> Self {
-        let encoded = |token: &v1::TokenCalls| Bytes::from(token.encode_to_vec());
-        Self {
+    pub fn encode_report(reporter: String, report: &v1::ReportCallsRequest) -> (u128, Bytes) {
+        let head = Self {
             reporter,
             process: report.process,
             sequence: report.sequence,
             time_ms: report.time_ms,
-            tokens: report.tokens.iter().map(encoded).collect(),
             gap: (report.dropped > 0).then(|| Gap {
                 count: report.dropped,
                 cause: "dropped by the reporter".to_owned(),
             }),
             ..Self::default()
-        }
+        };
+        // A message is encoded like bytes, so the entries need no buffers of their own.
+        let mut encoded = Vec::with_capacity(head.encoded_len() + report.encoded_len());
+        head.encode_raw(&mut encoded);
+        prost::encoding::message::encode_repeated(TOKENS_TAG, &report.tokens, &mut encoded);
+        (head.id(), encoded.into())
     }
 
     /// Identifies the report. It is a cryptographic hash, so that no reporter can hide another's

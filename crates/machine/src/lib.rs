@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod clocks;
+mod priority;
 mod process_usage;
 mod room;
 #[cfg(simulation)]
@@ -18,6 +19,7 @@ mod steady_clock;
 mod system_clock;
 
 pub use clocks::{Clocks, SystemClocks};
+pub use priority::lower_thread_priority;
 pub use process_usage::{cpu_time, resident_bytes};
 pub use room::{Disk, DiskSpace};
 #[cfg(simulation)]

@@ -60,9 +60,7 @@ impl Closer {
         let thread = thread::Builder::new()
             .name("records-close".to_owned())
             .spawn(move || {
-                // Mints go first. Without the right to step back the thread works as it is.
-                let own = rustix::thread::gettid();
-                let _ = rustix::process::setpriority_process(Some(own), 10);
+                chancery_machine::lower_thread_priority();
                 work(closing, &to_do, &done, &stopping);
             })?;
         Ok(Self {

@@ -9,10 +9,12 @@ use std::{
     task::{Context, Poll},
 };
 
+use chancery_server_listener::spawn_abort_on_drop::spawn_abort_on_drop;
 use chancery_server_replica::Replica;
 use foldhash::HashMap;
 use futures::future::BoxFuture;
 use http::{Request, Response};
+use tokio::runtime::Handle;
 use tonic::{body::Body, server::NamedService, service::Routes};
 use tower::{Service, ServiceExt as _};
 
@@ -44,6 +46,15 @@ impl GrpcServices {
         let handler = move |request| server.clone().call(request);
         self.0.insert(path.to_owned(), Box::new(handler));
         self
+    }
+
+    /// Like [`add_at`](Self::add_at), for a method that is decoded and handled on another runtime.
+    pub(crate) fn add_on(&mut self, runtime: Handle, path: &str, server: impl GrpcServer) {
+        let handler = move |request| -> Answer {
+            let _entered = runtime.enter();
+            Box::pin(spawn_abort_on_drop(server.clone().call(request)))
+        };
+        self.0.insert(path.to_owned(), Box::new(handler));
     }
 
     fn find(&self, path: &str) -> Option<&Handler> {

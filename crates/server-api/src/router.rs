@@ -58,6 +58,9 @@ const MESSAGE_BYTES: usize = Limits::MESSAGE_BYTES;
 /// The one method that reads more than [`MESSAGE_BYTES`].
 const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
 
+/// The one method that runs at a lower priority.
+const REPORT_CALLS: &str = "/chancery.v1.CallService/ReportCalls";
+
 /// About how many bytes the tokens whose signatures were verified lately may take.
 const SIGNED_TOKENS_BYTES: usize = 16 << 20;
 
@@ -270,9 +273,10 @@ fn add_audit(grpc: &mut GrpcServices, node: Components) {
         activity,
         ..
     } = &node;
-    grpc.add_service(
-        CallServiceServer::from_arc(node.calls.clone()).max_decoding_message_size(MESSAGE_BYTES),
-    );
+    let calls = CallServiceServer::from_arc(node.calls.clone());
+    let calls = calls.max_decoding_message_size(MESSAGE_BYTES);
+    grpc.add_service(calls.clone())
+        .add_on(node.reports_runtime.clone(), REPORT_CALLS, calls);
     add_services!(
         grpc,
         ActivityServiceServer(Activities {

@@ -137,9 +137,7 @@ impl LogHeads {
         let (answer, answered) = oneshot::channel();
         let reading = move || {
             if urgency == Urgency::None {
-                // Mints go first. Without the right to step back the thread works as it is.
-                let own = rustix::thread::gettid();
-                let _ = rustix::process::setpriority_process(Some(own), 10);
+                chancery_machine::lower_thread_priority();
             }
             let is_wanted = || !answer.is_closed();
             let read = next_head(&directory, last, &present, &is_wanted);

@@ -3,14 +3,16 @@
 use std::{
     fs::{self, File},
     io::Write as _,
+    pin::pin,
     time::{Duration, Instant},
 };
 
+use axum::body::Bytes;
 use chancery_benches::{
     ratio::{Bound::AtMost, Ratio, median},
     resident::{cpu_time, resident_bytes},
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, Idempotence, v1};
 use chancery_credential::{IssuerNumber, TokenId};
 use chancery_tests::{
     agent::{Agent, mint},
@@ -20,6 +22,8 @@ use chancery_tests::{
     service::Service,
 };
 use futures::{StreamExt as _, stream};
+use prost::Message;
+use tonic_prost::ProstCodec;
 
 const AGENTS: u64 = 10_000;
 /// Records in a batch of almost 64 KiB.
@@ -61,6 +65,67 @@ fn interleaved(sequence: u64, time_ms: u64, count: u32) -> v1::ReportCallsReques
 async fn send(service: &Client, batches: impl Iterator<Item = v1::ReportCallsRequest>) {
     let store = async |batch| assert_eq!(report(service, &batch).await.unwrap().copies, 1);
     stream::iter(batches).for_each_concurrent(4, store).await;
+}
+
+/// A `ReportCallsRequest` with encoded entries, which takes little of the node's CPU to send.
+#[derive(Clone, Message)]
+struct EncodedReport {
+    #[prost(uint64, tag = "2")]
+    sequence: u64,
+    #[prost(uint64, tag = "3")]
+    time_ms: u64,
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    tokens: Vec<Bytes>,
+}
+
+/// Sends [`FLOOD_PER_SECOND`] records a second, or as many as the node stores. Returns that rate, and
+/// the node's peak memory in each third of the time.
+async fn flood(service: &Client, node: &str, first: u64, duration: Duration) -> (f64, [f64; 3]) {
+    let entries = |number| interleaved(number, now_ms(), 1).tokens.into_iter();
+    let encode = |number| {
+        entries(number)
+            .map(|it| it.encode_to_vec().into())
+            .collect()
+    };
+    let batches: Vec<Vec<Bytes>> = (0..AGENTS / BATCH).map(encode).collect();
+    let (began, count) = (
+        Instant::now(),
+        duration.as_secs() * FLOOD_PER_SECOND / BATCH,
+    );
+    let store = async |(number, tokens): (u64, &Vec<Bytes>)| {
+        let due = began + duration.mul_f64(number as f64 / count as f64);
+        tokio::time::sleep_until(due.into()).await;
+        let send = |attempt| {
+            let request = tonic::Request::new(EncodedReport {
+                sequence: first + number,
+                time_ms: now_ms(),
+                tokens: tokens.clone(),
+            });
+            async move {
+                let path = "/chancery.v1.CallService/ReportCalls".parse().unwrap();
+                let mut grpc = tonic::client::Grpc::new(attempt);
+                grpc.ready().await.unwrap();
+                grpc.unary(request, path, ProstCodec::default()).await
+            }
+        };
+        let response: v1::ReportCallsResponse =
+            service.call(Idempotence::Repeatable, send).await.unwrap();
+        assert_eq!(response.copies, 1);
+        number
+    };
+    let numbered = (0..count).zip(batches.iter().cycle());
+    let mut stored = pin!(stream::iter(numbered).map(store).buffer_unordered(16));
+    let mut peaks = [0_f64; 3];
+    while let Some(number) = stored.next().await {
+        if number % 16 == 0 {
+            let peak = &mut peaks[(3 * number / count) as usize];
+            *peak = peak.max(resident_bytes(node));
+        }
+    }
+    (
+        (count * BATCH) as f64 / began.elapsed().as_secs_f64(),
+        peaks,
+    )
 }
 
 /// The median latency of mints, one a millisecond, in microseconds.
@@ -116,7 +181,7 @@ pub async fn with_calls(calls: u64) -> Vec<Ratio> {
         assert_eq!(found.records.len() as u64, calls / AGENTS);
     }
 
-    let (before, mut sequence) = (cpu_us(), batches + 1_000);
+    let (before, sequence) = (cpu_us(), batches + 1_000);
     let counted = (batches + 1..=sequence).map(|it| interleaved(it, now_ms(), CALLS_PER_COUNT));
     send(&service, counted).await;
     let counted_us = (cpu_us() - before) / (1_000 * BATCH) as f64 / f64::from(CALLS_PER_COUNT);
@@ -124,20 +189,7 @@ pub async fn with_calls(calls: u64) -> Vec<Ratio> {
     let third = Duration::from_secs(if calls < 10_000_000 { 3 } else { 10 });
     let quiet_us = mint_latency(minter.clone(), third).await;
     let minting = tokio::spawn(mint_latency(minter, 3 * third));
-    let mut pace = tokio::time::interval(Duration::from_millis(10));
-    let (began, first, mut peaks) = (Instant::now(), sequence, [0_f64; 3]);
-    while let Some(peak) = peaks.get_mut(began.elapsed().div_duration_f64(third) as usize) {
-        pace.tick().await;
-        let next = sequence + 1;
-        sequence += FLOOD_PER_SECOND / BATCH / 100;
-        send(
-            &service,
-            (next..=sequence).map(|it| interleaved(it, now_ms(), 1)),
-        )
-        .await;
-        *peak = peak.max(resident_bytes(&node));
-    }
-    let reached = ((sequence - first) * BATCH) as f64 / began.elapsed().as_secs_f64();
+    let (reached, peaks) = flood(&service, &node, sequence + 1, 3 * third).await;
     let flooded_us = minting.await.unwrap();
 
     println!(
@@ -167,6 +219,12 @@ pub async fn with_calls(calls: u64) -> Vec<Ratio> {
             "listing one agent's calls of an hour ÷ 1 s",
             1.0,
             median(searches),
+        ),
+        ratio(
+            "call_flood_rate",
+            "280,000 records a second, ten times the design load ÷ the rate that the node stored",
+            1.01,
+            FLOOD_PER_SECOND as f64 / reached,
         ),
         ratio(
             "call_flood_memory",

@@ -71,7 +71,10 @@ fn report(rng: &mut Rng, sequence: u64, tokens: usize) -> v1::ReportCallsRequest
 }
 
 fn batch(report: &v1::ReportCallsRequest) -> Batch {
-    Batch::of("service:ledger".to_owned(), report)
+    let (id, encoded) = Batch::encode_report("service:ledger".to_owned(), report);
+    let batch = Batch::decode(encoded).unwrap();
+    assert_eq!(batch.id(), id);
+    batch
 }
 
 async fn append(log: &CallLog, report: &v1::ReportCallsRequest) {

@@ -1,10 +1,11 @@
 //! Sums the calls that services report to this node, until they are added to the table.
 
-use std::collections::{BTreeSet, HashMap};
+use std::{collections::BTreeSet, sync::Arc};
 
 use chancery_activity::{CallKind, Calls};
 use chancery_credential::SpiffeId;
 use chancery_wire::{reasons, v1};
+use foldhash::{HashMap, HashSet};
 
 /// The memory for the sums of callers, and again for those of delegators. The budgets are separate
 /// because most delegators can be people, who are filtered out later.
@@ -42,11 +43,13 @@ pub(crate) struct CallSums {
 #[derive(Default)]
 struct Sums {
     of_agent: HashMap<SpiffeId, Vec<Sum>>,
+    /// Sums share their audience, so that comparing it rarely misses the CPU cache.
+    audiences: HashSet<Arc<str>>,
     bytes: usize,
 }
 
 struct Sum {
-    audience: String,
+    audience: Arc<str>,
     kind: CallKind,
     count: u32,
 }
@@ -118,7 +121,7 @@ impl CallSums {
         let calls = registered.flat_map(|(agent, sums)| {
             sums.into_iter().map(move |sum| Calls {
                 agent: agent.clone(),
-                audience: sum.audience.into(),
+                audience: (*sum.audience).into(),
                 kind: sum.kind,
                 count: sum.count,
                 at: now,
@@ -138,7 +141,7 @@ impl Sums {
             return true;
         };
         let known = self.of_agent.get_mut(agent).map_or(&mut [][..], |it| it);
-        let is_same = |sum: &&mut Sum| sum.kind == kind && sum.audience == audience;
+        let is_same = |sum: &&mut Sum| sum.kind == kind && *sum.audience == *audience;
         if let Some(sum) = known.iter_mut().find(is_same) {
             sum.count = sum.count.saturating_add(count);
             return true;
@@ -148,9 +151,12 @@ impl Sums {
         }
         if let Ok(id) = agent.parse::<SpiffeId>() {
             self.bytes += SUM_BYTES + agent.len() + audience.len();
+            let shared = self.audiences.get(audience).cloned();
+            let audience = shared.unwrap_or_else(|| audience.into());
+            self.audiences.insert(audience.clone());
             let sums = self.of_agent.entry(id);
             sums.or_insert_with(|| Vec::with_capacity(1)).push(Sum {
-                audience: audience.to_owned(),
+                audience,
                 kind,
                 count,
             });

@@ -57,8 +57,8 @@ impl LocalCalls {
         }
     }
 
-    /// Opens the log of the node with this number and name. Searches run on the blocking threads
-    /// of `runtime`.
+    /// Opens the log of the node with this number and name. Searches, and the decoding of other
+    /// nodes' batches, run on `runtime`.
     ///
     /// # Errors
     /// The log's thread cannot be started.

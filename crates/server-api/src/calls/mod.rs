@@ -29,20 +29,29 @@ const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
 pub struct Calls {
     replica: Replica,
     scheduler: FairScheduler,
+    /// Separate from `scheduler`, so that no mint waits for a thread with a lower priority.
+    report_turns: FairScheduler,
     local: Arc<LocalCalls>,
     peers: Peers,
     policy: Policy,
 }
 
 impl Calls {
-    /// The service. It needs [`run`](Self::run) to be running.
+    /// The service, with reports handled by this many threads. It needs [`run`](Self::run) to be
+    /// running.
     #[must_use]
-    pub fn new(replica: Replica, scheduler: FairScheduler, local: Arc<LocalCalls>) -> Self {
+    pub fn new(
+        replica: Replica,
+        scheduler: FairScheduler,
+        report_threads: usize,
+        local: Arc<LocalCalls>,
+    ) -> Self {
         Self {
             peers: Peers::new(replica.consensus.clone()),
             policy: Policy::new(replica.clone()),
             replica,
             scheduler,
+            report_turns: FairScheduler::new(report_threads),
             local,
         }
     }

@@ -112,7 +112,9 @@ impl Calls {
             _ => false,
         };
         let tokens = report.tokens.iter().filter_map(|it| it.token.as_ref());
-        let audiences: BTreeSet<&str> = tokens.map(|token| token.audience.as_str()).collect();
+        // Unlike `collect`, `extend` does not sort all the repetitions first.
+        let mut audiences = BTreeSet::new();
+        audiences.extend(tokens.map(|token| token.audience.as_str()));
         let foreign = audiences
             .into_iter()
             .filter(|audience| !is_served(audience));
@@ -126,12 +128,9 @@ impl Calls {
         mut report: v1::ReportCallsRequest,
         calls: u64,
     ) -> Result<u32, Status> {
-        let turn = self.scheduler.take(QuotaKey::of(caller)).await;
+        let turn = self.report_turns.take(QuotaKey::of(caller)).await;
         let (reporter, with_dropped) = (caller.to_string(), calls.saturating_add(report.dropped));
-        let (id, batch) = {
-            let batch = Batch::of(reporter.clone(), &report);
-            (batch.id(), Bytes::from(batch.encode_to_vec()))
-        };
+        let (id, batch) = Batch::encode_report(reporter.clone(), &report);
         match self.local.admit(id, &reporter, batch.len()) {
             Admission::New => {
                 report.tokens.retain(|entry| entry.token.is_some());

@@ -32,8 +32,8 @@ fn check_token(token: &v1::CallToken) -> Result<(), Status> {
     }
     check_text("tokens.token.audience", &token.audience, 512)?;
     // This also keeps a whole token out of the log.
-    let is_base64url = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-    if token.token_id.len() > 64 || !token.token_id.bytes().all(is_base64url) {
+    let is_base64url = |byte: u8| byte.is_ascii_alphanumeric() | (byte == b'-') | (byte == b'_');
+    if token.token_id.len() > 64 || !all_bytes(&token.token_id, is_base64url) {
         return Err(invalid("tokens.token.token_id", "expected a `jti` claim"));
     }
     if token.actors.len() > MAX_ACTORS {
@@ -79,11 +79,16 @@ fn check_principal(field: &str, id: &str) -> Result<(), Status> {
 }
 
 fn check_text(field: &str, text: &str, max_bytes: usize) -> Result<(), Status> {
-    if text.len() <= max_bytes && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+    if text.len() <= max_bytes && all_bytes(text, |byte| byte.is_ascii_graphic()) {
         return Ok(());
     }
     let why = format_args!("expected at most {max_bytes} visible ASCII characters");
     Err(invalid(field, why))
+}
+
+/// Has no early exit, so that the compiler can vectorize it.
+fn all_bytes(text: &str, is_valid: impl Fn(u8) -> bool) -> bool {
+    text.bytes().fold(true, |all, byte| all & is_valid(byte))
 }
 
 #[cfg(test)]

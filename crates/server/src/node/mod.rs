@@ -65,11 +65,18 @@ fn serve_boxed(
         config.validate()?;
         let installed = InstalledNode::load(&config.data_dir)?;
         let threads = Threads {
-            raft: runtime("raft", config.raft_threads, RAFT_BLOCKING)?,
-            api: runtime("api", config.api_threads, API_BLOCKING)?,
+            raft: runtime("raft", config.raft_threads, RAFT_BLOCKING, || ())?,
+            api: runtime("api", config.api_threads, API_BLOCKING, || ())?,
+            reports: runtime(
+                "reports",
+                config.api_threads.div_ceil(2),
+                REPORTS_BLOCKING,
+                chancery_machine::lower_thread_priority,
+            )?,
         };
         let outcome = run(&config, installed, draw_seed, &threads, shutdown).await;
         threads.api.shutdown_background();
+        threads.reports.shutdown_background();
         threads.raft.shutdown_background();
         outcome
     })
@@ -81,19 +88,28 @@ const API_BLOCKING: usize = 16;
 /// Threads of Raft's runtime that may block: a snapshot to each of [`MAX_NODES`] occupies one
 /// for as long as it lasts, and must not delay the syncs of the log.
 const RAFT_BLOCKING: usize = 2 * MAX_NODES;
+/// Threads that search the call log.
+const REPORTS_BLOCKING: usize = 2;
 
-/// The two runtimes of a node, which are separate so that serving at full load never delays a
-/// heartbeat.
+/// The runtimes of a node. They are separate so that serving at full load never delays a heartbeat,
+/// and so that no mint waits behind a report of calls.
 pub(crate) struct Threads {
     pub(crate) raft: Runtime,
     pub(crate) api: Runtime,
+    pub(crate) reports: Runtime,
 }
 
-fn runtime(name: &'static str, threads: usize, blocking: usize) -> Result<Runtime, ServeError> {
+fn runtime(
+    name: &'static str,
+    threads: usize,
+    blocking: usize,
+    on_start: fn(),
+) -> Result<Runtime, ServeError> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .max_blocking_threads(blocking)
         .thread_name(name)
+        .on_thread_start(on_start)
         .enable_all()
         .build()
         .map_err(|source| ServeError::System {

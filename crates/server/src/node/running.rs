@@ -97,7 +97,7 @@ impl Running {
             forwarded,
             calls,
         }: Followers,
-        Threads { raft, api }: &Threads,
+        Threads { raft, api, reports }: &Threads,
     ) -> Result<Self, ServeError> {
         let task_ended = CancellationToken::new();
         let records = start_records(config, process, consensus, &task_ended)?;
@@ -109,7 +109,7 @@ impl Running {
         let name = &installed.admission().name;
         let directory = config.data_dir.join(CALLS_DIRECTORY);
         let node = (consensus.node(), name.to_string());
-        let opened = calls.open(&directory, &config.calls, node, api.handle().clone());
+        let opened = calls.open(&directory, &config.calls, node, reports.handle().clone());
         opened.map_err(|source| ServeError::System {
             what: "threads",
             source,
@@ -118,6 +118,8 @@ impl Running {
         let replica = Replica {
             consensus: consensus.clone(),
         };
+        let report_threads = reports.metrics().num_workers();
+        let calls = Calls::new(replica.clone(), scheduler.clone(), report_threads, calls);
         let running = Self {
             draining: Draining::default(),
             stop_listener: CancellationToken::new(),
@@ -130,7 +132,7 @@ impl Running {
             records,
             records_heads: Arc::new(records_heads),
             activity: activity.clone(),
-            calls: Arc::new(Calls::new(replica.clone(), scheduler.clone(), calls)),
+            calls: Arc::new(calls),
             records_directory: config.data_dir.join(RECORDS_DIRECTORY),
             single_use: single_use.clone(),
         };
@@ -193,6 +195,7 @@ impl Running {
             checkpoint_key: CheckpointKey::load(&config.data_dir)?,
             forwarded,
             runtime: api.handle().clone(),
+            reports_runtime: reports.handle().clone(),
         };
         let prometheus = metrics::install()?;
         running.spawn(api, metrics::run_upkeep(prometheus.clone()));
