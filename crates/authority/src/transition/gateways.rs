@@ -6,7 +6,9 @@ use chancery_credential::{Audience, ConnectionName, PrincipalName, Revision, Sub
 
 use super::Transition;
 use super::checks::{check_address, refuse};
-use crate::connection::{Connection, ConnectionRecord, MAX_CONNECTION_NAMES, MAX_CONNECTIONS};
+use crate::connection::{
+    Connection, ConnectionRecord, ConnectionSpec, MAX_CONNECTION_NAMES, MAX_CONNECTIONS, Upstream,
+};
 use crate::event::{Answer, Event};
 use crate::gateway::{GatewaySpec, GatewayTerms, MAX_GATEWAY_ADDRESSES, MAX_GATEWAYS};
 use crate::record::{Holder, sorted};
@@ -88,7 +90,11 @@ impl Transition<'_> {
             (Some(former), _) if former.current.is_none() => {
                 return refuse(Reason::ConnectionRemoved, name);
             }
-            (Some(former), Some(at)) if former.changed_at == at => former.created_at,
+            (Some(former), Some(at)) if former.changed_at == at => {
+                let (created_at, former) = (former.created_at, former.current.clone());
+                former.map_or(Ok(()), |it| self.replace_spec(&it.spec, &connection.spec))?;
+                created_at
+            }
             (None, None) => {
                 self.check_new_connection(name)?;
                 // New tokens carry the last revision that changed the view. The watermark makes
@@ -100,6 +106,27 @@ impl Transition<'_> {
         };
         self.put_connection_record(name, Some(connection.clone()), created_at);
         Ok(Answer::Nothing)
+    }
+
+    fn replace_spec(
+        &mut self,
+        former: &ConnectionSpec,
+        next: &ConnectionSpec,
+    ) -> Result<(), Rejection> {
+        // As an HTTP rule, `tool=*` allows every method and path.
+        if former.mcp_path.is_empty() != next.mcp_path.is_empty() {
+            let why = "a change between an MCP server and an HTTP API would change what its grants \
+                       allow, and needs another name";
+            return refuse(Reason::ConnectionInvalid, why);
+        }
+        // Gateways close a socket only when its token ends.
+        let is_kept = |old: &Upstream| {
+            (next.upstreams.iter()).any(|it| it.host == old.host && it.port == old.port)
+        };
+        if !former.upstreams.iter().all(is_kept) {
+            self.revoke_tokens_of(Subject::GrantSet(next.name.set_name()));
+        }
+        Ok(())
     }
 
     fn check_new_connection(&self, name: &ConnectionName) -> Result<(), Rejection> {

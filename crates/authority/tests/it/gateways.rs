@@ -162,6 +162,23 @@ fn a_connection_is_replaced_only_at_its_revision_and_keeps_its_tokens() {
 }
 
 #[test]
+fn a_replacement_keeps_the_kind_and_revokes_tokens_if_it_drops_a_server() {
+    let mut world = world();
+    world.must("root", create("github"));
+    let at = Some(world.state.revision());
+    let (mut mcp, mut moved) = (connection("github"), connection("github"));
+    mcp.spec.mcp_path = "/mcp".to_owned();
+    assert_eq!(
+        world.refused("root", put(mcp, at)),
+        Reason::ConnectionInvalid
+    );
+    moved.spec.upstreams[0].port += 1;
+    let tokens = Subject::GrantSet(moved.spec.name.set_name());
+    world.must("root", put(moved, at));
+    assert_eq!(world.state.watermark(&tokens), Some(world.state.revision()));
+}
+
+#[test]
 fn a_grant_set_never_shares_a_name_with_the_tokens_of_a_connection() {
     let mut world = world();
     world.must("rita", put_set("connection@slack", &[]));
