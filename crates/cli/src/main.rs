@@ -152,7 +152,7 @@ fn asks_for_json(arguments: impl Iterator<Item = String>) -> bool {
             .any(|pair| matches!(pair, [option, form] if option == "--output" && form == "json"))
 }
 
-/// One thread is enough, except for `bench` and `gateway run`: a node creates its own runtimes.
+/// One thread is enough, except for `bench`: a node and a gateway create their own runtimes.
 fn run(command: &Command, output: Output) -> Result<(), Failure> {
     processor::check()?;
     let mut runtime = if command.needs_threads() {

@@ -16,6 +16,7 @@ use crate::{
     listener::{self, Peers},
     telemetry::Telemetry,
     upstream::Dialer,
+    workers::Workers,
 };
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -53,6 +54,7 @@ pub struct Gateway {
     shared: Arc<Shared>,
     client: Client,
     acceptor: TlsAcceptor,
+    workers: Workers,
     listener: (TcpListener, SocketAddr),
     health: Option<(TcpListener, SocketAddr)>,
 }
@@ -92,6 +94,7 @@ impl Gateway {
             shared,
             client,
             acceptor,
+            workers: Workers::start().map_err(Error::setup)?,
             listener,
             health,
         })
@@ -126,6 +129,7 @@ impl Gateway {
         background.spawn(listener::serve(
             self.listener.0,
             self.acceptor,
+            self.workers.rotation(),
             shared.clone(),
         ));
         shutdown.await;

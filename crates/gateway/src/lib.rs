@@ -33,6 +33,7 @@ mod sealing_keys;
 mod telemetry;
 mod upstream;
 mod websocket;
+mod workers;
 
 pub use config::{Config, Limits};
 pub use error::Error;

@@ -73,10 +73,14 @@ pub(crate) fn allow_command(token: &Claims, grant: &str) -> String {
 pub(crate) fn rejected(rejected: &Rejected) -> Refusal {
     let (code, message) = (rejected.code(), rejected.to_string());
     match rejected {
-        Rejected::Throttled { retry_after } => Refusal {
-            retry_after: Some(*retry_after),
-            ..Refusal::new(StatusCode::TOO_MANY_REQUESTS, code, message)
-        },
+        Rejected::Throttled { retry_after } => {
+            let seconds = retry_after.as_secs_f64().ceil();
+            let message = format!("the agent is throttled: try again in {seconds} s");
+            Refusal {
+                retry_after: Some(*retry_after),
+                ..Refusal::new(StatusCode::TOO_MANY_REQUESTS, code, message)
+            }
+        }
         Rejected::Stale | Rejected::Unsure => {
             refusal(StatusCode::SERVICE_UNAVAILABLE, code, message)
         }

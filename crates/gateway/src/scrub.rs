@@ -21,7 +21,7 @@ const HEAD_BYTES: usize = 3;
 /// A shorter secret cannot spare its leading bytes, so none of them decides.
 const MIN_BYTES_WITH_HEAD: usize = 20;
 
-type Text = Zeroizing<Vec<u8>>;
+pub(crate) type Text = Zeroizing<Vec<u8>>;
 
 /// Finds one secret in all of its encodings.
 pub(crate) struct Scrubber {

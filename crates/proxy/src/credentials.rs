@@ -109,7 +109,10 @@ impl RunSecret {
             if let Some(tag) = self.tag_in(pair) {
                 presented.tag = Some(tag);
             } else if places.iter().any(is_named) {
-                presented.delegate(value, &format!("the query parameter `{name}`"))?;
+                // A link in a response has the secret overwritten with asterisks.
+                if percent_decode_str(value).any(|byte| byte != b'*') {
+                    presented.delegate(value, &format!("the query parameter `{name}`"))?;
+                }
             } else {
                 kept.push(pair);
             }
@@ -212,6 +215,7 @@ mod tests {
         for (target, expected) in [
             ("/a?key=s3cret12345678", "/a"),
             ("/a?b=%2f+&&token=s3cret12345678&c", "/a?b=%2f+&&c"),
+            ("/a?key=**%2A&page=2", "/a?page=2"),
             ("/a?", "/a?"),
         ] {
             assert_eq!(take(&[], target).unwrap().1, expected);

@@ -245,12 +245,9 @@ pub enum Command {
 }
 
 impl Command {
-    /// Whether the command generates or serves load, and so needs several threads.
+    /// Whether the command generates load, and so needs several threads.
     pub const fn needs_threads(&self) -> bool {
-        matches!(
-            self,
-            Self::Bench(_) | Self::Gateway(gateway::GatewayCommand::Run(_))
-        )
+        matches!(self, Self::Bench(_))
     }
 
     pub async fn run(&self, output: Output) -> Result<(), Failure> {

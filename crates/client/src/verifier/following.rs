@@ -152,7 +152,10 @@ pub(super) async fn follow(
         };
         follower.end();
         shared.publish(&follower);
-        tracing::info!(node = node.address, %why, "the revocation stream ended; switching to another node");
+        // Attempts that keep failing are logged ever more rarely.
+        if rounds == 0 || u32::is_power_of_two(rounds) {
+            tracing::info!(node = node.address, %why, "the revocation stream ended; switching to another node");
+        }
         *shared.last_error.lock() = format!("{}: {why}", node.address);
         endpoints.avoid(position, clock.now().boot);
         if *shared.answered.borrow() == before {

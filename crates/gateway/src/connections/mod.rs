@@ -97,6 +97,10 @@ impl Connections {
         self.table.borrow().status()
     }
 
+    pub(crate) fn opens_nothing(&self) -> bool {
+        self.table.borrow().opens_nothing()
+    }
+
     /// Follows the connections at one node after another. It never returns.
     pub(crate) async fn follow(&self, client: &Client) {
         let (mut pause, mut last_problem) = (MIN_PAUSE, String::new());
@@ -114,6 +118,9 @@ impl Connections {
                     pause = MIN_PAUSE;
                     last_problem.clear();
                 },
+                Err(error) if error.reason() == Some("UNKNOWN_KEY") => {
+                    "this gateway's key is not registered: run `chancery gateway add`".to_owned()
+                }
                 Err(error) => error.to_string(),
             };
             if problem != last_problem {

@@ -14,7 +14,7 @@ use crate::{
     credential::{Credential, revealing_texts},
     hygiene::CredentialNames,
     mcp::SessionKeys,
-    scrub::Scrubber,
+    scrub::{Scrubber, Text},
     telemetry::{Meters, Telemetry},
 };
 
@@ -46,6 +46,8 @@ pub(crate) struct Secret {
     sealed: v1::SealedSecret,
     pub(crate) upstreams: Vec<Upstream>,
     pub(crate) scrubber: Scrubber,
+    /// What gives away this secret, and the one before it, which may not be revoked yet.
+    texts: [Vec<Text>; 2],
 }
 
 impl Secret {
@@ -107,14 +109,13 @@ impl Table {
         let (spec, sealed) = (registered.spec.as_ref()?, registered.secret.as_ref()?);
         let audience = chancery_connection::audience(&spec.name).parse().ok()?;
         let meters = telemetry.meters(&spec.name);
-        let previous = self
-            .connections
-            .get(&spec.name)
-            .filter(|it| it.spec == *spec);
+        let previous = self.connections.get(&spec.name);
+        let replaced = previous.and_then(|it| it.secret.as_deref());
+        let previous = previous.filter(|it| it.spec == *spec);
         let mut secret = previous.and_then(|it| it.secret.clone());
         let mut problem = None;
         if secret.as_ref().is_none_or(|it| it.sealed != *sealed) {
-            match open(spec, sealed, trust_domain, keys, &meters) {
+            match open(spec, sealed, replaced, trust_domain, keys, &meters) {
                 Ok(opened) => secret = Some(Arc::new(opened)),
                 Err(why) => problem = Some(why),
             }
@@ -140,6 +141,12 @@ impl Table {
         })
     }
 
+    /// Whether there are connections, and none of them has a secret. One bad connection must not
+    /// take every gateway out of service.
+    pub(super) fn opens_nothing(&self) -> bool {
+        !self.connections.is_empty() && self.connections.values().all(|it| it.secret.is_none())
+    }
+
     pub(super) fn status(&self) -> GatewayStatus {
         let all = self.connections.values();
         let unusable = all.clone().filter(|it| it.problem.is_some());
@@ -157,6 +164,7 @@ impl Table {
 fn open(
     spec: &v1::ConnectionSpec,
     sealed: &v1::SealedSecret,
+    replaced: Option<&Secret>,
     trust_domain: &str,
     keys: &[SealingKey],
     meters: &Meters,
@@ -186,10 +194,14 @@ fn open(
             is_http1: AtomicBool::new(false),
         });
     }
-    let scrubber = Scrubber::new(&texts, meters.scrubbed.clone());
+    let earlier = (replaced.iter().flat_map(|it| &it.texts)).find(|it| it.first() != texts.first());
+    let earlier = earlier.cloned().unwrap_or_default();
+    let texts = [texts, earlier];
+    let scrubber = Scrubber::new(&texts.concat(), meters.scrubbed.clone());
     Ok(Secret {
         sealed: sealed.clone(),
         upstreams,
         scrubber: scrubber.map_err(|error| error.to_string())?,
+        texts,
     })
 }

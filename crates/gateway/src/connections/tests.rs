@@ -82,6 +82,7 @@ async fn the_previous_secret_is_used_until_the_new_key_arrives() {
         .await;
     assert_eq!(attached(&connections).unwrap(), "?key=one");
     assert_eq!(connections.status().unusable_revisions, [2]);
+    assert!(!connections.opens_nothing());
 
     store(&directory, &next_key);
     connections.retry_unusable().await;
@@ -106,6 +107,18 @@ async fn the_previous_secret_is_not_used_for_a_changed_connection() {
         .clone();
     connections.update(moved).await;
     assert_eq!(attached(&connections), None);
+    assert!(connections.opens_nothing());
+}
+
+#[tokio::test]
+async fn the_secret_before_a_rotation_is_scrubbed_too_even_after_a_reseal() {
+    let (connections, key, _directory) = start();
+    for (revision, secret) in (1..).zip(["first", "second", "third", "third"]) {
+        (connections.update(message(revision, &key, "a.test", secret))).await;
+    }
+    let secret = connections.get("api").unwrap().secret.clone().unwrap();
+    let scrubbed = secret.scrubber.whole("first second third".into());
+    assert_eq!(scrubbed, "first ****** *****");
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ use hyper_util::{
 };
 use tokio::{
     net::{TcpListener, TcpStream},
+    runtime::Handle,
     time::{sleep, timeout},
 };
 use tokio_rustls::TlsAcceptor;
@@ -32,10 +33,21 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 const BUFFER_BYTES: usize = 128 << 10;
 
 /// Accepts connections until the gateway drains.
-pub(crate) async fn serve(listener: TcpListener, acceptor: TlsAcceptor, shared: Arc<Shared>) {
+pub(crate) async fn serve(
+    listener: TcpListener,
+    acceptor: TlsAcceptor,
+    workers: impl Iterator<Item = Handle>,
+    shared: Arc<Shared>,
+) {
     let http = Arc::new(http(&shared.limits));
-    while let Some(tcp) = shared.draining.run_until_cancelled(accept(&listener)).await {
-        if let Some(slot) = shared.peers.admit(shared.draining.child_token()) {
+    for worker in workers {
+        let Some(tcp) = shared.draining.run_until_cancelled(accept(&listener)).await else {
+            return;
+        };
+        let _entered = worker.enter();
+        if let Some(slot) = shared.peers.admit(shared.draining.child_token())
+            && let Ok(tcp) = tcp.into_std().and_then(TcpStream::from_std)
+        {
             let socket = ClientSocket::new(tcp, slot);
             let connection = connection(socket, acceptor.clone(), http.clone(), shared.clone());
             shared.tasks.spawn(connection);

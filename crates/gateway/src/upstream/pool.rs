@@ -8,6 +8,7 @@ use std::{
         Arc, Weak,
         atomic::{AtomicUsize, Ordering},
     },
+    thread::{self, ThreadId},
     time::Duration,
 };
 
@@ -38,7 +39,8 @@ const MAX_HTTP2_STREAMS: usize = 100;
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 const BUFFER_BYTES: usize = 128 << 10;
 
-type Key = (TokenId, Arc<Authority>);
+/// A connection is used only by the thread that drives it.
+type Key = (ThreadId, TokenId, Arc<Authority>);
 
 pub(crate) struct Pool {
     links: Mutex<Vec<Arc<Link>>>,
@@ -98,9 +100,8 @@ impl Pool {
 
     /// An open connection with room for a request.
     pub(super) fn reuse(to: &Destination<'_>) -> Option<Lease> {
-        let links = to.pool.links.lock();
-        let own = (links.iter())
-            .filter(|link| link.key.0 == to.token.jti && link.key.1 == to.upstream.authority);
+        let (key, links) = (key(to), to.pool.links.lock());
+        let own = links.iter().filter(|link| link.key == key);
         let link = own
             .filter(|link| link.socket.ended().is_none())
             .find(|link| match &link.sender {
@@ -164,7 +165,11 @@ impl Pool {
 }
 
 fn key(to: &Destination<'_>) -> Key {
-    (to.token.jti, to.upstream.authority.clone())
+    (
+        thread::current().id(),
+        to.token.jti,
+        to.upstream.authority.clone(),
+    )
 }
 
 /// Call it under the pool's lock, where no lease can be added.

@@ -162,6 +162,11 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         resolve: args.upstreams.connect_to.clone(),
         limits: args.limits.limits(),
     };
+    if args.identity.is_none() && !args.directory.dir.is_dir() {
+        let directory = args.directory.dir.display();
+        return Err(Failure::usage(format!("`{directory}` is not a directory"))
+            .next("give a directory that `chancery gateway init` created"));
+    }
     let (root, key) = (args.root.clone(), args.identity.clone());
     let cluster = ClusterArgs::for_directory(&args.directory.dir, &args.endpoints, root, key);
     let client = cluster.client()?;
@@ -172,6 +177,10 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
     let gateway = Gateway::bind(config, client.clone(), identity).await;
     let gateway = gateway.map_err(|error| match error {
         Error::Limit(_) => Failure::usage(error),
+        Error::Listen { address, .. } => Failure::local(error).next(match address == args.listen {
+            true => "choose another address with --listen",
+            false => "choose another address with --health-listen",
+        }),
         _ => Failure::local(error),
     })?;
     let (address, health) = (gateway.address(), gateway.health_address());
