@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use chancery_admission::{read, spki_from_pem};
 use chancery_client::Identity;
+use chancery_connection::PublicSealingKey;
 use clap::Args;
 use serde::Serialize;
 
@@ -95,7 +96,15 @@ impl KeyChangeArgs {
 
 /// The `SubjectPublicKeyInfo`, DER, in the file of a public key or a certificate.
 pub fn public_key(file: &Path) -> Result<Vec<u8>, Failure> {
-    spki_from_pem(&read(file)?).map_err(|why| {
+    let text = read(file)?;
+    if text.parse::<PublicSealingKey>().is_ok() {
+        return Err(Failure::local(format_args!(
+            "`{}` is a sealing key, which is for --sealing-key; a gateway's public key is \
+             `identity.pub` in its directory",
+            file.display()
+        )));
+    }
+    spki_from_pem(&text).map_err(|why| {
         Failure::local(format_args!(
             "`{}` does not contain a public key: {why}",
             file.display()

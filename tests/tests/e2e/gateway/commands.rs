@@ -2,6 +2,7 @@
 //! and backups.
 
 mod apply;
+mod safeguards;
 
 use std::{
     fs,
@@ -380,6 +381,8 @@ async fn a_second_admin_approves_a_new_secret_and_a_new_sealing_key() {
     expect(&d, reseal, REFUSED, "pending");
     approve().await;
     expect(&d, reseal, 0, "unchanged");
+    expect(&d, rotate, REFUSED, "SECOND_PERSON_NEEDED");
+    assert!(!expect(&d, reseal, 0, "keep the previous key").contains("delete"));
     assert_eq!(json(&d, "connection show api")["sealing_key_id"], new);
     assert_eq!(secret_sent(&d, &caller).await, NEW_SECRET);
 }

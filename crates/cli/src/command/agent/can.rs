@@ -1,19 +1,22 @@
 //! `agent can`: checks whether a node would mint a token, without minting it.
 
-use chancery_client::v1;
+use chancery_client::{Client, v1};
 use chancery_connection::AUDIENCE_PREFIX;
 use clap::Args;
 use serde::Serialize;
 
-use super::Grant;
+use super::{Grant, http_rule};
 use crate::{
     caller::agent_id,
     cluster::ClusterArgs,
-    command::token::request_options::TokenRequestArgs,
+    command::{connection::Registry, token::request_options::TokenRequestArgs},
     failure::{Failure, Kind},
     output::{Column, Output},
     read::ReadArgs,
 };
+
+/// The reason code for rules that no grant covers.
+const RULES_NOT_GRANTED: &str = "TOOL_CALLS_NOT_GRANTED";
 
 /// Arguments of `agent can`.
 #[derive(Debug, Args)]
@@ -70,6 +73,20 @@ impl CanArgs {
         }
         Ok((grant.scopes, grant.tool_calls))
     }
+
+    /// A node also mints for a connection that does not exist. A caller who may not list
+    /// connections gets no warning.
+    async fn warn_of_unknown_connection(&self, client: &Client, output: Output) {
+        if let Some(name) = self.audience.strip_prefix(AUDIENCE_PREFIX)
+            && let Ok(registry) = Registry::read(client, self.read.min_revision()).await
+            && registry.find(name).is_none()
+        {
+            output.note_always(&format!(
+                "there is no connection `{name}`, so no gateway accepts this token; `chancery \
+                 connection list` shows the connections"
+            ));
+        }
+    }
 }
 
 pub async fn run(args: &CanArgs, output: Output) -> Result<(), Failure> {
@@ -81,13 +98,25 @@ pub async fn run(args: &CanArgs, output: Output) -> Result<(), Failure> {
         .request(&client, &args.audience, &scopes)
         .await?;
     wanted.tool_calls.extend(rules);
+    let requests: Option<Vec<_>> = wanted.tool_calls.iter().map(http_rule::text).collect();
+    let requests =
+        requests.filter(|it| !it.is_empty() && args.audience.starts_with(AUDIENCE_PREFIX));
     wanted.min_revision = args.read.min_revision();
     let request = v1::CanRequest {
         agent,
         request: Some(wanted),
     };
     let answer = client.can_mint(request).await?;
-    let refusal = answer.refusal.filter(|_| !answer.allowed);
+    let mut refusal = answer.refusal.filter(|_| !answer.allowed);
+    // A node describes HTTP rules as calls of tools.
+    if let (Some(refusal), Some(requests)) = (&mut refusal, requests)
+        && refusal.reason == RULES_NOT_GRANTED
+    {
+        let (agent, audience, requests) = (&args.id, &args.audience, requests.join(" "));
+        refusal.message = format!("no grant for {audience} allows the request `{requests}`");
+        refusal.remedy =
+            format!("to allow it, run: chancery allow {agent} '{audience} {requests}'");
+    }
     let text = |text: String| Some(text).filter(|text| !text.is_empty());
     let view = CanView {
         allowed: answer.allowed,
@@ -97,6 +126,7 @@ pub async fn run(args: &CanArgs, output: Output) -> Result<(), Failure> {
         message: refusal.as_ref().map(|refusal| refusal.message.clone()),
     };
     output.record(&view, &COLUMNS)?;
+    args.warn_of_unknown_connection(&client, output).await;
     match refusal {
         None => Ok(()),
         Some(refusal) => Err(Failure {

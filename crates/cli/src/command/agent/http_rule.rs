@@ -37,7 +37,8 @@ pub fn is_methods(word: &str) -> bool {
     word.split([',', '|']).any(is_method)
 }
 
-fn is_path(word: &str) -> bool {
+/// Whether a word is meant as a path or a URL.
+pub fn is_path(word: &str) -> bool {
     ["/", "https://", "http://"]
         .iter()
         .any(|it| word.starts_with(it))
@@ -106,6 +107,13 @@ fn pattern(path: &str) -> Result<String, String> {
     let target = Target::parse(path.trim_end_matches('*')).map_err(|why| why.to_string())?;
     if target.query().is_some() {
         return Err("a rule cannot limit the query: remove the `?` and what follows".to_owned());
+    }
+    if path.contains(['{', '}']) {
+        return Err(
+            "a rule has no `{placeholders}`: write the value, or a prefix that ends in `/`, such \
+             as `/repos/`"
+                .to_owned(),
+        );
     }
     let pattern = match path.ends_with('/') {
         true => format!("{path}*"),
@@ -205,6 +213,7 @@ mod tests {
             ("GET //a", "exactly one"),
             ("GET /a/*/b", "only end"),
             ("GET /a*", "only end"),
+            ("GET /repos/{owner}/x", "a prefix"),
             ("GET http://a.example/", "https://"),
             ("GET https://a.example", "with a path"),
             ("GET,FETCH /a", "not a list of methods"),

@@ -8,14 +8,14 @@ use sha2::{Digest, Sha256};
 
 use super::{
     super::connection::{
-        Registry,
-        definition::{Definition, credential_of, host_of},
+        Registry, confirmed,
+        definition::{Definition, settings_of},
         delivery, grants, key_id_of, name_of,
     },
     files::{Complete, DesiredState},
     plan::{Change, Planned},
 };
-use crate::{failure::Failure, output::Output};
+use crate::{cluster::ClusterArgs, failure::Failure, output::Output};
 
 /// A gateway in a file.
 #[derive(Debug)]
@@ -152,19 +152,7 @@ fn difference(
 }
 
 fn describe(spec: &v1::ConnectionSpec) -> String {
-    let upstreams = spec.upstreams.iter();
-    let upstreams = upstreams.map(|it| format!("{} ({})", host_of(it), credential_of(it)));
-    let settings = [
-        ("mcp-path", &spec.mcp_path),
-        ("error-format", &spec.error_format),
-        ("key-variables", &spec.key_variables.join(" ")),
-        ("placeholder-prefix", &spec.placeholder_prefix),
-        ("base-url-variable", &spec.base_url_variable),
-        ("base-url-path", &spec.base_url_path),
-    ];
-    let settings = settings.iter().filter(|(_, value)| !value.is_empty());
-    let settings = settings.map(|(name, value)| format!("{name} {value}"));
-    upstreams.chain(settings).collect::<Vec<_>>().join(", ")
+    settings_of(spec).join(", ")
 }
 
 fn removals(wanted: &DesiredState, registry: &Registry) -> Vec<Planned> {
@@ -193,29 +181,54 @@ fn removals(wanted: &DesiredState, registry: &Registry) -> Vec<Planned> {
     planned
 }
 
-/// The name and the sealing key of each connection that the plan writes.
-fn written(planned: &[Planned]) -> Vec<(&str, &str)> {
-    let each = planned.iter().filter_map(|step| match &step.change {
-        Change::PutConnection(put) => Some((&*step.view.name, &*put.secret.as_ref()?.key_id)),
+/// The requests with which the plan writes connections.
+fn written(planned: &[Planned]) -> impl Iterator<Item = &v1::PutConnectionRequest> {
+    planned.iter().filter_map(|step| match &step.change {
+        Change::PutConnection(put) => Some(put),
         _ => None,
-    });
-    each.collect()
+    })
 }
 
-/// Refuses a plan with a secret that a reachable gateway could not open, unless the plan removes
-/// that gateway.
+fn changes_gateways(planned: &[Planned]) -> bool {
+    planned.iter().any(|step| step.view.kind == "gateway")
+}
+
+/// Refuses a plan after which a reachable gateway could not open a secret: one that the plan
+/// writes or, if the plan changes gateways, any.
 pub async fn check_keys(client: &Client, planned: &[Planned]) -> Result<(), Failure> {
-    let written = written(planned);
-    if written.is_empty() {
+    if written(planned).next().is_none() && !changes_gateways(planned) {
         return Ok(());
     }
-    let mut gateways = Registry::read(client, String::new()).await?.gateways;
-    gateways.retain(|gateway| {
-        let removal = Change::RemoveGateway(gateway.name.clone());
-        planned.iter().all(|step| step.change != removal)
-    });
+    let registry = Registry::read(client, String::new()).await?;
+    let mut gateways = registry.gateways.clone();
+    let mut key_ids = BTreeMap::new();
+    if changes_gateways(planned) {
+        key_ids.extend((registry.connections.iter()).map(|it| (name_of(it), key_id_of(it))));
+    }
+    for step in planned {
+        let name = step.view.name.as_str();
+        match &step.change {
+            Change::PutConnection(put) => {
+                key_ids.extend(put.secret.as_ref().map(|it| (name, it.key_id.as_str())));
+            }
+            Change::RemoveConnection(_) => {
+                key_ids.remove(name);
+            }
+            Change::PutGateway(put) => {
+                let keys = put.public_keys.iter().map(|it| KeyThumbprint::of_spki(it));
+                gateways.retain(|it| it.name != name);
+                gateways.push(v1::Gateway {
+                    name: name.to_owned(),
+                    key_thumbprints: keys.map(|it| it.to_string()).collect(),
+                    addresses: put.addresses.clone(),
+                });
+            }
+            Change::RemoveGateway(_) => gateways.retain(|it| it.name != name),
+            _ => {}
+        }
+    }
     let probes = delivery::probe(&gateways).await;
-    for (name, key_id) in written {
+    for (name, key_id) in key_ids {
         delivery::require_key(&probes, key_id).map_err(|failure| Failure {
             message: format!("connection {name}: {}", failure.message),
             ..failure
@@ -224,12 +237,27 @@ pub async fn check_keys(client: &Client, planned: &[Planned]) -> Result<(), Fail
     Ok(())
 }
 
-/// Waits until the gateways have the connections that the plan wrote.
+/// Records in the profile the settings of the connections that the plan writes.
+pub fn remember(cluster: &ClusterArgs, planned: &[Planned], output: Output) {
+    for spec in written(planned).filter_map(|put| put.spec.as_ref()) {
+        confirmed::remember(cluster, spec, output);
+    }
+}
+
+/// Waits until the gateways have the connections that the plan wrote or, if it changed gateways,
+/// all connections.
 pub async fn confirm(client: &Client, planned: &[Planned], output: Output) -> Result<(), Failure> {
-    let names: Vec<_> = written(planned).into_iter().map(|(name, _)| name).collect();
-    if names.is_empty() {
+    let specs = written(planned).filter_map(|put| put.spec.as_ref());
+    let mut names: Vec<_> = specs.map(|spec| spec.name.as_str()).collect();
+    if names.is_empty() && !changes_gateways(planned) {
         return Ok(());
     }
     let registry = Registry::read(client, String::new()).await?;
+    if changes_gateways(planned) {
+        names.extend(registry.connections.iter().map(name_of));
+    }
+    if names.is_empty() {
+        return Ok(());
+    }
     delivery::report(&delivery::wait(&registry, &names).await, output)
 }

@@ -11,7 +11,9 @@ use chancery_client::v1;
 use serde::Deserialize;
 
 use super::{
-    super::{agent::Grant, connection::definition::Definition},
+    super::{
+        agent::Grant, connection::definition::Definition, gateway::registration::check_address,
+    },
     connections::{DesiredConnection, DesiredGateway},
 };
 use crate::{failure::Failure, key_files::public_key, span::Ending};
@@ -156,14 +158,38 @@ pub fn read(path: &Path) -> Result<DesiredState, Failure> {
     };
     for file in files {
         let text = chancery_files::read(&file, MAX_FILE).map_err(Failure::local)?;
-        let parsed: File = toml::from_str(&text).map_err(|error| {
-            Failure::usage(format_args!("`{}`: {error}", file.display()))
-                .next("see `chancery apply --help` for an example file")
-        })?;
+        let parsed: File = toml::from_str(&text).map_err(|error| invalid(&file, &text, &error))?;
         add(&mut wanted, parsed, &file)
             .map_err(|why| Failure::usage(format_args!("`{}`: {why}", file.display())))?;
     }
     Ok(wanted)
+}
+
+/// The failure for a file that does not parse. In a connection it quotes neither the line nor the
+/// value, which may be a secret.
+fn invalid(file: &Path, text: &str, error: &toml::de::Error) -> Failure {
+    let start = error.span().map_or(text.len(), |span| span.start);
+    let number = text.bytes().take(start).filter(|it| *it == b'\n').count() + 1;
+    let lines = text.lines().take(number).map(str::trim_start);
+    let table = lines.filter(|line| line.starts_with('[')).last();
+    let is_connection = match table {
+        Some(header) => {
+            (header.trim_start_matches(['[', ' ', '"', '\''])).starts_with("connection")
+        }
+        None => text.contains("connection"),
+    };
+    if !is_connection {
+        return Failure::usage(format_args!("`{}`: {error}", file.display()))
+            .next("see `chancery apply --help` for an example file");
+    }
+    let why = match error.message().rsplit_once(", expected ") {
+        Some((found, expected)) if found.starts_with("invalid") => format!("expected {expected}"),
+        _ => error.message().to_owned(),
+    };
+    Failure::usage(format_args!("`{}`, line {number}: {why}", file.display())).next(
+        "use the output of `chancery connection seal` as a connection's entry, and never write a \
+         plain secret in these files",
+    )
 }
 
 fn collect(
@@ -228,6 +254,9 @@ fn add(wanted: &mut DesiredState, file: File, path: &Path) -> Result<(), String>
         wanted.agents.insert(name, agent);
     }
     for (name, gateway) in gateway {
+        for address in &gateway.addresses {
+            check_address(address).map_err(|why| format!("gateway {name}: {why}"))?;
+        }
         let keys = read_keys(&gateway.public_keys, path);
         let gateway = DesiredGateway {
             public_keys: keys.map_err(|why| format!("gateway {name}: {why}"))?,

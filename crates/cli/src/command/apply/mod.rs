@@ -87,7 +87,7 @@ pub struct ApplyArgs {
     /// Confirm the total number of objects to remove
     ///
     /// Required if the command would remove more than 3 of them, all agents of an owner, a connection,
-    /// or anything that is defined in a file next to PATH.
+    /// a gateway, or anything that is defined in a file next to PATH.
     #[arg(long, value_name = "COUNT")]
     remove: Option<usize>,
     /// Thumbprint of a key to register even though it may have been removed during a suspension;
@@ -141,14 +141,16 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
             "to confirm the removals, add --remove {removed}"
         )));
     }
-    let connection = planned
-        .iter()
-        .find(|it| it.removes() && it.view.kind == "connection");
-    if let Some(connection) = connection.filter(|_| args.remove != Some(removed)) {
+    let mut removals = planned.iter().filter(|it| it.removes());
+    let critical = removals.find_map(|it| match it.view.kind {
+        "connection" => Some((&it.view, "whose name cannot be used again")),
+        "gateway" => Some((&it.view, "which agents may be using")),
+        _ => None,
+    });
+    if let Some((view, risk)) = critical.filter(|_| args.remove != Some(removed)) {
         return Err(Failure::usage(format_args!(
-            "applying these files would remove connection {}, whose name cannot be used again; \
-             nothing was changed",
-            connection.view.name
+            "applying these files would remove {} {}, {risk}; nothing was changed",
+            view.kind, view.name
         ))
         .next(format_args!(
             "to confirm the removals, add --remove {removed}"
@@ -165,6 +167,7 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
         )));
     }
     connections::check_keys(&client, &planned).await?;
+    connections::remember(&args.diff.cluster, &planned, output);
     execute::all(&client, &planned, &args.reason, output).await?;
     connections::confirm(&client, &planned, output).await
 }

@@ -176,7 +176,8 @@ fn header(template: &str) -> Result<v1::HeaderCredential, &'static str> {
         })
     };
     split().ok_or(
-        "a header must have the form `Name: prefix {}`, and end in `{}` in place of the secret",
+        "a header must end in `{}` in place of the secret, as in 'X-Api-Key: {}' or \
+         'Authorization: Bearer {}'",
     )
 }
 
@@ -201,6 +202,23 @@ pub fn credential_of(upstream: &v1::Upstream) -> String {
         Some(Credential::QueryParameter(name)) => format!("query {name}={SECRET}"),
         None => "unknown".to_owned(),
     }
+}
+
+/// Each host with the place of its secret, and each other setting that has a value.
+pub fn settings_of(spec: &v1::ConnectionSpec) -> Vec<String> {
+    let upstreams = spec.upstreams.iter();
+    let upstreams = upstreams.map(|it| format!("{} ({})", host_of(it), credential_of(it)));
+    let settings = [
+        ("mcp-path", &spec.mcp_path),
+        ("error-format", &spec.error_format),
+        ("key-variables", &spec.key_variables.join(" ")),
+        ("placeholder-prefix", &spec.placeholder_prefix),
+        ("base-url-variable", &spec.base_url_variable),
+        ("base-url-path", &spec.base_url_path),
+    ];
+    let settings = settings.iter().filter(|(_, value)| !value.is_empty());
+    let settings = settings.map(|(name, value)| format!("{name} {value}"));
+    upstreams.chain(settings).collect()
 }
 
 #[cfg(test)]
@@ -244,7 +262,10 @@ mod tests {
             "X: {}{}",
             "X: a\nb {}",
         ] {
-            assert!(header(bad).is_err(), "{bad}");
+            assert!(
+                header(bad).unwrap_err().contains("'X-Api-Key: {}'"),
+                "{bad}"
+            );
         }
     }
 }

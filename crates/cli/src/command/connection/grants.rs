@@ -6,7 +6,14 @@ use chancery_client::{Client, v1};
 use chancery_connection::{AUDIENCE_PREFIX, Authority};
 
 use super::{Registry, definition::hosts_of};
-use crate::{command::agent::grant::audience, failure::Failure, output::Output};
+use crate::{
+    command::agent::{
+        grant::audience,
+        http_rule::{is_methods, is_path},
+    },
+    failure::Failure,
+    output::Output,
+};
 
 /// How many agents, and how many grant sets, are searched for grants.
 const SEARCHED: u32 = 1_000;
@@ -23,12 +30,9 @@ pub async fn check<'a>(
     grants: impl IntoIterator<Item = &'a v1::Grant>,
     output: Output,
 ) -> Result<(), Failure> {
-    let mut grants = grants
-        .into_iter()
-        .filter(|it| connection_of(it).is_some())
-        .peekable();
-    if grants.peek().is_none() {
-        return Ok(());
+    let grants: Vec<_> = grants.into_iter().collect();
+    if grants.iter().all(|it| connection_of(it).is_none()) {
+        return check_against(&[], grants, output);
     }
     let registry = Registry::read_if_supported(client, String::new()).await?;
     let registry = registry.unwrap_or_default();
@@ -44,13 +48,20 @@ pub fn check_against<'a>(
     let mut unknown = BTreeSet::new();
     for grant in grants {
         let Some(name) = connection_of(grant) else {
+            if let Some(rule) = rule_in_scopes(&grant.scopes) {
+                output.note_always(&format!(
+                    "`{rule}` is stored as two scopes of the audience `{}`, and allows no call \
+                     through a gateway. For that, write 'connection:NAME {rule}'",
+                    audience(grant)
+                ));
+            }
             continue;
         };
         let Some(spec) = specs.iter().find(|spec| spec.name == name) else {
             unknown.insert(name);
             continue;
         };
-        if let Some(why) = mismatch(spec, &grant.tool_calls) {
+        if let Some(why) = mismatch(spec, grant) {
             return Err(Failure::usage(format_args!("connection `{name}` {why}"))
                 .next(format_args!("write a grant such as '{}'", example(spec))));
         }
@@ -64,10 +75,32 @@ pub fn check_against<'a>(
     Ok(())
 }
 
-/// Why a gateway would allow nothing under one of these rules.
-fn mismatch(spec: &v1::ConnectionSpec, rules: &[v1::ToolCalls]) -> Option<String> {
+/// The first method and path among these scopes.
+fn rule_in_scopes(scopes: &[String]) -> Option<String> {
+    let is_rule = |pair: &&[String]| matches!(pair, [it, path] if is_methods(it) && is_path(path));
+    scopes.windows(2).find(is_rule).map(|pair| pair.join(" "))
+}
+
+/// What keeps these scopes from being an HTTP rule.
+fn near_miss(scopes: &[String]) -> Option<String> {
+    match scopes {
+        [star, ..] if star == "*" => Some("write `ANY` for every method, not `*`".to_owned()),
+        [path, ..] if is_path(path) => Some(format!("the method is missing, as in `GET {path}`")),
+        [methods, path, ..] if is_methods(methods) => Some(format!(
+            "a path begins with a slash, as in `{methods} /{path}`"
+        )),
+        [methods] if is_methods(methods) => Some(format!("the path after `{methods}` is missing")),
+        _ => None,
+    }
+}
+
+/// Why a gateway would allow nothing under one of this grant's rules.
+fn mismatch(spec: &v1::ConnectionSpec, grant: &v1::Grant) -> Option<String> {
+    let rules = &grant.tool_calls;
     if rules.is_empty() {
-        return Some("needs a grant with at least one rule".to_owned());
+        let hint = near_miss(&grant.scopes).filter(|_| spec.mcp_path.is_empty());
+        let hint = hint.map(|it| format!(": {it}")).unwrap_or_default();
+        return Some(format!("needs a grant with at least one rule{hint}"));
     }
     let is_upstream = |origin: &&String| {
         let host = origin.strip_prefix("https://").map(str::parse::<Authority>);
@@ -137,7 +170,10 @@ mod tests {
             (&http, "tool=*", None),
             (&mcp, "tool=search(limit<=10) tool=*", None),
             (&http, "some-scope", Some("at least one rule")),
-            (&http, "GET repos/", Some("at least one rule")),
+            (&http, "GET repos/", Some("`GET /repos/`")),
+            (&http, "/user", Some("method is missing")),
+            (&http, "* /", Some("`ANY`")),
+            (&http, "GET", Some("path after")),
             (&http, "GET /a tool=search", Some("HTTP API")),
             (&http, "tool=/a(limit<=10)", Some("HTTP API")),
             (
@@ -148,7 +184,7 @@ mod tests {
             (&mcp, "POST /mcp", Some("MCP server")),
         ] {
             let grant: Grant = format!("connection:x {rules}").parse().unwrap();
-            match (mismatch(spec, &grant.0.tool_calls), expected) {
+            match (mismatch(spec, &grant.0), expected) {
                 (Some(why), Some(expected)) => assert!(why.contains(expected), "{rules}: {why}"),
                 (why, expected) => assert_eq!(why.as_deref(), expected, "{rules}"),
             }

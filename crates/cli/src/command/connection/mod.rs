@@ -1,5 +1,6 @@
 //! `chancery connection`: the outside APIs whose keys gateways hold for agents.
 
+pub(super) mod confirmed;
 pub(super) mod definition;
 pub(super) mod delivery;
 pub(super) mod grants;
@@ -29,10 +30,17 @@ const UNKNOWN_METHOD: &str = "METHOD_NOT_IN_TABLE";
 pub enum ConnectionCommand {
     /// Add a connection: an outside API and its secret
     ///
-    /// The secret is sealed on this machine, so that only gateways can read it. The command then
-    /// waits until the gateways have the connection. It needs the admin role.
+    /// The secret is sealed on this machine, so that only gateways can read it. After the stage
+    /// of --until, the command also gives each reachable gateway 5 seconds to confirm that it has
+    /// the connection. It needs the admin role.
     Add(Box<put::AddArgs>),
     /// Replace a connection's secret, without interrupting requests
+    ///
+    /// Every host of the connection receives the secret. If your profile has not supplied or
+    /// confirmed the connection's current settings, the command shows them and asks for --confirm.
+    ///
+    /// If `chancery apply` manages the connection, use `chancery connection seal` and its file
+    /// instead: the next `apply` would put the file's secret back.
     Rotate(put::RotateArgs),
     /// List the connections
     List(read::ListArgs),

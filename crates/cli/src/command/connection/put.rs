@@ -9,8 +9,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{
-    Registry,
-    definition::{Definition, hosts_of},
+    Registry, confirmed,
+    definition::{Definition, hosts_of, settings_of},
     delivery::{self, Delivery},
     grants, key_id_of,
     options::ApiArgs,
@@ -48,6 +48,10 @@ pub struct AddArgs {
 pub struct RotateArgs {
     /// Name of the connection
     name: String,
+    /// Confirm the connection's hosts and settings, with the digest that the command shows when
+    /// your profile does not know them. Your profile remembers it
+    #[arg(long, value_name = "DIGEST")]
+    confirm: Option<String>,
     #[command(flatten)]
     sealing: SealingArgs,
     #[command(flatten)]
@@ -115,6 +119,7 @@ const COLUMNS: [Column; 6] = [
 ];
 
 pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
+    args.sealing.secret.refuse_arguments()?;
     let spec = args.api.definition()?.spec(&args.name);
     let spec = spec.map_err(Failure::usage)?;
     let change = Change::begin(&args.sealing, &args.order, &args.cluster).await?;
@@ -139,6 +144,9 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
             granted_to.join(", ")
         ));
     }
+    if let Some(previous) = change.registry.specs().find(|it| it.name == spec.name) {
+        note_differences(previous, &spec, output);
+    }
     let mut view = change.put(&spec, args.replace, output).await?;
     view.granted_to = granted_to;
     output.record(&view, &COLUMNS)?;
@@ -153,18 +161,35 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
+/// A replacement keeps no setting that its options omit.
+fn note_differences(previous: &v1::ConnectionSpec, spec: &v1::ConnectionSpec, output: Output) {
+    let (previous, new) = (settings_of(previous), settings_of(spec));
+    for (verb, these, others) in [("removes", &previous, &new), ("adds", &new, &previous)] {
+        for setting in these.iter().filter(|it| !others.contains(it)) {
+            output.note_always(&format!("the replacement {verb} {setting}"));
+        }
+    }
+}
+
 pub async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
+    args.sealing.secret.refuse_arguments()?;
     let change = Change::begin(&args.sealing, &args.order, &args.cluster).await?;
     let spec = change.registry.get(&args.name)?.spec.as_ref();
     let spec = spec.ok_or_else(|| Failure::unexpected("connection"))?;
+    confirmed::require(&args.cluster, spec, args.confirm.as_deref())?;
     let view = change.put(spec, true, output).await?;
     output.record(&view, &COLUMNS)?;
     delivery::report(&view.gateways, output)?;
-    output.note("\nnext: once every gateway is ready, revoke the previous secret at its provider");
+    output.note(
+        "\nnext: once every gateway is ready, revoke the previous secret at its provider. If \
+         `chancery apply` manages this connection, also replace its entry with the output of \
+         `chancery connection seal`, or the next `apply` puts the previous secret back",
+    );
     Ok(())
 }
 
 pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
+    args.sealing.secret.refuse_arguments()?;
     let mut entry = args.api.definition()?;
     let spec = entry.spec(&args.name).map_err(Failure::usage)?;
     let key = args.sealing.key.read(&args.cluster)?;
@@ -172,12 +197,15 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
         Some(given) => given.clone(),
         None => {
             let registry = Registry::read(&args.cluster.client()?, String::new()).await?;
+            let source = &args.sealing.key;
+            source.require_current(&key, &registry, &args.name).await?;
             registry.trust_domain
         }
     };
     let secret = args.sealing.seal(&key, &trust_domain, &spec)?;
     entry.set_secret(&trust_domain, &spec, &secret);
     sealing_key::remember(&args.cluster, &key, output);
+    confirmed::remember(&args.cluster, &spec, output);
     let entries: BTreeMap<&str, Definition> = [(args.name.as_str(), entry)].into();
     let file = BTreeMap::from([("connection", entries)]);
     let text = toml::to_string(&file).map_err(Failure::local)?;
@@ -225,6 +253,10 @@ impl<'a> Change<'a> {
     ) -> Result<PutView, Failure> {
         let (registry, key_id) = (&self.registry, self.key.id());
         delivery::require_key(&delivery::probe(&registry.gateways).await, &key_id)?;
+        let source = &self.sealing.key;
+        source
+            .require_current(&self.key, registry, &spec.name)
+            .await?;
         let secret = self.sealing.seal(&self.key, &registry.trust_domain, spec)?;
         let previous = registry.find(&spec.name).filter(|_| replaces);
         // A request id expires, so it is drawn after the prompt.
@@ -238,6 +270,7 @@ impl<'a> Change<'a> {
         let sent = order.send(self.client.put_connection(request)).await;
         if (sent.as_ref().err()).is_none_or(|it| it.reason == SECOND_PERSON_NEEDED) {
             sealing_key::remember(self.cluster, &self.key, output);
+            confirmed::remember(self.cluster, spec, output);
         }
         let committed = order.committed(sent?.committed).await?;
         if let Some(other) = previous.map(key_id_of).filter(|id| *id != key_id) {

@@ -7,6 +7,7 @@ use chancery_admission::{read, replace_public};
 use chancery_connection::PublicSealingKey;
 use clap::Args;
 
+use super::{Registry, delivery, key_id_of};
 use crate::{cluster::ClusterArgs, failure::Failure, output::Output};
 
 /// The file with the public key, in a profile and in a gateway's directory.
@@ -32,6 +33,40 @@ impl SealingKeyArgs {
                  --sealing-key; your profile then remembers the key",
             )),
         }
+    }
+
+    /// Refuses a key from the profile that may have been retired: neither the connection `name`
+    /// (if it is new, any connection) nor a reachable gateway has it.
+    pub async fn require_current(
+        &self,
+        key: &PublicSealingKey,
+        registry: &Registry,
+        name: &str,
+    ) -> Result<(), Failure> {
+        let id = key.id();
+        let in_use: Vec<_> = match registry.find(name) {
+            Some(connection) => vec![key_id_of(connection)],
+            None => registry.connections.iter().map(key_id_of).collect(),
+        };
+        let Some(other) = in_use.first() else {
+            return Ok(());
+        };
+        if self.sealing_key.is_some() || in_use.contains(&id.as_str()) {
+            return Ok(());
+        }
+        let probes = delivery::probe(&registry.gateways).await;
+        let mut statuses = probes.iter().filter_map(|it| it.status.as_ref().ok());
+        if statuses.any(|status| status.key_ids.contains(&id)) {
+            return Ok(());
+        }
+        Err(Failure::refused(format_args!(
+            "your profile's sealing key {id} may have been retired: the cluster uses key {other}, \
+             and no reachable gateway has {id}; nothing was changed"
+        ))
+        .next(
+            "run `chancery gateway keys DIR` on a gateway's machine, and give the current key to \
+             --sealing-key",
+        ))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Reads a connection's secret, never from the command line, and checks that a gateway can send it.
 
 use std::{
+    convert::Infallible,
     fs::File,
     io::{self, IsTerminal as _},
     os::fd::AsFd as _,
@@ -17,6 +18,8 @@ use crate::failure::Failure;
 
 /// Enough for the longest secret in UTF-16.
 const MAX_INPUT_BYTES: usize = 32 << 10;
+/// Gateways overwrite the secret in responses, where a shorter one would match other text.
+const MIN_SECRET_BYTES: usize = 8;
 
 /// Where a secret comes from.
 #[derive(Debug, Args)]
@@ -25,9 +28,24 @@ pub struct SecretArgs {
     /// is ignored [default: a hidden prompt on a terminal, otherwise standard input]
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
+    /// Surplus arguments, without their text, which the parser's own error would print
+    #[arg(hide = true, value_parser = |_: &str| Ok::<_, Infallible>(true))]
+    surplus: Vec<bool>,
 }
 
 impl SecretArgs {
+    /// Refuses a secret on the command line without printing it.
+    pub fn refuse_arguments(&self) -> Result<(), Failure> {
+        if self.surplus.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::usage(
+            "unexpected argument after the connection's name; it is not shown, because it may be \
+             a secret",
+        )
+        .next("give the secret with --secret-file FILE, or on standard input"))
+    }
+
     /// Reads the secret of this connection.
     pub fn read(&self, spec: &v1::ConnectionSpec) -> Result<Zeroizing<String>, Failure> {
         let text = self.text(&spec.name)?;
@@ -66,16 +84,14 @@ impl SecretArgs {
 
 /// Why the upstreams cannot be sent this secret. The reason quotes no part of it.
 fn check(secret: &str, spec: &v1::ConnectionSpec) -> Result<(), String> {
-    let assignment = secret.strip_prefix("export ").unwrap_or(secret);
-    let variable = assignment.split_once('=').map(|(name, _)| name.trim());
     if secret.is_empty() {
         return Err("is empty".to_owned());
     } else if secret.len() > MAX_SECRET_BYTES {
         return Err(format!("has more than {MAX_SECRET_BYTES} bytes"));
     } else if secret.contains(char::is_control) {
         return Err("has several lines, or a control character".to_owned());
-    } else if (spec.key_variables.iter()).any(|name| Some(name.as_str()) == variable) {
-        return Err("begins with the name of its environment variable".to_owned());
+    } else if is_assignment(secret) {
+        return Err("looks like `NAME=value`, the setting of an environment variable".to_owned());
     }
     let is_quoted = |quote: char| secret.starts_with(quote) && secret.ends_with(quote);
     for credential in spec
@@ -101,7 +117,24 @@ fn check(secret: &str, spec: &v1::ConnectionSpec) -> Result<(), String> {
             _ => continue,
         });
     }
+    if secret.len() < MIN_SECRET_BYTES {
+        return Err(format!(
+            "has fewer than {MIN_SECRET_BYTES} bytes, so gateways would corrupt responses when \
+             they remove it from them"
+        ));
+    }
     Ok(())
+}
+
+/// Whether the text is a line of an environment file. The padding of base64 is no value.
+fn is_assignment(text: &str) -> bool {
+    let line = text.strip_prefix("export ").unwrap_or(text);
+    line.split_once('=').is_some_and(|(name, value)| {
+        let name = name.trim();
+        name.starts_with(|it: char| it.is_ascii_uppercase())
+            && (name.bytes()).all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
+            && (value.contains(|it| it != '=') || name.contains('_'))
+    })
 }
 
 /// Whether the secret begins with an authentication scheme that is also the header's prefix.
@@ -114,11 +147,17 @@ fn repeats(prefix: &str, secret: &str) -> bool {
 mod tests {
     use super::{super::definition::presets, *};
 
+    fn from(file: &Path) -> SecretArgs {
+        SecretArgs {
+            secret_file: Some(file.to_owned()),
+            surplus: Vec::new(),
+        }
+    }
+
     fn read(saved: &[u8], spec: &v1::ConnectionSpec) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), saved).unwrap();
-        let secret_file = Some(file.path().to_owned());
-        let secret = SecretArgs { secret_file }.read(spec);
+        let secret = from(file.path()).read(spec);
         secret.map(|it| it.to_string()).map_err(|it| it.to_text())
     }
 
@@ -129,17 +168,17 @@ mod tests {
     #[test]
     fn a_secret_is_found_in_files_as_people_save_them() {
         let utf16 = |bytes: fn(u16) -> [u8; 2]| {
-            let units = "\u{feff}sk-1==\r\n".encode_utf16();
+            let units = "\u{feff}QUJDRA==\r\n".encode_utf16();
             units.flat_map(bytes).collect::<Vec<_>>()
         };
         for saved in [
-            b"sk-1==".to_vec(),
-            b"\n sk-1== \n\n".to_vec(),
-            b"\xef\xbb\xbfsk-1==\r\n".to_vec(),
+            b"QUJDRA==".to_vec(),
+            b"\n QUJDRA== \n\n".to_vec(),
+            b"\xef\xbb\xbfQUJDRA==\r\n".to_vec(),
             utf16(u16::to_le_bytes),
             utf16(u16::to_be_bytes),
         ] {
-            assert_eq!(read(&saved, &openai()).unwrap(), "sk-1==", "{saved:?}");
+            assert_eq!(read(&saved, &openai()).unwrap(), "QUJDRA==", "{saved:?}");
         }
     }
 
@@ -152,6 +191,9 @@ mod tests {
             ("bearer hunter2", "the gateway adds"),
             ("\"hunter2\"", "quotes"),
             ("export OPENAI_API_KEY=hunter2", "environment variable"),
+            ("OTHER=hunter2", "environment variable"),
+            ("OPENAI_API_KEY=", "environment variable"),
+            ("hunter2", "fewer than 8 bytes"),
             (&"hunter2".repeat(2_000), "more than"),
             (&"hunter2".repeat(20_000), "longer than"),
         ] {
@@ -161,8 +203,7 @@ mod tests {
                 "{error}"
             );
         }
-        let secret_file = Some("hunter2".into());
-        let error = SecretArgs { secret_file }.read(&openai()).unwrap_err();
+        let error = from(Path::new("hunter2")).read(&openai()).unwrap_err();
         assert!(!error.to_text().contains("hunter2"));
     }
 

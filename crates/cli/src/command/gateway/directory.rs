@@ -13,7 +13,6 @@ use crate::{
     cluster::ClusterArgs,
     command::connection::sealing_key,
     failure::Failure,
-    new_file::check_is_new,
     output::{Column, Output},
     profile::{self, IDENTITY_FILE, public_key_beside},
     shell::shell_word,
@@ -115,7 +114,17 @@ pub fn create(
 
     let identity = Identity::generate().map_err(Failure::local)?;
     create_private_directory(directory)?;
-    check_is_new(&directory.join(KEYS_DIRECTORY))?;
+    if directory.join(KEYS_DIRECTORY).symlink_metadata().is_ok() {
+        return Err(Failure::local(format_args!(
+            "`{}` already has a gateway's sealing keys, which will not be overwritten",
+            directory.display()
+        ))
+        .next(
+            "keep them: nothing else can decrypt the secrets. Use this directory as it is, or give \
+             a new one with --sealing-key-from for another gateway. `chancery gateway new-key` \
+             adds a key",
+        ));
+    }
     profile::write_identity(directory, &identity)?;
     create_private_directory(&directory.join(KEYS_DIRECTORY))?;
     for key in &keys {
@@ -130,7 +139,18 @@ pub fn keys(args: &DirectoryArgs, output: Output) -> Result<(), Failure> {
     let keys = args.read_keys()?;
     let public = keys.iter().map(SealingKey::public);
     let views = public.map(|key| json!({ "id": key.id(), "sealing_key": key.to_string() }));
-    output.list(&views.collect::<Vec<_>>(), &KEY_COLUMNS)
+    output.list(&views.collect::<Vec<_>>(), &KEY_COLUMNS)?;
+    if keys.len() > 1
+        && let Ok(newest) = sealing_key::from_file(&args.dir.join(sealing_key::FILE))
+        && keys.iter().any(|key| *key.public() == newest)
+    {
+        output.note(&format!(
+            "\nthe newest key is {}, unless one was copied here later. `chancery connection list` \
+             shows the keys in use",
+            newest.id()
+        ));
+    }
+    Ok(())
 }
 
 pub fn new_key(args: &DirectoryArgs, output: Output) -> Result<(), Failure> {

@@ -2,7 +2,7 @@
 //! requests.
 
 pub(super) mod directory;
-mod registration;
+pub(super) mod registration;
 mod reseal;
 pub(super) mod run;
 

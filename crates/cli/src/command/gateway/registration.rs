@@ -1,8 +1,9 @@
 //! `gateway add`, `gateway list` and `gateway remove`.
 
-use std::path::PathBuf;
+use std::{net::IpAddr, num::NonZeroU16, path::PathBuf};
 
 use chancery_client::v1;
+use chancery_credential::KeyThumbprint;
 use clap::Args;
 use serde::Serialize;
 
@@ -82,19 +83,39 @@ const COLUMNS: [Column; 4] = [
 ];
 
 impl<'a> GatewayView<'a> {
-    fn of(probe: &'a Probe<'_>) -> Self {
+    fn of(probe: &'a Probe<'_>, revisions: &[u64]) -> Self {
         Self {
             name: &probe.gateway.name,
             address: probe.address,
             key_thumbprints: &probe.gateway.key_thumbprints,
-            state: probe.state(&[]),
+            state: probe.state(revisions),
             sealing_key_ids: probe.status.as_ref().map_or(&[], |it| &it.key_ids),
             error: probe.status.as_ref().err(),
         }
     }
 }
 
+/// Refuses an address that no agent could connect to.
+pub fn check_address(address: &str) -> Result<(), String> {
+    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    if ip.is_ok_and(|ip| ip.is_unspecified()) {
+        return Err(format!(
+            "`{address}` is an address to listen on; give the one at which agents reach the gateway"
+        ));
+    }
+    if host.is_empty() || host.contains(['/', '@']) || port.parse::<NonZeroU16>().is_err() {
+        return Err(format!(
+            "`{address}` is not HOST:PORT, such as `gateway.example:7443`, without `https://`"
+        ));
+    }
+    Ok(())
+}
+
 pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
+    for address in &args.addresses {
+        check_address(address).map_err(Failure::usage)?;
+    }
     let order = args.order.order()?;
     let public_keys = args.public_keys.iter().map(|file| public_key(file));
     let request = v1::PutGatewayRequest {
@@ -104,8 +125,25 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
         addresses: args.addresses.clone(),
     };
     let client = args.cluster.client()?;
-    // Explains the refusal of a node without gateways.
-    Registry::read(&client, String::new()).await?;
+    let gateways = Registry::read(&client, String::new()).await?.gateways;
+    // Before the change, so that it is also shown for one that waits for approval.
+    if let Some(known) = gateways.iter().find(|it| it.name == args.name) {
+        let keys = request.public_keys.iter();
+        let keys: Vec<_> = keys
+            .map(|it| KeyThumbprint::of_spki(it).to_string())
+            .collect();
+        for (kind, previous, new) in [
+            ("key", &known.key_thumbprints, &keys),
+            ("address", &known.addresses, &args.addresses),
+        ] {
+            for dropped in previous.iter().filter(|it| !new.contains(it)) {
+                output.note_always(&format!(
+                    "gateway {} exists; replacing it removes its {kind} {dropped}",
+                    args.name
+                ));
+            }
+        }
+    }
     let added = order.send(client.put_gateway(request)).await?;
     let committed = order.committed(added.committed).await?;
     committed.print(&args.name, output)?;
@@ -117,7 +155,10 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
 pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let registry = Registry::read(&args.cluster.client()?, args.read.min_revision()).await?;
     let probes = delivery::probe(&registry.gateways).await;
-    let views: Vec<_> = probes.iter().map(GatewayView::of).collect();
+    let connections = registry.connections.iter();
+    let revisions: Vec<_> = connections.map(|it| it.changed_revision).collect();
+    let views = probes.iter().map(|it| GatewayView::of(it, &revisions));
+    let views: Vec<_> = views.collect();
     output.list(&views, &COLUMNS)?;
     for view in &views {
         if let Some(error) = view.error {

@@ -60,6 +60,12 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
     let admin = args.cluster.client()?;
     check_target(&admin, &keys, &target).await?;
     let sealed = fetch(args).await?;
+    if has_pending_changes(&admin).await? {
+        output.note_always(
+            "changes of connections are waiting for approval. They may be sealed to the previous \
+             key, and cannot be approved once their connection has been resealed",
+        );
+    }
 
     let (mut views, mut failures, mut last_change) = (Vec::new(), Vec::new(), String::new());
     for connection in &sealed.connections {
@@ -97,6 +103,8 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
         sealing_key::remember(&args.cluster, &target, output);
     }
 
+    // Before the registry, so that a change that is approved meanwhile is seen in one of the two.
+    let is_pending = has_pending_changes(&admin).await?;
     let registry = Registry::read(&admin, last_change).await?;
     let (done, left): (Vec<_>, Vec<_>) =
         (registry.connections.iter()).partition(|it| key_id_of(it) == target.id());
@@ -124,14 +132,30 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
         ))
         .next("run the command again; keep the previous key until then"));
     }
+    if is_pending {
+        output.note_always(
+            "keep the previous key: approve or decline the pending changes of connections \
+             (`chancery approve`), and run this command again",
+        );
+        return Ok(());
+    }
     output.note(match gateways.iter().all(|it| it.state == State::Ready) {
         true => {
-            "\nnext: delete the previous key's file on every gateway. Keep a copy for as long as \
-             you keep older backups, and seal the entries of `chancery apply` again"
+            "\nnext: back up the new key, keep a copy of the previous one for older backups, and \
+             seal the entries of `chancery apply` again. Then delete the previous key's file on \
+             every gateway"
         }
         false => "\nnext: keep the previous key until `chancery doctor` finds no problem",
     });
     Ok(())
+}
+
+/// Whether a secret is waiting for two-person approval. Nodes do not say which key it is sealed to.
+async fn has_pending_changes(admin: &Client) -> Result<bool, Failure> {
+    let listed = admin
+        .list_pending(v1::ListPendingRequest::default())
+        .await?;
+    Ok((listed.commands.iter()).any(|it| it.command == "PUT_CONNECTION"))
 }
 
 /// Refuses a key that would interrupt a gateway, or that nobody is known to have.

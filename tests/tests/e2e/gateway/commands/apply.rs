@@ -57,9 +57,12 @@ async fn apply_manages_connections_and_gateways() {
     let spare = gateway("spare", d.gateways[0].address);
     let wider = seal("--add-host other.test --sealing-key g1/sealing-key.pub");
     write(&format!("{spare}{wider}"));
+    fs::remove_dir_all(home.join("profile/connections")).unwrap();
     assert_eq!(plan(), "add gateway spare, change connection ai");
     // Another gateway's key answers at that address.
     expect(&d, "apply -f files", 0, "is unreachable");
+    // `apply` made the profile remember the settings.
+    expect(&d, "connection rotate ai --secret-file new.secret", 0, "");
     write(set);
     assert_eq!(plan(), "");
     write(&format!(
