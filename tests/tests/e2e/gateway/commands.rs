@@ -130,7 +130,7 @@ async fn mistakes_are_explained_and_change_nothing() {
             "CONNECTION_INVALID",
         ),
         ("gateway init g1", 1, "will not be overwritten"),
-        ("gateway run nowhere", 1, "nowhere"),
+        ("gateway run nowhere", USAGE, "nowhere"),
         (
             "gateway run g1 --listen 127.0.0.1:0 --max-connections 0",
             USAGE,
