@@ -26,7 +26,10 @@ impl HttpCall<'_> {
     pub fn missing_grant(&self, connection: &str) -> String {
         let (audience, path) = (crate::audience(connection), self.target.path());
         // A rule has at most 128 bytes, and the text must be safe between single quotes.
-        let usable = path.find(['*', '"', '\'']).unwrap_or(path.len()).min(127);
+        let usable = path
+            .find(['*', '"', '\'', '{', '}'])
+            .unwrap_or(path.len())
+            .min(127);
         let path = match path.get(..usable) {
             Some(start) if usable < path.len() => start.trim_end_matches(|it| it != '/'),
             _ => path,

@@ -208,6 +208,8 @@ const OWNED: &[(&str, &str)] = &[
     ("p256", "credential"),
     ("cryptoki", "keystore"),
     ("rustls-native-certs", "outbound"),
+    // It copies the system's roots into the trust stores of the program that it serves.
+    ("rustls-native-certs", "proxy"),
 ];
 
 /// Crates without I/O, clocks and random numbers.
@@ -291,7 +293,7 @@ fn a_library_of_one_crate_is_used_in_no_other() {
     for (crate_name, dependencies) in crates(&metadata()) {
         for (library, owner) in OWNED {
             assert!(
-                crate_name == *owner || !dependencies.contains(*library),
+                OWNED.contains(&(library, &crate_name)) || !dependencies.contains(*library),
                 "`{library}` belongs to `{owner}`, and `{crate_name}` uses it"
             );
         }

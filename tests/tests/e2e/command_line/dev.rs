@@ -301,6 +301,7 @@ fn modes(directory: &Path) -> BTreeMap<PathBuf, u32> {
         "ca/workload-root.key",
         "ca/workload-root.pem",
         "gateway.log",
+        "profile/connections",
     ]
     .map(|path| directory.join(path));
     let files = chancery_tests::trace::files(directory);

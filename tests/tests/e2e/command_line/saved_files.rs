@@ -118,7 +118,7 @@ async fn every_command_reads_files_in_every_form() {
             "service add s@ --audience AUDIENCE --public-key service@/identity.pub --profile profile",
         );
         command("gateway init g@ --profile profile");
-        fs::write(home.join("secret"), form("sk-1\n")).unwrap();
+        fs::write(home.join("secret"), form("sk-12345678\n")).unwrap();
         for file in ["identity.pub", "sealing-key.pub"] {
             save(&home, &[&format!("g{number}/{file}")], form);
         }
