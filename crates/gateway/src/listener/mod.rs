@@ -1,18 +1,14 @@
 //! Accepts agents' connections, and serves HTTP/1.1 and HTTP/2 on them.
 
 mod peers;
+mod protocols;
 mod socket;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use chancery_connection::MAX_TARGET_BYTES;
 use chancery_credential::CertificateThumbprint;
 use futures::FutureExt;
 use hyper::service::service_fn;
-use hyper_util::{
-    rt::{TokioExecutor, TokioIo, TokioTimer},
-    server::conn::auto::Builder,
-};
 use tokio::{
     net::{TcpListener, TcpStream},
     runtime::Handle,
@@ -21,16 +17,12 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 
 pub(crate) use self::peers::{Busy, Peer, Peers};
-use self::socket::ClientSocket;
-use crate::{Limits, gateway::Shared, request};
+use self::{protocols::Protocols, socket::ClientSocket};
+use crate::{gateway::Shared, request};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a connection checks whether it has been idle for too long.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-const PING_INTERVAL: Duration = Duration::from_secs(60);
-const STREAM_WINDOW_BYTES: u32 = 256 << 10;
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-const BUFFER_BYTES: usize = 128 << 10;
 
 /// Accepts connections until the gateway drains.
 pub(crate) async fn serve(
@@ -39,7 +31,7 @@ pub(crate) async fn serve(
     workers: impl Iterator<Item = Handle>,
     shared: Arc<Shared>,
 ) {
-    let http = Arc::new(http(&shared.limits));
+    let http = Arc::new(Protocols::new(&shared.limits));
     for worker in workers {
         let Some(tcp) = shared.draining.run_until_cancelled(accept(&listener)).await else {
             return;
@@ -71,29 +63,10 @@ pub(crate) async fn accept(listener: &TcpListener) -> TcpStream {
     }
 }
 
-fn http(limits: &Limits) -> Builder<TokioExecutor> {
-    // Above the gateway's own limits, so that it can explain them in a refusal.
-    let head_bytes = 2 * (limits.header_bytes + MAX_TARGET_BYTES);
-    let streams = (2 * limits.streams_per_agent).max(128);
-    let mut builder = Builder::new(TokioExecutor::new());
-    // `Peer::is_expired` bounds the time for headers, for both versions of HTTP.
-    (builder.http1().header_read_timeout(None)).max_buf_size(head_bytes.max(BUFFER_BYTES));
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .keep_alive_interval(PING_INTERVAL)
-        .max_header_list_size(u32::try_from(head_bytes).unwrap_or(u32::MAX))
-        .max_concurrent_streams(u32::try_from(streams).ok())
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_send_buf_size(BUFFER_BYTES);
-    builder
-}
-
 async fn connection(
     socket: ClientSocket,
     acceptor: TlsAcceptor,
-    http: Arc<Builder<TokioExecutor>>,
+    http: Arc<Protocols>,
     shared: Arc<Shared>,
 ) {
     let peer = socket.peer().clone();
@@ -113,9 +86,7 @@ async fn connection(
             let response = request::handle(shared.clone(), peer.clone(), certificate, request);
             response.map(Ok::<_, Infallible>).boxed()
         });
-        Some(Box::pin(
-            http.serve_connection_with_upgrades(TokioIo::new(tls), service),
-        ))
+        Some(http.serve(tls, service))
     });
     let Some(Some(mut connection)) = peer.closing.run_until_cancelled(start).await else {
         return;
@@ -133,7 +104,7 @@ async fn connection(
         () = expired => {}
     }
 
-    connection.as_mut().graceful_shutdown();
+    connection.as_mut().shut_down();
     // A client that ignores the shutdown must not keep the connection. In a drain, the end of its
     // last response may still be in a buffer.
     let (interval, grace) = match shared.draining.is_cancelled() {

@@ -152,6 +152,8 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         return Ok(());
     }
     chancery_server::raise_open_files();
+    // An idle stream's buffers are mostly untouched, and huge pages would make them resident.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     args.upstreams.check()?;
     let config = Config {
         listen: args.listen,
