@@ -107,7 +107,7 @@ impl Proxy {
     /// Starts to listen, and returns the changes to the program's environment.
     ///
     /// # Errors
-    /// [`Error`].
+    /// [`enum@Error`].
     pub async fn start(config: Config<'_>) -> Result<(Self, Environment), Error> {
         let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await;
         let listener = listener.map_err(Error::Listen)?;
