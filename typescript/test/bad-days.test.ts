@@ -92,12 +92,14 @@ const ENDS = `
   const guard = protect("${URL_OF_SERVICE}", "", { socket });
   const server = createServer(async (request, response) => {
     await guard(request, response);
-    response.on("close", () => server.close()).write("begun");
+    response.on("close", () => server.close().closeAllConnections()).write("begun");
   }).listen(Number(port), "127.0.0.1", () => console.log("ready"));
 `;
 
 test("a process can end although a client hung up", { timeout: 60_000 }, async ({ signal }) => {
-  const { socket } = await endpoint((_, response) => isInForce(response));
+  const { socket } = await endpoint((request, response) =>
+    request.url === "/verify" ? isInForce(response) : response.writeHead(404).end(),
+  );
   const port = await freePort();
   const cwd = join(import.meta.dirname, "..");
   const service = spawn(process.execPath, ["--input-type=module-typescript", "-e", ENDS, socket, `${port}`], {
