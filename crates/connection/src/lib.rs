@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod provider;
 mod refusal;
 mod rule;
 mod seal;
@@ -20,7 +21,7 @@ pub mod fuzz_targets;
 pub use refusal::{REASON_HEADER, Refusal};
 pub use rule::{HttpCall, Rule, WEBSOCKET};
 pub use seal::{MAX_SECRET_BYTES, PublicSealingKey, SealError, SealingKey};
-pub use status::GatewayStatus;
+pub use status::{ConnectionTest, GatewayStatus};
 pub use target::{Authority, InvalidTarget, MAX_TARGET_BYTES, Route, Target};
 
 /// What the audience of a connection's tokens begins with.
@@ -30,4 +31,10 @@ pub const AUDIENCE_PREFIX: &str = "connection:";
 #[must_use]
 pub fn audience(connection: &str) -> String {
     format!("{AUDIENCE_PREFIX}{connection}")
+}
+
+/// The audience of the assertions that gateways present to a connection's provider.
+#[must_use]
+pub fn assertion_audience(connection: &str) -> String {
+    format!("urn:chancery:gateway:{connection}")
 }

@@ -21,11 +21,24 @@ pub struct GatewayStatus {
     pub ready: bool,
     /// The highest `changed_revision` of the connections that it has.
     pub revision: u64,
+    /// The revision of the state from which it has its connections and budgets.
+    pub state_revision: u64,
     /// The ids of its sealing keys.
     pub key_ids: Vec<String>,
     /// The `changed_revision` of each connection whose secret it cannot open. Callers are not
     /// authenticated, so connections are not named.
     pub unusable_revisions: Vec<u64>,
+}
+
+/// What a gateway answers to `GET /NAME` with an agent's token: it has fetched a new credential from
+/// the connection's provider for that agent, and has sent nothing to the API.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ConnectionTest {
+    /// What the provider issued, such as "an STS session named `triage`". Never the credential.
+    pub issued: String,
+    /// For how many seconds it is valid. `None` for a connection whose secret is attached directly.
+    pub expires_in_seconds: Option<u64>,
 }
 
 impl GatewayStatus {

@@ -1,0 +1,290 @@
+//! The kinds of providers of short-lived credentials, and their settings. The CLI checks settings
+//! before it sends them, and a gateway checks them again before it uses them.
+
+use std::collections::BTreeMap;
+
+use chancery_client::v1;
+
+use crate::{Authority, Target};
+
+/// A kind of provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// AWS STS, with `AssumeRoleWithWebIdentity`.
+    Aws,
+    /// Installation tokens of a GitHub App. The secret is the App's private key.
+    GitHubApp,
+    /// OAuth client credentials (RFC 6749 §4.4). The secret is the client secret.
+    OAuth,
+    /// OpenAI's workload identity federation.
+    OpenAi,
+    /// Anthropic's workload identity federation.
+    Anthropic,
+}
+
+/// A setting that a kind of provider accepts.
+#[derive(Clone, Copy, Debug)]
+pub struct Setting {
+    /// Its name. One that ends in `-url` takes an HTTPS URL.
+    pub name: &'static str,
+    /// Whether it must be set.
+    pub is_required: bool,
+    /// What it is.
+    pub help: &'static str,
+}
+
+const fn required(name: &'static str, help: &'static str) -> Setting {
+    Setting { name, is_required: true, help }
+}
+
+const fn optional(name: &'static str, help: &'static str) -> Setting {
+    Setting { name, is_required: false, help }
+}
+
+const AWS: &[Setting] = &[
+    required("role-arn", "the ARN of the IAM role that agents assume"),
+    required("region", "the region of the STS endpoint, such as us-east-1"),
+    optional("token-url", "the STS endpoint; the default is https://sts.REGION.amazonaws.com/"),
+];
+const GITHUB_APP: &[Setting] = &[
+    required("app-id", "the App's client ID or app ID"),
+    required("installation-id", "the number of the App's installation"),
+    required("account", "the organization or user on which the App is installed"),
+    required("permissions", "the most that a token may have, such as contents:write,issues:read"),
+    optional("api-url", "the REST API; the default is https://api.github.com"),
+];
+const OAUTH: &[Setting] = &[
+    required("token-url", "the authorization server's token endpoint"),
+    required("client-id", "the client's ID"),
+    optional("client-auth", "how the secret is sent: basic (the default) or post"),
+    optional("scope", "the scopes to request, separated by spaces"),
+    optional("audience", "the `audience` parameter, which Auth0 requires"),
+    optional("resource", "the `resource` parameter of RFC 8707"),
+];
+const OPENAI: &[Setting] = &[
+    required("identity-provider-id", "the ID of the workload identity provider at OpenAI"),
+    required("service-account-id", "the ID of the service account"),
+    optional("token-url", "the token endpoint; the default is https://auth.openai.com/oauth/token"),
+];
+const ANTHROPIC: &[Setting] = &[
+    required("federation-rule-id", "the ID of the federation rule"),
+    required("organization-id", "the ID of the organization"),
+    optional("service-account-id", "the ID of the service account"),
+    optional("workspace-id", "the ID of the workspace, if the rule covers several"),
+    optional("token-url", "the token endpoint; the default is https://api.anthropic.com/v1/oauth/token"),
+];
+
+impl Kind {
+    /// Every kind.
+    pub const ALL: [Self; 5] = [Self::Aws, Self::GitHubApp, Self::OAuth, Self::OpenAi, Self::Anthropic];
+
+    /// The kind of a connection's provider, if it has one that this build knows.
+    #[must_use]
+    pub fn of(spec: &v1::ConnectionSpec) -> Option<Self> {
+        Self::named(&spec.provider.as_ref()?.kind)
+    }
+
+    /// The kind with this name.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.name() == name)
+    }
+
+    /// Its name in the API.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Aws => "aws",
+            Self::GitHubApp => "github-app",
+            Self::OAuth => "oauth",
+            Self::OpenAi => "openai",
+            Self::Anthropic => "anthropic",
+        }
+    }
+
+    /// Whether its connections have a sealed secret. The others present an assertion instead.
+    #[must_use]
+    pub const fn has_secret(self) -> bool {
+        matches!(self, Self::GitHubApp | Self::OAuth)
+    }
+
+    /// The settings that it accepts.
+    #[must_use]
+    pub const fn settings(self) -> &'static [Setting] {
+        match self {
+            Self::Aws => AWS,
+            Self::GitHubApp => GITHUB_APP,
+            Self::OAuth => OAUTH,
+            Self::OpenAi => OPENAI,
+            Self::Anthropic => ANTHROPIC,
+        }
+    }
+}
+
+/// Why a provider's settings cannot be used, and what to do.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidProvider(String);
+
+/// A provider whose settings have been checked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// Its kind.
+    pub kind: Kind,
+    values: BTreeMap<&'static str, String>,
+}
+
+impl Settings {
+    /// Checks that the kind and every setting are known, and that the required ones are there.
+    ///
+    /// # Errors
+    /// [`InvalidProvider`].
+    pub fn parse(provider: &v1::Provider) -> Result<Self, InvalidProvider> {
+        let name = &provider.kind;
+        let kind = Kind::named(name).ok_or_else(|| {
+            let kinds = Kind::ALL.map(Kind::name).join(", ");
+            InvalidProvider(format!("{name:?} is not a provider: choose one of {kinds}"))
+        })?;
+        let mut values = BTreeMap::new();
+        for given in &provider.settings {
+            let known = kind.settings().iter().find(|it| it.name == given.name);
+            let known = known.ok_or_else(|| {
+                let names: Vec<_> = kind.settings().iter().map(|it| it.name).collect();
+                let (given, names) = (&given.name, names.join(", "));
+                InvalidProvider(format!("the provider {name} has no setting {given:?}: it has {names}"))
+            })?;
+            check(known.name, &given.value).map_err(|rule| {
+                InvalidProvider(format!("the setting {} {rule}", known.name))
+            })?;
+            if values.insert(known.name, given.value.clone()).is_some() {
+                return Err(InvalidProvider(format!("the setting {} is given twice", known.name)));
+            }
+        }
+        let missing = kind.settings().iter();
+        let missing = missing.filter(|it| it.is_required && !values.contains_key(it.name));
+        let missing: Vec<_> = missing.map(|it| format!("{} ({})", it.name, it.help)).collect();
+        match missing.is_empty() {
+            true => Ok(Self { kind, values }),
+            false => Err(InvalidProvider(format!("the provider {name} needs {}", missing.join(" and ")))),
+        }
+    }
+
+    /// The value of a setting, if it is set.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str)
+    }
+
+    /// The URL from which credentials are fetched.
+    #[must_use]
+    pub fn token_url(&self) -> String {
+        let get = |name| self.get(name).unwrap_or_default();
+        match (self.kind, self.get("token-url")) {
+            (Kind::GitHubApp, _) => {
+                let api = self.get("api-url").unwrap_or("https://api.github.com");
+                let (api, id) = (api.trim_end_matches('/'), get("installation-id"));
+                format!("{api}/app/installations/{id}/access_tokens")
+            }
+            (_, Some(url)) => url.to_owned(),
+            (Kind::Aws, None) => format!("https://sts.{}.amazonaws.com/", get("region")),
+            (Kind::OpenAi, None) => "https://auth.openai.com/oauth/token".to_owned(),
+            (Kind::Anthropic, None) => "https://api.anthropic.com/v1/oauth/token".to_owned(),
+            (Kind::OAuth, None) => String::new(),
+        }
+    }
+}
+
+/// Splits an HTTPS URL into its server and its path with the query.
+#[must_use]
+pub fn split_url(url: &str) -> Option<(Authority, &str)> {
+    let rest = url.strip_prefix("https://")?;
+    let (authority, target) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
+    Target::parse(target).ok()?;
+    Some((authority.parse().ok()?, target))
+}
+
+/// The names and levels in a list such as `contents:write,issues:read`.
+#[must_use]
+pub fn github_permissions(list: &str) -> Option<BTreeMap<&str, &str>> {
+    let is_name = |name: &str| is_made_of(name, |it| it.is_ascii_lowercase() || it == b'_');
+    (list.split(',').map(|it| it.trim().split_once(':')))
+        .map(|pair| pair.filter(|(name, level)| is_name(name) && ["read", "write"].contains(level)))
+        .collect()
+}
+
+fn is_made_of(text: &str, is_allowed: impl Fn(u8) -> bool) -> bool {
+    !text.is_empty() && text.bytes().all(is_allowed)
+}
+
+/// Returns the rule that a value breaks.
+fn check(name: &str, value: &str) -> Result<(), &'static str> {
+    let is_label = || is_made_of(value, |it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+    let (is_valid, rule) = match name {
+        _ if value.len() > 1_024 || !is_made_of(value, |it| matches!(it, b' '..=b'~')) => {
+            (false, "must have 1 to 1,024 printable ASCII characters")
+        }
+        "token-url" | "api-url" => (
+            split_url(value).is_some(),
+            "must be an https:// URL without a user name or a fragment",
+        ),
+        "role-arn" => (
+            value.starts_with("arn:aws") && value.contains(":role/") && !value.contains(' '),
+            "must look like arn:aws:iam::123456789012:role/agents",
+        ),
+        "region" | "account" => (is_label(), "must consist of letters, digits and hyphens"),
+        "installation-id" => (is_made_of(value, |it| it.is_ascii_digit()), "must be a number"),
+        "permissions" => (
+            github_permissions(value).is_some(),
+            "must look like contents:write,issues:read",
+        ),
+        "client-auth" => (["basic", "post"].contains(&value), "must be basic or post"),
+        _ => (true, ""),
+    };
+    is_valid.then_some(()).ok_or(rule)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(kind: &str, settings: &str) -> Result<Settings, InvalidProvider> {
+        let setting = |it: &str| {
+            let (name, value) = it.split_once('=').unwrap();
+            v1::ProviderSetting { name: name.to_owned(), value: value.to_owned() }
+        };
+        Settings::parse(&v1::Provider {
+            kind: kind.to_owned(),
+            settings: settings.split_whitespace().map(setting).collect(),
+        })
+    }
+
+    #[test]
+    fn the_token_url_follows_from_the_settings() {
+        let aws = parse("aws", "role-arn=arn:aws:iam::1:role/a region=eu-west-1").unwrap();
+        assert_eq!(aws.token_url(), "https://sts.eu-west-1.amazonaws.com/");
+        let app = "app-id=1 installation-id=7 account=acme permissions=issues:read";
+        let app = parse("github-app", &format!("{app} api-url=https://git.example/api/v3/"));
+        assert_eq!(
+            app.unwrap().token_url(),
+            "https://git.example/api/v3/app/installations/7/access_tokens"
+        );
+    }
+
+    #[test]
+    fn a_bad_setting_is_named() {
+        for (kind, settings, expected) in [
+            ("gcp", "", "choose one of aws"),
+            ("aws", "region=us-east-1", "needs role-arn"),
+            ("aws", "arn=x", "no setting \"arn\""),
+            ("aws", "region=evil.example/", "region must consist"),
+            ("oauth", "token-url=http://idp.example/token", "token-url must be"),
+            ("oauth", "token-url=https://a@idp.example/token", "token-url must be"),
+            ("oauth", "client-id=a client-id=b", "given twice"),
+            ("github-app", "installation-id=7/../8", "must be a number"),
+            ("github-app", "permissions=contents:all", "permissions must look like"),
+        ] {
+            let error = parse(kind, settings).unwrap_err().to_string();
+            assert!(error.contains(expected), "{settings}: {error}");
+        }
+    }
+}
