@@ -6,7 +6,7 @@ const ROOT: &str = "../../proto";
 
 /// Messages that carry a token, a secret or a proof. Their `Debug`, and that of their `oneof`s, is
 /// written by hand (`src/redaction.rs`) and shows none of it.
-const SECRET: [&str; 14] = [
+const SECRET: [&str; 16] = [
     ".chancery.v1.MintResponse",
     ".chancery.v1.EnrolRequest",
     ".chancery.v1.EnrolByPlatformRequest",
@@ -19,6 +19,8 @@ const SECRET: [&str; 14] = [
     ".chancery.v1.CheckRequest",
     ".chancery.v1.Credential",
     ".chancery.v1.SealedSecret",
+    ".chancery.v1.MintAssertionRequest",
+    ".chancery.v1.MintAssertionResponse",
     ".chancery.log.v1.SealedSecret",
     ".chancery.peer.v1.ProposeRequest",
 ];

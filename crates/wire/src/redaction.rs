@@ -14,6 +14,20 @@ impl fmt::Debug for v1::MintResponse {
     }
 }
 
+impl fmt::Debug for v1::MintAssertionRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MintAssertionRequest")
+            .finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for v1::MintAssertionResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MintAssertionResponse")
+            .finish_non_exhaustive()
+    }
+}
+
 impl fmt::Debug for v1::EnrolRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EnrolRequest")

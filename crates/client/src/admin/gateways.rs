@@ -23,4 +23,9 @@ methods! {
     /// Waits until a change is enforced on every node and at every gateway.
     fn await_gateways(AwaitGatewaysRequest) -> Call<AwaitGatewaysResponse>
         = "GatewayService/AwaitGateways";
+
+    /// Trades an agent's token for an assertion for a connection's provider. Only a gateway may call
+    /// it.
+    fn mint_assertion(MintAssertionRequest) -> Call<MintAssertionResponse>
+        = "GatewayService/MintAssertion";
 }

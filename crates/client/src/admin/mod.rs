@@ -36,6 +36,7 @@ macro_rules! methods {
 
 mod agents;
 mod audit;
+mod budgets;
 mod call;
 mod cluster;
 mod command;

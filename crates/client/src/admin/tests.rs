@@ -82,6 +82,7 @@ fn every_public_rpc_has_a_typed_call_of_its_messages() {
         audit::METHODS,
         cluster::METHODS,
         gateways::METHODS,
+        super::budgets::METHODS,
         principals::METHODS,
         tokens::METHODS,
     ];
