@@ -3,11 +3,14 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::audience::Audience;
 use crate::grant::Grant;
 use crate::name::{GrantSetName, checked_text};
 
 /// What the audience of a connection's tokens begins with.
 pub(crate) const AUDIENCE_PREFIX: &str = "connection:";
+/// What the audience of an assertion for a connection's provider begins with.
+const ASSERTION_PREFIX: &str = "urn:chancery:gateway:";
 const MAX_NAME_BYTES: usize = 48;
 
 /// A text is not the name of a connection.
@@ -38,11 +41,30 @@ impl ConnectionName {
         format!("{AUDIENCE_PREFIX}{self}")
     }
 
+    /// The audience of the assertions that gateways present to the connection's provider.
+    #[must_use]
+    pub fn assertion_audience(&self) -> String {
+        format!("{ASSERTION_PREFIX}{self}")
+    }
+
     /// The name that the connection's tokens list among their grant sets, so that every verifier
     /// revokes them when the connection is removed.
     #[must_use]
     pub fn set_name(&self) -> GrantSetName {
         GrantSetName::of_connection(self)
+    }
+}
+
+impl Audience {
+    /// Whether it is reserved for gateways' assertions. Case is ignored, because a provider may
+    /// normalize URNs (RFC 8141 §3.1).
+    #[inline]
+    #[must_use]
+    pub fn is_for_assertions(&self) -> bool {
+        let (text, prefix) = (self.as_str().as_bytes(), ASSERTION_PREFIX.as_bytes());
+        // Every mint asks, and the first byte settles it for nearly all of them.
+        matches!(text, [b'u' | b'U', ..])
+            && (text.get(..prefix.len())).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
     }
 }
 
@@ -63,8 +85,10 @@ mod tests {
     #[test]
     fn the_longest_name_makes_a_valid_audience_and_set_name() {
         let name: ConnectionName = "a".repeat(48).parse().unwrap();
-        let audience: crate::Audience = name.audience().parse().unwrap();
+        let audience: Audience = name.audience().parse().unwrap();
         assert_eq!(audience.connection_name(), Some(name.as_str()));
+        let reserved: Audience = name.assertion_audience().parse().unwrap();
+        assert!(reserved.is_for_assertions() && !audience.is_for_assertions());
         let set: GrantSetName = name.set_name().as_str().parse().unwrap();
         assert_eq!(set.connection_name(), Some(name.as_str()));
         for bad in ["", "1a", "-a", "Git", "a.b", "a/b", &"a".repeat(49)] {
