@@ -165,8 +165,9 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("connection", &["client", "credential"]),
     (
         "gateway",
-        &["client", "connection", "credential", "files", "outbound"],
+        &["budget", "client", "connection", "credential", "files", "outbound"],
     ),
+    ("budget", &["wire"]),
     ("proxy", &["client", "connection", "credential", "outbound"]),
     ("console", &["client", "connection"]),
     ("load", &[]),

@@ -1,0 +1,260 @@
+//! A gateway's account of one budget. It uses no I/O, clock or randomness, so the simulator runs
+//! the same code as a gateway. Times are durations on one monotonic clock.
+//!
+//! The gateway spends only from a slice that the cluster has granted. Reports state totals and carry
+//! a sequence number, so one that is lost, repeated or late changes nothing that matters. The
+//! account keeps one invariant: **its slice is never larger than the cluster's record of it can
+//! become.** It therefore shrinks the slice before it reports, and grows it only on a response.
+
+#![forbid(unsafe_code)]
+
+mod sizing;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use chancery_wire::v1::{SliceLease, SliceReport};
+
+pub use self::sizing::Urgency;
+
+/// A slice that has been returned is used again within this time. The cluster keeps it twice as long.
+const REUSE: Duration = Duration::from_secs(60);
+
+/// What one gateway process knows about one budget.
+#[derive(Debug, Default)]
+pub struct Account {
+    slice: Slice,
+    /// Tells a slice from those before it.
+    generation: u64,
+    /// The amounts that calls are waiting for, each with the number of such calls.
+    waiting: BTreeMap<u64, u64>,
+    /// When a call last asked for an amount, and how much.
+    last_call: (Duration, u64),
+    /// Whether the slice must be returned before it is used again.
+    is_recalled: bool,
+}
+
+#[derive(Debug, Default)]
+struct Slice {
+    /// Chosen at the first report.
+    id: u64,
+    sequence: u64,
+    size: u64,
+    spent: u64,
+    /// Held by calls in flight.
+    reserved: u64,
+    /// The report that awaits its response.
+    sent: Option<Sent>,
+    /// The last response.
+    lease: Option<Lease>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sent {
+    at: Duration,
+    spent: u64,
+    is_recall: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Lease {
+    report: Sent,
+    unleased: u64,
+    left: u64,
+    resets_ms: u64,
+    ends_at: Duration,
+}
+
+/// An amount that a call in flight holds. Pass it to [`Account::settle`].
+#[derive(Debug)]
+#[must_use]
+pub struct Reservation {
+    generation: u64,
+    amount: u64,
+}
+
+impl Reservation {
+    /// How much is reserved.
+    #[must_use]
+    pub const fn amount(&self) -> u64 {
+        self.amount
+    }
+}
+
+/// Why an amount cannot be reserved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shortage {
+    /// The slice is too small. A lease, or the end of another call, may change that.
+    Slice,
+    /// Less than the amount is left in this period.
+    Exhausted {
+        /// What is left.
+        left: u64,
+        /// When the next period begins, in milliseconds since the Unix epoch.
+        resets_ms: u64,
+        /// How long it is until then.
+        resets_in: Duration,
+    },
+}
+
+impl Slice {
+    const fn used(&self) -> u64 {
+        self.spent.saturating_add(self.reserved)
+    }
+
+    const fn free(&self) -> u64 {
+        self.size.saturating_sub(self.used())
+    }
+
+    /// Whether the cluster knows that nothing more can be spent of it.
+    fn is_returned(&self) -> bool {
+        let is_reported = self.lease.is_none_or(|it| it.report.spent == self.spent);
+        is_reported && self.sent.is_none() && self.reserved == 0 && self.size <= self.spent
+    }
+}
+
+impl Account {
+    /// Reserves an amount for a call.
+    ///
+    /// # Errors
+    /// [`Shortage`].
+    pub fn reserve(&mut self, amount: u64, now: Duration) -> Result<Reservation, Shortage> {
+        self.expire(now);
+        self.last_call = (now, amount);
+        let slice = &mut self.slice;
+        if amount <= slice.free() {
+            slice.reserved += amount;
+            let generation = self.generation;
+            return Ok(Reservation { generation, amount });
+        }
+        let lease = slice.lease.ok_or(Shortage::Slice)?;
+        let left = lease.left.saturating_sub(slice.spent - lease.report.spent);
+        if amount <= left {
+            return Err(Shortage::Slice);
+        }
+        Err(Shortage::Exhausted {
+            left,
+            resets_ms: lease.resets_ms,
+            resets_in: lease.ends_at.saturating_sub(now),
+        })
+    }
+
+    /// Replaces a reservation by what the call has cost, which may be more. A call belongs to the
+    /// period in which it began.
+    pub fn settle(&mut self, reservation: Reservation, cost: u64) {
+        if reservation.generation == self.generation {
+            self.slice.reserved -= reservation.amount;
+            self.slice.spent = self.slice.spent.saturating_add(cost);
+        }
+    }
+
+    /// Notes that a call waits for an amount, so that the next report asks for it.
+    pub fn start_waiting(&mut self, amount: u64) {
+        *self.waiting.entry(amount).or_default() += 1;
+    }
+
+    /// Undoes [`start_waiting`](Self::start_waiting).
+    pub fn stop_waiting(&mut self, amount: u64) {
+        if let Some(calls) = self.waiting.remove(&amount).filter(|calls| *calls > 1) {
+            self.waiting.insert(amount, calls - 1);
+        }
+    }
+
+    /// Whether any call waits.
+    #[must_use]
+    pub fn has_waiting_calls(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// When the report that was last answered was sent.
+    #[must_use]
+    pub fn leased_at(&self) -> Option<Duration> {
+        self.slice.lease.map(|it| it.report.at)
+    }
+
+    /// Stops spending until the unused part of the slice has been returned: at shutdown, or because
+    /// the limit has been lowered.
+    pub fn recall(&mut self) {
+        self.slice.size = self.slice.size.min(self.slice.used());
+        self.is_recalled = self.slice.sequence > 0;
+        if let Some(sent) = &mut self.slice.sent {
+            sent.is_recall = false;
+        }
+    }
+
+    /// Forgets that the budget was exhausted, because the limit has been raised by this much.
+    pub fn raise(&mut self, amount: u64) {
+        if let Some(lease) = &mut self.slice.lease {
+            lease.left = lease.left.saturating_add(amount);
+            lease.unleased = lease.unleased.saturating_add(amount);
+        }
+    }
+
+    /// The next report. `random` names the slice if it is a new one. Pass the response to
+    /// [`leased`](Self::leased), unless another report has been made since.
+    pub fn report(&mut self, budget: u64, random: u64, now: Duration) -> SliceReport {
+        self.expire(now);
+        let (wanted, needed) = self.sizes(now);
+        let slice = &mut self.slice;
+        if slice.sequence == 0 {
+            slice.id = random;
+        }
+        slice.sequence += 1;
+        slice.size = slice.size.min(wanted);
+        slice.sent = Some(Sent {
+            at: now,
+            spent: slice.spent,
+            is_recall: self.is_recalled,
+        });
+        SliceReport {
+            budget,
+            slice: slice.id,
+            sequence: slice.sequence,
+            spent: slice.spent,
+            wanted,
+            needed,
+            is_new: slice.lease.is_none(),
+        }
+    }
+
+    /// Takes the response to the latest report.
+    pub fn leased(&mut self, response: &SliceLease) {
+        let Some(report) = self.slice.sent.take() else {
+            return;
+        };
+        let resets_in = response.resets_in.and_then(|it| it.try_into().ok());
+        let is_same_period = (self.slice.lease).is_none_or(|it| it.resets_ms == response.resets_ms);
+        let (Some(size), Some(resets_in), true) = (response.size, resets_in, is_same_period) else {
+            return self.start_again();
+        };
+        // A grant that crossed a recall is not used.
+        if !self.is_recalled {
+            self.slice.size = size;
+        }
+        self.is_recalled &= !report.is_recall;
+        self.slice.lease = Some(Lease {
+            report,
+            unleased: response.unleased,
+            left: response.left,
+            resets_ms: response.resets_ms,
+            ends_at: report.at.saturating_add(resets_in),
+        });
+    }
+
+    /// Gives up a slice whose period has ended, or which the cluster may have forgotten.
+    fn expire(&mut self, now: Duration) {
+        let Some(lease) = &self.slice.lease else {
+            return;
+        };
+        if now >= lease.ends_at || now >= lease.report.at + REUSE && self.slice.is_returned() {
+            self.start_again();
+        }
+    }
+
+    fn start_again(&mut self) {
+        self.slice = Slice::default();
+        self.generation += 1;
+        self.is_recalled = false;
+    }
+}

@@ -1,0 +1,127 @@
+use super::*;
+
+const HOUR: u64 = 3_600;
+
+const fn at(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+fn lease(size: u64, unleased: u64, left: u64) -> SliceLease {
+    SliceLease {
+        size: Some(size),
+        unleased,
+        left,
+        resets_ms: HOUR * 1_000,
+        resets_in: at(HOUR).try_into().ok(),
+    }
+}
+
+/// An account that was granted `size` of `limit` at time 0.
+fn holding(size: u64, limit: u64) -> Account {
+    let mut account = Account::default();
+    assert_eq!(account.reserve(1, at(0)).unwrap_err(), Shortage::Slice);
+    account.start_waiting(1);
+    let report = account.report(7, 42, at(0));
+    assert!(report.is_new && report.needed == 1 && report.wanted < 10);
+    account.leased(&lease(size, limit - size, limit));
+    account.stop_waiting(1);
+    account
+}
+
+/// Makes calls until one is refused, and returns how many were not.
+fn drain(account: &mut Account, now: Duration) -> u64 {
+    let mut calls = 0;
+    while let Ok(reservation) = account.reserve(1, now) {
+        account.settle(reservation, 1);
+        calls += 1;
+    }
+    calls
+}
+
+#[test]
+fn only_the_granted_slice_is_spent_and_it_grows_with_use() {
+    let mut account = holding(9, 1_000);
+    assert_eq!(drain(&mut account, at(1)), 9);
+    assert_eq!(account.urgency(at(1)), Some(Urgency::Due));
+    let report = account.report(7, 43, at(1));
+    assert_eq!((report.slice, report.sequence, report.spent), (42, 2, 9));
+    assert!(!report.is_new && report.wanted > 100);
+    assert_eq!(drain(&mut account, at(1)), 0);
+}
+
+#[test]
+fn a_returned_amount_is_not_spent_even_if_the_response_is_lost() {
+    let mut account = holding(9, 1_000);
+    assert_eq!(account.urgency(at(14)), None);
+    assert_eq!(account.report(7, 0, at(60)).wanted, 0);
+    assert_eq!(drain(&mut account, at(60)), 0);
+}
+
+#[test]
+fn a_scarce_slice_is_returned_within_seconds() {
+    let mut account = holding(9, 10);
+    assert_eq!(account.urgency(at(2)), Some(Urgency::Due));
+    assert_eq!(account.report(7, 0, at(2)).wanted, 0);
+    account.leased(&lease(0, 10, 10));
+    assert_eq!(account.urgency(at(30)), None);
+}
+
+#[test]
+fn a_slice_ends_with_its_period() {
+    let mut account = holding(9, 1_000);
+    let late = account.reserve(5, at(HOUR - 1)).unwrap();
+    assert_eq!(drain(&mut account, at(HOUR)), 0);
+    account.settle(late, 5);
+    let report = account.report(7, 43, at(HOUR));
+    assert_eq!((report.slice, report.spent, report.is_new), (43, 0, true));
+}
+
+#[test]
+fn a_slice_that_the_cluster_has_given_up_is_not_spent() {
+    let mut account = holding(9, 1_000);
+    account.report(7, 0, at(1));
+    account.leased(&SliceLease {
+        size: None,
+        ..lease(0, 0, 0)
+    });
+    assert_eq!(drain(&mut account, at(1)), 0);
+}
+
+#[test]
+fn a_grant_that_crosses_a_recall_is_returned() {
+    let mut account = holding(9, 1_000);
+    account.report(7, 0, at(1));
+    account.recall();
+    account.leased(&lease(9, 991, 1_000));
+    assert_eq!(drain(&mut account, at(1)), 0);
+    assert_eq!(account.report(7, 0, at(2)).wanted, 0);
+    account.leased(&lease(0, 3, 3));
+    account.start_waiting(1);
+    assert_eq!(account.report(7, 0, at(3)).needed, 1);
+    account.leased(&lease(2, 1, 3));
+    assert_eq!(drain(&mut account, at(3)), 2);
+}
+
+#[test]
+fn an_overshoot_is_reported_and_exhausts_the_budget_until_it_is_raised() {
+    let mut account = holding(100, 150);
+    let reservation = account.reserve(100, at(1)).unwrap();
+    assert_eq!(account.reserve(1, at(1)).unwrap_err(), Shortage::Slice);
+    account.settle(reservation, 170);
+    let exhausted = Shortage::Exhausted {
+        left: 0,
+        resets_ms: HOUR * 1_000,
+        resets_in: at(HOUR - 2),
+    };
+    assert_eq!(account.reserve(1, at(2)).unwrap_err(), exhausted);
+    assert_eq!(account.report(7, 0, at(2)).spent, 170);
+    account.raise(100);
+    assert_eq!(account.reserve(1, at(2)).unwrap_err(), Shortage::Slice);
+}
+
+#[test]
+fn a_slice_that_is_too_small_for_the_waiting_call_is_returned() {
+    let mut account = holding(2_500, 2_500);
+    account.start_waiting(4_000);
+    assert_eq!(account.report(7, 0, at(1)).wanted, 0);
+}

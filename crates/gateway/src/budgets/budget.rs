@@ -1,0 +1,172 @@
+//! One budget, shared by the calls that it covers.
+
+use std::{
+    fmt,
+    pin::pin,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use chancery_budget::{Account, Reservation, Shortage};
+use chancery_client::v1::{self, BudgetPeriod, BudgetUnit, budget_key::Subject};
+use chancery_connection::Refusal;
+use metrics::Counter;
+use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
+
+use super::now;
+use crate::{
+    refusals::{BUDGET_EXHAUSTED, BUDGET_RESERVED, BUDGET_UNAVAILABLE},
+    telemetry::Telemetry,
+};
+
+/// How long a call waits for a lease, or for other calls to end.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+
+pub(super) struct Budget {
+    pub(super) id: u64,
+    key: v1::BudgetKey,
+    limit: AtomicU64,
+    pub(super) account: Mutex<Account>,
+    /// Notified when a waiting call may be able to proceed.
+    pub(super) changed: Notify,
+    spent: Counter,
+}
+
+/// A call that waits for an amount.
+struct Waiting<'a>(&'a Budget, u64);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.account.lock().stop_waiting(self.1);
+    }
+}
+
+impl Budget {
+    pub(super) fn new(id: u64, key: v1::BudgetKey, telemetry: &Telemetry) -> Self {
+        Self {
+            id,
+            spent: telemetry.budget_spent(&key.connection, unit(&key)),
+            key,
+            limit: AtomicU64::new(0),
+            account: Mutex::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    pub(super) fn counts_tokens(&self) -> bool {
+        self.key.unit() == BudgetUnit::Tokens
+    }
+
+    pub(super) fn set_limit(&self, limit: u64) {
+        match limit.checked_sub(self.limit.swap(limit, Relaxed)) {
+            Some(0) => {}
+            Some(raise) => self.account.lock().raise(raise),
+            None => self.account.lock().recall(),
+        }
+    }
+
+    /// Returns `None` if the call has to wait.
+    pub(super) fn try_reserve(&self, amount: u64) -> Result<Option<Reservation>, Refusal> {
+        let reserved = self.account.lock().reserve(amount, now());
+        match reserved {
+            Ok(reservation) => Ok(Some(reservation)),
+            Err(Shortage::Slice) => Ok(None),
+            Err(Shortage::Exhausted {
+                left,
+                resets_ms,
+                resets_in,
+            }) => Err(Refusal {
+                retry_after: Some(resets_in),
+                ..BUDGET_EXHAUSTED.because(self.exhaustion(amount, left, resets_ms))
+            }),
+        }
+    }
+
+    /// Waits until the amount can be reserved. `demand` wakes the task that leases.
+    pub(super) async fn reserve(
+        &self,
+        amount: u64,
+        demand: &Notify,
+    ) -> Result<Reservation, Refusal> {
+        let (began, deadline) = (now(), Instant::now() + MAX_WAIT);
+        self.account.lock().start_waiting(amount);
+        let _waiting = Waiting(self, amount);
+        demand.notify_one();
+        loop {
+            let changed = pin!(self.changed.notified());
+            if let Some(reservation) = self.try_reserve(amount)? {
+                return Ok(reservation);
+            }
+            if timeout_at(deadline, changed).await.is_err() {
+                break;
+            }
+        }
+        let leased_at = self.account.lock().leased_at();
+        Err(match leased_at.is_some_and(|at| at >= began) {
+            true => BUDGET_RESERVED.because(format!(
+                "the rest of {self} is held by other calls or gateways: try again"
+            )),
+            false => BUDGET_UNAVAILABLE.because(format!(
+                "the gateway cannot lease a part of {self} from the cluster: try again"
+            )),
+        })
+    }
+
+    pub(super) fn settle(&self, reservation: Reservation, cost: u64) {
+        let frees_some = cost != reservation.amount();
+        let mut account = self.account.lock();
+        account.settle(reservation, cost);
+        let wakes = frees_some && account.has_waiting_calls();
+        drop(account);
+        if wakes {
+            self.changed.notify_waiters();
+        }
+        self.spent.increment(cost);
+    }
+
+    fn exhaustion(&self, amount: u64, left: u64, resets_ms: u64) -> String {
+        // `humantime` cannot print a time after the year 9999.
+        let resets = UNIX_EPOCH + Duration::from_millis(resets_ms.min(200_000_000_000_000));
+        let resets = humantime::format_rfc3339_seconds(resets);
+        match left {
+            0 => format!("{self} is exhausted. It resets at {resets}"),
+            _ => format!(
+                "{self} has {left} left, and this call reserves {amount}: shorten the request, or \
+                 lower its maximum output tokens. The budget resets at {resets}"
+            ),
+        }
+    }
+}
+
+fn unit(key: &v1::BudgetKey) -> &'static str {
+    match key.unit() {
+        BudgetUnit::Tokens => "tokens",
+        BudgetUnit::Calls | BudgetUnit::Unspecified => "calls",
+    }
+}
+
+/// `the budget of agent triage (100 calls/day at github)`.
+impl fmt::Display for Budget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, name) = match &self.key.subject {
+            Some(Subject::Agent(id)) => ("agent", id.splitn(4, '/').last().unwrap_or(id)),
+            Some(Subject::Owner(name)) => ("owner", name.as_str()),
+            None => ("", ""),
+        };
+        let period = match self.key.period() {
+            BudgetPeriod::Hour => "hour",
+            BudgetPeriod::Day => "day",
+            BudgetPeriod::Month | BudgetPeriod::Unspecified => "month",
+        };
+        let (limit, unit) = (self.limit.load(Relaxed), unit(&self.key));
+        let connection = &self.key.connection;
+        write!(
+            f,
+            "the budget of {kind} {name} ({limit} {unit}/{period} at {connection})"
+        )
+    }
+}

@@ -1,0 +1,113 @@
+//! Leases and returns slices, for all budgets together in at most one log entry a second.
+
+use std::{cmp::Reverse, sync::Arc, time::Duration};
+
+use chancery_budget::Urgency;
+use chancery_client::{Client, RetryPolicy, v1};
+use metrics::Counter;
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::{Budget, Budgets, now};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The limit of `LeaseBudgets`.
+const MAX_REPORTS: usize = 4_096;
+/// Reports that only keep the displayed amounts current fill a request up to this size.
+const MAX_WITH_OPTIONAL_REPORTS: usize = 128;
+
+impl Budgets {
+    /// Leases until `finishing` is cancelled, then returns every slice.
+    pub(crate) async fn lease(
+        &self,
+        client: &Client,
+        leases: Counter,
+        finishing: CancellationToken,
+    ) {
+        let client = client.with_retry(RetryPolicy {
+            deadline: TIMEOUT,
+            ..RetryPolicy::default()
+        });
+        let (mut is_recalled, mut last_problem) = (false, String::new());
+        loop {
+            if finishing.is_cancelled() && !std::mem::replace(&mut is_recalled, true) {
+                let table = self.table.read().clone();
+                table
+                    .by_id
+                    .values()
+                    .for_each(|it| it.account.lock().recall());
+            }
+            let next_at = Instant::now() + INTERVAL;
+            let (budgets, request) = self.next_request(is_recalled);
+            if budgets.is_empty() && is_recalled {
+                return;
+            } else if budgets.is_empty() {
+                let demand = timeout(INTERVAL, self.demand.notified());
+                finishing.run_until_cancelled(demand).await;
+                continue;
+            }
+            leases.increment(1);
+            match exchange(&client, &budgets, request).await {
+                Ok(()) if is_recalled && budgets.len() < MAX_REPORTS => return,
+                Ok(()) => last_problem.clear(),
+                Err(problem) if problem == last_problem => {}
+                Err(problem) => {
+                    tracing::warn!(problem, "cannot lease budgets; trying again");
+                    last_problem = problem;
+                }
+            }
+            sleep_until(next_at).await;
+        }
+    }
+
+    /// The most urgent reports, and among equals those that were answered longest ago.
+    fn next_request(&self, is_recalled: bool) -> (Vec<Arc<Budget>>, v1::LeaseBudgetsRequest) {
+        let (table, now) = (self.table.read().clone(), now());
+        let mut ranked = Vec::new();
+        for budget in table.by_id.values() {
+            let mut account = budget.account.lock();
+            if let Some(urgency) = account.urgency(now) {
+                ranked.push((Reverse(urgency), account.leased_at(), budget));
+            }
+        }
+        ranked.sort_unstable_by_key(|(urgency, leased_at, _)| (*urgency, *leased_at));
+        let required = ranked.partition_point(|(urgency, ..)| urgency.0 > Urgency::Spent);
+        ranked.truncate(required.clamp(MAX_WITH_OPTIONAL_REPORTS, MAX_REPORTS));
+        let budgets: Vec<_> = ranked.into_iter().map(|it| it.2.clone()).collect();
+        // Slices of different budgets may share an id.
+        let mut random = [0; 8];
+        if budgets.is_empty() || aws_lc_rs::rand::fill(&mut random).is_err() {
+            return Default::default();
+        }
+        let report = |budget: &Arc<Budget>| {
+            let mut account = budget.account.lock();
+            if is_recalled {
+                account.recall();
+            }
+            account.report(budget.id, u64::from_le_bytes(random), now)
+        };
+        let request = v1::LeaseBudgetsRequest {
+            reports: budgets.iter().map(report).collect(),
+            consistency_token: table.state.map(|it| it.to_string()).unwrap_or_default(),
+        };
+        (budgets, request)
+    }
+}
+
+async fn exchange(
+    client: &Client,
+    budgets: &[Arc<Budget>],
+    request: v1::LeaseBudgetsRequest,
+) -> Result<(), String> {
+    let response = client.lease_budgets(request).await;
+    let leases = response.map_err(|error| error.to_string())?.leases;
+    if leases.len() != budgets.len() {
+        return Err("the response does not match the request".to_owned());
+    }
+    for (budget, lease) in budgets.iter().zip(&leases) {
+        budget.account.lock().leased(lease);
+        budget.changed.notify_waiters();
+    }
+    Ok(())
+}

@@ -1,0 +1,118 @@
+//! Enforces budgets. A call reserves from slices that this process has leased, and needs no round
+//! trip while they last. `chancery-budget` does the accounting.
+
+mod budget;
+mod charge;
+mod estimate;
+mod leasing;
+pub(crate) mod usage;
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use chancery_client::{SystemClock, v1, v1::budget_key::Subject};
+use chancery_credential::{Claims, ConsistencyToken, GrantSetName};
+use parking_lot::RwLock;
+use tokio::sync::Notify;
+
+use self::budget::Budget;
+pub(crate) use self::{
+    charge::{Charge, Covering},
+    estimate::estimate,
+};
+use crate::telemetry::Telemetry;
+
+#[derive(Default)]
+pub(crate) struct Budgets {
+    table: RwLock<Arc<Table>>,
+    /// Notified when a call begins to wait for a lease.
+    demand: Notify,
+}
+
+#[derive(Default)]
+struct Table {
+    state: Option<ConsistencyToken>,
+    by_id: HashMap<u64, Arc<Budget>>,
+    by_connection: HashMap<String, Subjects>,
+}
+
+/// The budgets at one connection.
+#[derive(Default)]
+struct Subjects {
+    /// By SPIFFE ID, and by the name that stands for the agent in the tokens of agents that were
+    /// created from it.
+    agents: HashMap<String, Vec<Arc<Budget>>>,
+    owners: HashMap<String, Vec<Arc<Budget>>>,
+}
+
+/// The time on a clock that also counts while the machine sleeps, so that no slice outlasts its period.
+fn now() -> Duration {
+    Duration::from_nanos(SystemClock::boot().0)
+}
+
+impl Budgets {
+    /// Takes the cluster's budgets. Those that remain keep their slices, unless the cluster was
+    /// restored.
+    pub(crate) fn update(&self, message: &v1::WatchConnectionsResponse, telemetry: &Telemetry) {
+        let previous = self.table.read().clone();
+        let mut next = Table {
+            state: message.consistency_token.parse().ok(),
+            ..Table::default()
+        };
+        let is_same_cluster =
+            previous.state.map(|it| it.lineage) == next.state.map(|it| it.lineage);
+        for listed in &message.budgets {
+            let Some(key) = &listed.key else { continue };
+            let budget = match previous.by_id.get(&listed.id).filter(|_| is_same_cluster) {
+                Some(budget) => budget.clone(),
+                None => Arc::new(Budget::new(listed.id, key.clone(), telemetry)),
+            };
+            budget.set_limit(listed.limit);
+            let subjects = next
+                .by_connection
+                .entry(key.connection.clone())
+                .or_default();
+            let add = |to: &mut HashMap<String, Vec<_>>, name: &str| {
+                to.entry(name.to_owned()).or_default().push(budget.clone());
+            };
+            match &key.subject {
+                Some(Subject::Agent(agent)) => {
+                    add(&mut subjects.agents, agent);
+                    if let Ok(agent) = agent.parse() {
+                        add(
+                            &mut subjects.agents,
+                            GrantSetName::of_template(&agent).as_str(),
+                        );
+                    }
+                }
+                Some(Subject::Owner(owner)) => add(&mut subjects.owners, owner),
+                None => {}
+            }
+            next.by_id.insert(listed.id, budget);
+        }
+        *self.table.write() = Arc::new(next);
+    }
+
+    /// The budgets of everybody whom the token names. Delegating therefore evades none.
+    pub(crate) fn covering(&self, connection: &str, token: &Claims) -> Covering<'_> {
+        let mut budgets: Vec<Arc<Budget>> = Vec::new();
+        if let Some(subjects) = self.table.read().by_connection.get(connection) {
+            let agents = [&token.sub]
+                .into_iter()
+                .chain(&token.act)
+                .map(|it| it.as_str());
+            let templates = token.set.iter().filter(|it| it.is_of_template());
+            let agents = agents.chain(templates.map(|it| it.as_str()));
+            let owners = token.own.iter().map(|it| subjects.owners.get(it.as_str()));
+            let found = agents.map(|it| subjects.agents.get(it)).chain(owners);
+            for budget in found.flatten().flatten() {
+                if !budgets.iter().any(|it| Arc::ptr_eq(it, budget)) {
+                    budgets.push(budget.clone());
+                }
+            }
+        }
+        Covering {
+            budgets,
+            demand: &self.demand,
+        }
+    }
+}
