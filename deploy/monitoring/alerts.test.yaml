@@ -312,3 +312,31 @@ tests:
               action: >-
                 The gateway removed the secret, but can miss other encodings. Find the rule with
                 `chancery calls --audience connection:NAME`, narrow it, and rotate the secret.
+
+  - name: a budget reaches 80 % and starts again, and another has the limit 0
+    interval: 30s
+    input_series:
+      - series: 'chancery_budget_limit{job="c", instance="n1", connection="api", subject="owner:ops", unit="calls", period="day"}'
+        values: '100x30'
+      - series: 'chancery_budget_spent{job="c", instance="n1", connection="api", subject="owner:ops", unit="calls", period="day"}'
+        values: '79x9 80x9 0x10'
+      - series: 'chancery_budget_limit{job="c", instance="n2", connection="api", subject="owner:ops", unit="calls", period="day"}'
+        values: '100x30'
+      - series: 'chancery_budget_spent{job="c", instance="n2", connection="api", subject="owner:ops", unit="calls", period="day"}'
+        values: '79x9 80x9 0x10'
+      - series: 'chancery_budget_limit{job="c", instance="n1", connection="api", subject="owner:hr", unit="calls", period="day"}'
+        values: '0x30'
+      - series: 'chancery_budget_spent{job="c", instance="n1", connection="api", subject="owner:hr", unit="calls", period="day"}'
+        values: '5x30'
+    alert_rule_test:
+      - { eval_time: 4m, alertname: ChanceryBudgetLow }
+      - { eval_time: 12m, alertname: ChanceryBudgetLow }
+      - eval_time: 7m
+        alertname: ChanceryBudgetLow
+        exp_alerts:
+          - exp_labels: { severity: warning, job: c, connection: api, subject: "owner:ops", unit: calls, period: day }
+            exp_annotations:
+              summary: owner:ops has spent 80% of its budget of calls/day at the connection api.
+              action: >-
+                `chancery calls --audience connection:NAME` shows who calls. Stop an agent that is in a loop, or raise
+                the limit with `chancery budget set`. At the limit, gateways refuse calls until the period ends.

@@ -169,6 +169,19 @@ groups:
             `chancery history --about everything` shows who suspended everything, and why. After a restore,
             everything stays suspended until you run `chancery resume everything`.
 
+      - alert: ChanceryBudgetLow
+        expr: >-
+          max by (job, connection, subject, unit, period) (chancery_budget_spent / (chancery_budget_limit > 0)) >= 0.8
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.subject }} has spent {{ $value | humanizePercentage }} of its budget of
+            {{ $labels.unit }}/{{ $labels.period }} at the connection {{ $labels.connection }}.
+          action: >-
+            `chancery calls --audience connection:NAME` shows who calls. Stop an agent that is in a loop, or raise
+            the limit with `chancery budget set`. At the limit, gateways refuse calls until the period ends.
+
   - name: chancery-gateway
     rules:
       - alert: ChanceryGatewayNotReady

@@ -144,6 +144,19 @@ impl Cluster {
         }
     }
 
+    pub(crate) async fn budgets(
+        &self,
+        request: v1::ListBudgetsRequest,
+    ) -> Result<v1::ListBudgetsResponse, Problem> {
+        match self.reads.list_budgets(request).await {
+            Err(error) if is_unknown_method(&error) => Err(Problem::new(
+                "The node that answered runs a release without budgets.",
+                "Upgrade all nodes to use them.",
+            )),
+            answer => Ok(answer?),
+        }
+    }
+
     pub(crate) async fn grant_set(&self, name: &str) -> Result<v1::GrantSet, Problem> {
         let request = v1::GetGrantSetRequest {
             name: name.to_owned(),

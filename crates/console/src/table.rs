@@ -65,6 +65,8 @@ enum Part {
     /// Faint text on a line of its own.
     Line(String),
     Number(String),
+    /// A percentage, as a bar and as text.
+    Meter(u64),
     Link(String, String),
     Badge(Badge),
     Time(When),
@@ -250,6 +252,10 @@ impl Cell {
         Self::of(Part::Number(text), Some(Key::Number(number)))
     }
 
+    pub(crate) fn meter(percent: u64) -> Self {
+        Self::of(Part::Meter(percent), Some(Key::Number(percent)))
+    }
+
     /// A number that may be unknown, which is sorted as 0.
     pub(crate) fn number_or(number: Option<u64>, unknown: &str) -> Self {
         number.map_or_else(|| Self::unknown(unknown), Self::number)
@@ -283,6 +289,10 @@ impl Cell {
 
     pub(crate) fn owner(name: &str) -> Self {
         Self::link(href("/owner", "name", name), name)
+    }
+
+    pub(crate) fn connection(name: &str) -> Self {
+        Self::link(href("/connection", "name", name), name)
     }
 
     /// A link to the calls to an audience. The call log cannot be searched by a pattern.

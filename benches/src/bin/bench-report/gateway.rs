@@ -28,8 +28,8 @@ use futures::future::join_all;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::net::TcpStream;
 
-const ROUNDS: usize = 7;
-const CONNECTIONS: usize = 16;
+pub const ROUNDS: usize = 7;
+pub const CONNECTIONS: usize = 16;
 const REQUESTS: usize = 16_000;
 /// Latency is measured with one request at a time.
 const TIMED_REQUESTS: usize = 1_000;
@@ -93,12 +93,17 @@ impl Route {
     }
 }
 
-/// CPU time, latency and memory of the gateway.
-pub async fn gateway() -> Vec<Ratio> {
-    println!("the gateway");
+/// Lets this process, and those that it starts, open as many sockets as the machine allows.
+pub fn raise_file_limit() {
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).unwrap();
+}
+
+/// CPU time, latency and memory of the gateway.
+pub async fn gateway() -> Vec<Ratio> {
+    println!("the gateway");
+    raise_file_limit();
     let limits = ["--max-streams-per-agent=4096", "--max-connections=4096"];
     let mut deployment = Deployment::start(&limits).await;
     let agent = deployment.agent("a", &["connection:api ANY /"]).await;

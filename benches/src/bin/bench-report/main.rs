@@ -4,6 +4,7 @@
 #![allow(clippy::cast_precision_loss)]
 
 mod agents;
+mod budgets;
 mod call_log;
 mod calls;
 mod cluster;
@@ -24,6 +25,7 @@ use serde_json::{Value, json};
 
 use crate::{
     agents::{with_many_agents, with_many_instances},
+    budgets::with_budgets,
     calls::by_one_node,
     cluster::{by_three_nodes, idle, routed},
     gateway::gateway,
@@ -68,6 +70,11 @@ async fn main() -> ExitCode {
         "verifier" => (in_process().await, Value::Null),
         "reporting" => (by_enforcement_points().await, Value::Null),
         "gateway" => (gateway().await, Value::Null),
+        "budgets" => (with_budgets().await, Value::Null),
+        budgets::UPSTREAM_PART => {
+            budgets::serve_upstream(out);
+            return ExitCode::SUCCESS;
+        }
         "agents" => (with_many_agents().await, Value::Null),
         "cluster" => (by_three_nodes().await, Value::Null),
         "idle" => (vec![idle(&Cluster::of(3).await).await], Value::Null),
@@ -92,6 +99,8 @@ async fn measure_all(out: &Path) {
     ratios.extend(by_enforcement_points().await);
     write(&ratios);
     ratios.extend(gateway().await);
+    write(&ratios);
+    ratios.extend(with_budgets().await);
     write(&ratios);
     ratios.extend(by_three_nodes().await);
     write(&ratios);

@@ -45,6 +45,7 @@ struct Agent {
     ends: Option<When>,
     has_ended: bool,
     calls: RecentCalls,
+    budgets: Table,
     pace: Pace,
     grants: Table,
     audiences: Table,
@@ -103,11 +104,12 @@ async fn read(
 ) -> Agent {
     let (cluster, now, id) = (&context.cluster, frame.now, activity.agent.as_str());
     let spec = agent.spec.clone().unwrap_or_default();
-    let (findings, instances, terms, calls, changes) = tokio::join!(
+    let (findings, instances, terms, calls, budgets, changes) = tokio::join!(
         cluster.findings(true),
         cluster.instances(id),
         grant_terms(cluster, &spec),
         context.calls_of(id, now),
+        context.budgets_of(id, &spec.owners, now),
         context.changes_of(&frame, id),
     );
     let uses_of = |id: String| async move {
@@ -140,6 +142,7 @@ async fn read(
         ends: (spec.expires_at != 0).then(|| When::at(spec.expires_at, now)),
         has_ended: spec.expires_at <= now,
         calls,
+        budgets,
         pace: Pace {
             last: activity.last_at.map(|at| When::at(at, now)),
             hour: grouped(activity.minted_hour),

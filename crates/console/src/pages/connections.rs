@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{extract::State, response::Response};
 use chancery_client::v1::{self, upstream::Credential};
-use chancery_connection::{GatewayStatus, audience};
+use chancery_connection::{GatewayStatus, audience, provider::Kind};
 use futures::future::join_all;
 
 use super::{
@@ -19,7 +19,7 @@ use crate::{
     problem::Problem,
     pulse::Level,
     table::{Cell, Table},
-    text::{grouped, href},
+    text::grouped,
 };
 
 const INTRODUCTION: &str = "A connection is an outside API whose secret only gateways can read. \
@@ -95,13 +95,12 @@ async fn connections(context: &Context, frame: &Frame, connections: &[v1::Connec
         let mcp = (!spec.mcp_path.is_empty()).then(|| format!("MCP at {}", spec.mcp_path));
         let change = changes.get(&connection.changed_revision);
         Some(vec![
-            Cell::link(href("/calls", "audience", &audience), &spec.name)
-                .line(mcp.unwrap_or_default()),
-            hosts(&spec.upstreams),
+            Cell::connection(&spec.name).line(mcp.unwrap_or_default()),
+            hosts(spec),
             granted(agents.value.get(&spec.name), agents.is_complete),
             Cell::number_or(total.map(|it| it.calls), "none seen"),
             Cell::number_or(total.map(|it| it.refused), ""),
-            Cell::text(connection.secret.as_ref().map_or("", |it| &it.key_id)),
+            sealing_key(connection),
             match change {
                 Some(entry) => Cell::time(entry.log_time_ms / 1_000, frame.now)
                     .line(format!("by {}", sender(&entry.actor))),
@@ -135,26 +134,38 @@ async fn changes(context: &Context, frame: &Frame) -> BTreeMap<u64, v1::HistoryE
     entries.map(|entry| (entry.revision, entry)).collect()
 }
 
-/// Each host, and below it where the secret goes. Consecutive hosts share that line.
-fn hosts(upstreams: &[v1::Upstream]) -> Cell {
+pub(super) fn sealing_key(connection: &v1::Connection) -> Cell {
+    match &connection.secret {
+        Some(secret) => Cell::text(&secret.key_id),
+        None => Cell::faint("no stored secret"),
+    }
+}
+
+/// Each host, and below it where the credential goes. Consecutive hosts share that line.
+pub(super) fn hosts(spec: &v1::ConnectionSpec) -> Cell {
     let host = |upstream: &v1::Upstream| match upstream.port {
         HTTPS_PORT => Cell::text(&upstream.host),
         port => Cell::text(format!("{}:{port}", upstream.host)),
     };
-    let groups = upstreams.chunk_by(|a, b| a.credential == b.credential);
+    let groups = spec.upstreams.chunk_by(|a, b| a.credential == b.credential);
     groups.fold(Cell::default(), |cell, group| {
         let credential = group.first().and_then(|it| it.credential.as_ref());
         let names = Cell::list(group.iter().map(host));
-        cell.and(names.line(placement(credential)))
+        cell.and(names.line(placement(spec, credential)))
     })
 }
 
-fn placement(credential: Option<&Credential>) -> String {
+fn placement(spec: &v1::ConnectionSpec, credential: Option<&Credential>) -> String {
+    let value = match (&spec.provider, Kind::of(spec)) {
+        (_, Some(Kind::Aws)) => return "signed with AWS Signature Version 4".to_owned(),
+        (Some(_), _) => "TOKEN",
+        (None, _) => "SECRET",
+    };
     match credential {
-        Some(Credential::Header(header)) => format!("{}: {}SECRET", header.name, header.prefix),
+        Some(Credential::Header(header)) => format!("{}: {}{value}", header.name, header.prefix),
         Some(Credential::BasicUser(user)) if user.is_empty() => "Basic authentication".to_owned(),
         Some(Credential::BasicUser(user)) => format!("Basic authentication as {user}"),
-        Some(Credential::QueryParameter(name)) => format!("?{name}=SECRET"),
+        Some(Credential::QueryParameter(name)) => format!("?{name}={value}"),
         None => "a kind of credential that this console does not know".to_owned(),
     }
 }

@@ -19,13 +19,14 @@ use crate::{
 };
 
 /// The paths and titles of the pages in the navigation bar.
-const PAGES: [(&str, &str); 10] = [
+const PAGES: [(&str, &str); 11] = [
     ("/", "On call"),
     ("/agents", "Agents"),
     ("/owners", "Owners"),
     ("/people", "People"),
     ("/services", "Services"),
     ("/connections", "Connections"),
+    ("/budgets", "Budgets"),
     ("/calls", "Calls"),
     ("/nodes", "Nodes"),
     ("/approvals", "Approvals"),

@@ -5,8 +5,10 @@ mod agents;
 mod approvals;
 mod assets;
 mod audit;
+mod budgets;
 mod calls;
 mod changes;
+mod connection;
 mod connections;
 mod frame;
 mod nodes;
@@ -66,6 +68,8 @@ pub(crate) fn routes(context: Arc<Context>) -> Router {
         .route("/people", get(people::show))
         .route("/services", get(services::show))
         .route("/connections", get(connections::show))
+        .route("/connection", get(connection::show))
+        .route("/budgets", get(budgets::show))
         .route("/calls", get(calls::show))
         .route("/nodes", get(nodes::show))
         .route("/approvals", get(approvals::show))

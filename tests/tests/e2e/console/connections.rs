@@ -1,6 +1,8 @@
 //! Connections and gateways in the console.
 
+use chancery_client::v1::{self, budget_key::Subject};
 use chancery_tests::{
+    agent::OWNER,
     browser::{Browser, ENTER},
     cluster::Cluster,
     gateway::{Deployment, SECRET, read_to_end},
@@ -13,6 +15,60 @@ use super::{
     roles::add_operator,
     served::{Console, press, rows, sees},
 };
+
+const ROLE: &str = "arn:aws:iam::123456789012:role/agents";
+
+async fn put_monthly_budget(cluster: &Cluster, connection: &str, subject: Subject, calls: u64) {
+    let request = v1::PutBudgetRequest {
+        meta: None,
+        key: Some(v1::BudgetKey {
+            connection: connection.to_owned(),
+            subject: Some(subject),
+            unit: v1::BudgetUnit::Calls.into(),
+            period: v1::BudgetPeriod::Month.into(),
+        }),
+        limit: calls,
+    };
+    cluster.operator().put_budget(request).await.unwrap();
+}
+
+/// Adds a connection without a secret and two budgets, and finds them on each page that shows them.
+async fn see_a_provider_and_budgets(deployment: &Deployment, browser: &Browser, agent: &str) {
+    let add = format!(
+        "connection add aws --preset aws --set role-arn={ROLE} --set region=eu-west-1 --until nodes"
+    );
+    deployment.succeed(&Vec::from_iter(add.split(' ')));
+    let cluster = &deployment.cluster;
+    put_monthly_budget(cluster, "aws", Subject::Agent(agent.to_owned()), 10_000).await;
+    put_monthly_budget(cluster, "github", Subject::Owner(OWNER.to_owned()), 0).await;
+    let own = "triage aws 10,000 calls/month 0 10,000 0 %";
+    let shared = "owner payments github 0 calls/month 0 0 100 % exhausted";
+
+    press(browser, "Budgets");
+    sees(browser, "10,000 calls/month").await;
+    let mut listed = rows(browser, 6);
+    listed.sort();
+    assert_eq!(listed, [shared, own]);
+    let _ = browser.value("document.querySelector('[name=agent]').focus()");
+    browser.types(&format!("triage{ENTER}"));
+    until("the budgets were filtered", || async {
+        (rows(browser, 6) == [own]).then_some(())
+    })
+    .await;
+
+    press(browser, "aws");
+    let page = sees(browser, ROLE).await;
+    for text in ["no stored secret", "provider “aws”", "10,000 calls/month"] {
+        assert!(page.contains(text), "no `{text}` in {page}");
+    }
+    assert!(!page.contains("exhausted"), "{page}");
+    press(browser, "triage");
+    let page = sees(browser, "exhausted").await;
+    assert!(page.contains("10,000 calls/month"), "{page}");
+    press(browser, "Connections");
+    sees(browser, "no stored secret").await;
+    sees(browser, "releaser, triage").await;
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_sees_who_uses_a_connection_and_stops_an_agent_at_the_gateways() {
@@ -58,6 +114,7 @@ async fn an_operator_sees_who_uses_a_connection_and_stops_an_agent_at_the_gatewa
     }
     assert!(!page.contains(SECRET), "{page}");
     picture(&browser, "console-connections.png");
+    see_a_provider_and_budgets(&deployment, &browser, &triage.id).await;
     follow_every_link(&browser, &console);
 
     let caller = deployment.caller(0, &triage, "api").await;
@@ -85,6 +142,8 @@ async fn an_approver_sees_where_a_secret_goes_and_what_a_grant_allows() {
     let home = deployment.cluster.path();
     std::fs::write(home.join("key.txt"), SECRET).unwrap();
     for command in [
+        "owner add research",
+        "budget set --owner research api 100 calls/day",
         "gateway init second",
         "settings set --second-person true --sensitive connection:api",
     ] {
@@ -95,6 +154,7 @@ async fn an_approver_sees_where_a_secret_goes_and_what_a_grant_allows() {
         run("connection add search --host other.test --query key --secret-file key.txt"),
         run("gateway add second --public-key second/identity.pub --address 127.0.0.1:1"),
         deployment.run(&["grant-set", "put", "readers", "--grant", grant]),
+        run("budget set --owner research api 500 calls/day"),
     ] {
         assert_eq!(sent.status.code(), Some(3), "{sent:?}");
     }
@@ -102,10 +162,11 @@ async fn an_approver_sees_where_a_secret_goes_and_what_a_grant_allows() {
     let console = Console::start(&home, "carol");
     let browser = Browser::start();
     browser.open(&console.link);
-    sees(&browser, "3 changes are waiting for approval").await;
+    sees(&browser, "4 changes are waiting for approval").await;
     press(&browser, "Approvals");
     let page = sees(&browser, "put connection").await;
-    for text in ["other.test", "127.0.0.1:1", "GET /repos/acme/"] {
+    let raised = "higher budget\n500 calls/day";
+    for text in ["other.test", "127.0.0.1:1", "GET /repos/acme/", raised] {
         assert!(page.contains(text), "no `{text}` in {page}");
     }
     press(

@@ -227,6 +227,8 @@ async fn pages_work_with_a_release_that_has_no_call_log_and_no_gateways() {
     }
     press(&browser, "Connections");
     sees(&browser, "runs a release without gateways").await;
+    press(&browser, "Budgets");
+    sees(&browser, "runs a release without budgets").await;
     browser.open(&console.page(&format!("/order?action=suspend&agent={}", billing.id)));
     browser.types(&format!("a test{ENTER}"));
     sees(&browser, "No node accepts its tokens any more.").await;

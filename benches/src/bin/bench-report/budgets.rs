@@ -1,0 +1,258 @@
+//! What budgets cost when 10,000 agents have one each.
+//!
+//! Two gateways get the same calls in alternation: one for a connection with budgets, the other
+//! for a connection without. Each has its own process, so leasing counts on the budgeted side.
+
+use std::{
+    cell::Cell,
+    env,
+    io::{self, BufRead, BufReader},
+    path::Path,
+    process::{Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use chancery_benches::{
+    ratio::{Bound::AtMost, Ratio},
+    resident::cpu_time,
+};
+use chancery_client::v1::{self, budget_key::Subject};
+use chancery_connection::{GatewayStatus, audience};
+use chancery_tests::{
+    agent::{Agent, OWNER, register_fleet},
+    cluster::Cluster,
+    gateway::{Caller, Deployment, Gateway, HOST, Running, SECRET, Upstream},
+    nemesis::recorder::revision,
+    until::until,
+};
+use futures::{StreamExt, future::join_all, stream};
+
+use crate::gateway::{CONNECTIONS, ROUNDS, raise_file_limit};
+
+/// The part with which this program runs itself as an upstream server.
+pub const UPSTREAM_PART: &str = "upstream-server";
+const AGENTS: usize = 10_000;
+/// The connection that each gateway serves. Only the first has budgets.
+const SIDES: [&str; 2] = ["budgeted", "unlimited"];
+/// No agent reaches it.
+const LIMIT: u64 = 1_000_000;
+const ROUND: Duration = Duration::from_secs(10);
+const CALLERS: usize = 128;
+/// An agent's first call waits for a lease, so many of those are made at once.
+const FIRST_CALLERS: usize = 1_024;
+const SETUP_CONCURRENCY: usize = 32;
+const BATCH: usize = 256;
+const LEASES: &str = "chancery_gateway_budget_leases_total";
+const SPENT: &str = "chancery_gateway_budget_spent_total";
+
+/// For each agent, a caller with its token on each side.
+type Fleet = Vec<[Caller; 2]>;
+
+/// Log entries and CPU time of a gateway that enforces budgets.
+pub async fn with_budgets() -> Vec<Ratio> {
+    println!("{AGENTS} agents with budgets");
+    raise_file_limit();
+    let mut deployment = Deployment::on(Cluster::of(1).await, 2, &[]).await;
+    let mut upstreams = Vec::new();
+    for gateway in &mut deployment.gateways {
+        upstreams.push(restart_with_own_upstream(gateway).await);
+    }
+    for name in SIDES {
+        let options = ["--host", HOST, "--header=Authorization: Bearer {}"];
+        deployment.add_connection(name, SECRET, &options).await;
+    }
+    let agents = register(&deployment).await;
+    put_budgets(&deployment, &agents).await;
+    let fleet = connect(&deployment, &agents).await;
+    let first_calls = stream::iter(&fleet).for_each_concurrent(FIRST_CALLERS, call_both);
+    first_calls.await;
+    let next = Cell::new(0);
+    round(&deployment, &fleet, &next).await;
+
+    let (budgeted, start) = (&deployment.gateways[0], Instant::now());
+    let (leases, first) = (counter(budgeted, LEASES).await, next.get());
+    let mut costs = Vec::new();
+    for _ in 0..ROUNDS {
+        costs.push(round(&deployment, &fleet, &next).await);
+    }
+    let leases = counter(budgeted, LEASES).await - leases;
+    let (took, calls) = (start.elapsed(), next.get() - first);
+    println!("  {calls} calls on each side and {leases} log entries in {took:.1?}");
+    assert!(calls >= AGENTS, "some agents made no call");
+    assert!(counter(budgeted, SPENT).await >= calls as f64);
+    vec![
+        Ratio::of(
+            "budget_log_entries_per_second",
+            "log entries that a gateway writes each second while 10,000 budgeted agents call it",
+            AtMost(1.0),
+            // N entries are N - 1 intervals apart.
+            [(leases - 1.0).max(0.0) / took.as_secs_f64()],
+        ),
+        Ratio::of(
+            "gateway_cpu_with_budgets",
+            "gateway's CPU time for a small request of one of 10,000 agents, with budgets / without",
+            AtMost(1.05),
+            costs,
+        ),
+    ]
+}
+
+/// A gateway keeps an upstream socket for each agent. With a server process for each gateway, no
+/// process needs many more files than there are agents.
+async fn restart_with_own_upstream(gateway: &mut Gateway) -> Running {
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.arg(gateway.directory()).arg(UPSTREAM_PART);
+    let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let mut server = Running(child.unwrap());
+    let mut lines = BufReader::new(server.0.stdout.take().unwrap()).lines();
+    let mut flags: Vec<String> = serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
+    flags.push(format!("--max-connections={}", AGENTS + AGENTS / 2));
+    gateway.kill();
+    gateway.start(&flags).await;
+    server
+}
+
+/// Prints the flags with which a gateway reaches a new upstream server on loopback, and serves
+/// until standard input ends.
+pub fn serve_upstream(directory: &Path) {
+    let upstream = Upstream::start();
+    println!("{}", serde_json::json!(upstream.flags(directory)));
+    io::copy(&mut io::stdin(), &mut io::sink()).unwrap();
+}
+
+/// The agents may mint bearer tokens, so that they can share connections to the gateways.
+async fn register(deployment: &Deployment) -> Vec<Agent> {
+    let grants = SIDES.map(|name| format!("{} GET /", audience(name)));
+    let model = deployment.agent("model", &[&grants[0], &grants[1]]).await;
+    let operator = deployment.cluster.operator();
+    let request = v1::GetRequest {
+        id: model.id,
+        ..v1::GetRequest::default()
+    };
+    let model = operator.get_agent(request).await.unwrap().agent.unwrap();
+    let mut grants = model.spec.unwrap().grants;
+    grants.iter_mut().for_each(|grant| grant.bearer = true);
+    let agent = |number| Agent::unregistered(&format!("fleet/worker-{number}"), OWNER);
+    let agents: Vec<_> = (0..AGENTS).map(agent).collect();
+    for batch in agents.chunks(BATCH) {
+        let specs = batch.iter().map(|agent| v1::AgentSpec {
+            grants: grants.clone(),
+            ..agent.spec()
+        });
+        register_fleet(&operator, specs.collect()).await.unwrap();
+    }
+    agents
+}
+
+/// Returns once the gateways have every budget.
+async fn put_budgets(deployment: &Deployment, agents: &[Agent]) {
+    let operator = deployment.cluster.operator();
+    let put = async |agent: &Agent| {
+        let request = v1::PutBudgetRequest {
+            meta: None,
+            key: Some(v1::BudgetKey {
+                connection: SIDES[0].to_owned(),
+                subject: Some(Subject::Agent(agent.id.clone())),
+                unit: v1::BudgetUnit::Calls.into(),
+                period: v1::BudgetPeriod::Month.into(),
+            }),
+            limit: LIMIT,
+        };
+        let committed = operator.put_budget(request).await.unwrap().committed;
+        revision(&committed.unwrap().consistency_token).unwrap()
+    };
+    let puts = stream::iter(agents).map(|agent| put(agent));
+    let revisions: Vec<u64> = puts.buffer_unordered(SETUP_CONCURRENCY).collect().await;
+    let latest = revisions.into_iter().max().unwrap();
+    for gateway in &deployment.gateways {
+        let (registration, address) = (gateway.registration(), gateway.address.to_string());
+        until("the gateway had the budgets", || async {
+            let status = GatewayStatus::fetch(&registration, &address).await.ok()?;
+            (status.state_revision >= latest).then_some(())
+        })
+        .await;
+    }
+}
+
+async fn connect(deployment: &Deployment, agents: &[Agent]) -> Fleet {
+    let mint = async |agent: &Agent| {
+        let (client, mut tokens) = (agent.at(&deployment.cluster, &[0]), Vec::new());
+        for name in SIDES {
+            let request = v1::MintRequest {
+                audience: audience(name),
+                bearer: true,
+                ..v1::MintRequest::default()
+            };
+            tokens.push(client.mint(request).await.unwrap().token);
+        }
+        tokens
+    };
+    let mints = stream::iter(agents).map(|agent| mint(agent));
+    let tokens: Vec<Vec<String>> = mints.buffered(SETUP_CONCURRENCY).collect().await;
+    let open = async |side: usize| {
+        let (gateway, prefix) = (
+            &deployment.gateways[side],
+            format!("/{}/{HOST}", SIDES[side]),
+        );
+        let caller = Caller::connect(gateway, None, &tokens[0][side], &prefix).await;
+        // A gateway limits a connection until it has admitted one of its requests.
+        call(&caller).await;
+        caller
+    };
+    let mut shared = Vec::new();
+    for _ in 0..CONNECTIONS {
+        shared.push([open(0).await, open(1).await]);
+    }
+    let agents = tokens.iter().zip(shared.iter().cycle());
+    agents
+        .map(|(tokens, shared)| [0, 1].map(|side| shared[side].with_token(&tokens[side])))
+        .collect()
+}
+
+/// Any retry is part of the call's cost.
+async fn call(caller: &Caller) {
+    let mut answer = caller.get("/small").await;
+    for _ in 0..10 {
+        if !matches!(
+            answer.reason(),
+            Some("BUDGET_RESERVED" | "BUDGET_UNAVAILABLE")
+        ) {
+            break;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        answer = caller.get("/small").await;
+    }
+    answer.assert_ok();
+}
+
+async fn call_both(sides: &[Caller; 2]) {
+    for caller in sides {
+        call(caller).await;
+    }
+}
+
+/// Lets the agents call in turn, from `next` on. Returns the CPU time with budgets / without.
+async fn round(deployment: &Deployment, fleet: &Fleet, next: &Cell<usize>) -> f64 {
+    let cpu = |side: usize| cpu_time(&deployment.gateways[side].pid().unwrap().to_string());
+    let (before, first, start) = ([0, 1].map(cpu), next.get(), Instant::now());
+    let callers = (0..CALLERS).map(|_| async {
+        while start.elapsed() < ROUND {
+            call_both(&fleet[next.replace(next.get() + 1) % AGENTS]).await;
+        }
+    });
+    join_all(callers).await;
+    let calls = next.get() - first;
+    let [with, without] =
+        [0, 1].map(|side| (cpu(side) - before[side]).as_secs_f64() * 1e6 / calls as f64);
+    println!("  {calls} calls: {with:.1} µs of CPU with budgets, {without:.1} µs without");
+    with / without
+}
+
+/// The sum of all series of a gateway's counter.
+async fn counter(gateway: &Gateway, name: &str) -> f64 {
+    let metrics = gateway.metrics().await;
+    let series = metrics.lines().filter(|line| line.starts_with(name));
+    let values = series.map(|line| line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap());
+    let sum = values.reduce(|sum, value| sum + value);
+    sum.unwrap_or_else(|| panic!("the gateway has no metric {name}"))
+}

@@ -1,0 +1,189 @@
+//! The table of budgets that several pages show, and the page that filters them. The node filters
+//! and pages the list, so a page never reads all budgets.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::{extract::State, response::Response};
+use chancery_client::v1::{self, BudgetPeriod, BudgetUnit, budget_key::Subject};
+use futures::future::try_join_all;
+use http::StatusCode;
+
+use super::{Context, frame::Frame, page};
+use crate::{
+    fields::Fields,
+    pulse::Level,
+    table::{Cell, Table},
+    text::{grouped, href},
+};
+
+const HEADINGS: [&str; 7] = [
+    "Agent or owner",
+    "Connection",
+    "Limit",
+    "Spent",
+    "Left",
+    "Used",
+    "Resets",
+];
+const PAGE_ROWS: u32 = 100;
+/// The number of budgets of one agent, owner or connection that other pages show.
+const SUMMARY_ROWS: u32 = 20;
+/// The percentage at which the cluster raises a finding.
+const WARNING_PERCENT: u64 = 80;
+
+#[derive(Template)]
+#[template(path = "budgets.html")]
+struct BudgetsPage {
+    frame: Frame,
+    fields: Fields,
+    budgets: Table,
+}
+
+pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) -> Response {
+    let frame = context.frame("Budgets").await;
+    let request = v1::ListBudgetsRequest {
+        page_size: PAGE_ROWS,
+        page_token: fields.get("after").to_owned(),
+        connection: fields.get("connection").to_owned(),
+        agent: frame.spiffe_id(fields.get("agent")),
+        owner: fields.get("owner").to_owned(),
+        ..v1::ListBudgetsRequest::default()
+    };
+    let budgets = match context.cluster.budgets(request).await {
+        Ok(listed) => {
+            let next = &listed.next_page_token;
+            let next = (!next.is_empty()).then(|| fields.with(&[("after", next)]));
+            table(&listed.budgets, frame.now)
+                .if_empty("No budgets match. Set one with “chancery budget set”.")
+                .next(next, "More budgets")
+        }
+        Err(problem) => problem.into(),
+    };
+    let view = BudgetsPage {
+        frame,
+        fields,
+        budgets,
+    };
+    page(StatusCode::OK, &view)
+}
+
+impl Context {
+    /// The budgets of an agent, and those of its owners.
+    pub(super) async fn budgets_of(&self, id: &str, owners: &[String], now: u64) -> Table {
+        let own = v1::ListBudgetsRequest {
+            agent: id.to_owned(),
+            ..v1::ListBudgetsRequest::default()
+        };
+        let mut filters = vec![(own, href("/budgets", "agent", id))];
+        for owner in owners {
+            let shared = v1::ListBudgetsRequest {
+                owner: owner.clone(),
+                ..v1::ListBudgetsRequest::default()
+            };
+            filters.push((shared, href("/budgets", "owner", owner)));
+        }
+        let table = self.budget_summary(filters, now).await;
+        table.if_empty("Neither this agent nor its owners have a budget.")
+    }
+
+    /// The budgets at a connection.
+    pub(super) async fn budgets_at(&self, connection: &str, now: u64) -> Table {
+        let filter = v1::ListBudgetsRequest {
+            connection: connection.to_owned(),
+            ..v1::ListBudgetsRequest::default()
+        };
+        let filters = vec![(filter, href("/budgets", "connection", connection))];
+        let table = self.budget_summary(filters, now).await;
+        table.without("Connection")
+    }
+
+    /// The first budgets of each filter, which comes with the address of its whole list.
+    async fn budget_summary(
+        &self,
+        filters: Vec<(v1::ListBudgetsRequest, String)>,
+        now: u64,
+    ) -> Table {
+        let (filters, addresses): (Vec<_>, Vec<_>) = filters.into_iter().unzip();
+        let requests = filters.into_iter().map(|filter| {
+            self.cluster.budgets(v1::ListBudgetsRequest {
+                page_size: SUMMARY_ROWS,
+                ..filter
+            })
+        });
+        let pages = match try_join_all(requests).await {
+            Ok(pages) => pages,
+            Err(problem) => return problem.into(),
+        };
+        let mut lists = pages.iter().zip(addresses);
+        let cut = lists.find(|(page, _)| !page.next_page_token.is_empty());
+        table(pages.iter().flat_map(|page| &page.budgets), now)
+            .next(cut.map(|(_, address)| address), "More budgets")
+    }
+}
+
+fn table<'a>(budgets: impl IntoIterator<Item = &'a v1::Budget>, now: u64) -> Table {
+    let rows = budgets.into_iter().filter_map(|budget| row(budget, now));
+    Table::new("Budgets", &HEADINGS, rows)
+}
+
+fn row(budget: &v1::Budget, now: u64) -> Option<Vec<Cell>> {
+    let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
+    let subject = match &key.subject {
+        Some(Subject::Agent(id)) => Cell::principal(id),
+        Some(Subject::Owner(name)) => Cell::text("owner").and(Cell::owner(name)),
+        None => Cell::faint("unknown"),
+    };
+    let unit = match key.unit() {
+        BudgetUnit::Calls => "calls",
+        BudgetUnit::Tokens => "tokens",
+        BudgetUnit::Unspecified => "units",
+    };
+    let period = match key.period() {
+        BudgetPeriod::Hour => "hour",
+        BudgetPeriod::Day => "day",
+        BudgetPeriod::Month => "month",
+        BudgetPeriod::Unspecified => "period",
+    };
+    let leased = (usage.leased > 0).then(|| format!("{} leased", grouped(usage.leased)));
+    Some(vec![
+        subject,
+        Cell::connection(&key.connection),
+        Cell::number(budget.limit).and(Cell::faint(format!("{unit}/{period}"))),
+        Cell::number(usage.spent),
+        Cell::number(usage.left).line(leased.unwrap_or_default()),
+        used(usage.spent, budget.limit),
+        Cell::time(usage.resets_ms / 1_000, now),
+    ])
+}
+
+fn used(spent: u64, limit: u64) -> Cell {
+    let percent = spent.saturating_mul(100).checked_div(limit).unwrap_or(100);
+    let meter = Cell::meter(percent);
+    match percent {
+        100.. => meter.and(Cell::badge(Level::Fault, "exhausted")),
+        WARNING_PERCENT.. => meter.and(Cell::badge(Level::Warning, "low")),
+        _ => meter,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_budget_is_low_from_80_percent_and_exhausted_only_when_nothing_is_left() {
+        for (spent, limit, percent, state) in [
+            (799, 1_000, 79, None),
+            (800, 1_000, 80, Some("low")),
+            (999, 1_000, 99, Some("low")),
+            (1_500, 1_000, 150, Some("exhausted")),
+            (0, 0, 100, Some("exhausted")),
+        ] {
+            let html = Table::new("Test", &["Used"], [vec![used(spent, limit)]]).to_string();
+            assert!(html.contains(&format!(">{percent} %<")), "{html}");
+            let mut states = ["low", "exhausted"].into_iter();
+            assert_eq!(states.find(|it| html.contains(&format!(">{it}<"))), state);
+        }
+    }
+}
