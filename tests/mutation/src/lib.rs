@@ -112,6 +112,8 @@ mutations! {
     UseAgain = "use-again",
     /// a process accepts a token that counts once and that it does not know
     VoidAccepted = "void-accepted",
+    /// a gateway returns a part of its slice of a budget and keeps spending it
+    SliceKept = "slice-kept",
 }
 
 impl fmt::Display for Mutation {

@@ -72,6 +72,10 @@ impl Board {
         self.0.lock().phase
     }
 
+    pub fn is_before_healing(&self) -> bool {
+        matches!(self.phase(), Phase::Making | Phase::Trial)
+    }
+
     pub fn enter(&self, phase: Phase) {
         self.0.lock().phase = phase;
     }

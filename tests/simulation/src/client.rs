@@ -176,6 +176,16 @@ impl Client {
         Some(outcome.verdict)
     }
 
+    /// Sends a command until it is carried out, or the trial is over.
+    pub async fn insist(&mut self, command: Command) {
+        while self.board.is_before_healing() {
+            if matches!(self.order(command.clone(), None, 5).await, Some(Ok(_))) {
+                return;
+            }
+            self.rest(50..500).await;
+        }
+    }
+
     fn record_answer(&self, outcome: &Outcome, short: &str, asked_us: u64, owner: Option<String>) {
         let mut oracle = self.oracle.lock();
         match &outcome.verdict {

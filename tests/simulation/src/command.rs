@@ -155,7 +155,7 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
     println!(
         "seed {seed} pace {pace} simulated_us {simulated_us} faults {} writes {} unknown {} mints {} checks {} \
          accepted {} stale {} proofs {} enforced {} in_verifiers {} stops {} verifications {} verified {} redeemed {} \
-         violations {} took_ms {} sum {sum:016x}",
+         budget_calls {} exhaustions {} violations {} took_ms {} sum {sum:016x}",
         counts.faults,
         counts.writes,
         counts.unknown,
@@ -170,6 +170,8 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
         counts.verifications,
         counts.verified,
         counts.redeemed,
+        counts.budget_calls,
+        counts.exhaustions,
         violations.len(),
         took.as_millis(),
     );
@@ -185,6 +187,8 @@ struct Sums {
     checks: u64,
     verifications: u64,
     writes: u64,
+    budget_calls: u64,
+    exhaustions: u64,
     violations: u64,
 }
 
@@ -199,6 +203,8 @@ impl Sums {
         self.checks += result.checks;
         self.verifications += result.verifications;
         self.writes += result.writes;
+        self.budget_calls += result.budget_calls;
+        self.exhaustions += result.exhaustions;
         if result.failed {
             self.violations += 1;
             println!("seed {seed} failed:\n{}", result.text);
@@ -208,7 +214,7 @@ impl Sums {
     fn print(&self, took: Duration) {
         println!(
             "seeds {} simulated hours {:.3} (by the default times {:.3}) faults {} writes {} checks {} verifications {} \
-             violations {} took {:.0} s",
+             budget calls {} exhaustions {} violations {} took {:.0} s",
             self.seeds,
             self.simulated_us as f64 / 3.6e9,
             self.at_defaults_us as f64 / 3.6e9,
@@ -216,6 +222,8 @@ impl Sums {
             self.writes,
             self.checks,
             self.verifications,
+            self.budget_calls,
+            self.exhaustions,
             self.violations,
             took.as_secs_f64(),
         );

@@ -19,6 +19,8 @@
 #[cfg(simulation)]
 mod board;
 #[cfg(simulation)]
+mod budgets;
+#[cfg(simulation)]
 mod client;
 #[cfg(simulation)]
 mod clock;
@@ -32,6 +34,8 @@ mod crew;
 mod entropy;
 #[cfg(simulation)]
 mod faults;
+#[cfg(simulation)]
+mod gateway;
 #[cfg(simulation)]
 mod instances;
 #[cfg(simulation)]

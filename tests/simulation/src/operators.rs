@@ -7,6 +7,7 @@ use chancery_machine::SystemClock;
 
 use crate::{
     board::Phase,
+    budgets,
     client::Client,
     cluster::{self, AGENTS, STOPPED},
     instances, membership,
@@ -45,6 +46,10 @@ pub async fn work(mut client: Client, plan: Plan) {
     let fleet = fleet.map(cluster::agent_spec).collect();
     client.order(Command::RegisterAgents(fleet), None, 50).await;
     membership::make(&mut client, plan.voters).await;
+    if plan.begins_upgraded {
+        upgrade(&mut client).await;
+        budgets::start(&mut client).await;
+    }
     client.board.enter(Phase::Trial);
     for _ in 0..plan.clients {
         tokio::spawn(client.another().work(STOPPED));
@@ -55,8 +60,8 @@ pub async fn work(mut client: Client, plan: Plan) {
     if plan.has_membership {
         tokio::spawn(membership::work(client.another()));
     }
-    if plan.is_upgraded {
-        tokio::spawn(upgrade(client.another()));
+    if plan.is_upgraded && !plan.begins_upgraded {
+        tokio::spawn(upgrade_later(client.another()));
     }
     while client.board.phase() == Phase::Trial {
         client.rest(50..51).await;
@@ -65,16 +70,15 @@ pub async fn work(mut client: Client, plan: Plan) {
     client.board.enter(Phase::Over);
 }
 
-/// Raises the cluster version at some moment.
-async fn upgrade(mut client: Client) {
+/// Raises the cluster version at some moment. There are no gateways before that.
+async fn upgrade_later(mut client: Client) {
     client.rest(0..10_000).await;
-    while client.board.phase() == Phase::Trial {
-        let raise = Command::RaiseVersion(CLUSTER_VERSION);
-        if matches!(client.order(raise, None, 5).await, Some(Ok(_))) {
-            return;
-        }
-        client.rest(50..500).await;
-    }
+    upgrade(&mut client).await;
+    budgets::start(&mut client).await;
+}
+
+async fn upgrade(client: &mut Client) {
+    client.insist(Command::RaiseVersion(CLUSTER_VERSION)).await;
 }
 
 /// Waits until writes succeed, and then until every node and verifier that can be fresh is.

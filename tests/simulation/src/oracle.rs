@@ -2,6 +2,7 @@
 //! also knows the true time. The outcome of a write without an answer is unknown: it may have been
 //! carried out or not.
 
+mod budgets;
 mod in_force;
 mod stops;
 mod uses;
@@ -15,7 +16,7 @@ use chancery_authority::{Event, State};
 use chancery_credential::{Claims, IssuerNumber, KeyId, Revision, Subject};
 use chancery_revocation::{Freshness, Standing};
 
-use self::{stops::Stops, uses::Uses};
+use self::{budgets::Spending, stops::Stops, uses::Uses};
 use crate::{
     cluster::settings,
     plan::Plan,
@@ -150,6 +151,7 @@ pub struct Oracle {
     stops: Stops,
     /// The tokens that count once.
     pub uses: Uses,
+    pub spending: Spending,
 }
 
 /// The highest revisions that were reported as enforced, on nodes and in verifiers.
@@ -178,6 +180,10 @@ pub struct Counts {
     pub stops: u64,
     /// Uses of tokens that count once.
     pub redeemed: u64,
+    /// Calls that gateways let through, each checked against the budget.
+    pub budget_calls: u64,
+    /// How often the whole limit was spent or leased: at most once for each limit.
+    pub exhaustions: u64,
 }
 
 impl Oracle {
@@ -229,6 +235,7 @@ impl Oracle {
         self.must(applied.map_err(|what| format!("node {node}: {what}")));
         if state.revision().0 == revision {
             self.check_issuers(node, state);
+            self.observe_budget(state);
         }
     }
 

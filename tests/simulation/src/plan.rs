@@ -31,6 +31,8 @@ pub struct Plan {
     pub has_membership: bool,
     /// Whether the cluster version is raised at some moment.
     pub is_upgraded: bool,
+    /// Whether it is raised before the faults begin, so that a short run has time to exhaust a budget.
+    pub begins_upgraded: bool,
     pub service_pause_us: u64,
     /// Whether clocks run as fast or as slow as they may.
     pub has_extreme_clocks: bool,
@@ -74,6 +76,8 @@ impl Plan {
             spares_a_majority: random.bool(),
             fault_rates: FaultRates::draw(&mut random),
             is_upgraded: random.bool(),
+            // Not drawn, so that any three consecutive seeds include such a run.
+            begins_upgraded: seed % 3 == 1,
         }
     }
 
