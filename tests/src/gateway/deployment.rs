@@ -144,6 +144,12 @@ impl Deployment {
         self.connections_delivered().await;
     }
 
+    /// Like [`Self::add_connection`], for a provider that needs no secret.
+    pub async fn add_connection_without_secret(&self, name: &str, options: &[&str]) {
+        self.succeed(&[&["connection", "add", name, "--until=nodes"], options].concat());
+        self.connections_delivered().await;
+    }
+
     /// Waits until every running gateway has the latest change of a connection.
     pub async fn connections_delivered(&self) {
         let operator = self.cluster.operator();

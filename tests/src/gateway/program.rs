@@ -128,6 +128,16 @@ impl Program {
         caller.unwrap().with_host(host)
     }
 
+    /// A command with the program's environment, as if the program had started it.
+    #[must_use]
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(arguments[0]);
+        command.args(&arguments[1..]).stdin(Stdio::null());
+        command.env_clear().envs(&self.environment);
+        command.current_dir(&self.environment["PWD"]);
+        command
+    }
+
     /// Ends the program's input, and asserts that the command then succeeds.
     pub fn finish(mut self) {
         drop(self.process.0.stdin.take());

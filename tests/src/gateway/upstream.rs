@@ -36,12 +36,15 @@ use crate::until::until;
 
 /// The names that [`Upstream::flags`] maps to the server. They include every host of a preset, so
 /// that no test reaches a real provider.
-pub const NAMES: [&str; 10] = [
+pub const NAMES: [&str; 13] = [
     "api.test",
     "other.test",
     HTTP1_ONLY,
     "api.openai.com",
+    "auth.openai.com",
     "api.anthropic.com",
+    "s3.us-east-1.amazonaws.com",
+    "sts.us-east-1.amazonaws.com",
     "api.github.com",
     "uploads.github.com",
     "github.com",
@@ -49,7 +52,14 @@ pub const NAMES: [&str; 10] = [
     "files.slack.com",
 ];
 /// Names that the certificate has too, and that are not mapped.
-const UNMAPPED: [&str; 3] = ["localhost", "127.0.0.1", "mcp.test"];
+const UNMAPPED: [&str; 6] = [
+    "localhost",
+    "127.0.0.1",
+    "mcp.test",
+    "iam.amazonaws.com",
+    "*.eu-west-1.amazonaws.com",
+    "*.s3.eu-west-1.amazonaws.com",
+];
 /// Under this name the server does not offer HTTP/2.
 const HTTP1_ONLY: &str = "http1.test";
 

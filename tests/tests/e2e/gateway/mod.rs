@@ -1,10 +1,14 @@
 //! The gateway, and the proxy of `agent run`.
 
+mod assertions;
+mod budget_api;
+mod budgets;
 mod commands;
 mod forwarding;
 mod grants;
 mod interop;
 mod limits;
+mod providers;
 mod proxy;
 mod published_faults;
 mod registry;

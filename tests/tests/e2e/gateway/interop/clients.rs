@@ -4,16 +4,15 @@
 //! that has only loopback, so that a client which ignores the proxy reaches nothing.
 
 use std::{
-    env, fs,
+    fs,
     io::Write,
     net::{Ipv4Addr, TcpStream},
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    time::Instant,
 };
 
 use aho_corasick::AhoCorasick;
-use chancery_testing::{free_port, repository_path, skip};
+use chancery_testing::{free_port, skip};
 use chancery_tests::{
     cluster::Cluster,
     gateway::{Deployment, Program, Running, Upstream},
@@ -23,12 +22,11 @@ use chancery_tests::{
 
 use super::{
     providers::{self, ANTHROPIC_KEY, GITHUB_TOKEN, OPENAI_KEY, SLACK_TOKEN, git_credentials},
+    runner::{Clients, is_isolated, program, text},
     secret_search::{decrypted_backup, files_with, is_in_memory},
 };
 
 const MCP_KEY: &str = "mcp-1f7a5c93e8d2b064-secret";
-/// Set in the process that runs inside the namespace.
-const ISOLATED: &str = "CHANCERY_TEST_IS_ISOLATED";
 const GRANTS: [&str; 5] = [
     "connection:openai POST /v1/chat/completions",
     "connection:anthropic POST /v1/messages",
@@ -36,56 +34,6 @@ const GRANTS: [&str; 5] = [
     "connection:slack POST /api/chat.postMessage",
     "connection:docs tool=search(limit<=10)",
 ];
-
-/// Whether this process has no network but loopback. If it has, this runs the test again in a new
-/// namespace, and the caller has to return.
-fn is_isolated() -> bool {
-    if env::var_os(ISOLATED).is_some() {
-        return true;
-    }
-    let unshare = || {
-        let mut command = Command::new("unshare");
-        if !rustix::process::geteuid().is_root() {
-            command.arg("--map-root-user");
-        }
-        command.args([
-            "--net",
-            "sh",
-            "-c",
-            r#"ip link set lo up && exec "$@""#,
-            "sh",
-        ]);
-        command
-    };
-    if !unshare().arg("true").status().is_ok_and(|it| it.success()) {
-        skip("no network namespaces here");
-        return false;
-    }
-    let mut test = unshare();
-    test.arg(env::current_exe().unwrap()).env(ISOLATED, "1");
-    test.args(["--exact", std::thread::current().name().unwrap()]);
-    let output = test.arg("--nocapture").output().unwrap();
-    let (stdout, stderr) = (output.stdout, output.stderr);
-    let text = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
-    println!("{text}");
-    assert!(output.status.success() && text.contains(" 1 passed;"));
-    false
-}
-
-fn program(name: &str) -> PathBuf {
-    repository_path("tests/interop/gateway").join(name)
-}
-
-/// Creates the bare repository `acme/app.git` with one commit.
-fn create_repository(directory: &Path) {
-    let script = "git init --quiet --initial-branch main work && cd work &&
-        echo 'Hello, agent' >README && git add README &&
-        git -c user.name=a -c user.email=a@example.org commit --quiet --message First &&
-        git clone --quiet --bare . ../acme/app.git";
-    let mut shell = Command::new("sh");
-    shell.args(["-c", script]).current_dir(directory);
-    assert!(shell.status().unwrap().success());
-}
 
 fn start_mcp_server(directory: &Path, upstream: &Upstream, port: u16) -> Running {
     fs::write(directory.join("server.pem"), &upstream.certificate).unwrap();
@@ -99,32 +47,7 @@ fn start_mcp_server(directory: &Path, upstream: &Upstream, port: u16) -> Running
     server
 }
 
-/// Runs clients as the agent, and collects their failures so that one run shows them all.
-struct Clients<'a> {
-    deployment: &'a Deployment,
-    secrets: &'a AhoCorasick,
-    failures: Vec<String>,
-}
-
 impl Clients<'_> {
-    /// The program has to exit as `succeeds` says, and to print each of `texts` and no secret.
-    fn run(&mut self, program: &[&str], succeeds: bool, texts: &[&str]) {
-        let mut command = self.deployment.agent_run("agent", program);
-        let start = Instant::now();
-        let output = command.output().unwrap();
-        println!("{:.1?}: {program:?}", start.elapsed());
-        let printed = [output.stdout, output.stderr].concat();
-        let printed = String::from_utf8_lossy(&printed);
-        if output.status.success() != succeeds
-            || !texts.iter().all(|text| printed.contains(text))
-            || self.secrets.is_match(&*printed)
-        {
-            let status = output.status;
-            let failure = format!("{program:?} ({status}) should print {texts:?}:\n{printed}");
-            self.failures.push(failure);
-        }
-    }
-
     fn python(&mut self) {
         let python = tool("gateway/python/bin/python");
         for (file, refusals) in [
@@ -200,17 +123,13 @@ const OPENAI_REFUSAL: &[&str] = &["connection:openai GET /v1/models"];
 const ANTHROPIC_REFUSAL: &[&str] = &["connection:anthropic GET /v1/models"];
 const MCP_REFUSALS: &[&str] = &["Chancery: ", "search", "erase"];
 
-fn text(path: &Path) -> &str {
-    path.to_str().unwrap()
-}
-
 #[tokio::test]
 async fn real_clients_work_unmodified_and_no_secret_leaves_the_gateway() {
     if !is_isolated() {
         return;
     }
     let outside = tempfile::tempdir().unwrap();
-    create_repository(outside.path());
+    providers::create_repository(outside.path());
     let upstream = Upstream::serving(providers::router(outside.path()));
     let port = free_port();
     let _mcp_server = start_mcp_server(outside.path(), &upstream, port);
@@ -245,11 +164,7 @@ async fn real_clients_work_unmodified_and_no_secret_leaves_the_gateway() {
         &basic,
     ];
     let secrets = AhoCorasick::new(secrets).unwrap();
-    let mut clients = Clients {
-        deployment: &deployment,
-        secrets: &secrets,
-        failures: Vec::new(),
-    };
+    let mut clients = Clients::new(&deployment, "agent");
     clients.curl();
     clients.git();
     clients.python();
@@ -260,11 +175,7 @@ async fn real_clients_work_unmodified_and_no_secret_leaves_the_gateway() {
     } else {
         skip("gh and Node.js 24 are not installed: they need micromamba");
     }
-    assert!(
-        clients.failures.is_empty(),
-        "{}",
-        clients.failures.join("\n")
-    );
+    clients.finish(&secrets);
     assert_secrets_stayed_in_the_gateway(&deployment, &secrets);
 }
 

@@ -1,6 +1,10 @@
 //! The gateway with third-party programs.
 
+mod aws;
 mod clients;
+mod github_app;
+mod oauth;
 mod outbound_proxy;
 mod providers;
+mod runner;
 mod secret_search;

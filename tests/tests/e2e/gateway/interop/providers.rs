@@ -29,18 +29,36 @@ pub fn git_credentials() -> String {
     STANDARD.encode(format!("x-access-token:{GITHUB_TOKEN}"))
 }
 
+/// Creates the bare repository `acme/app.git` with one commit.
+pub fn create_repository(directory: &Path) {
+    let script = "git init --quiet --initial-branch main work && cd work &&
+        echo 'Hello, agent' >README && git add README &&
+        git -c user.name=a -c user.email=a@example.org commit --quiet --message First &&
+        git clone --quiet --bare . ../acme/app.git";
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", script]).current_dir(directory);
+    assert!(shell.status().unwrap().success());
+}
+
 /// Serves all providers. The Git repositories are in `repositories`.
 pub fn router(repositories: &Path) -> Router {
+    apis(repositories).layer(from_fn(authenticate))
+}
+
+/// The same APIs without authentication.
+pub fn apis(repositories: &Path) -> Router {
     let issues = json!([{ "number": 1, "title": "Hello, agent" }]);
     Router::new()
         .route("/v1/chat/completions", post(chat_completion))
         .route("/v1/messages", post(message))
         .route("/api/chat.postMessage", post(post_message))
         // https://docs.github.com/en/rest/issues/issues#list-repository-issues
-        .route("/repos/acme/app/issues", get(Json(issues)))
+        .route(
+            "/repos/acme/app/issues",
+            get(Json(issues)).post(StatusCode::CREATED),
+        )
         .route("/repos/acme/headers", get(headers))
         .route("/acme/app.git/{*rest}", any(git_http_backend))
-        .layer(from_fn(authenticate))
         .with_state(repositories.to_owned())
 }
 
