@@ -12,7 +12,7 @@ use crate::records_head::RecordsHead;
 
 impl Command {
     /// Every [`name`](Self::name).
-    pub const NAMES: [&str; 67] = [
+    pub const NAMES: [&str; 70] = [
         "SIGN_IN",
         "SIGN_OUT",
         "SHARE_GRANT_SET",
@@ -80,6 +80,9 @@ impl Command {
         "REMOVE_GATEWAY",
         "PUT_CONNECTION",
         "REMOVE_CONNECTION",
+        "PUT_BUDGET",
+        "REMOVE_BUDGET",
+        "LEASE_BUDGETS",
     ];
 
     /// `UPPER_SNAKE`, stable.
@@ -153,6 +156,9 @@ impl Command {
             Self::RemoveGateway(_) => "REMOVE_GATEWAY",
             Self::PutConnection { .. } => "PUT_CONNECTION",
             Self::RemoveConnection(_) => "REMOVE_CONNECTION",
+            Self::PutBudget { .. } => "PUT_BUDGET",
+            Self::RemoveBudget(_) => "REMOVE_BUDGET",
+            Self::LeaseBudgets(_) => "LEASE_BUDGETS",
         }
     }
 
@@ -242,6 +248,10 @@ impl Command {
             Self::RemoveGateway(name) => one("gateway", name),
             Self::PutConnection { connection, .. } => one("connection", &connection.spec.name),
             Self::RemoveConnection(name) => one("connection", name),
+            Self::PutBudget { key, .. } | Self::RemoveBudget(key) => {
+                let connection = format!("connection:{}", key.connection);
+                vec![key.subject.to_string(), connection]
+            }
             Self::KeepPublicKey(spki) => vec![format!("key:{}", KeyThumbprint::of_spki(spki))],
             Self::Bootstrap(_)
             | Self::Tick
@@ -252,6 +262,7 @@ impl Command {
             | Self::ForgetFormer(_)
             | Self::CompareState { .. }
             | Self::RaiseVersion(_)
+            | Self::LeaseBudgets(_)
             // The actor is the agent, the platform, or the operator.
             | Self::SignOut
             | Self::Enrol { .. }
@@ -356,6 +367,13 @@ impl Command {
                 if let Some(revision) = replaces {
                     details.field("replaces", revision);
                 }
+            }
+            Self::PutBudget { key, limit } => {
+                details.field("budget", format_args!("{}/{}", key.unit, key.period));
+                details.field("limit", limit);
+            }
+            Self::RemoveBudget(key) => {
+                details.field("budget", format_args!("{}/{}", key.unit, key.period));
             }
             Self::NoteRecords(head) => {
                 details.field("segment", head.segment);

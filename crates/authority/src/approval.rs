@@ -104,7 +104,10 @@ impl State {
         let now_ms = self.now_with(stamped).calendar_ms();
         let sensitivity = self.sensitivity(now_ms);
         let waits = |Effect { grantee, gains }: &Effect| match grantee {
-            Grantee::Agent { .. } | Grantee::GrantSet(_) | Grantee::Service { .. } => {
+            Grantee::Agent { .. }
+            | Grantee::GrantSet(_)
+            | Grantee::Service { .. }
+            | Grantee::Budget(_) => {
                 (gains.iter()).any(|gain| sensitivity.is_sensitive(grantee, gain))
             }
             Grantee::Operator(_) => !gains.is_empty(),
@@ -260,6 +263,7 @@ fn changed_by(command: &Command) -> Vec<String> {
         Command::PutTrustDomain(_) | Command::RemoveTrustDomain(_) => about("trust-domain:"),
         Command::PutGateway(_) | Command::RemoveGateway(_) => about("gateway:"),
         Command::PutConnection { .. } | Command::RemoveConnection(_) => about("connection:"),
+        Command::PutBudget { key, .. } | Command::RemoveBudget(key) => vec![key.to_string()],
         Command::AdmitNode(_)
         | Command::ReadmitNode { .. }
         | Command::RetireNode(_)

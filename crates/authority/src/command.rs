@@ -15,6 +15,7 @@ use crate::agent::{AgentSpec, CONDITIONS_SINCE, have_conditions};
 use crate::approval::APPROVALS_SINCE;
 use crate::audience::{ALGORITHMS_SINCE, STATUS_LISTS_SINCE};
 use crate::bounds::LASTING_ISSUERS_SINCE;
+use crate::budget::{BudgetKey, SliceReport};
 use crate::connection::Connection;
 use crate::finding::{FINDINGS_SINCE, FindingSpec, HOLDS_SINCE, Slowing};
 use crate::gateway::{GATEWAYS_SINCE, GatewaySpec};
@@ -305,8 +306,20 @@ pub enum Command {
         /// The revision at which the connection to replace was last changed; `None` for a new one.
         replaces: Option<Revision>,
     },
-    /// Removes a connection and revokes its tokens. Its name cannot be used again.
+    /// Removes a connection with its budgets, and revokes its tokens. Its name cannot be used again.
     RemoveConnection(ConnectionName),
+    /// Creates a budget, or changes its limit. What is spent stays spent.
+    PutBudget {
+        /// The budget.
+        key: BudgetKey,
+        /// How much may be spent in one period.
+        limit: u64,
+    },
+    /// Removes a budget.
+    RemoveBudget(BudgetKey),
+    /// Reports what a gateway has spent, and leases or returns slices of budgets. The gateway's
+    /// response is read from the state afterwards.
+    LeaseBudgets(Vec<SliceReport>),
 }
 
 impl Command {
@@ -314,8 +327,10 @@ impl Command {
     /// its rotation or removal.
     #[must_use]
     pub fn without_ciphertext(mut self) -> Self {
-        if let Self::PutConnection { connection, .. } = &mut self {
-            connection.secret.ciphertext = Arc::default();
+        if let Self::PutConnection { connection, .. } = &mut self
+            && let Some(secret) = &mut connection.secret
+        {
+            secret.ciphertext = Arc::default();
         }
         self
     }
@@ -324,9 +339,12 @@ impl Command {
     /// A tick's is not: repeating a tick does no harm, and ticks have to work when the table of
     /// requests is full, since they make room there. That of raising the version is not either: a
     /// repetition has no effect, and the command has to work when log time is so far ahead that
-    /// every request id is rejected.
+    /// every request id is rejected. Leases are ordered by their own sequence numbers.
     pub(crate) const fn is_remembered(&self) -> bool {
-        !matches!(self, Self::Tick | Self::RaiseVersion(_))
+        !matches!(
+            self,
+            Self::Tick | Self::RaiseVersion(_) | Self::LeaseBudgets(_)
+        )
     }
 
     /// The cluster version from which on the command may enter the log. Builds that know only lower
@@ -388,7 +406,10 @@ impl Command {
             Self::PutGateway(_)
             | Self::RemoveGateway(_)
             | Self::PutConnection { .. }
-            | Self::RemoveConnection(_) => GATEWAYS_SINCE,
+            | Self::RemoveConnection(_)
+            | Self::PutBudget { .. }
+            | Self::RemoveBudget(_)
+            | Self::LeaseBudgets(_) => GATEWAYS_SINCE,
             _ => 1,
         }
     }

@@ -102,6 +102,7 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
         Row::Finding(finding) => finding.encode(&mut out),
         Row::Pending(pending) => pending.encode(&mut out),
         Row::Connection(connection) => connection.encode(&mut out),
+        Row::Budget(budget) => budget.encode(&mut out),
     }
     out.0
 }

@@ -29,7 +29,7 @@ pub enum Event {
     OperatorChanged(PrincipalName),
     /// A service or a gateway was added, changed or removed.
     ServiceChanged(PrincipalName),
-    /// A connection was created, replaced or removed.
+    /// A connection or a budget was created, changed or removed. Leases do not count.
     ConnectionsChanged,
     /// A key belongs to another principal or node, or to none.
     KeyChanged(KeyThumbprint),

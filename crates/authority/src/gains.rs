@@ -15,6 +15,7 @@ use chancery_credential::{
 };
 
 use crate::agent::{AgentSpec, AgentTerms, Limits, is_covered, unlimited_last};
+use crate::budget::BudgetKey;
 use crate::command::Command;
 use crate::connection::Connection;
 use crate::details::hash_of;
@@ -71,6 +72,8 @@ pub enum Grantee {
     Gateway(PrincipalName),
     /// A connection, and through it every agent and person that has a grant for it.
     Connection(ConnectionName),
+    /// The subject of a budget, at the budget's connection.
+    Budget(BudgetKey),
     /// A node, by its name or number. A node is trusted to say who called it.
     Node(String),
     /// The cluster's settings or its workload root.
@@ -177,6 +180,8 @@ impl State {
                 connection,
                 replaces,
             } => Some(self.of_connection(connection, replaces.is_none())),
+            Command::PutBudget { key, limit } => Some(self.of_budget(key, Some(*limit))),
+            Command::RemoveBudget(key) => Some(self.of_budget(key, None)),
             Command::AdmitNode(NodeSpec {
                 name,
                 peer_key,
@@ -208,6 +213,7 @@ impl State {
             // Continues what a rule or a secret allowed.
             | Command::SignIn(_)
             | Command::RenewInstances(_)
+            | Command::LeaseBudgets(_)
             | Command::BeginRun { .. }
             // The pending command is classified in its place.
             | Command::Approve(_)
@@ -366,10 +372,24 @@ impl State {
         gains.extend(holders.map(|count| setting("agents-and-grant-sets-with-access", count)));
         gains.extend(spec.upstreams.iter().map(|it| setting("upstream", it)));
         gains.extend(spec.options().map(|(name, value)| setting(name, value)));
-        gains.push(setting("sealing-key", &secret.key_id));
-        let hash = KeyThumbprint::from_bytes(secret.ciphertext_sha256());
-        gains.push(setting("ciphertext-sha256", hash));
+        if let Some(secret) = secret {
+            gains.push(setting("sealing-key", &secret.key_id));
+            let hash = KeyThumbprint::from_bytes(secret.ciphertext_sha256());
+            gains.push(setting("ciphertext-sha256", hash));
+        }
         let grantee = Grantee::Connection(spec.name.clone());
+        Effect { grantee, gains }
+    }
+
+    /// Without a budget there is no limit, so creating one gains nothing. `None` removes it.
+    pub(crate) fn of_budget(&self, key: &BudgetKey, limit: Option<u64>) -> Effect {
+        let before = self.budget(key).map(|it| it.ledger.limit);
+        let raised = before.filter(|before| limit.is_none_or(|limit| limit > *before));
+        let gain = raised.map(|before| {
+            let after = limit.map_or_else(|| "unlimited".to_owned(), |it| it.to_string());
+            setting("budget", format_args!("{after} {key} (was {before})"))
+        });
+        let (grantee, gains) = (Grantee::Budget(key.clone()), Vec::from_iter(gain));
         Effect { grantee, gains }
     }
 
@@ -538,6 +558,7 @@ impl fmt::Display for Grantee {
             Self::TrustDomain(name) => write!(f, "trust-domain:{name}"),
             Self::Gateway(name) => write!(f, "gateway:{name}"),
             Self::Connection(name) => write!(f, "connection:{name}"),
+            Self::Budget(key) => write!(f, "{}", key.subject),
             Self::Node(name) => write!(f, "node:{name}"),
             Self::Cluster => f.write_str("cluster"),
         }

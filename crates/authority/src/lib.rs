@@ -18,7 +18,7 @@
 //! - guards: `gains` (what a command widens), and its consumers `escape` (suspensions), `approval` with
 //!   `sensitive` and `removal` (two-person approval), and `team`;
 //! - state: `link`, `agent`, `instance`, `platform`, `trust_domain`, `operator`, `service`, `gateway`,
-//!   `connection`, `audience`, `node`, `record`, `row`, `state`, `settings`, `bounds`;
+//!   `connection`, `budget`, `audience`, `node`, `record`, `row`, `state`, `settings`, `bounds`;
 //! - outcomes: `event`, `rejection`, `directory`, and `precheck`, which predicts them.
 
 #![forbid(unsafe_code)]
@@ -31,6 +31,7 @@ mod approval;
 mod audience;
 mod authorization;
 mod bounds;
+mod budget;
 mod calendar;
 mod command;
 mod connection;
@@ -86,11 +87,17 @@ pub use agent::{AgentRecord, AgentSpec, AgentTerms, Limits};
 pub use approval::{APPROVALS_SINCE, MAX_PENDING, PendingRecord, RESERVED_REMOVALS};
 pub use audience::{ALGORITHMS_SINCE, AudienceRecord, STATUS_LISTS_SINCE};
 pub use bounds::*;
+pub use budget::{
+    BUDGET_SIGNAL, BudgetKey, BudgetLedger, BudgetPeriod, BudgetRecord, BudgetSubject, BudgetUnit,
+    BudgetUsage, MAX_BUDGET_FINDINGS, MAX_BUDGET_LIMIT, MAX_BUDGETS, MAX_SLICE_REPORTS, MAX_SLICES,
+    Slice, SliceLease, SliceReport,
+};
 pub use chancery_transparency::RecordsTree;
 pub use command::{Bootstrap, Command, OpenIssuer, ProvedP256Key, Seat};
 pub use connection::{
     Connection, ConnectionRecord, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_CONNECTION_NAMES,
-    MAX_CONNECTIONS, MAX_UPSTREAMS, SealedSecret, Upstream, UpstreamCredential,
+    MAX_CONNECTIONS, MAX_UPSTREAMS, Provider, ProviderSetting, SealedSecret, Upstream,
+    UpstreamCredential,
 };
 pub use directory::{Connections, Directory, TokenForm};
 pub use escape::Escape;

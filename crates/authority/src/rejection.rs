@@ -334,6 +334,18 @@ reasons! {
     ConnectionNamesFull "CONNECTION_NAMES_FULL" ResourceExhausted
         "{} connections were created in this cluster, including removed ones, which is the limit"
         "change an existing connection instead of creating one"
+    BudgetUnknown "BUDGET_UNKNOWN" NotFound
+        "there is no budget for {}"
+        "check the subject, connection, unit and period with `chancery budget list`"
+    BudgetInvalid "BUDGET_INVALID" InvalidArgument
+        "the budget is invalid, because {}"
+        "correct the limit or the unit, and send the command again"
+    BudgetsFull "BUDGETS_FULL" ResourceExhausted
+        "the cluster already has {} budgets, which is the limit"
+        "remove a budget first, or set one budget for an owner instead of one for each of its agents"
+    SliceReportsCount "SLICE_REPORTS_COUNT" InvalidArgument
+        "a command can report on at most 4096 slices of budgets, not {}"
+        "split the reports across several commands"
     AudienceIsConnection "AUDIENCE_IS_CONNECTION" FailedPrecondition
         "audience {} belongs to a connection, and only gateways serve connections"
         "choose another audience for the service"

@@ -12,6 +12,7 @@ use chancery_credential::{
 };
 
 use crate::bounds::{EFFECTS_SINCE, MAX_NODES};
+use crate::budget::BudgetRecord;
 use crate::command::Command;
 use crate::instance::InstanceRecord;
 use crate::link::{Link, Linked};
@@ -104,6 +105,7 @@ impl State {
         }));
         self.leave_alone(survivor, began);
         self.forget_runs();
+        self.settle_budgets();
         // Log time stands still until a node runs again. So all that was asked of the former lineage was
         // asked before this, and does not lift the suspension.
         let asked_ms = self.log_time_ms();
@@ -218,6 +220,16 @@ impl State {
                 run: None,
                 ..InstanceRecord::clone(&instance)
             })));
+        }
+    }
+
+    /// Counts all slices as spent: their gateways may have spent them since.
+    fn settle_budgets(&mut self) {
+        let leased = (self.tables.budgets.values()).filter(|it| !it.ledger.slices.is_empty());
+        for budget in leased.cloned().collect::<Vec<_>>() {
+            let mut budget = BudgetRecord::clone(&budget);
+            budget.ledger.settle_all();
+            self.put(Row::Budget(Arc::new(budget)));
         }
     }
 

@@ -12,6 +12,7 @@ use chancery_credential::{
 use crate::agent::AgentRecord;
 use crate::approval::PendingRecord;
 use crate::audience::AudienceRecord;
+use crate::budget::BudgetRecord;
 use crate::connection::ConnectionRecord;
 use crate::finding::FindingRecord;
 use crate::instance::{EnrolmentRecord, InstanceRecord};
@@ -95,11 +96,13 @@ pub enum Table {
     FormerPlatform = 30,
     /// Connections, including removed ones, from cluster version 13 on.
     Connection = 31,
+    /// Budgets, from cluster version 13 on.
+    Budget = 32,
 }
 
 impl Table {
     /// All of them, in order.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 32] = [
         Self::Clock,
         Self::Meta,
         Self::Settings,
@@ -131,6 +134,7 @@ impl Table {
         Self::Link,
         Self::FormerPlatform,
         Self::Connection,
+        Self::Budget,
     ];
 
     /// Whether builds of cluster version 1 know the table. The others are empty until the version
@@ -205,6 +209,8 @@ pub enum RowKey {
     FormerPlatform(Revision),
     /// A row of [`Table::Connection`].
     Connection(ConnectionName),
+    /// A row of [`Table::Budget`]: the budget's id.
+    Budget(Revision),
 }
 
 impl RowKey {
@@ -243,6 +249,7 @@ impl RowKey {
             Self::Link(_) => Table::Link,
             Self::FormerPlatform(_) => Table::FormerPlatform,
             Self::Connection(_) => Table::Connection,
+            Self::Budget(_) => Table::Budget,
         }
     }
 }
@@ -312,6 +319,8 @@ pub enum Row {
     FormerPlatform(Arc<PlatformRecord>),
     /// A row of [`Table::Connection`].
     Connection(Arc<ConnectionRecord>),
+    /// A row of [`Table::Budget`].
+    Budget(Arc<BudgetRecord>),
 }
 
 impl Row {
@@ -350,6 +359,7 @@ impl Row {
             Self::Link(link, _) => RowKey::Link(link.clone()),
             Self::FormerPlatform(record) => RowKey::FormerPlatform(record.changed_at),
             Self::Connection(record) => RowKey::Connection(record.name.clone()),
+            Self::Budget(record) => RowKey::Budget(record.id),
         }
     }
 }

@@ -52,6 +52,10 @@ impl<'a> Sensitivity<'a> {
         };
         match (grantee, gain) {
             (_, Gain::Audience(audience)) => overlaps(&audience.clone().into()),
+            (Grantee::Budget(key), _) => {
+                let audience = format!("connection:{}", key.connection).parse();
+                audience.ok().is_none_or(|it| overlaps(&it))
+            }
             (Grantee::Service { audiences, .. }, _) => {
                 audiences.iter().any(|it| overlaps(&it.clone().into()))
             }
@@ -81,9 +85,18 @@ impl<'a> Sensitivity<'a> {
                 Grantee::GrantSet(name) => self.grants_of_set(name),
                 _ => Vec::new(),
             },
+            // The owner's budgets no longer limit the agent.
+            Gain::LeavesOwner(owner) => {
+                let Grantee::Agent { after, .. } = grantee else {
+                    return Vec::new();
+                };
+                let is_limited = |name: &str| self.state.has_owner_budget(owner, name);
+                let mut grants = self.grants_of(after);
+                grants.retain(|grant| grant.connection_name().is_some_and(is_limited));
+                grants
+            }
             // A registration's grants are gains of their own.
             Gain::Registration
-            | Gain::LeavesOwner(_)
             | Gain::LeavesGrantSet(_)
             | Gain::Role(_)
             | Gain::AllOwners

@@ -43,7 +43,7 @@ pub struct Meta {
 pub enum Actor {
     /// An operator: a person, or a tool of that person.
     Operator(PrincipalName),
-    /// A service. Services only read, so none may send a command.
+    /// A service. Only a gateway may send a command, to lease budgets.
     Service(PrincipalName),
     /// An agent, for its own tokens.
     Agent(SpiffeId),

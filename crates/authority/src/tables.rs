@@ -15,6 +15,7 @@ use chancery_credential::{
 use crate::agent::{AgentRecord, AgentTerms};
 use crate::approval::PendingRecord;
 use crate::audience::AudienceRecord;
+use crate::budget::{BudgetKey, BudgetRecord};
 use crate::connection::ConnectionRecord;
 use crate::digest::RowSetHash;
 use crate::finding::FindingRecord;
@@ -70,6 +71,9 @@ pub(crate) struct Tables {
     pub(crate) links: BTreeMap<Link, u64>,
     pub(crate) former_platforms: BTreeMap<Revision, Arc<PlatformRecord>>,
     pub(crate) connections: BTreeMap<ConnectionName, Arc<ConnectionRecord>>,
+    pub(crate) budgets: BTreeMap<Revision, Arc<BudgetRecord>>,
+    /// Index: the id of each budget.
+    pub(crate) budget_ids: BTreeMap<BudgetKey, Revision>,
     /// Index: the rows of `services` that are gateways.
     pub(crate) gateways: BTreeSet<PrincipalName>,
     /// Index: how many agents and grant sets have a grant that opens a connection of this name,
@@ -184,6 +188,7 @@ impl Tables {
                 (self.former_platforms.get(at).cloned()).map(Row::FormerPlatform)
             }
             RowKey::Connection(name) => self.connections.get(name).cloned().map(Row::Connection),
+            RowKey::Budget(id) => self.budgets.get(id).cloned().map(Row::Budget),
             RowKey::WorkloadRoot => self.workload_root.clone().map(Row::WorkloadRoot),
             RowKey::PublicKey(key) => self.public_keys.get(key).cloned().map(Row::PublicKey),
             RowKey::TrustDomain(name) => {
@@ -240,6 +245,7 @@ impl Tables {
             .chain((self.links.iter()).map(|(link, ends)| Row::Link(Box::new(link.clone()), *ends)))
             .chain((self.former_platforms.values().cloned()).map(Row::FormerPlatform))
             .chain(self.connections.values().cloned().map(Row::Connection))
+            .chain(self.budgets.values().cloned().map(Row::Budget))
     }
 
     pub(crate) fn row_count(&self) -> usize {
@@ -278,6 +284,7 @@ impl Tables {
             + self.links.len()
             + self.former_platforms.len()
             + self.connections.len()
+            + self.budgets.len()
     }
 
     pub(crate) fn is_revoked(&self, token: &TokenId) -> bool {
@@ -411,6 +418,11 @@ impl Tables {
             Row::FormerPlatform(record) => {
                 self.former_platforms.insert(record.changed_at, record);
             }
+            Row::Budget(record) => {
+                // A budget's key never changes.
+                self.budget_ids.insert(record.key.clone(), record.id);
+                self.budgets.insert(record.id, record);
+            }
             Row::Connection(record) => {
                 self.connections.insert(record.name.clone(), record);
             }
@@ -492,6 +504,11 @@ impl Tables {
             }
             RowKey::FormerPlatform(at) => {
                 self.former_platforms.remove(at);
+            }
+            RowKey::Budget(id) => {
+                if let Some(record) = self.budgets.remove(id) {
+                    self.budget_ids.remove(&record.key);
+                }
             }
             RowKey::Connection(name) => {
                 self.connections.remove(name);

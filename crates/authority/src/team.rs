@@ -8,6 +8,7 @@ use chancery_credential::{GrantSetName, KeyThumbprint, OwnerName, SpiffeId, Subj
 use crate::access::{Operation, Who};
 use crate::agent::AgentSpec;
 use crate::bounds::EFFECTS_SINCE;
+use crate::budget::{BudgetKey, BudgetSubject};
 use crate::command::Command;
 use crate::gains::Gain;
 use crate::link::Linked;
@@ -124,6 +125,7 @@ impl Team<'_> {
                     None => Err(self.outside(format_args!("finding:{number}"))),
                 }
             }
+            Command::PutBudget { key, limit } => self.check_budget(key, *limit),
             Command::SignOut => Ok(()),
             Command::Approve(number) | Command::Decline(number) => {
                 // One that waits is never one of these.
@@ -200,6 +202,19 @@ impl Team<'_> {
                 }
             }
             Subject::Owner(_) | Subject::Everything => Err(self.outside(subject)),
+        }
+    }
+
+    /// A team may limit its own agents and owners, but may not relax a limit.
+    fn check_budget(&self, key: &BudgetKey, limit: u64) -> Result<(), Rejection> {
+        match &key.subject {
+            BudgetSubject::Agent(id) => self.check_whole(id)?,
+            BudgetSubject::Owner(owner) if self.has(owner) => {}
+            BudgetSubject::Owner(_) => return Err(self.outside(&key.subject)),
+        }
+        match self.state.of_budget(key, Some(limit)).gains.is_empty() {
+            true => Ok(()),
+            false => Err(self.outside(format_args!("the budget for {key}"))),
         }
     }
 

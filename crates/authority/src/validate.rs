@@ -95,6 +95,9 @@ impl State {
         for connection in tables.connections.values() {
             connection.validate(self)?;
         }
+        for budget in tables.budgets.values() {
+            budget.validate(self)?;
+        }
         self.validate_links()?;
         self.validate_principals()?;
         self.validate_keys()?;

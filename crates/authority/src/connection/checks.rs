@@ -5,12 +5,14 @@
 use std::net::Ipv4Addr;
 
 use super::{
-    Connection, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_UPSTREAMS, SealedSecret, Upstream,
-    UpstreamCredential,
+    Connection, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_UPSTREAMS, Provider, SealedSecret,
+    Upstream, UpstreamCredential,
 };
 use crate::rejection::{Reason, Rejection};
 
 const MAX_KEY_VARIABLES: usize = 8;
+const MAX_PROVIDER_SETTINGS: usize = 16;
+const MAX_SETTING_BYTES: usize = 1_024;
 const ERROR_FORMATS: [&str; 5] = ["", "openai", "anthropic", "github", "slack"];
 /// A placeholder must not replace a variable that decides what a program runs, such as `PATH`.
 const KEY_SUFFIXES: [&str; 4] = ["_KEY", "_TOKEN", "_SECRET", "_PASSWORD"];
@@ -44,8 +46,9 @@ impl Connection {
                     placeholder_prefix,
                     base_url_variable,
                     base_url_path,
+                    provider,
                 },
-            secret: SealedSecret { key_id, ciphertext },
+            secret,
         } = self;
         check_upstreams(upstreams)?;
         require(is_path(mcp_path), format_args!("the MCP path {PATH_RULE}"))?;
@@ -73,16 +76,45 @@ impl Connection {
         )?;
         let is_base_path = is_path(base_url_path);
         require(is_base_path, format_args!("the base URL path {PATH_RULE}"))?;
-        let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-        require(
-            key_id.len() == 16 && key_id.bytes().all(is_hex),
-            "the sealing key's id must have 16 lower-case hex digits",
-        )?;
-        require(
-            (1..=MAX_CIPHERTEXT_BYTES).contains(&ciphertext.len()),
-            "the sealed secret must have 1 to 16384 bytes",
-        )
+        provider.iter().try_for_each(check_provider)?;
+        match secret {
+            Some(secret) => check_secret(secret),
+            None => require(provider.is_some(), "it must have a secret or a provider"),
+        }
     }
+}
+
+fn check_secret(SealedSecret { key_id, ciphertext }: &SealedSecret) -> Result<(), Rejection> {
+    let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    require(
+        key_id.len() == 16 && key_id.bytes().all(is_hex),
+        "the sealing key's id must have 16 lower-case hex digits",
+    )?;
+    require(
+        (1..=MAX_CIPHERTEXT_BYTES).contains(&ciphertext.len()),
+        "the sealed secret must have 1 to 16384 bytes",
+    )
+}
+
+fn check_provider(Provider { kind, settings }: &Provider) -> Result<(), Rejection> {
+    let is_name = |name: &str| !name.is_empty() && is_made_of(name, 32, "-") && is_lower_case(name);
+    require(
+        is_name(kind) && settings.iter().all(|it| is_name(&it.name)),
+        "the provider's kind and the names of its settings must have 1 to 32 lower-case letters, \
+         digits and hyphens",
+    )?;
+    require(
+        settings.len() <= MAX_PROVIDER_SETTINGS && settings.is_sorted_by(|a, b| a.name < b.name),
+        "the provider can have at most 16 settings, with different names in ascending order",
+    )?;
+    let is_value = |value: &str| {
+        (1..=MAX_SETTING_BYTES).contains(&value.len())
+            && value.bytes().all(|byte| matches!(byte, b' '..=b'~'))
+    };
+    require(
+        settings.iter().all(|it| is_value(&it.value)),
+        "a setting of the provider must have 1 to 1024 printable ASCII characters",
+    )
 }
 
 fn require(holds: bool, rule: impl std::fmt::Display) -> Result<(), Rejection> {

@@ -1,4 +1,4 @@
-//! Connections: outside APIs, each with a secret that only gateways can open. As in
+//! Connections: outside APIs, each with a secret that only gateways can open, or a provider. As in
 //! [`agent`](crate::agent), each function destructures all fields.
 
 mod checks;
@@ -43,6 +43,26 @@ pub struct ConnectionSpec {
     pub base_url_variable: String,
     /// The path that the base URL ends in; may be empty.
     pub base_url_path: String,
+    /// Where gateways get short-lived credentials; `None`: they attach the secret itself.
+    pub provider: Option<Provider>,
+}
+
+/// A source of short-lived credentials. Only gateways know the kinds and their settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Provider {
+    /// 1 to 32 lower-case letters, digits and hyphens. It never changes.
+    pub kind: String,
+    /// At most 16, in order of their names, which differ. None is secret.
+    pub settings: Vec<ProviderSetting>,
+}
+
+/// A setting of a provider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProviderSetting {
+    /// 1 to 32 lower-case letters, digits and hyphens.
+    pub name: String,
+    /// 1 to 1,024 printable ASCII characters.
+    pub value: String,
 }
 
 /// A server of a connection.
@@ -86,8 +106,8 @@ pub struct SealedSecret {
 pub struct Connection {
     /// The API.
     pub spec: ConnectionSpec,
-    /// Its secret.
-    pub secret: SealedSecret,
+    /// Its secret. Only a connection with a provider may have none.
+    pub secret: Option<SealedSecret>,
 }
 
 /// A connection that exists or existed.
@@ -148,7 +168,7 @@ impl fmt::Display for Upstream {
 
 impl ConnectionSpec {
     /// The fields after the upstreams that are not empty, by name.
-    pub(crate) fn options(&self) -> impl Iterator<Item = (&'static str, &String)> {
+    pub(crate) fn options(&self) -> impl Iterator<Item = (&'static str, String)> {
         let Self {
             name: _,
             upstreams: _,
@@ -158,6 +178,7 @@ impl ConnectionSpec {
             placeholder_prefix,
             base_url_variable,
             base_url_path,
+            provider,
         } = self;
         let single = [
             ("mcp-path", mcp_path),
@@ -167,7 +188,15 @@ impl ConnectionSpec {
             ("base-url-path", base_url_path),
         ];
         let variables = key_variables.iter().map(|it| ("key-variable", it));
-        (single.into_iter().chain(variables)).filter(|(_, value)| !value.is_empty())
+        let texts =
+            (single.into_iter().chain(variables)).map(|(name, value)| (name, value.clone()));
+        let provider = provider.iter().flat_map(|Provider { kind, settings }| {
+            let settings = settings.iter().map(|ProviderSetting { name, value }| {
+                ("provider-setting", format!("{name}={value}"))
+            });
+            std::iter::once(("provider", kind.clone())).chain(settings)
+        });
+        texts.chain(provider).filter(|(_, value)| !value.is_empty())
     }
 }
 
@@ -176,7 +205,7 @@ impl Connection {
         for upstream in &self.spec.upstreams {
             details.field("upstream", upstream);
         }
-        let key = [("sealing-key", &self.secret.key_id)];
+        let key = (self.secret.iter()).map(|it| ("sealing-key", it.key_id.clone()));
         for (name, value) in self.spec.options().chain(key) {
             let value = details.word(value);
             details.field(name, value);
@@ -195,8 +224,9 @@ impl Connection {
                     placeholder_prefix,
                     base_url_variable,
                     base_url_path,
+                    provider,
                 },
-            secret: SealedSecret { key_id, ciphertext },
+            secret,
         } = self;
         out.list(upstreams, |out, upstream| upstream.encode(out));
         out.text(mcp_path);
@@ -205,8 +235,19 @@ impl Connection {
         out.text(placeholder_prefix);
         out.text(base_url_variable);
         out.text(base_url_path);
-        out.text(key_id);
-        out.bytes(ciphertext);
+        out.flag(provider.is_some());
+        if let Some(Provider { kind, settings }) = provider {
+            out.text(kind);
+            out.list(settings, |out, ProviderSetting { name, value }| {
+                out.text(name);
+                out.text(value);
+            });
+        }
+        out.flag(secret.is_some());
+        if let Some(SealedSecret { key_id, ciphertext }) = secret {
+            out.text(key_id);
+            out.bytes(ciphertext);
+        }
     }
 }
 

@@ -119,6 +119,12 @@ impl Transition<'_> {
                        allow, and needs another name";
             return refuse(Reason::ConnectionInvalid, why);
         }
+        let [before, after] = [former, next].map(|spec| spec.provider.as_ref().map(|it| &it.kind));
+        if before != after {
+            let why = "adding or removing a provider, or changing its kind, would change what its \
+                       grants allow, and needs another name";
+            return refuse(Reason::ConnectionInvalid, why);
+        }
         // Gateways close a socket only when its token ends.
         let is_kept = |old: &Upstream| {
             (next.upstreams.iter()).any(|it| it.host == old.host && it.port == old.port)
@@ -151,6 +157,7 @@ impl Transition<'_> {
         };
         let created_at = record.created_at;
         self.put_connection_record(name, None, created_at);
+        self.remove_budgets_at(name);
         self.revoke_tokens_of(Subject::GrantSet(name.set_name()));
         Ok(Answer::Nothing)
     }

@@ -5,6 +5,7 @@ mod agents;
 mod approvals;
 mod audiences;
 mod bootstrap;
+mod budgets;
 mod checks;
 mod epochs;
 mod expiry;
@@ -256,6 +257,9 @@ impl<'a> Transition<'a> {
                 replaces,
             } => self.put_connection(connection, *replaces),
             Command::RemoveConnection(name) => self.remove_connection(name),
+            Command::PutBudget { key, limit } => self.put_budget(key, *limit),
+            Command::RemoveBudget(key) => self.remove_budget(key),
+            Command::LeaseBudgets(reports) => self.lease_budgets(reports),
         }
     }
 

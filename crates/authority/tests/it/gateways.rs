@@ -130,10 +130,14 @@ fn an_invalid_field_is_refused_and_named() {
     refused("URL variable", &|it| {
         it.spec.base_url_variable = "HTTPS_PROXY".to_owned()
     });
-    refused("key's id", &|it| it.secret.key_id.make_ascii_uppercase());
-    refused("sealed secret", &|it| it.secret.ciphertext = [].into());
+    refused("key's id", &|it| {
+        it.secret.as_mut().unwrap().key_id.make_ascii_uppercase()
+    });
     refused("sealed secret", &|it| {
-        it.secret.ciphertext = [0; 16_385].into()
+        it.secret.as_mut().unwrap().ciphertext = [].into()
+    });
+    refused("sealed secret", &|it| {
+        it.secret.as_mut().unwrap().ciphertext = [0; 16_385].into()
     });
 }
 
@@ -333,7 +337,7 @@ fn the_ciphertext_is_neither_printed_nor_kept_for_the_audit_log() {
          sealing-key=0123456789abcdef"
     );
     let mut stripped = connection("github");
-    stripped.secret.ciphertext = [].into();
+    stripped.secret.as_mut().unwrap().ciphertext = [].into();
     assert_eq!(command.without_ciphertext(), put(stripped, None));
 }
 

@@ -4,6 +4,7 @@
 
 mod approvals;
 mod audiences;
+mod budgets;
 mod directory;
 mod findings;
 mod fleets;
@@ -18,6 +19,7 @@ mod nodes;
 mod permissions;
 mod platforms;
 mod principals;
+mod providers;
 mod public_keys;
 mod replay;
 mod requests;

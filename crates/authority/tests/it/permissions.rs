@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use crate::support::{
-    World, agent, agent_id, agent_spec, certification,
+    World, agent, agent_id, agent_spec, budget, certification,
     finding::finding,
     gateway::{self, gateway_spec},
     key, node_spec, operator_spec,
@@ -243,6 +243,10 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (Command::RemoveGateway(principal("g")), admins),
         (gateway::create("pay"), admins),
         (gateway::remove("pay"), admins),
+        (budget::put("a", "pay", 100), registrars),
+        (budget::remove("a", "pay"), registrars),
+        // From cluster version 13 on, `apply` refuses services that are not gateways.
+        (Command::LeaseBudgets(Vec::new()), &["service:s"]),
         // Only a platform may, which is none of the actors.
         (enrolment(&[], "a new one", Revision(0)), &[]),
         (Command::Approve(Revision(1)), &["root", "rita"]),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::support::histories::{history, setup_steps};
 use crate::support::{
-    LINEAGE, World, agent, agent_id, agent_spec, certification,
+    LINEAGE, World, agent, agent_id, agent_spec, budget, certification,
     finding::finding,
     gateway, operator_spec, owner, peer_key,
     platform::platform,
@@ -114,6 +114,7 @@ fn world_with_all_tables() -> World {
     world.must("node:1", renewed);
     world.must("root", Command::PutGateway(gateway::gateway_spec("g")));
     world.must("root", gateway::create("github"));
+    world.must("rita", budget::put("a", "github", 100));
     world.must("node:1", Command::RaiseFinding(finding("b", 100)));
     world.must("root", Command::OpenEpoch { emergency: true });
     world.open_issuer(1, 100);

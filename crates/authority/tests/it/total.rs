@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use crate::support::histories::{AGENTS, KEYS, OWNERS, SETS, config, subject};
 use crate::support::{
-    START_MS, World, agent_id,
+    START_MS, World, agent_id, budget,
     gateway::{self, gateway_spec},
     grant, key, operator_spec, owner, peer_key, principal, set, settings, signing_key,
     trust_domain::{bundle, renewal, trust_domain},
@@ -315,6 +315,8 @@ fn of_gateways() -> impl Strategy<Value = Command> {
             }
         ),
         name().prop_map(gateway::remove),
+        (name(), number()).prop_map(|(name, limit)| budget::put("a", name, limit)),
+        name().prop_map(|name| budget::remove("a", name)),
     ]
 }
 

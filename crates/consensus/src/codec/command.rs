@@ -11,7 +11,7 @@ use super::{
     Undecodable,
     agent::{agent_spec, read_agent_spec, read_agent_specs},
     audience::{algorithm, read_algorithm},
-    check_version, finding, gateway,
+    budget, check_version, finding, gateway,
     grant::{grants, read_grants, read_subject, subject},
     instance::{enrolment_spec, read_enrolment_spec, read_secret_hash},
     meta::{read_meta, read_stamp, stamp},
@@ -209,6 +209,12 @@ pub(super) fn command(command: &Command) -> pb::Command {
             replaces,
         } => Kind::PutConnection(gateway::put_connection(connection, *replaces)),
         Command::RemoveConnection(name) => Kind::RemoveConnection(text(name)),
+        Command::PutBudget { key, limit } => Kind::PutBudget(pb::PutBudget {
+            key: Some(budget::key(key)),
+            limit: *limit,
+        }),
+        Command::RemoveBudget(key) => Kind::RemoveBudget(budget::key(key)),
+        Command::LeaseBudgets(reports) => Kind::LeaseBudgets(budget::reports(reports)),
     };
     pb::Command { kind: Some(kind) }
 }
@@ -366,6 +372,12 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             Kind::RemoveConnection(name) => {
                 Command::RemoveConnection(parse("a connection's name", name)?)
             }
+            Kind::PutBudget(it) => Command::PutBudget {
+                key: budget::read_key(it.key.as_ref())?,
+                limit: it.limit,
+            },
+            Kind::RemoveBudget(key) => Command::RemoveBudget(budget::read_key(Some(key))?),
+            Kind::LeaseBudgets(it) => Command::LeaseBudgets(budget::read_reports(it)),
         },
     )
 }

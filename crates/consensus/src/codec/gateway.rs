@@ -1,8 +1,8 @@
 //! Gateways and connections, in commands and in rows.
 
 use chancery_authority::{
-    Connection, ConnectionRecord, ConnectionSpec, GatewaySpec, SealedSecret, Upstream,
-    UpstreamCredential,
+    Connection, ConnectionRecord, ConnectionSpec, GatewaySpec, Provider, ProviderSetting,
+    SealedSecret, Upstream, UpstreamCredential,
 };
 use chancery_credential::Revision;
 use chancery_wire::log::{self as pb, upstream::Credential};
@@ -41,7 +41,7 @@ pub(super) fn put_connection(
     let Connection { spec, secret } = connection;
     pb::PutConnection {
         spec: Some(connection_spec(spec)),
-        secret: Some(sealed_secret(secret)),
+        secret: secret.as_ref().map(sealed_secret),
         replaces: replaces.map(|revision| revision.0),
     }
 }
@@ -51,7 +51,6 @@ pub(super) fn read_connection(
     secret: Option<&pb::SealedSecret>,
 ) -> Result<Connection, Undecodable> {
     let spec = required(spec, "connection.spec")?;
-    let secret = required(secret, "connection.secret")?;
     let upstreams = spec.upstreams.iter().map(read_upstream);
     Ok(Connection {
         spec: ConnectionSpec {
@@ -63,11 +62,12 @@ pub(super) fn read_connection(
             placeholder_prefix: spec.placeholder_prefix.clone(),
             base_url_variable: spec.base_url_variable.clone(),
             base_url_path: spec.base_url_path.clone(),
+            provider: spec.provider.clone().map(read_provider),
         },
-        secret: SealedSecret {
+        secret: secret.map(|secret| SealedSecret {
             key_id: secret.key_id.clone(),
             ciphertext: secret.ciphertext.as_ref().into(),
-        },
+        }),
     })
 }
 
@@ -83,7 +83,9 @@ pub(super) fn connection_row(record: &ConnectionRecord) -> pb::Connection {
         created_at: created_at.0,
         changed_at: changed_at.0,
         spec: current.as_ref().map(|it| connection_spec(&it.spec)),
-        secret: current.as_ref().map(|it| sealed_secret(&it.secret)),
+        secret: current
+            .as_ref()
+            .and_then(|it| it.secret.as_ref().map(sealed_secret)),
     }
 }
 
@@ -109,6 +111,7 @@ fn connection_spec(spec: &ConnectionSpec) -> pb::ConnectionSpec {
         placeholder_prefix,
         base_url_variable,
         base_url_path,
+        provider,
     } = spec.clone();
     pb::ConnectionSpec {
         name: text(&name),
@@ -119,7 +122,20 @@ fn connection_spec(spec: &ConnectionSpec) -> pb::ConnectionSpec {
         placeholder_prefix,
         base_url_variable,
         base_url_path,
+        provider: provider.map(provider_message),
     }
+}
+
+fn provider_message(Provider { kind, settings }: Provider) -> pb::Provider {
+    let setting = |ProviderSetting { name, value }| pb::provider::Setting { name, value };
+    let settings = settings.into_iter().map(setting).collect();
+    pb::Provider { kind, settings }
+}
+
+fn read_provider(pb::Provider { kind, settings }: pb::Provider) -> Provider {
+    let setting = |pb::provider::Setting { name, value }| ProviderSetting { name, value };
+    let settings = settings.into_iter().map(setting).collect();
+    Provider { kind, settings }
 }
 
 fn sealed_secret(secret: &SealedSecret) -> pb::SealedSecret {
@@ -204,9 +220,13 @@ pub(super) mod samples {
     pub(in crate::codec) fn connection() -> impl Strategy<Value = Connection> {
         let lists = (vec(upstream(), 0..4), vec(text(), 0..3));
         let texts = (text(), text(), text(), text(), text());
-        let secret = (text(), vec(any::<u8>(), 0..80));
-        (connection_name(), lists, texts, secret).prop_map(|(name, lists, texts, secret)| {
-            Connection {
+        let secret = option::of((text(), vec(any::<u8>(), 0..80)));
+        let setting = (text(), text()).prop_map(|(name, value)| ProviderSetting { name, value });
+        let provider = (text(), vec(setting, 0..3));
+        let provider =
+            option::of(provider.prop_map(|(kind, settings)| Provider { kind, settings }));
+        (connection_name(), lists, texts, secret, provider).prop_map(
+            |(name, lists, texts, secret, provider)| Connection {
                 spec: ConnectionSpec {
                     name,
                     upstreams: lists.0,
@@ -216,13 +236,14 @@ pub(super) mod samples {
                     placeholder_prefix: texts.2,
                     base_url_variable: texts.3,
                     base_url_path: texts.4,
+                    provider,
                 },
-                secret: SealedSecret {
-                    key_id: secret.0,
-                    ciphertext: secret.1.into(),
-                },
-            }
-        })
+                secret: secret.map(|(key_id, ciphertext)| SealedSecret {
+                    key_id,
+                    ciphertext: ciphertext.into(),
+                }),
+            },
+        )
     }
 
     pub(in crate::codec) fn connection_record() -> impl Strategy<Value = ConnectionRecord> {

@@ -9,6 +9,7 @@
 mod agent;
 mod answer;
 mod audience;
+mod budget;
 mod command;
 mod disk;
 mod embedded;

@@ -9,7 +9,7 @@ use chancery_wire::log as pb;
 use prost::Message;
 
 use super::{
-    Undecodable, VERSION, agent, audience, check_version, finding, gateway,
+    Undecodable, VERSION, agent, audience, budget, check_version, finding, gateway,
     grant::{read_subject, subject},
     instance, pending, platform, principal,
     raft::required,
@@ -43,9 +43,10 @@ pub(crate) fn encode_key(key: &RowKey) -> Bytes {
         RowKey::Platform(name) => bytes(name.as_str().as_bytes()),
         RowKey::TrustDomain(name) => bytes(name.as_str().as_bytes()),
         RowKey::Connection(name) => bytes(name.as_str().as_bytes()),
-        RowKey::Finding(number) | RowKey::Pending(number) | RowKey::FormerPlatform(number) => {
-            bytes(&number.0.to_be_bytes())
-        }
+        RowKey::Finding(number)
+        | RowKey::Pending(number)
+        | RowKey::FormerPlatform(number)
+        | RowKey::Budget(number) => bytes(&number.0.to_be_bytes()),
         RowKey::Link(link) => format!("{} {}", link.subject, link.to).into(),
         RowKey::Suspension(subject) | RowKey::Watermark(subject) => subject.to_string().into(),
         RowKey::RevokedToken(token) => bytes(token.as_bytes()),
@@ -103,6 +104,7 @@ pub(crate) fn encode_row(row: &Row) -> Bytes {
         Row::Link(it, ends_ms) => Kind::Link(suspension::link(it, *ends_ms)),
         Row::FormerPlatform(it) => Kind::FormerPlatform(platform::platform(it)),
         Row::Connection(it) => Kind::Connection(gateway::connection_row(it)),
+        Row::Budget(it) => Kind::Budget(budget::row(it)),
     };
     pb::Row {
         version: VERSION,
@@ -167,6 +169,7 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
                 Row::FormerPlatform(Arc::new(platform::read_platform(&it)?))
             }
             Kind::Connection(it) => Row::Connection(Arc::new(gateway::read_connection_row(&it)?)),
+            Kind::Budget(it) => Row::Budget(Arc::new(budget::read_row(&it)?)),
             Kind::PlatformToken(it) => {
                 Row::PlatformToken(Arc::new(platform::read_platform_token(&it)?))
             }

@@ -265,7 +265,10 @@ fn read_amounts(store: &StateStore) -> io::Result<PartStates> {
 }
 
 /// Whether the history records a command. It does not record the commands by which the leader keeps
-/// time and compares states: they concern no caller, and come every second.
+/// time and compares states, or those by which gateways lease budgets: they come every second.
 pub(crate) fn is_recorded(command: &Command) -> bool {
-    !matches!(command, Command::Tick | Command::CompareState { .. })
+    !matches!(
+        command,
+        Command::Tick | Command::CompareState { .. } | Command::LeaseBudgets(_)
+    )
 }

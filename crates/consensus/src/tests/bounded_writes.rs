@@ -3,22 +3,25 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, AgentSpec, AgentTerms, Answer, Bootstrap, CLUSTER_VERSION, Command, Connection,
-    ConnectionSpec, Event, IssuerRecord, IssuerStanding, Limits, MAX_AGENT_GRANT_SETS,
-    MAX_AGENT_OWNERS, MAX_CIPHERTEXT_BYTES, MAX_DESCRIPTION_BYTES, MAX_KEYS, MAX_NODE_ISSUERS,
-    MAX_NODES, MAX_UPSTREAMS, Meta, NodeRecord, NodeSpec, OperatorSpec, Reason, Rejection,
-    RequestId, RequestKey, RequestRecord, Role, Roles, Row, SWEPT_ROWS, SealedSecret, Settings,
-    Stamp, Stamped, State, Upstream, UpstreamCredential,
+    Actor, AgentSpec, AgentTerms, Answer, Bootstrap, BudgetKey, BudgetLedger, BudgetPeriod,
+    BudgetRecord, BudgetSubject, BudgetUnit, CLUSTER_VERSION, Command, Connection, ConnectionSpec,
+    Event, GatewaySpec, IssuerRecord, IssuerStanding, Limits, MAX_AGENT_GRANT_SETS,
+    MAX_AGENT_OWNERS, MAX_BUDGETS, MAX_CIPHERTEXT_BYTES, MAX_DESCRIPTION_BYTES, MAX_KEYS,
+    MAX_NODE_ISSUERS, MAX_NODES, MAX_SLICE_REPORTS, MAX_SLICES, MAX_UPSTREAMS, Meta, NodeRecord,
+    NodeSpec, OperatorSpec, Reason, Rejection, RequestId, RequestKey, RequestRecord, Role, Roles,
+    Row, SWEPT_ROWS, SealedSecret, Settings, Slice, SliceReport, Stamp, Stamped, State, Upstream,
+    UpstreamCredential,
 };
 use chancery_credential::{
-    EpochNumber, Grant, IssuerNumber, KeyThumbprint, NodeNumber, Revision, SigningKey, SpiffeId,
+    ConnectionName, EpochNumber, Grant, IssuerNumber, KeyThumbprint, NodeNumber, Revision,
+    SigningKey, SpiffeId,
 };
 
 use super::cluster::{LINEAGE, new_peer_key};
 use crate::{
     HistoryBounds, HistoryEntry, PeerIdentity,
     codec::{encode_key, encode_row},
-    history::named,
+    history::{is_recorded, named},
     tests::history_fixture::TestHistory,
 };
 
@@ -79,7 +82,11 @@ impl World {
         self.requests += 1;
         let mut random = [0; 16];
         random[..8].copy_from_slice(&self.requests.to_be_bytes());
-        let key = matches!(actor, Actor::Operator(_)).then(root_key);
+        let key = match actor {
+            Actor::Operator(_) => Some(root_key()),
+            Actor::Service(_) => Some(gateway_key()),
+            _ => None,
+        };
         let meta = Meta {
             actor,
             evidence: key.into(),
@@ -109,7 +116,7 @@ impl World {
         let Some(Event::Answer { revision, answer }) = events.last() else {
             panic!("{events:?}");
         };
-        let history_bytes = self.history.apply(&[HistoryEntry {
+        let entry = is_recorded(&stamped.command).then(|| HistoryEntry {
             revision: self.history.next(),
             log_time_ms: self.state.log_time_ms(),
             ahead_ms: 0,
@@ -118,7 +125,8 @@ impl World {
             meta: stamped.meta,
             verdict: Ok(answer.clone()),
             decided_at: *revision,
-        }]);
+        });
+        let history_bytes = self.history.apply(entry.as_slice());
         let changed = self.state.take_changed_rows();
         let of_row = |key| {
             let value = self.state.row(key).map(|row| encode_row(&row).len());
@@ -207,6 +215,10 @@ impl World {
 
 fn root_key() -> KeyThumbprint {
     KeyThumbprint::of_spki(b"the root operator's key")
+}
+
+fn gateway_key() -> KeyThumbprint {
+    KeyThumbprint::of_spki(b"the gateway's key")
 }
 
 fn peer_key() -> chancery_credential::PeerPublicKey {
@@ -309,7 +321,7 @@ fn the_greatest_registration_is_bounded() {
 }
 
 #[test]
-fn the_largest_connection_is_bounded() {
+fn the_largest_connection_and_its_budgets_are_bounded() {
     let mut world = World::bootstrapped();
     world.by_root(Command::RaiseVersion(CLUSTER_VERSION));
     let upstream = |number: usize| Upstream {
@@ -330,11 +342,12 @@ fn the_largest_connection_is_bounded() {
             placeholder_prefix: "p".repeat(32),
             base_url_variable: format!("V{:0>59}_URL", 0),
             base_url_path: format!("/{:0>255}", 0),
+            provider: None,
         },
-        secret: SealedSecret {
+        secret: Some(SealedSecret {
             key_id: "0".repeat(16),
             ciphertext: [7; MAX_CIPHERTEXT_BYTES].into(),
-        },
+        }),
     });
     let name = connection.spec.name.clone();
     let written = world.by_root(Command::PutConnection {
@@ -342,6 +355,65 @@ fn the_largest_connection_is_bounded() {
         replaces: None,
     });
     assert!((32 << 10..40 << 10).contains(&written), "{written} bytes");
+    check_budgets_are_bounded(&mut world, &name);
     let written = world.by_root(Command::RemoveConnection(name));
-    assert!(written < 1 << 10, "{written} bytes");
+    assert!(written < 1 << 20, "{written} bytes");
+    assert_eq!(world.state.budget_count(), 0);
+}
+
+/// Fills the table of budgets, and leases as many of the largest ones as a command can.
+fn check_budgets_are_bounded(world: &mut World, connection: &ConnectionName) {
+    let slice = |id| Slice {
+        id,
+        sequence: u64::MAX - 1,
+        size: u64::MAX,
+        spent: u64::MAX,
+        updated_ms: NOW_MS,
+    };
+    for number in 0..MAX_BUDGETS {
+        let mut ledger = BudgetLedger::new(BudgetPeriod::Day, 1);
+        let mut subject = BudgetSubject::Owner(format!("o{number}").parse().unwrap());
+        if number < MAX_SLICE_REPORTS {
+            subject = BudgetSubject::Agent(longest_id(number));
+            ledger.slices = (0..MAX_SLICES as u64).map(slice).collect();
+            ledger.resets_ms = u64::MAX;
+        }
+        let key = BudgetKey {
+            connection: connection.clone(),
+            subject,
+            unit: BudgetUnit::Calls,
+            period: ledger.period,
+        };
+        let record = BudgetRecord {
+            id: Revision(number as u64),
+            key,
+            asked_ms: NOW_MS,
+            warned: false,
+            ledger,
+        };
+        world.state.load_row(Row::Budget(Arc::new(record)));
+    }
+    let spec = GatewaySpec {
+        name: "g".parse().unwrap(),
+        keys: vec![gateway_key()],
+        addresses: vec!["127.0.0.1:3".into()],
+    };
+    let gateway = Actor::Service(spec.name.clone());
+    world.by_root(Command::PutGateway(spec));
+    world.add_expired_requests(SWEPT_ROWS);
+    let report = |id| SliceReport {
+        budget: Revision(id),
+        slice: 0,
+        sequence: u64::MAX,
+        spent: 0,
+        wanted: u64::MAX,
+        needed: 0,
+        is_new: false,
+    };
+    let reports = (0..MAX_SLICE_REPORTS as u64).map(report).collect();
+    let written = world.write(gateway, Command::LeaseBudgets(reports));
+    assert!(
+        (10 << 20..=MOST_BYTES).contains(&written),
+        "{written} bytes"
+    );
 }

@@ -8,8 +8,10 @@ use chancery_credential::Grant;
 use super::{
     access::{AUDIENCES, Holder, paths, reaches},
     cluster::{Cluster, Request},
+    commands::{BUDGET_LIMITS, BUDGET_SUBJECTS},
     model::{Verdict, record, require},
 };
+use crate::support::budget::calls;
 
 /// Everything that anybody can do at a sensitive audience, in the smallest parts: more access is
 /// always a larger set.
@@ -113,8 +115,18 @@ fn sensitive_access(cluster: &Cluster) -> BTreeSet<String> {
     for connection in state.connections().flat_map(|it| &it.current) {
         access.insert(format!(
             "{:?} with {:?}",
-            connection.spec, connection.secret.ciphertext
+            connection.spec,
+            connection.secret.as_ref().map(|it| &it.ciphertext)
         ));
+    }
+    for subject in BUDGET_SUBJECTS {
+        let limit = state
+            .budget(&calls(subject, "pay"))
+            .map_or(u64::MAX, |it| it.ledger.limit);
+        let exists = state.connections().any(|it| it.name.as_str() == "pay");
+        let amounts = BUDGET_LIMITS.into_iter().chain([u64::MAX]);
+        let amounts = amounts.filter(|it| exists && *it <= limit);
+        access.extend(amounts.map(|it| format!("{it} calls by {subject}")));
     }
     for service in state.services() {
         for audience in service

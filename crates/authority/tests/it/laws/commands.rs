@@ -17,7 +17,7 @@ use super::{
     cluster::{Cluster, Request},
 };
 use crate::support::{
-    agent, agent_id, gateway, key, owner,
+    agent, agent_id, budget, gateway, key, owner,
     platform::{HOUR_MS, claims},
     principal, set,
 };
@@ -25,6 +25,8 @@ use crate::support::{
 pub const SENSITIVE: &str = "https://pay.example/*";
 pub const AGENTS: [&str; 6] = ["a", "b", "template", "ci/1", "ci/2", "job/1"];
 pub const KEYS: [&str; 5] = ["k1", "k2", "k3", "k4", "k5"];
+pub const BUDGET_SUBJECTS: [&str; 2] = ["a", "owner:alice"];
+pub const BUDGET_LIMITS: [u64; 3] = [10, 100, 1_000];
 const OWNERS: [&str; 2] = ["alice", "bob"];
 const SETS: [&str; 3] = ["base", "pay", "spare"];
 const ADMINS: [&str; 4] = ["anna", "ben", "eve", "eve"];
@@ -88,6 +90,8 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::RemoveGateway(_)
         | Command::PutConnection { .. }
         | Command::RemoveConnection(_)
+        | Command::PutBudget { .. }
+        | Command::RemoveBudget(_)
         | Command::SignOut => true,
         Command::Bootstrap(_)
         | Command::Tick
@@ -119,6 +123,7 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::RemoveTrustDomain(_)
         | Command::RenewTrustBundle(_)
         | Command::NoteRecords(_)
+        | Command::LeaseBudgets(_)
         | Command::RaiseFinding(_)
         | Command::CloseFinding { .. }
         | Command::SlowAgent { .. } => false,
@@ -216,6 +221,7 @@ pub fn first_registry() -> Vec<Command> {
         Command::PutPlatform(sso(GROUPS.len())),
         Command::PutGateway(gateway::gateway_spec("g")),
         gateway::create("pay"),
+        budget::put("a", "pay", 100),
     ]
 }
 
@@ -268,7 +274,7 @@ impl<'a> Generator<'a> {
     pub fn steps(&mut self) -> Vec<Step> {
         let state = &self.cluster.state;
         let has_pending = state.all_pending().next().is_some();
-        let step = match self.below(if has_pending { 119 } else { 104 }) {
+        let step = match self.below(if has_pending { 123 } else { 108 }) {
             0..38 => self.registry().map(|it| self.by(&REGISTRARS, it)),
             38..52 => self.suspension().map(|it| self.by(&RESPONDERS, it)),
             52..70 => self.enrolment(),
@@ -293,6 +299,7 @@ impl<'a> Generator<'a> {
             99 if has_pending && self.one_in(3) => return self.flood(),
             98 | 99 => Some(self.by(&["sso1", "sso3"], Command::SignOut)),
             100..104 => Some(self.gateways()).map(|it| self.by(&ADMINS, it)),
+            104..108 => Some(self.budget()).map(|it| self.by(&REGISTRARS, it)),
             _ => self.decision(),
         };
         step.into_iter().collect()
@@ -557,11 +564,22 @@ impl<'a> Generator<'a> {
             3 | 4 => {
                 let mut connection = gateway::connection(name);
                 connection.spec.upstreams[0].port = self.pick(&[443, 8443]);
-                connection.secret.ciphertext = [self.pick(&[1, 2])].into();
+                connection.secret.as_mut().unwrap().ciphertext = [self.pick(&[1, 2])].into();
                 let present = self.cluster.state.connection(name);
                 gateway::put(connection, present.map(|it| it.changed_at))
             }
             _ => gateway::remove(name),
+        }
+    }
+
+    fn budget(&mut self) -> Command {
+        let (subject, connection) = (
+            self.pick(&BUDGET_SUBJECTS),
+            self.pick(&["pay", "pay", "chat"]),
+        );
+        match self.one_in(3) {
+            true => budget::remove(subject, connection),
+            false => budget::put(subject, connection, self.pick(&BUDGET_LIMITS)),
         }
     }
 

@@ -11,7 +11,7 @@ use chancery_revocation::Change;
 
 use super::{Narrator, Words};
 use crate::support::{
-    self, agent_id, gateway, grant, node_spec, owner, peer_key, principal, set, signing_key,
+    self, agent_id, budget, gateway, grant, node_spec, owner, peer_key, principal, set, signing_key,
 };
 
 impl Narrator {
@@ -90,6 +90,8 @@ impl Narrator {
                 gateway::put(gateway::connection(words.word(2)), replaces)
             }
             "remove-connection" => gateway::remove(words.word(2)),
+            "budget" => budget::put(words.word(2), words.word(3), words.number("limit")),
+            "remove-budget" => budget::remove(words.word(2), words.word(3)),
             "version" => Command::RaiseVersion(words.word(2).parse().unwrap()),
             "epoch" => Command::OpenEpoch {
                 emergency: words.flag("emergency"),

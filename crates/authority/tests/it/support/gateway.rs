@@ -34,11 +34,12 @@ pub fn connection(name: &str) -> Connection {
             placeholder_prefix: "sk-".to_owned(),
             base_url_variable: "API_URL".to_owned(),
             base_url_path: "/v1".to_owned(),
+            provider: None,
         },
-        secret: SealedSecret {
+        secret: Some(SealedSecret {
             key_id: "0123456789abcdef".to_owned(),
             ciphertext: [199; 64].into(),
-        },
+        }),
     }
 }
 

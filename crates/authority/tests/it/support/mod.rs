@@ -2,6 +2,7 @@
 //! invariants checked after each.
 #![allow(dead_code)]
 
+pub mod budget;
 pub mod consumers;
 pub mod finding;
 pub mod gateway;

@@ -361,7 +361,10 @@ fn check_precheck(
             );
             let bootstrap = matches!(
                 stamped.command,
-                Command::Bootstrap(_) | Command::Tick | Command::RaiseVersion(_)
+                Command::Bootstrap(_)
+                    | Command::Tick
+                    | Command::RaiseVersion(_)
+                    | Command::LeaseBudgets(_)
             );
             assert!(unexpected || bootstrap, "{rejection} was not foreseen");
         }

@@ -9,6 +9,7 @@ use proptest::{collection::vec, option, prelude::*};
 
 use crate::codec::{
     agent::samples::agent_spec,
+    budget::samples::{budget_key, slice_report},
     finding::samples::{finding_spec, slowing},
     gateway::samples::{connection, connection_name, gateway_spec},
     instance::samples::{address, enrolment_spec, secret},
@@ -218,6 +219,13 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
         connection_name()
             .prop_map(Command::RemoveConnection)
             .boxed(),
+        (budget_key(), any::<u64>())
+            .prop_map(|(key, limit)| Command::PutBudget { key, limit })
+            .boxed(),
+        budget_key().prop_map(Command::RemoveBudget).boxed(),
+        vec(slice_report(), 0..3)
+            .prop_map(Command::LeaseBudgets)
+            .boxed(),
     ]
 }
 
@@ -300,5 +308,8 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::RemoveGateway(_) => 64,
         Command::PutConnection { .. } => 65,
         Command::RemoveConnection(_) => 66,
+        Command::PutBudget { .. } => 67,
+        Command::RemoveBudget(_) => 68,
+        Command::LeaseBudgets(_) => 69,
     }
 }

@@ -13,6 +13,7 @@ use proptest::{collection::vec, option, prelude::*, strategy::Union};
 
 use crate::codec::{
     agent::samples::agent_record,
+    budget::samples::budget_record,
     finding::samples::finding,
     gateway::samples::{connection_record, gateway_spec},
     instance::samples::{enrolment_record, instance_record},
@@ -317,6 +318,9 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
             .boxed(),
         connection_record()
             .prop_map(|record| Row::Connection(Arc::new(record)))
+            .boxed(),
+        budget_record()
+            .prop_map(|record| Row::Budget(Arc::new(record)))
             .boxed(),
     ]);
     rows

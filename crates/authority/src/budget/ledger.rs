@@ -1,0 +1,237 @@
+//! The accounting of one budget. Whatever a gateway may have spent stays charged until the period
+//! ends, unless that gateway returns it. So reports can be lost, repeated and reordered, and the
+//! gateways together are never granted more than the limit.
+
+use chancery_credential::Revision;
+
+use super::BudgetPeriod;
+
+/// Slices of a budget at a time.
+pub const MAX_SLICES: usize = 64;
+/// After this long without a report, all of a slice is shown as spent.
+const STALE_MS: u64 = 60_000;
+/// How long after its last report a finished slice is kept, to recognize repeated reports.
+const FINISHED_KEPT_MS: u64 = 2 * 60_000;
+/// How long after its last report any slice is kept.
+const KEPT_MS: u64 = 10 * 60_000;
+
+/// A limit, and what has become of it in one period.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BudgetLedger {
+    /// How often it starts again.
+    pub period: BudgetPeriod,
+    /// How much may be spent in one period.
+    pub limit: u64,
+    /// When the period of `settled` and `slices` ends. It never decreases.
+    pub resets_ms: u64,
+    /// The charges of the slices that no longer exist.
+    pub settled: u64,
+    /// At most [`MAX_SLICES`], in the order in which they started.
+    pub slices: Vec<Slice>,
+}
+
+/// The part of a budget that one gateway process has leased.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Slice {
+    /// Chosen at random by the gateway.
+    pub id: u64,
+    /// That of the last report.
+    pub sequence: u64,
+    /// How much the gateway may spend in total.
+    pub size: u64,
+    /// What it has reported as spent. Model tokens can exceed `size`.
+    pub spent: u64,
+    /// When the last report was applied.
+    pub updated_ms: u64,
+}
+
+/// What a gateway says about its slice. Amounts are totals since the slice started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SliceReport {
+    /// The budget's id.
+    pub budget: Revision,
+    /// The slice's id.
+    pub slice: u64,
+    /// From 1. A report is skipped unless this is higher than in the last one.
+    pub sequence: u64,
+    /// What has been spent.
+    pub spent: u64,
+    /// The size that the gateway wants. A size below the present one returns the difference.
+    pub wanted: u64,
+    /// The smallest size that lets a waiting call proceed, or 0.
+    pub needed: u64,
+    /// Whether the report may start the slice.
+    pub is_new: bool,
+}
+
+/// What has become of a budget in the current period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BudgetUsage {
+    /// What is spent, including the slices of gateways that have stopped reporting.
+    pub spent: u64,
+    /// What gateways have leased, and not yet reported as spent.
+    pub leased: u64,
+    /// The limit minus `spent`, or 0.
+    pub left: u64,
+    /// When the next period begins.
+    pub resets_ms: u64,
+}
+
+/// The state of a slice, as its gateway is told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SliceLease {
+    /// `None` if the slice does not exist.
+    pub size: Option<u64>,
+    /// The part of the limit that is in no slice and is not spent.
+    pub unleased: u64,
+    /// See [`BudgetUsage::left`].
+    pub left: u64,
+    /// When the period ends.
+    pub resets_ms: u64,
+}
+
+impl Slice {
+    /// How much of the limit the slice takes.
+    #[must_use]
+    pub fn charge(&self) -> u64 {
+        self.size.max(self.spent)
+    }
+
+    const fn is_finished(&self) -> bool {
+        self.size <= self.spent
+    }
+
+    const fn age_ms(&self, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(self.updated_ms)
+    }
+
+    const fn has_expired(&self, now_ms: u64) -> bool {
+        match self.is_finished() {
+            true => self.age_ms(now_ms) >= FINISHED_KEPT_MS,
+            false => self.age_ms(now_ms) >= KEPT_MS,
+        }
+    }
+}
+
+impl BudgetLedger {
+    /// A ledger with nothing spent. Its first period starts with the first report.
+    #[must_use]
+    pub const fn new(period: BudgetPeriod, limit: u64) -> Self {
+        Self {
+            period,
+            limit,
+            resets_ms: 0,
+            settled: 0,
+            slices: Vec::new(),
+        }
+    }
+
+    /// What is spent, leased and left at `now_ms`.
+    #[must_use]
+    pub fn usage(&self, now_ms: u64) -> BudgetUsage {
+        let (mut spent, mut leased, mut resets_ms) = (0, 0_u64, self.period.end_ms(now_ms));
+        if now_ms < self.resets_ms {
+            (spent, resets_ms) = (self.settled, self.resets_ms);
+            for slice in &self.slices {
+                let is_stale = slice.age_ms(now_ms) >= STALE_MS;
+                let used = if is_stale {
+                    slice.charge()
+                } else {
+                    slice.spent
+                };
+                spent = spent.saturating_add(used);
+                leased = leased.saturating_add(slice.charge().saturating_sub(used));
+            }
+        }
+        BudgetUsage {
+            spent,
+            leased,
+            left: self.limit.saturating_sub(spent),
+            resets_ms,
+        }
+    }
+
+    /// The state of a slice at `now_ms`.
+    #[must_use]
+    pub fn lease(&self, slice: u64, now_ms: u64) -> SliceLease {
+        let usage = self.usage(now_ms);
+        let slice = self.slices.iter().find(|it| it.id == slice);
+        let slice = slice.filter(|it| now_ms < self.resets_ms && !it.has_expired(now_ms));
+        SliceLease {
+            size: slice.map(|it| it.size),
+            unleased: usage.left.saturating_sub(usage.leased),
+            left: usage.left,
+            resets_ms: usage.resets_ms,
+        }
+    }
+
+    /// Applies a report at `now_ms`, in a cluster with so many registered gateways. The report's
+    /// `budget` is not read.
+    pub fn report(&mut self, report: &SliceReport, gateways: usize, now_ms: u64) {
+        if now_ms >= self.resets_ms {
+            self.resets_ms = self.period.end_ms(now_ms);
+            self.settled = 0;
+            self.slices.clear();
+        }
+        self.settle(|slice| slice.has_expired(now_ms));
+        let former = self.slices.iter().find(|it| it.id == report.slice).copied();
+        if former.is_none() && !report.is_new
+            || report.sequence <= former.map_or(0, |it| it.sequence)
+        {
+            return;
+        }
+        let mut slice = Slice {
+            id: report.slice,
+            sequence: report.sequence,
+            size: former.map_or(0, |it| it.size),
+            spent: former.map_or(0, |it| it.spent).max(report.spent),
+            updated_ms: now_ms,
+        };
+        slice.size = match report.wanted <= slice.size {
+            true => report.wanted,
+            false => self.grown_size(&slice, report, gateways),
+        };
+        match self.slices.iter_mut().find(|it| it.id == slice.id) {
+            Some(former) => *former = slice,
+            None => self.start(slice),
+        }
+    }
+
+    /// Counts every slice as spent, and forgets it.
+    pub fn settle_all(&mut self) {
+        self.settle(|_| true);
+    }
+
+    /// A slice takes only a share of what is unleased, so that other gateways get some too.
+    fn grown_size(&self, slice: &Slice, report: &SliceReport, gateways: usize) -> u64 {
+        let others = || self.slices.iter().filter(|it| it.id != slice.id);
+        let base = slice.charge();
+        let charges = others().map(Slice::charge).chain([base, self.settled]);
+        let unleased = charges.fold(self.limit, u64::saturating_sub);
+        let holders = others().filter(|it| !it.is_finished()).count() + 1;
+        let share = unleased.div_ceil((gateways.max(holders) as u64).saturating_mul(2));
+        let size = base.saturating_add(report.wanted.saturating_sub(base).min(share));
+        match report.needed.saturating_sub(base) <= unleased {
+            true => size.max(report.needed),
+            false => size,
+        }
+    }
+
+    fn start(&mut self, slice: Slice) {
+        if self.slices.len() >= MAX_SLICES {
+            let oldest = (self.slices.iter()).min_by_key(|it| (!it.is_finished(), it.updated_ms));
+            let oldest = oldest.map(|it| it.id);
+            self.settle(|it| Some(it.id) == oldest);
+        }
+        self.slices.push(slice);
+    }
+
+    fn settle(&mut self, is_over: impl Fn(&Slice) -> bool) {
+        let over = self.slices.iter().filter(|it| is_over(it));
+        self.settled = (over.map(Slice::charge)).fold(self.settled, u64::saturating_add);
+        self.slices.retain(|it| !is_over(it));
+    }
+}
+
+#[cfg(test)]
+mod tests;
