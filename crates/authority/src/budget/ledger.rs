@@ -202,19 +202,19 @@ impl BudgetLedger {
         self.settle(|_| true);
     }
 
-    /// A slice takes only a share of what is unleased, so that other gateways get some too.
+    /// Beyond what its calls need now, a slice takes only a share of the remainder, however often its
+    /// gateway asks. Other gateways then get some too, and a crash loses little.
     fn grown_size(&self, slice: &Slice, report: &SliceReport, gateways: usize) -> u64 {
         let others = || self.slices.iter().filter(|it| it.id != slice.id);
-        let base = slice.charge();
-        let charges = others().map(Slice::charge).chain([base, self.settled]);
-        let unleased = charges.fold(self.limit, u64::saturating_sub);
+        let charges = others().map(Slice::charge).chain([self.settled]);
+        let available = charges.fold(self.limit, u64::saturating_sub);
+        let needed = report.needed.max(slice.spent);
+        let Some(remainder) = available.checked_sub(needed) else {
+            return slice.size;
+        };
         let holders = others().filter(|it| !it.is_finished()).count() + 1;
-        let share = unleased.div_ceil((gateways.max(holders) as u64).saturating_mul(2));
-        let size = base.saturating_add(report.wanted.saturating_sub(base).min(share));
-        match report.needed.saturating_sub(base) <= unleased {
-            true => size.max(report.needed),
-            false => size,
-        }
+        let share = remainder.div_ceil((gateways.max(holders) as u64).saturating_mul(2));
+        (needed + share).min(report.wanted).max(slice.size)
     }
 
     fn start(&mut self, slice: Slice) {

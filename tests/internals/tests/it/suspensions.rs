@@ -103,10 +103,12 @@ fn opened_by(command: &Command) -> Option<Way> {
         | ExpireIssuer(_)
         | ExpireRegistrations
         | ForgetFormer(_)
+        | LeaseBudgets(_)
         | NoteRecords(_)
         | OpenEpoch { .. }
         | OpenIssuer(_)
         | PutAudience { .. }
+        | PutBudget { .. }
         | PutConnection { .. }
         | PutGateway(_)
         | PutTrustDomain(_)
@@ -116,6 +118,7 @@ fn opened_by(command: &Command) -> Option<Way> {
         | ReadmitNode { .. }
         | RemoveAgent(_)
         | RemoveAudience(_)
+        | RemoveBudget(_)
         | RemoveConnection(_)
         | RemoveGateway(_)
         | RemoveGrantSet(_)

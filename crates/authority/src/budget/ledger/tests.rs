@@ -37,10 +37,11 @@ fn a_slice_grows_by_a_share_unless_a_call_needs_more_and_the_budget_has_it() {
     };
     assert_eq!(size(1, 1_000, 0), Some(100));
     assert_eq!(size(1, 1_000, 0), Some(100), "a repetition");
-    assert_eq!(size(2, 1_000, 601), Some(184));
-    assert_eq!(size(3, 1_000, 600), Some(600));
-    assert_eq!(size(5, 10, 0), Some(10));
-    assert_eq!(size(4, 1_000, 0), Some(10), "a late report");
+    assert_eq!(size(2, 1_000, 0), Some(100), "asking again gets no more");
+    assert_eq!(size(3, 1_000, 601), Some(100));
+    assert_eq!(size(4, 1_000, 540), Some(550));
+    assert_eq!(size(6, 10, 0), Some(10));
+    assert_eq!(size(5, 1_000, 0), Some(10), "a late report");
 }
 
 #[test]
