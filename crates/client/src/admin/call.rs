@@ -9,7 +9,7 @@ use prost::{DecodeError, bytes::Bytes};
 use super::unary;
 use crate::{call::Idempotence, client::Client, error::Error};
 
-pub(super) type Decode<T> = fn(Bytes) -> Result<T, DecodeError>;
+pub(crate) type Decode<T> = fn(Bytes) -> Result<T, DecodeError>;
 
 /// An idempotent call with the response `T`. Await it to send it, with the failover, retries and
 /// errors of [`Client::call`].
@@ -33,7 +33,7 @@ pub struct Call<T> {
 }
 
 impl<T: Default + Send> Call<T> {
-    pub(super) fn new(
+    pub(crate) fn new(
         client: Client,
         path: &'static str,
         request: Result<Vec<u8>, Error>,

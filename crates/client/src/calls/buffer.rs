@@ -1,14 +1,18 @@
 //! Collects calls until the reporter takes them. As it fills, it first counts calls that should
 //! have a record each, and then drops calls and counts those.
 
-use std::{borrow::Cow, collections::HashMap};
+use std::{
+    borrow::Cow, collections::hash_map::Entry as Slot, fmt::Write as _, iter::successors,
+    ops::Range,
+};
 
 use chancery_credential::{Audience, Claims, InstanceNumber, TokenId};
 use chancery_wire::v1;
+use prost::Message as _;
 
 use super::Entry;
 
-/// The most records that wait. With a token for each, they take about 30 MB.
+/// The most records that wait. With a token for each, they take about 15 MB.
 const MAX_RECORDS: usize = 50_000;
 /// The number of records at which the reporter does not wait for its interval.
 const SEND_AT: usize = 4_000;
@@ -26,19 +30,43 @@ enum Key {
 
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
-    tokens: HashMap<Key, v1::TokenCalls>,
-    records: usize,
+    taken: Taken,
+    /// Positions in `taken.tokens`.
+    index: foldhash::HashMap<Key, usize>,
     anonymous: usize,
-    dropped: u64,
-    /// How often the buffer has been taken.
-    round: u64,
+    /// Reused for encoding.
+    scratch: (v1::CallToken, v1::CallCount),
 }
 
-/// The contents of the buffer.
+/// The contents of the buffer. Its texts are already encoded, so a call needs no allocation.
+#[derive(Debug, Default)]
 pub(super) struct Taken {
-    pub(super) tokens: Vec<v1::TokenCalls>,
+    /// The encoded tokens and attributes.
+    pub(super) bytes: Vec<u8>,
+    pub(super) tokens: Vec<Token>,
+    records: Vec<Record>,
     pub(super) dropped: u64,
+    /// How often the buffer has been taken.
     pub(super) round: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Token {
+    /// A `CallToken`.
+    pub(super) encoded: Range<usize>,
+    newest: usize,
+    records: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Record {
+    pub(super) time_ms: u64,
+    pub(super) span_ms: u32,
+    pub(super) count: u32,
+    /// The other fields of a `CallCount`.
+    pub(super) attributes: Range<usize>,
+    /// The token's record before this one.
+    previous: Option<usize>,
 }
 
 impl Buffer {
@@ -47,113 +75,164 @@ impl Buffer {
         &mut self,
         audience: &Audience,
         token: Option<&Claims>,
-        entry: Entry<'_>,
+        mut entry: Entry<'_>,
         each: bool,
     ) -> bool {
         let key = match token {
             Some(token) => Key::Token(token.jti),
             None => Key::Anonymous(audience.clone()),
         };
-        let (method, tool) = (label(entry.method, 64), label(entry.tool, 128));
-        let reason = label(entry.reason, 64);
-        let mut entry = Entry {
-            method: &method,
-            tool: &tool,
-            reason: &reason,
-            ..entry
+        let (taken, slot) = (&mut self.taken, self.index.entry(key));
+        let known = match &slot {
+            Slot::Occupied(slot) => Some(*slot.get()),
+            Slot::Vacant(_) => None,
         };
-        let each = each && token.is_some() && self.records < MAX_RECORDS / 2;
-        if !each && let Some(known) = self.tokens.get_mut(&key) {
-            if count_in(&mut known.calls, entry) {
+        let (start, records) = (taken.bytes.len(), taken.records.len());
+        encode_attributes(entry, &mut self.scratch.1, &mut taken.bytes);
+        let each = each && token.is_some() && records < MAX_RECORDS / 2;
+        if let Some(known) = known.filter(|_| !each) {
+            let mut is_counted = taken.count_in(known, start, entry);
+            if !is_counted
+                && taken
+                    .tokens
+                    .get(known)
+                    .is_some_and(|it| it.records >= MAX_KINDS)
+            {
+                (entry.method, entry.tool) = ("", "");
+                taken.bytes.truncate(start);
+                encode_attributes(entry, &mut self.scratch.1, &mut taken.bytes);
+                is_counted = taken.count_in(known, start, entry);
+            }
+            if is_counted {
+                taken.bytes.truncate(start);
                 return false;
             }
-            if known.calls.len() >= MAX_KINDS {
-                (entry.method, entry.tool) = ("", "");
-                if count_in(&mut known.calls, entry) {
-                    return false;
-                }
-            }
         }
-        if self.records >= MAX_RECORDS || token.is_none() && self.anonymous >= MAX_ANONYMOUS {
-            self.add_dropped(entry.count.into());
+        if records >= MAX_RECORDS || token.is_none() && self.anonymous >= MAX_ANONYMOUS {
+            taken.bytes.truncate(start);
+            taken.dropped = taken.dropped.saturating_add(entry.count.into());
             return false;
         }
-        let known = self.tokens.entry(key).or_insert_with(|| v1::TokenCalls {
-            token: Some(describe(audience, token)),
-            calls: Vec::with_capacity(1),
-        });
-        known.calls.push(v1::CallCount {
+        let attributes = start..taken.bytes.len();
+        let previous = match known.and_then(|at| taken.tokens.get_mut(at)) {
+            Some(known) => {
+                known.records += 1;
+                Some(std::mem::replace(&mut known.newest, records))
+            }
+            None => {
+                slot.or_insert(taken.tokens.len());
+                encode_token(audience, token, &mut self.scratch.0, &mut taken.bytes);
+                taken.tokens.push(Token {
+                    encoded: attributes.end..taken.bytes.len(),
+                    newest: records,
+                    records: 1,
+                });
+                None
+            }
+        };
+        taken.records.push(Record {
             time_ms: entry.time_ms,
             span_ms: 0,
             count: entry.count,
-            method: entry.method.to_owned(),
-            tool: entry.tool.to_owned(),
-            outcome: entry.outcome.into(),
-            reason: entry.reason.to_owned(),
+            attributes,
+            previous,
         });
         self.anonymous += usize::from(token.is_none());
-        self.records += 1;
-        self.records == SEND_AT
+        taken.records.len() == SEND_AT
     }
 
     pub(super) const fn add_dropped(&mut self, count: u64) {
-        self.dropped = self.dropped.saturating_add(count);
+        self.taken.dropped = self.taken.dropped.saturating_add(count);
     }
 
     /// The round that contains the last call recorded.
     pub(super) fn last_round_with_calls(&self) -> u64 {
-        self.round + u64::from(self.records > 0 || self.dropped > 0)
+        self.taken.round + u64::from(!self.taken.records.is_empty() || self.taken.dropped > 0)
     }
 
+    /// Leaves room for as many calls as it takes.
     pub(super) fn take(&mut self) -> Taken {
-        let round = self.round + 1;
-        let next = Self {
-            round,
-            ..Self::default()
+        self.taken.round += 1;
+        self.anonymous = 0;
+        self.index.clear();
+        self.index.shrink_to(self.taken.tokens.len());
+        let next = Taken {
+            bytes: Vec::with_capacity(self.taken.bytes.len()),
+            tokens: Vec::with_capacity(self.taken.tokens.len()),
+            records: Vec::with_capacity(self.taken.records.len()),
+            dropped: 0,
+            round: self.taken.round,
         };
-        let taken = std::mem::replace(self, next);
-        Taken {
-            tokens: taken.tokens.into_values().collect(),
-            dropped: taken.dropped,
-            round,
+        std::mem::replace(&mut self.taken, next)
+    }
+}
+
+impl Taken {
+    /// A token's records, the newest first.
+    pub(super) fn records_of(&self, token: &Token) -> impl Iterator<Item = &Record> {
+        successors(self.records.get(token.newest), |it| {
+            self.records.get(it.previous?)
+        })
+    }
+
+    /// Adds the calls to a recent record of the token that has the attributes in `bytes[start..]`.
+    /// Returns whether there is one.
+    fn count_in(&mut self, token: usize, start: usize, entry: Entry<'_>) -> bool {
+        let mut next = self.tokens.get(token).map(|it| it.newest);
+        for _ in 0..MAX_KINDS {
+            let Some(record) = next.and_then(|at| self.records.get_mut(at)) else {
+                break;
+            };
+            let is_same = self.bytes.get(record.attributes.clone()) == self.bytes.get(start..);
+            if let Some(count) = record.count.checked_add(entry.count).filter(|_| is_same) {
+                let last = entry
+                    .time_ms
+                    .max(record.time_ms.saturating_add(record.span_ms.into()));
+                record.time_ms = record.time_ms.min(entry.time_ms);
+                record.span_ms = u32::try_from(last - record.time_ms).unwrap_or(u32::MAX);
+                record.count = count;
+                return true;
+            }
+            next = record.previous;
         }
+        false
     }
 }
 
-/// Adds the calls to a recent record with the same attributes, if there is one.
-fn count_in(records: &mut [v1::CallCount], entry: Entry<'_>) -> bool {
-    let same = records.iter_mut().rev().take(MAX_KINDS).find(|it| {
-        it.outcome == i32::from(entry.outcome)
-            && (&*it.tool, &*it.method, &*it.reason) == (entry.tool, entry.method, entry.reason)
-            && it.count.checked_add(entry.count).is_some()
-    });
-    let Some(same) = same else {
-        return false;
-    };
-    let last = same.time_ms.saturating_add(same.span_ms.into());
-    same.time_ms = same.time_ms.min(entry.time_ms);
-    same.span_ms = u32::try_from(last.max(entry.time_ms) - same.time_ms).unwrap_or(u32::MAX);
-    same.count += entry.count;
-    true
+fn encode_attributes(entry: Entry<'_>, scratch: &mut v1::CallCount, out: &mut Vec<u8>) {
+    label(entry.method, 64)
+        .as_ref()
+        .clone_into(&mut scratch.method);
+    label(entry.tool, 128)
+        .as_ref()
+        .clone_into(&mut scratch.tool);
+    label(entry.reason, 64)
+        .as_ref()
+        .clone_into(&mut scratch.reason);
+    scratch.outcome = entry.outcome.into();
+    scratch.encode_raw(out);
 }
 
-fn describe(audience: &Audience, token: Option<&Claims>) -> v1::CallToken {
-    let audience = audience.as_str().to_owned();
-    let Some(token) = token else {
-        return v1::CallToken {
-            audience,
-            ..v1::CallToken::default()
-        };
-    };
-    // The caller's instance comes first, before those of the tokens that this one derives from.
-    let instance = token.set.iter().find_map(InstanceNumber::from_set_name);
-    v1::CallToken {
-        audience,
-        token_id: token.jti.to_string(),
-        subject: token.sub.as_str().to_owned(),
-        actors: token.act.iter().map(|it| it.as_str().to_owned()).collect(),
-        instance: instance.map_or(0, |instance| instance.0),
+fn encode_token(
+    audience: &Audience,
+    token: Option<&Claims>,
+    scratch: &mut v1::CallToken,
+    out: &mut Vec<u8>,
+) {
+    scratch.clear();
+    scratch.audience.push_str(audience.as_str());
+    if let Some(token) = token {
+        // Writing to a `String` cannot fail.
+        let _ = write!(scratch.token_id, "{}", token.jti);
+        scratch.subject.push_str(token.sub.as_str());
+        scratch
+            .actors
+            .extend(token.act.iter().map(|it| it.as_str().to_owned()));
+        // The caller's instance comes first, before those of the tokens that this one derives from.
+        let instance = token.set.iter().find_map(InstanceNumber::from_set_name);
+        scratch.instance = instance.map_or(0, |instance| instance.0);
     }
+    scratch.encode_raw(out);
 }
 
 /// The text as the call log accepts it: at most `limit` characters of visible ASCII.
@@ -180,8 +259,8 @@ mod tests {
         Entry::at(time_ms, "POST", tool)
     }
 
-    fn records(taken: &Taken) -> impl Iterator<Item = &v1::CallCount> {
-        taken.tokens.iter().flat_map(|token| &token.calls)
+    fn records(taken: &Taken) -> impl Iterator<Item = v1::CallCount> {
+        taken.decoded().into_iter().flat_map(|token| token.calls)
     }
 
     fn total(taken: &Taken) -> u64 {

@@ -6,6 +6,7 @@
 //!        └─► buffer ─► reporter: sends batches, one at a time
 //! ```
 
+mod batch;
 mod buffer;
 mod policy;
 mod reporter;
@@ -148,7 +149,7 @@ impl Calls {
     /// Empties the buffer.
     #[cfg(test)]
     pub(crate) fn take(&self) -> Vec<chancery_wire::v1::TokenCalls> {
-        self.buffer.lock().take().tokens
+        self.buffer.lock().take().decoded()
     }
 }
 
