@@ -52,13 +52,12 @@ pub const NAMES: [&str; 13] = [
     "files.slack.com",
 ];
 /// Names that the certificate has too, and that are not mapped.
-const UNMAPPED: [&str; 6] = [
+const UNMAPPED: [&str; 5] = [
     "localhost",
     "127.0.0.1",
     "mcp.test",
     "iam.amazonaws.com",
     "*.eu-west-1.amazonaws.com",
-    "*.s3.eu-west-1.amazonaws.com",
 ];
 /// Under this name the server does not offer HTTP/2.
 const HTTP1_ONLY: &str = "http1.test";

@@ -209,10 +209,16 @@ async fn an_agent_sees_a_providers_error_but_never_a_credential() {
         let caller = providers.caller(&refused, connection).await;
         let answer = caller.get("/v1/models").await;
         answer.assert_refused(502, "PROVIDER_REFUSED");
-        assert!(answer.body.contains(COMPLAINT), "{answer:?}");
+        // An OAuth server's description could quote the client secret, so only its code is shown.
+        let error = if connection == OAUTH {
+            "invalid_grant"
+        } else {
+            COMPLAINT
+        };
+        assert!(answer.body.contains(error), "{answer:?}");
         providers.assert_no_secret_in(&format!("{answer:?}"));
         let (succeeded, printed) = providers.test(connection.0, "refused");
-        assert!(!succeeded && printed.contains(COMPLAINT), "{printed}");
+        assert!(!succeeded && printed.contains(error), "{printed}");
     }
     providers.endpoints.ledger.lock().is_refusing = false;
     let agent = deployment.agent("a", &GRANTS).await;
@@ -232,13 +238,17 @@ async fn an_agent_sees_a_providers_error_but_never_a_credential() {
 
     let before = deployment.upstream.requests().len();
     for (connection, path, reason) in [
-        (OAUTH, "/token", "RETURNS_CREDENTIAL"),
-        (ANTHROPIC, "/v1/oauth/token", "RETURNS_CREDENTIAL"),
-        (ANTHROPIC, "/v1/oauth/token?beta=true", "RETURNS_CREDENTIAL"),
+        (OAUTH, "/token", "CREDENTIAL_CALL_REFUSED"),
+        (ANTHROPIC, "/v1/oauth/token", "CREDENTIAL_CALL_REFUSED"),
+        (
+            ANTHROPIC,
+            "/v1/oauth/token?beta=true",
+            "CREDENTIAL_CALL_REFUSED",
+        ),
         (
             ("openai", "auth.openai.com"),
             "/oauth/token",
-            "UNKNOWN_HOST",
+            "HOST_NOT_IN_CONNECTION",
         ),
     ] {
         let caller = providers.caller(&agent, connection).await;

@@ -25,15 +25,15 @@ use super::{
     secret_search::{decrypted_backup, files_with, is_in_memory},
 };
 
-const HOSTS: [&str; 4] = [
+const HOSTS: [&str; 3] = [
     "s3.eu-west-1.amazonaws.com",
-    "reports.s3.eu-west-1.amazonaws.com",
     "sts.eu-west-1.amazonaws.com",
     "iam.amazonaws.com",
 ];
 const ROLE: &str = "arn:aws:iam::123456789012:role/agents";
 const SESSION: &str = "arn:aws:sts::123456789012:assumed-role/agents/triage";
-const REFUSED: &str = "RETURNS_CREDENTIAL";
+const TEST: [&str; 4] = ["connection", "test", "aws", "--agent=triage"];
+const REFUSED: &str = "CREDENTIAL_CALL_REFUSED";
 
 /// `aws_server.py`. It trusts the documents in `published` in its directory.
 struct Moto {
@@ -106,8 +106,12 @@ async fn deploy(upstream: Upstream, port: u16) -> Deployment {
         .collect();
     let deployment = Deployment::with_upstream(Cluster::of(1).await, upstream, 1, &flags).await;
     let role = format!("--set=role-arn={ROLE}");
-    let mut options = vec!["--preset=aws", "--set=region=eu-west-1", &role];
-    options.extend(HOSTS.iter().flat_map(|host| ["--host", host]));
+    let options = [
+        "--preset=aws",
+        "--set=region=eu-west-1",
+        &role,
+        "--add-host=iam.amazonaws.com",
+    ];
     deployment
         .add_connection_without_secret("aws", &options)
         .await;
@@ -116,6 +120,23 @@ async fn deploy(upstream: Upstream, port: u16) -> Deployment {
     })
     .await;
     deployment
+}
+
+/// Starts `discovery publish --watch`. `connection test` fails before that, and succeeds afterwards.
+async fn publish(deployment: &Deployment, moto: &Moto) -> Running {
+    let unpublished = deployment.run(&TEST);
+    let printed = String::from_utf8([unpublished.stdout, unpublished.stderr].concat()).unwrap();
+    assert!(!unpublished.status.success(), "{printed}");
+    assert!(printed.contains("InvalidIdentityToken"), "{printed}");
+    let published = moto.directory.path().join("published");
+    let mut publish = deployment.command(&["discovery", "publish", text(&published), "--watch"]);
+    let publisher = Running(publish.spawn().unwrap());
+    let tested = until("moto accepted an assertion", || async {
+        Some(deployment.run(&TEST)).filter(|it| it.status.success())
+    });
+    let printed = String::from_utf8(tested.await.stdout).unwrap();
+    assert!(printed.contains("session named `triage`"), "{printed}");
+    publisher
 }
 
 fn boto3(clients: &mut Clients<'_>) {
@@ -143,7 +164,7 @@ fn cli(clients: &mut Clients<'_>, aws: &str) {
         &[aws, "sts", "get-session-token"],
         &[aws, "iam", "create-access-key", "--user-name=federation"],
     ] {
-        clients.run(call, false, &["Chancery: "]);
+        clients.run(call, false, &[REFUSED]);
     }
 }
 
@@ -175,14 +196,7 @@ async fn aws_clients_work_with_a_session_that_only_the_gateway_has() {
     let deployment = deploy(upstream, moto.port).await;
     let agent = deployment.agent("triage", &["connection:aws ANY /"]).await;
 
-    let test = ["connection", "test", "aws", "--agent=triage"];
-    let unpublished = deployment.run(&test);
-    let printed = String::from_utf8([unpublished.stdout, unpublished.stderr].concat()).unwrap();
-    assert!(!unpublished.status.success(), "{printed}");
-    assert!(printed.contains("InvalidIdentityToken"), "{printed}");
-    let published = moto.directory.path().join("published");
-    deployment.succeed(&["discovery", "publish", text(&published)]);
-    assert!(deployment.succeed(&test).contains("triage"));
+    let _publisher = publish(&deployment, &moto).await;
 
     let (aws, mut clients) = (
         tool("gateway/python/bin/aws"),
@@ -216,7 +230,7 @@ async fn aws_clients_work_with_a_session_that_only_the_gateway_has() {
         false,
         &[],
     );
-    assert!(!deployment.run(&test).status.success());
+    assert!(!deployment.run(&TEST).status.success());
     assert_eq!(moto.lines("requests.jsonl"), requests);
     clients.finish(&secrets);
     moto.assert_refuses_forgeries();
