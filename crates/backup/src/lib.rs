@@ -35,3 +35,4 @@ pub use encryption::{KeyPair, Keys, Recipients};
 pub use error::BackupError;
 pub use place::{BackupLocation, Sink};
 pub use restore::{Progress, Summary, complete_recovery, recover, restore, verify};
+pub use s3::Object as S3Location;

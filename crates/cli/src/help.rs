@@ -24,6 +24,8 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
             "service",
             "connection",
             "gateway",
+            "budget",
+            "discovery",
             "audience",
             "platform",
             "trust-domain",

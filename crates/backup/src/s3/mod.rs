@@ -3,6 +3,7 @@
 //! The account and the server come from the `AWS_*` variables that other tools use. Without an access
 //! key, `object_store` tries a web identity token (IRSA), container credentials and the instance's role.
 
+mod documents;
 mod transport;
 
 use std::{

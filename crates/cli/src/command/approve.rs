@@ -53,7 +53,8 @@ Terms in `gains`:
   audience AUDIENCE       The service may verify and redeem tokens for this audience
   rule RULE               This identity provider rule is new, or may match more tokens
   setting NAME=VALUE      A setting, or a trusted issuer, key or root certificate, changes;
-                          or a gateway's address, or a connection's host or secret
+                          or a gateway's address, or a connection's host, provider or secret
+  budget LIMIT            A budget rises to this limit, or is removed (`unlimited`)
   (drops AUDIENCE)        This audience is no longer sensitive";
 
 /// Arguments of `approve`.
@@ -216,12 +217,16 @@ impl GainView {
             _ if self.unprotected.is_empty() => self.value.clone(),
             _ => format!("{} (drops {})", self.value, self.unprotected.join(" ")),
         };
+        let gain = match (&*self.kind, value.strip_prefix("budget=")) {
+            ("setting", Some(limit)) => format!("budget {limit}"),
+            (kind, _) => format!("{kind} {value}").trim_end().to_owned(),
+        };
         let row = |grant: String| GainRow {
             subject: match self.agents {
                 0 => self.subject.clone(),
                 agents => format!("{} (agents: {agents})", self.subject),
             },
-            gain: format!("{} {value}", self.kind).trim_end().to_owned(),
+            gain: gain.clone(),
             sensitive: self.sensitive,
             grant,
         };

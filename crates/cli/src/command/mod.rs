@@ -8,6 +8,7 @@ mod approve;
 mod audience;
 mod backup;
 mod bench;
+mod budget;
 mod calls;
 mod certificate;
 mod checkpoint;
@@ -15,6 +16,7 @@ mod completions;
 mod connection;
 mod console;
 mod dev;
+mod discovery;
 mod doctor;
 mod epoch;
 mod findings;
@@ -119,7 +121,7 @@ pub enum Command {
     Profile(profile::ProfileCommand),
     /// Apply files that declare owners, agents, grant sets, services and connections
     ///
-    /// Nothing is removed unless a file has a `[complete]` section.
+    /// Nothing is removed unless a file has a `[complete]` section or a `budgets` list.
     Apply(apply::ApplyArgs),
     /// Show what `apply` would change
     Diff(apply::DiffArgs),
@@ -139,6 +141,12 @@ pub enum Command {
     /// Set up and run gateways, which add those keys to agents' requests
     #[command(subcommand)]
     Gateway(gateway::GatewayCommand),
+    /// Limit the calls or model tokens of an agent or an owner at a connection
+    #[command(subcommand)]
+    Budget(budget::BudgetCommand),
+    /// Publish the OIDC discovery document and JWKS for AWS, OpenAI and Anthropic
+    #[command(subcommand)]
+    Discovery(discovery::DiscoveryCommand),
     /// Choose an audience's signing algorithm and status lists
     #[command(subcommand)]
     Audience(audience::AudienceCommand),
@@ -276,6 +284,8 @@ impl Command {
             Self::Service(command) => command.run(output).await,
             Self::Connection(command) => command.run(output).await,
             Self::Gateway(command) => command.run(output).await,
+            Self::Budget(command) => command.run(output).await,
+            Self::Discovery(command) => command.run(output).await,
             Self::Audience(command) => command.run(output).await,
             Self::Platform(command) => command.run(output).await,
             Self::TrustDomain(command) => command.run(output).await,

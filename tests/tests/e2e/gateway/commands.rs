@@ -2,6 +2,8 @@
 //! and backups.
 
 mod apply;
+mod budgets;
+mod providers;
 mod safeguards;
 
 use std::{

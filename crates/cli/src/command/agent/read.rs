@@ -2,10 +2,16 @@
 
 use chancery_client::{Client, v1};
 use clap::Args;
+use serde::Serialize;
 
 use super::registration::{AgentView, COLUMNS, LIST_COLUMNS};
 use crate::{
-    caller::agent_id, cluster::ClusterArgs, failure::Failure, output::Output, read::ReadArgs,
+    caller::agent_id,
+    cluster::ClusterArgs,
+    command::budget::read::{self as budgets, BudgetView},
+    failure::Failure,
+    output::{Output, print},
+    read::ReadArgs,
 };
 
 /// Arguments of `agent get`.
@@ -47,9 +53,32 @@ pub struct ListArgs {
     cluster: ClusterArgs,
 }
 
+#[derive(Serialize)]
+struct GetView {
+    #[serde(flatten)]
+    agent: AgentView,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    budgets: Vec<BudgetView>,
+}
+
 pub async fn get(args: &GetArgs, output: Output) -> Result<(), Failure> {
-    let agent = agent(&args.cluster.client()?, &args.id, args.read.min_revision()).await?;
-    output.record(&AgentView::from(agent), &COLUMNS)
+    let client = args.cluster.client()?;
+    let agent = agent(&client, &args.id, args.read.min_revision()).await?;
+    let budgets = budgets::of_agent(&client, &agent).await;
+    let budgets = budgets.unwrap_or_else(|failure| {
+        output.note_always(&format!("budgets are not shown: {}", failure.message));
+        Vec::new()
+    });
+    let view = GetView {
+        agent: AgentView::from(agent),
+        budgets: budgets.iter().map(BudgetView::from).collect(),
+    };
+    output.record(&view, &COLUMNS)?;
+    if output.is_json() || view.budgets.is_empty() {
+        return Ok(());
+    }
+    print("\nBudgets:")?;
+    output.list(&view.budgets, &budgets::COLUMNS)
 }
 
 /// Reads one agent.

@@ -113,20 +113,20 @@ fn connections(
             .next("replace the entry with the output of `chancery connection seal`")
         })?;
         let known = registry.find(name);
+        let is_current = |known: &v1::Connection| match &secret {
+            // The ciphertext is bound to the rest of the connection.
+            Some(secret) => known.ciphertext_sha256[..] == Sha256::digest(&secret.ciphertext)[..],
+            None => known.spec.as_ref() == Some(spec),
+        };
         let difference = match known {
             None => describe(spec),
-            // The ciphertext is bound to the rest of the connection.
-            Some(known)
-                if known.ciphertext_sha256[..] == Sha256::digest(&secret.ciphertext)[..] =>
-            {
-                continue;
-            }
-            Some(known) => difference(known, spec, &secret),
+            Some(known) if is_current(known) => continue,
+            Some(known) => difference(known, spec, secret.as_ref()),
         };
         let change = Change::PutConnection(v1::PutConnectionRequest {
             meta: None,
             spec: Some(spec.clone()),
-            secret: Some(secret),
+            secret,
             replaces_revision: known.map_or(0, |it| it.changed_revision),
         });
         let action = known.map_or("add", |_| "change");
@@ -138,12 +138,19 @@ fn connections(
 fn difference(
     known: &v1::Connection,
     spec: &v1::ConnectionSpec,
-    secret: &v1::SealedSecret,
+    secret: Option<&v1::SealedSecret>,
 ) -> String {
-    let mut parts = vec!["replaces the sealed secret".to_owned()];
-    let previous_key = key_id_of(known);
-    if previous_key != secret.key_id {
-        parts.push(format!("sealing key: {previous_key} → {}", secret.key_id));
+    let mut parts = Vec::new();
+    match (&known.secret, secret) {
+        (Some(previous), Some(new)) => {
+            parts.push("replaces the sealed secret".to_owned());
+            if previous.key_id != new.key_id {
+                parts.push(format!("sealing key: {} → {}", previous.key_id, new.key_id));
+            }
+        }
+        (Some(_), None) => parts.push("removes the sealed secret".to_owned()),
+        (None, Some(_)) => parts.push("adds a sealed secret".to_owned()),
+        (None, None) => {}
     }
     if let Some(previous) = known.spec.as_ref().filter(|previous| *previous != spec) {
         parts.push(format!("{} → {}", describe(previous), describe(spec)));
@@ -203,12 +210,13 @@ pub async fn check_keys(client: &Client, planned: &[Planned]) -> Result<(), Fail
     let mut gateways = registry.gateways.clone();
     let mut key_ids = BTreeMap::new();
     if changes_gateways(planned) {
-        key_ids.extend((registry.connections.iter()).map(|it| (name_of(it), key_id_of(it))));
+        key_ids.extend(registry.sealed().map(|it| (name_of(it), key_id_of(it))));
     }
     for step in planned {
         let name = step.view.name.as_str();
         match &step.change {
             Change::PutConnection(put) => {
+                key_ids.remove(name);
                 key_ids.extend(put.secret.as_ref().map(|it| (name, it.key_id.as_str())));
             }
             Change::RemoveConnection(_) => {

@@ -7,7 +7,10 @@ use chancery_client::{
 };
 
 use super::{
-    super::agent::{MAX_AGENTS, MAX_BYTES},
+    super::{
+        agent::{MAX_AGENTS, MAX_BYTES},
+        budget::send_budget,
+    },
     plan::{Change, Planned},
 };
 use crate::{failure::Failure, order::ReasonArgs, output::Output};
@@ -26,18 +29,20 @@ macro_rules! send {
     }};
 }
 
+/// Returns the consistency token of the last change of a budget, if there was one.
 pub async fn all(
     client: &Client,
     planned: &[Planned],
     reason: &ReasonArgs,
     output: Output,
-) -> Result<(), Failure> {
+) -> Result<Option<String>, Failure> {
+    let mut last_budget = None;
     let mut done = 0;
     let mut told = 0;
     while let Some(next) = planned.get(done) {
         let new = new_agents(planned.get(done..).unwrap_or_default());
         let made = if new.is_empty() {
-            let made = one(client, &next.change, reason, output).await;
+            let made = one(client, &next.change, reason, &mut last_budget, output).await;
             made.map(|()| 1)
         } else {
             let request = v1::BatchRegisterRequest {
@@ -56,7 +61,7 @@ pub async fn all(
         output.note(&progress(done));
         crate::stop::await_gateways_after_steps(client, output).await?;
     }
-    Ok(())
+    Ok(last_budget)
 }
 
 /// The agents at the beginning that are new, as many as fit into one message.
@@ -137,6 +142,7 @@ async fn one(
     client: &Client,
     change: &Change,
     reason: &ReasonArgs,
+    last_budget: &mut Option<String>,
     output: Output,
 ) -> Result<(), Failure> {
     match change.clone() {
@@ -190,6 +196,11 @@ async fn one(
         Change::RemoveConnection(name) => {
             let request = v1::RemoveConnectionRequest { meta: None, name };
             send!(client, reason, remove_connection, request)
+        }
+        Change::Budget { key, limit } => {
+            let committed = send_budget(client, &reason.order()?, key, limit).await?;
+            *last_budget = Some(committed.consistency_token);
+            Ok(())
         }
         Change::RemoveService(name) => {
             let request = v1::RemovePrincipalRequest {

@@ -14,6 +14,7 @@ use super::{
     super::{
         agent::Grant, connection::definition::Definition, gateway::registration::check_address,
     },
+    budgets::{self, DesiredBudget},
     connections::{DesiredConnection, DesiredGateway},
 };
 use crate::{failure::Failure, key_files::public_key, span::Ending};
@@ -25,6 +26,8 @@ pub const MAX_FILE: usize = 256 << 20;
 #[derive(Debug, Default)]
 pub struct DesiredState {
     pub owners: BTreeMap<String, String>,
+    /// The budgets of each owner whose entry lists them.
+    pub owner_budgets: BTreeMap<String, Vec<DesiredBudget>>,
     pub grant_sets: BTreeMap<String, Vec<v1::Grant>>,
     pub services: BTreeMap<String, DesiredService>,
     /// By SPIFFE ID or its path.
@@ -49,6 +52,8 @@ pub struct DesiredAgent {
     /// Without keys if the file names none: an agent then keeps those that it has.
     pub spec: v1::AgentSpec,
     pub names_keys: bool,
+    /// `None` if the file does not list them: the agent then keeps those that it has.
+    pub budgets: Option<Vec<DesiredBudget>>,
 }
 
 /// Of what the files have everything, so that the rest is removed.
@@ -110,6 +115,7 @@ struct Gateway {
 struct Owner {
     #[serde(default)]
     description: String,
+    budgets: Option<Vec<String>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -136,6 +142,7 @@ struct Agent {
     public_keys: Option<Vec<String>>,
     #[serde(default)]
     rate: u32,
+    budgets: Option<Vec<String>>,
     expires: Option<String>,
     #[serde(default)]
     description: String,
@@ -228,9 +235,13 @@ fn add(wanted: &mut DesiredState, file: File, path: &Path) -> Result<(), String>
         connection,
         complete,
     } = file;
-    for (name, Owner { description }) in owner {
+    for (name, owner) in owner {
         once(wanted, "owner", &name, path)?;
-        wanted.owners.insert(name, description);
+        if let Some(lines) = &owner.budgets {
+            let budgets = budgets::parse(lines).map_err(|why| format!("owner {name}: {why}"))?;
+            wanted.owner_budgets.insert(name.clone(), budgets);
+        }
+        wanted.owners.insert(name, owner.description);
     }
     for (name, set) in grant_set {
         let grants = grants(&set.grants).map_err(|why| format!("grant set {name}: {why}"))?;
@@ -319,6 +330,7 @@ fn spec(name: &str, agent: Agent, path: &Path) -> Result<DesiredAgent, String> {
     let public_keys = read_keys(&agent.public_keys.unwrap_or_default(), path)?;
     Ok(DesiredAgent {
         names_keys,
+        budgets: agent.budgets.as_deref().map(budgets::parse).transpose()?,
         spec: v1::AgentSpec {
             id: name.to_owned(),
             owners: agent.owners,

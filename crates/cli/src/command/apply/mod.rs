@@ -1,5 +1,6 @@
 //! `chancery apply` and `chancery diff`: manage the registry declaratively, from TOML files.
 
+mod budgets;
 mod connections;
 mod execute;
 mod files;
@@ -36,6 +37,7 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
 
   [owner.payments]
   description = "the payments team"
+  budgets = ["openai 5M tokens/month"]
 
   [grant-set.reader]
   grants = ["https://ledger.example/* ledger:read"]
@@ -48,6 +50,7 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
   owners = ["payments"]
   grants = ["https://ledger.example/v1 ledger:write ttl=2m"]   # as for `agent register`
   grant-sets = ["reader"]
+  budgets = ["openai 10k calls/day"]   # all of its budgets; omit to keep the current ones
   rate = 100                       # other keys: expires, description, public-keys
 
   [gateway.east]
@@ -56,6 +59,12 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
 
   [connection.github]              # the output of `chancery connection seal`, unedited
 
+  [connection.aws]                 # `connection seal` also prints entries that have no secret
+  provider = "aws"
+  settings = { region = "us-east-1", role-arn = "arn:aws:iam::123456789012:role/agents" }
+  upstreams = [{ host = "s3.us-east-1.amazonaws.com", header = "Authorization: {}" }]
+  error-format = "aws"
+
   [complete]                       # remove anything that matches and is not in the files
   agents-of = ["payments"]         # agents that have no owners other than these
   grant-sets = ["payments-*"]
@@ -63,7 +72,7 @@ const HELP: &str = r#"File format (TOML; you can split the definitions across an
   connections = ["payments-*"]
   gateways = ["*"]
 
-Without a [complete] section, `apply` removes nothing. It never suspends or resumes anything, and never changes the description of an existing owner.
+Without a [complete] section, `apply` removes nothing, except a budget that is missing from a `budgets` list. It never suspends or resumes anything, and never changes the description of an existing owner.
 
 A key that was removed from an agent during a suspension may be stolen. Registering that key again requires --allow-key."#;
 
@@ -168,8 +177,9 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
     }
     connections::check_keys(&client, &planned).await?;
     connections::remember(&args.diff.cluster, &planned, output);
-    execute::all(&client, &planned, &args.reason, output).await?;
-    connections::confirm(&client, &planned, output).await
+    let last_budget = execute::all(&client, &planned, &args.reason, output).await?;
+    connections::confirm(&client, &planned, output).await?;
+    budgets::confirm(&client, last_budget, output).await
 }
 
 /// Refuses keys that need confirmation and do not have it.
@@ -216,6 +226,7 @@ impl DiffArgs {
         let mut planned = plan(&wanted, &found);
         removed_keys::mark(client, &mut planned).await?;
         connections::extend(client, &wanted, &mut planned, output).await?;
+        budgets::extend(client, &wanted, &mut planned).await?;
         if planned.iter().any(Planned::removes) {
             let siblings = Siblings::of(&self.path, &wanted);
             for Planned { view, .. } in planned.iter_mut().filter(|it| it.removes()) {

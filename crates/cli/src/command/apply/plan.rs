@@ -39,6 +39,11 @@ pub enum Change {
     PutConnection(v1::PutConnectionRequest),
     RemoveGateway(String),
     RemoveConnection(String),
+    /// Sets a budget or, without a limit, removes it.
+    Budget {
+        key: v1::BudgetKey,
+        limit: Option<u64>,
+    },
 }
 
 /// A change, as it is shown before it is made.

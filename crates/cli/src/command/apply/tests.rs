@@ -3,6 +3,8 @@ use std::fs;
 use chancery_client::v1::{self, subject::Subject};
 
 use super::{
+    super::budget::syntax::Measure,
+    budgets,
     files::read,
     plan::{Planned, plan},
     registered::Registered,
@@ -154,4 +156,43 @@ fn siblings_are_the_rest_of_the_registry_and_not_copies_of_it() {
     assert_eq!(agent("two"), Some(file("team/b.toml").as_path()));
     assert!(siblings.defining("grant set", "writer").is_some());
     assert_eq!((agent("trial"), agent("writer")), (None, None));
+}
+
+#[test]
+fn budgets_tighten_before_agents_change_and_only_listed_subjects_lose_any() {
+    let home = tempfile::tempdir().unwrap();
+    let text = "[owner.a]\nbudgets = ['ai 5 calls/day', 'ai 2k tokens/day', 'ai 1k calls/month']\n\
+                [owner.b]\n[agent.x]\nowners = ['a']\nbudgets = ['ai 1 calls/hour']\n";
+    fs::write(home.path().join("all.toml"), text).unwrap();
+    let wanted = read(home.path()).unwrap();
+    let budget = |(owner, measure): (&str, &str)| {
+        let owner = v1::budget_key::Subject::Owner(owner.to_owned());
+        v1::Budget {
+            key: Some(measure.parse::<Measure>().unwrap().key(owner, "ai")),
+            limit: 1_000,
+            ..v1::Budget::default()
+        }
+    };
+    let found = [
+        ("a", "calls/hour"),
+        ("a", "calls/day"),
+        ("a", "calls/month"),
+        ("a", "tokens/day"),
+        ("b", "calls/day"),
+    ];
+    let mut planned = plan(&wanted, &Registered::default());
+    budgets::insert(&wanted, &found.map(budget), &mut planned);
+    let shown = |it: &Planned| format!("{} {}", it.view.action, it.view.name);
+    assert_eq!(
+        planned.iter().map(shown).collect::<Vec<_>>(),
+        [
+            "add a",
+            "add b",
+            "change owner:a ai calls/day",
+            "add agent:x ai calls/hour",
+            "add x",
+            "change owner:a ai tokens/day",
+            "remove owner:a ai calls/hour",
+        ]
+    );
 }

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use chancery_client::v1::{self, upstream::Credential};
-use chancery_connection::Authority;
+use chancery_connection::{
+    Authority,
+    provider::{Kind, Settings},
+};
 use prost::Message;
 use reqwest::header::HeaderName;
 use serde::{Deserialize, Serialize};
@@ -17,6 +20,9 @@ const SECRET: &str = "{}";
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Definition {
+    /// The kind of provider of short-lived credentials, if there is one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub provider: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub mcp_path: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -29,8 +35,12 @@ pub struct Definition {
     pub base_url_variable: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub base_url_path: String,
-    /// `KEY_ID.CHECKSUM.CIPHERTEXT`. Empty in a preset.
+    /// `KEY_ID.CHECKSUM.CIPHERTEXT`. Empty in a preset, and if the provider needs no secret.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub sealed_secret: String,
+    /// The provider's settings.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, String>,
     pub upstreams: Vec<Upstream>,
 }
 
@@ -70,6 +80,7 @@ impl Definition {
                     .to_owned(),
             );
         }
+        let provider = self.checked_provider()?;
         let upstreams = self.upstreams.iter().map(Upstream::message);
         Ok(v1::ConnectionSpec {
             name: name.to_owned(),
@@ -80,7 +91,26 @@ impl Definition {
             placeholder_prefix: self.placeholder_prefix.clone(),
             base_url_variable: self.base_url_variable.clone(),
             base_url_path: self.base_url_path.clone(),
+            provider,
         })
+    }
+
+    /// The provider, with its settings in order of their names.
+    pub fn checked_provider(&self) -> Result<Option<v1::Provider>, String> {
+        if self.provider.is_empty() {
+            return match self.settings.is_empty() {
+                true => Ok(None),
+                false => Err("only a connection with a provider has settings".to_owned()),
+            };
+        }
+        let settings = (self.settings.clone().into_iter())
+            .map(|(name, value)| v1::ProviderSetting { name, value });
+        let provider = v1::Provider {
+            kind: self.provider.clone(),
+            settings: settings.collect(),
+        };
+        Settings::parse(&provider).map_err(|why| why.to_string())?;
+        Ok(Some(provider))
     }
 
     /// Stores a secret that was sealed for this trust domain and `spec`.
@@ -101,7 +131,13 @@ impl Definition {
         &self,
         trust_domain: &str,
         spec: &v1::ConnectionSpec,
-    ) -> Result<v1::SealedSecret, &'static str> {
+    ) -> Result<Option<v1::SealedSecret>, &'static str> {
+        if !has_secret(spec) {
+            return match self.sealed_secret.is_empty() {
+                true => Ok(None),
+                false => Err("its provider needs no secret, but the entry has a `sealed-secret`"),
+            };
+        }
         let split = || {
             let (key_id, rest) = self.sealed_secret.split_once('.')?;
             let (checksum, ciphertext) = rest.split_once('.')?;
@@ -112,13 +148,18 @@ impl Definition {
             Some((secret, checksum))
         };
         match split() {
-            Some((secret, sum)) if sum == checksum(trust_domain, spec, &secret) => Ok(secret),
+            Some((secret, sum)) if sum == checksum(trust_domain, spec, &secret) => Ok(Some(secret)),
             Some(_) => Err(
                 "the entry was edited after its secret was sealed, or is for another trust domain",
             ),
             None => Err("`sealed-secret` is missing, or is not a sealed secret"),
         }
     }
+}
+
+/// Whether the connection needs a sealed secret. The others present an assertion to their provider.
+pub fn has_secret(spec: &v1::ConnectionSpec) -> bool {
+    Kind::of(spec).is_none_or(Kind::has_secret)
 }
 
 /// Detects mistakes, not forgery.
@@ -218,7 +259,19 @@ pub fn settings_of(spec: &v1::ConnectionSpec) -> Vec<String> {
     ];
     let settings = settings.iter().filter(|(_, value)| !value.is_empty());
     let settings = settings.map(|(name, value)| format!("{name} {value}"));
-    upstreams.chain(settings).collect()
+    let provider = spec.provider.iter().flat_map(provider_settings);
+    upstreams.chain(settings).chain(provider).collect()
+}
+
+/// A provider with the URL that receives the secret or the assertion, and then its settings.
+fn provider_settings(provider: &v1::Provider) -> Vec<String> {
+    let kind = match Settings::parse(provider) {
+        Ok(settings) => format!("provider {} at {}", provider.kind, settings.token_url()),
+        Err(_) => format!("provider {}", provider.kind),
+    };
+    let settings = provider.settings.iter();
+    let settings = settings.map(|it| format!("{}={}", it.name, it.value));
+    [kind].into_iter().chain(settings).collect()
 }
 
 #[cfg(test)]
@@ -240,7 +293,7 @@ mod tests {
             let entry: Definition = toml::from_str(text).unwrap();
             entry.secret(domain, &entry.spec(name).unwrap())
         };
-        assert_eq!(open(&text, "github", "a.org"), Ok(secret));
+        assert_eq!(open(&text, "github", "a.org"), Ok(Some(secret)));
         assert!(open(&text, "github", "b.org").is_err());
         assert!(open(&text, "renamed", "a.org").is_err());
         assert!(open(&text.replace("uploads.", "raw."), "github", "a.org").is_err());

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chancery_client::v1;
 use chancery_connection::GatewayStatus;
+use chancery_credential::ConsistencyToken;
 use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -87,14 +88,7 @@ pub enum State {
     CannotOpen,
 }
 
-impl Probe<'_> {
-    /// The state with respect to the connections that were changed at these revisions.
-    pub fn state(&self, revisions: &[u64]) -> State {
-        let status = self.status.as_ref();
-        status.map_or(State::Unreachable, |status| state(status, revisions))
-    }
-}
-
+/// The state with respect to the connections that were changed at these revisions.
 fn state(status: &GatewayStatus, revisions: &[u64]) -> State {
     let mut revisions = revisions.iter();
     if (revisions.clone()).any(|it| status.unusable_revisions.contains(it)) {
@@ -121,16 +115,34 @@ pub struct Delivery {
 pub async fn wait(registry: &Registry, names: &[&str]) -> Vec<Delivery> {
     let changed = names.iter().filter_map(|name| registry.find(name));
     let revisions: Vec<u64> = changed.map(|it| it.changed_revision).collect();
-    let is_final = |status: &GatewayStatus| {
-        matches!(state(status, &revisions), State::Ready | State::CannotOpen)
+    wait_until(&registry.gateways, |status| state(status, &revisions)).await
+}
+
+/// Waits until the reachable gateways have the change of a budget that has this consistency token.
+/// With an empty token, it waits only until they are ready.
+pub async fn wait_for_budget(gateways: &[v1::Gateway], consistency_token: &str) -> Vec<Delivery> {
+    let revision = consistency_token.parse::<ConsistencyToken>();
+    let revision = revision.map_or(0, |token| token.revision.0);
+    let state_of = |status: &GatewayStatus| match state(status, &[]) {
+        State::Ready if status.state_revision < revision => State::Behind,
+        state => state,
     };
+    wait_until(gateways, state_of).await
+}
+
+async fn wait_until(
+    gateways: &[v1::Gateway],
+    state_of: impl Fn(&GatewayStatus) -> State,
+) -> Vec<Delivery> {
+    let is_final =
+        |status: &GatewayStatus| matches!(state_of(status), State::Ready | State::CannotOpen);
     let delivery = |probe: Probe<'_>| Delivery {
         name: probe.gateway.name.clone(),
         address: probe.address.to_owned(),
-        state: probe.state(&revisions),
+        state: probe.status.as_ref().map_or(State::Unreachable, &state_of),
         error: probe.status.err(),
     };
-    let probes = probe_until(&registry.gateways, is_final).await;
+    let probes = probe_until(gateways, is_final).await;
     probes.into_iter().map(delivery).collect()
 }
 
@@ -145,7 +157,9 @@ pub fn report(deliveries: &[Delivery], output: Output) -> Result<(), Failure> {
     for delivery in deliveries {
         let problem = match (delivery.state, &delivery.error) {
             (State::Ready, _) => continue,
-            (State::CannotOpen, _) => "cannot open the secret".to_owned(),
+            (State::CannotOpen, _) => {
+                "cannot open the secret, or cannot use the provider".to_owned()
+            }
             (State::Behind, _) => "has not received the change yet".to_owned(),
             (State::NotReady, _) => "is not ready, and may not have the change yet".to_owned(),
             (State::Unreachable, error) => format!(
@@ -176,6 +190,7 @@ mod tests {
         let status = |ready| GatewayStatus {
             ready,
             revision: 9,
+            state_revision: 9,
             key_ids: Vec::new(),
             unusable_revisions: vec![4],
         };

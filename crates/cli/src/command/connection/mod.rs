@@ -9,6 +9,8 @@ mod put;
 mod read;
 pub(super) mod sealing_key;
 mod secret;
+mod setup;
+mod test_command;
 
 use chancery_client::{Client, Error, v1};
 use clap::{Args, Subcommand};
@@ -28,12 +30,23 @@ const UNKNOWN_METHOD: &str = "METHOD_NOT_IN_TABLE";
 /// Connections.
 #[derive(Debug, Subcommand)]
 pub enum ConnectionCommand {
-    /// Add a connection: an outside API and its secret
+    /// Add a connection: an outside API and its secret, or its provider of short-lived credentials
     ///
     /// The secret is sealed on this machine, so that only gateways can read it. After the stage
     /// of --until, the command also gives each reachable gateway 5 seconds to confirm that it has
     /// the connection. It needs the admin role.
+    ///
+    /// With a provider, gateways fetch a short-lived credential for each agent, and the command
+    /// prints what to configure at the provider. To change a setting, repeat the command with
+    /// --replace. Another kind of provider needs another name.
+    #[command(after_help = options::settings_help())]
     Add(Box<put::AddArgs>),
+    /// Check that every gateway can get a credential for an agent
+    ///
+    /// The command enrols a temporary instance of the agent, as `chancery agent run` does. Each
+    /// gateway then fetches a new credential from the connection's provider, and sends nothing to
+    /// the API. The exit code is 6 if a gateway fails.
+    Test(test_command::TestArgs),
     /// Replace a connection's secret, without interrupting requests
     ///
     /// Every host of the connection receives the secret. If your profile has not supplied or
@@ -54,7 +67,9 @@ pub enum ConnectionCommand {
     /// Seal a secret, and print the connection's entry for `chancery apply`
     ///
     /// The command changes nothing in the cluster. The secret is sealed for exactly this entry, so
-    /// run the command again instead of editing the entry.
+    /// run the command again instead of editing the entry. The entry of a connection without a
+    /// secret may be edited.
+    #[command(after_help = options::settings_help())]
     Seal(Box<put::SealArgs>),
 }
 
@@ -73,6 +88,7 @@ impl ConnectionCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
             Self::Add(args) => put::add(args, output).await,
+            Self::Test(args) => test_command::run(args, output).await,
             Self::Rotate(args) => put::rotate(args, output).await,
             Self::List(args) => read::list(args, output).await,
             Self::Show(args) => read::show(args, output).await,
@@ -100,7 +116,10 @@ async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     };
     let (committed, _) = stop::remove(&client, begin, send, is_gone).await?;
     committed.print(&args.name, output)?;
-    output.note("\nnext: revoke the secret at its provider; backups still contain its ciphertext");
+    output.note(
+        "\nnext: revoke the secret at its provider; backups still contain its ciphertext. If the \
+         connection had no secret, remove the provider's trust in its audience",
+    );
     Ok(())
 }
 
@@ -134,11 +153,7 @@ impl Registry {
                 gateways: listed.gateways,
                 trust_domain: listed.trust_domain,
             })),
-            Err(Error::Refused(refusal))
-                if refusal.code == Code::Unimplemented || refusal.reason == UNKNOWN_METHOD =>
-            {
-                Ok(None)
-            }
+            Err(error) if is_unsupported(&error) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -147,11 +162,16 @@ impl Registry {
         self.connections.iter().find(|it| name_of(it) == name)
     }
 
-    fn get(&self, name: &str) -> Result<&v1::Connection, Failure> {
+    pub fn get(&self, name: &str) -> Result<&v1::Connection, Failure> {
         self.find(name).ok_or_else(|| {
             Failure::refused(format_args!("there is no connection `{name}`"))
                 .next("`chancery connection list` shows the connections")
         })
+    }
+
+    /// The connections that have a secret.
+    pub fn sealed(&self) -> impl Iterator<Item = &v1::Connection> {
+        self.connections.iter().filter(|it| it.secret.is_some())
     }
 
     pub fn specs(&self) -> impl Iterator<Item = &v1::ConnectionSpec> {
@@ -159,11 +179,16 @@ impl Registry {
     }
 }
 
+/// Whether the node runs a release without the method that was called.
+pub fn is_unsupported(error: &Error) -> bool {
+    matches!(error, Error::Refused(it) if it.code == Code::Unimplemented || it.reason == UNKNOWN_METHOD)
+}
+
 pub fn name_of(connection: &v1::Connection) -> &str {
     connection.spec.as_ref().map_or("", |spec| &spec.name)
 }
 
-/// The id of the key that a connection's secret is sealed to.
+/// The id of the key that a connection's secret is sealed to. Empty if it has no secret.
 pub fn key_id_of(connection: &v1::Connection) -> &str {
     connection.secret.as_ref().map_or("", |it| &it.key_id)
 }

@@ -1,10 +1,15 @@
 //! The options that describe an outside API, alone or on top of a preset.
 
-use chancery_connection::Target;
+use std::collections::BTreeMap;
+
+use chancery_connection::{Target, provider::Kind};
 use clap::Args;
 
 use super::definition::{Definition, Upstream, presets};
 use crate::failure::Failure;
+
+/// What stands for the setting `region` in a preset's hosts.
+const REGION: &str = "REGION";
 
 /// The description of an API.
 #[derive(Debug, Args)]
@@ -14,6 +19,10 @@ pub struct ApiArgs {
     /// options override them
     #[arg(long, value_name = "NAME")]
     preset: Option<String>,
+    /// Setting of the preset's provider of short-lived credentials; repeat for more. `--help` lists
+    /// the settings. They are not secret
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    settings: Vec<String>,
     /// URL of the MCP endpoint, or the API's base URL. Its host replaces the preset's hosts
     #[arg(long, value_name = "URL", conflicts_with_all = ["hosts", "mcp_path", "base_url_path"])]
     url: Option<String>,
@@ -51,13 +60,25 @@ pub struct ApiArgs {
     #[arg(long, value_name = "PATH")]
     base_url_path: Option<String>,
     /// Format of the gateway's refusals, so that the API's clients show the message
-    #[arg(long, value_name = "FORMAT", value_parser = ["openai", "anthropic", "github", "slack", "plain"])]
+    #[arg(long, value_name = "FORMAT", value_parser = ["openai", "anthropic", "github", "slack", "aws", "plain"])]
     error_format: Option<String>,
 }
 
 impl ApiArgs {
     pub fn definition(&self) -> Result<Definition, Failure> {
         let mut api = self.preset()?;
+        api.settings = self.settings()?;
+        api.checked_provider().map_err(|why| {
+            Failure::usage(why).next(
+                "give each setting as --set KEY=VALUE; `chancery connection add --help` lists the \
+                 presets that have settings",
+            )
+        })?;
+        if let Some(region) = api.settings.get("region") {
+            for upstream in &mut api.upstreams {
+                upstream.host = upstream.host.replace(REGION, region);
+            }
+        }
         for (field, given) in [
             (&mut api.mcp_path, &self.mcp_path),
             (&mut api.placeholder_prefix, &self.placeholder_prefix),
@@ -85,6 +106,21 @@ impl ApiArgs {
         }
         api.upstreams = self.upstreams(hosts, &api.upstreams)?;
         Ok(api)
+    }
+
+    /// Errors quote no value, which may be a secret that was given by mistake.
+    fn settings(&self) -> Result<BTreeMap<String, String>, Failure> {
+        let mut settings = BTreeMap::new();
+        for setting in &self.settings {
+            let (name, value) = setting
+                .split_once('=')
+                .ok_or_else(|| Failure::usage("--set takes KEY=VALUE, such as region=us-east-1"))?;
+            let (name, value) = (name.trim(), value.trim());
+            if settings.insert(name.to_owned(), value.to_owned()).is_some() {
+                return Err(Failure::usage(format_args!("--set {name} is given twice")));
+            }
+        }
+        Ok(settings)
     }
 
     fn preset(&self) -> Result<Definition, Failure> {
@@ -140,6 +176,27 @@ impl ApiArgs {
     }
 }
 
+/// The settings of each preset that has a provider, for the help.
+pub fn settings_help() -> String {
+    let mut lines = vec!["Settings for --set (* is required):".to_owned()];
+    for (name, preset) in presets().unwrap_or_default() {
+        let Some(kind) = Kind::named(&preset.connection.provider) else {
+            continue;
+        };
+        let secret = match kind {
+            Kind::GitHubApp => "the secret is the App's private key",
+            Kind::OAuth => "the secret is the client secret",
+            Kind::Aws | Kind::OpenAi | Kind::Anthropic => "no secret",
+        };
+        lines.push(format!("  --preset {name} ({secret})"));
+        lines.extend(kind.settings().iter().map(|it| {
+            let mark = if it.is_required { '*' } else { ' ' };
+            format!("  {mark} {:22}{}", it.name, it.help)
+        }));
+    }
+    lines.join("\n")
+}
+
 /// Sets the path that `url` stands for, and returns its host. Errors do not quote the URL, which
 /// may hold a secret.
 fn take_url<'a>(url: &'a str, api: &mut Definition) -> Result<&'a str, Failure> {
@@ -175,7 +232,7 @@ mod tests {
     use clap::Parser;
 
     use super::{
-        super::definition::{credential_of, host_of},
+        super::definition::{credential_of, host_of, hosts_of, settings_of},
         *,
     };
 
@@ -199,8 +256,39 @@ mod tests {
     #[test]
     fn every_preset_describes_a_connection() {
         for name in presets().unwrap().keys() {
-            spec(&format!("--preset {name} --add-host extra.example")).unwrap();
+            let settings = match name.as_str() {
+                "anthropic-federation" => "federation-rule-id=r organization-id=o",
+                "aws" => "role-arn=arn:aws:iam::1:role/a region=us-east-1",
+                "github-app" => "app-id=1 installation-id=2 account=a permissions=issues:read",
+                "oauth" => "token-url=https://idp.example/token client-id=c",
+                "openai-federation" => "identity-provider-id=i service-account-id=s",
+                _ => "",
+            };
+            let mut options = format!("--preset {name} --add-host extra.example");
+            options.extend(settings.split_whitespace().map(|it| format!(" --set {it}")));
+            assert_eq!(
+                spec(&options).unwrap().provider.is_none(),
+                settings.is_empty()
+            );
         }
+    }
+
+    #[test]
+    fn settings_are_sorted_and_the_region_names_the_hosts() {
+        let aws = "--preset aws --set role-arn=arn:aws:iam::1:role/a=b --set region=eu-west-1";
+        let aws = spec(aws).unwrap();
+        assert_eq!(
+            hosts_of(&aws),
+            ["s3.eu-west-1.amazonaws.com", "sts.eu-west-1.amazonaws.com"]
+        );
+        assert_eq!(
+            settings_of(&aws)[3..],
+            [
+                "provider aws at https://sts.eu-west-1.amazonaws.com/",
+                "region=eu-west-1",
+                "role-arn=arn:aws:iam::1:role/a=b"
+            ]
+        );
     }
 
     #[test]
@@ -237,7 +325,12 @@ mod tests {
         for (options, expected) in [
             ("", "no server"),
             ("--preset mcp", "--url"),
-            ("--preset gitlab", "anthropic, github"),
+            ("--preset gitlab", "aws, github"),
+            ("--preset aws", "needs role-arn"),
+            ("--preset aws --set hunter2", "KEY=VALUE"),
+            ("--preset aws --set region=a --set region=b", "twice"),
+            ("--preset oauth --set client-secret=hunter2", "no setting"),
+            ("--preset openai --set key=hunter2", "with a provider"),
             ("--host a.example", "--header"),
             (
                 "--host a.example --basic u --query q",

@@ -10,12 +10,13 @@ use serde_json::json;
 
 use super::{
     Registry, confirmed,
-    definition::{Definition, hosts_of, settings_of},
+    definition::{Definition, has_secret, hosts_of, settings_of},
     delivery::{self, Delivery},
     grants, key_id_of,
     options::ApiArgs,
     sealing_key::{self, SealingKeyArgs},
     secret::SecretArgs,
+    setup::Setup,
 };
 use crate::{
     cluster::ClusterArgs,
@@ -30,7 +31,8 @@ use crate::{
 pub struct AddArgs {
     /// Name of the connection, such as `github`. Grants name it as `connection:NAME`
     name: String,
-    /// Replace the connection if it exists, for example to change its hosts
+    /// Replace the connection if it exists, for example to change its hosts or a setting. Give all
+    /// options again
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
@@ -86,6 +88,18 @@ struct SealingArgs {
 }
 
 impl SealingArgs {
+    /// The key to seal to, or `None` if the connection has no secret.
+    fn key_for(
+        &self,
+        spec: &v1::ConnectionSpec,
+        cluster: &ClusterArgs,
+    ) -> Result<Option<PublicSealingKey>, Failure> {
+        match has_secret(spec) {
+            true => self.key.read(cluster).map(Some),
+            false => self.secret.refuse_file().map(|()| None),
+        }
+    }
+
     fn seal(
         &self,
         key: &PublicSealingKey,
@@ -102,11 +116,13 @@ struct PutView {
     name: String,
     audience: String,
     hosts: Vec<String>,
-    sealing_key_id: String,
+    sealing_key_id: Option<String>,
     committed: CommittedView,
     gateways: Vec<Delivery>,
     /// For a new connection: agents and grant sets whose grants already name it.
     granted_to: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    setup: Option<Setup>,
 }
 
 const COLUMNS: [Column; 6] = [
@@ -122,6 +138,7 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     args.sealing.secret.refuse_arguments()?;
     let spec = args.api.definition()?.spec(&args.name);
     let spec = spec.map_err(Failure::usage)?;
+    let key = args.sealing.key_for(&spec, &args.cluster)?;
     let change = Change::begin(&args.sealing, &args.order, &args.cluster).await?;
     let exists = change.registry.find(&args.name).is_some();
     // A repeated command may have been applied already, and still needs its answer.
@@ -147,9 +164,11 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     if let Some(previous) = change.registry.specs().find(|it| it.name == spec.name) {
         note_differences(previous, &spec, output);
     }
-    let mut view = change.put(&spec, args.replace, output).await?;
-    view.granted_to = granted_to;
+    let setup = Setup::read(&change.client, &spec).await?;
+    let mut view = change.put(&spec, key, args.replace, output).await?;
+    (view.granted_to, view.setup) = (granted_to, setup);
     output.record(&view, &COLUMNS)?;
+    view.setup.iter().try_for_each(|it| it.print(output))?;
     delivery::report(&view.gateways, output)?;
     if !exists {
         output.note(&format!(
@@ -176,8 +195,14 @@ pub async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
     let change = Change::begin(&args.sealing, &args.order, &args.cluster).await?;
     let spec = change.registry.get(&args.name)?.spec.as_ref();
     let spec = spec.ok_or_else(|| Failure::unexpected("connection"))?;
+    if !has_secret(spec) {
+        let message = format_args!("connection `{}` has no secret to rotate", args.name);
+        return Err(Failure::usage(message)
+            .next("to change its settings, run `chancery connection add --replace`"));
+    }
+    let key = args.sealing.key_for(spec, &args.cluster)?;
     confirmed::require(&args.cluster, spec, args.confirm.as_deref())?;
-    let view = change.put(spec, true, output).await?;
+    let view = change.put(spec, key, true, output).await?;
     output.record(&view, &COLUMNS)?;
     delivery::report(&view.gateways, output)?;
     output.note(
@@ -192,19 +217,21 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
     args.sealing.secret.refuse_arguments()?;
     let mut entry = args.api.definition()?;
     let spec = entry.spec(&args.name).map_err(Failure::usage)?;
-    let key = args.sealing.key.read(&args.cluster)?;
-    let trust_domain = match &args.trust_domain {
-        Some(given) => given.clone(),
-        None => {
-            let registry = Registry::read(&args.cluster.client()?, String::new()).await?;
-            let source = &args.sealing.key;
-            source.require_current(&key, &registry, &args.name).await?;
-            registry.trust_domain
-        }
-    };
-    let secret = args.sealing.seal(&key, &trust_domain, &spec)?;
-    entry.set_secret(&trust_domain, &spec, &secret);
-    sealing_key::remember(&args.cluster, &key, output);
+    let key = args.sealing.key_for(&spec, &args.cluster)?;
+    if let Some(key) = &key {
+        let trust_domain = match &args.trust_domain {
+            Some(given) => given.clone(),
+            None => {
+                let registry = Registry::read(&args.cluster.client()?, String::new()).await?;
+                let source = &args.sealing.key;
+                source.require_current(key, &registry, &args.name).await?;
+                registry.trust_domain
+            }
+        };
+        let secret = args.sealing.seal(key, &trust_domain, &spec)?;
+        entry.set_secret(&trust_domain, &spec, &secret);
+        sealing_key::remember(&args.cluster, key, output);
+    }
     confirmed::remember(&args.cluster, &spec, output);
     let entries: BTreeMap<&str, Definition> = [(args.name.as_str(), entry)].into();
     let file = BTreeMap::from([("connection", entries)]);
@@ -212,7 +239,8 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
     if !output.is_json() {
         return print(text.trim_end());
     }
-    let view = json!({ "name": args.name, "sealing_key_id": key.id(), "toml": text });
+    let key_id = key.map(|key| key.id());
+    let view = json!({ "name": args.name, "sealing_key_id": key_id, "toml": text });
     output.record(&view, &[])
 }
 
@@ -222,7 +250,6 @@ struct Change<'a> {
     order: &'a WriteArgs,
     cluster: &'a ClusterArgs,
     client: Client,
-    key: PublicSealingKey,
     registry: Registry,
 }
 
@@ -235,7 +262,6 @@ impl<'a> Change<'a> {
         let client = cluster.client()?;
         let registry = Registry::read(&client, String::new()).await?;
         Ok(Self {
-            key: sealing.key.read(cluster)?,
             sealing,
             order,
             cluster,
@@ -244,36 +270,52 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// Seals the secret, sends the connection, and waits for the gateways.
+    /// Reads and seals the secret, unless a gateway could not open it.
+    async fn seal(
+        &self,
+        spec: &v1::ConnectionSpec,
+        key: &PublicSealingKey,
+    ) -> Result<v1::SealedSecret, Failure> {
+        let (registry, source) = (&self.registry, &self.sealing.key);
+        delivery::require_key(&delivery::probe(&registry.gateways).await, &key.id())?;
+        source.require_current(key, registry, &spec.name).await?;
+        self.sealing.seal(key, &registry.trust_domain, spec)
+    }
+
+    /// Seals the secret if there is a key, sends the connection, and waits for the gateways.
     async fn put(
         &self,
         spec: &v1::ConnectionSpec,
+        key: Option<PublicSealingKey>,
         replaces: bool,
         output: Output,
     ) -> Result<PutView, Failure> {
-        let (registry, key_id) = (&self.registry, self.key.id());
-        delivery::require_key(&delivery::probe(&registry.gateways).await, &key_id)?;
-        let source = &self.sealing.key;
-        source
-            .require_current(&self.key, registry, &spec.name)
-            .await?;
-        let secret = self.sealing.seal(&self.key, &registry.trust_domain, spec)?;
-        let previous = registry.find(&spec.name).filter(|_| replaces);
+        let key_id = key.as_ref().map(|key| key.id());
+        let secret = match &key {
+            Some(key) => Some(self.seal(spec, key).await?),
+            None => None,
+        };
+        let previous = self.registry.find(&spec.name).filter(|_| replaces);
         // A request id expires, so it is drawn after the prompt.
         let order = self.order.order()?;
         let request = v1::PutConnectionRequest {
             meta: order.meta(),
             spec: Some(spec.clone()),
-            secret: Some(secret),
+            secret,
             replaces_revision: previous.map_or(0, |it| it.changed_revision),
         };
         let sent = order.send(self.client.put_connection(request)).await;
         if (sent.as_ref().err()).is_none_or(|it| it.reason == SECOND_PERSON_NEEDED) {
-            sealing_key::remember(self.cluster, &self.key, output);
+            if let Some(key) = &key {
+                sealing_key::remember(self.cluster, key, output);
+            }
             confirmed::remember(self.cluster, spec, output);
         }
         let committed = order.committed(sent?.committed).await?;
-        if let Some(other) = previous.map(key_id_of).filter(|id| *id != key_id) {
+        if let (Some(other), Some(key_id)) = (previous.map(key_id_of), &key_id)
+            && !other.is_empty()
+            && other != key_id
+        {
             output.note_always(&format!(
                 "the previous secret was sealed to key {other}, and this one to {key_id}: keep \
                  {key_id} on the gateways, or run `chancery gateway reseal`"
@@ -292,6 +334,7 @@ impl<'a> Change<'a> {
             committed,
             gateways: delivery::wait(&changed, &[&spec.name]).await,
             granted_to: Vec::new(),
+            setup: None,
         })
     }
 }

@@ -1,5 +1,7 @@
 //! `connection list`, `connection show` and `connection presets`.
 
+use std::collections::BTreeMap;
+
 use chancery_client::v1;
 use chancery_connection::audience;
 use clap::Args;
@@ -9,7 +11,7 @@ use serde_json::json;
 use super::{
     Registry,
     definition::{self, credential_of, host_of, hosts_of},
-    key_id_of,
+    setup::Setup,
 };
 use crate::{
     cluster::ClusterArgs,
@@ -49,10 +51,14 @@ struct ConnectionView {
     placeholder_prefix: String,
     base_url_variable: String,
     base_url_path: String,
-    sealing_key_id: String,
-    ciphertext_sha256: String,
+    provider: Option<String>,
+    settings: Option<BTreeMap<String, String>>,
+    sealing_key_id: Option<String>,
+    ciphertext_sha256: Option<String>,
     created_revision: u64,
     changed_revision: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    setup: Option<Setup>,
 }
 
 #[derive(Serialize)]
@@ -61,16 +67,19 @@ struct UpstreamView {
     credential: String,
 }
 
-const LIST_COLUMNS: [Column; 4] = [
+const LIST_COLUMNS: [Column; 5] = [
     ("name", "/name"),
     ("kind", "/kind"),
+    ("provider", "/provider"),
     ("hosts", "/hosts"),
     ("sealing key", "/sealing_key_id"),
 ];
 
-const COLUMNS: [Column; 12] = [
+const COLUMNS: [Column; 14] = [
     ("audience", "/audience"),
     ("kind", "/kind"),
+    ("provider", "/provider"),
+    ("settings", "/settings"),
     ("upstreams", "/upstreams"),
     ("MCP path", "/mcp_path"),
     ("error format", "/error_format"),
@@ -104,7 +113,13 @@ impl From<&v1::Connection> for ConnectionView {
             placeholder_prefix,
             base_url_variable,
             base_url_path,
+            provider,
         } = spec;
+        let settings = provider.as_ref().map(|provider| {
+            let settings = provider.settings.iter().cloned();
+            settings.map(|it| (it.name, it.value)).collect()
+        });
+        let secret = connection.secret.as_ref();
         let upstreams = upstreams.iter().map(|upstream| UpstreamView {
             host: host_of(upstream),
             credential: credential_of(upstream),
@@ -121,8 +136,11 @@ impl From<&v1::Connection> for ConnectionView {
             placeholder_prefix,
             base_url_variable,
             base_url_path,
-            sealing_key_id: key_id_of(connection).to_owned(),
-            ciphertext_sha256: hex::encode(&connection.ciphertext_sha256),
+            provider: provider.map(|it| it.kind),
+            settings,
+            sealing_key_id: secret.map(|it| it.key_id.clone()),
+            ciphertext_sha256: secret.map(|_| hex::encode(&connection.ciphertext_sha256)),
+            setup: None,
             created_revision: connection.created_revision,
             changed_revision: connection.changed_revision,
         }
@@ -143,7 +161,13 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 
 pub async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
     let registry = args.list.registry().await?;
-    output.record(&ConnectionView::from(registry.get(&args.name)?), &COLUMNS)
+    let connection = registry.get(&args.name)?;
+    let mut view = ConnectionView::from(connection);
+    if let Some(spec) = &connection.spec {
+        view.setup = Setup::read(&args.list.cluster.client()?, spec).await?;
+    }
+    output.record(&view, &COLUMNS)?;
+    view.setup.iter().try_for_each(|it| it.print(output))
 }
 
 pub fn presets(output: Output) -> Result<(), Failure> {
@@ -158,6 +182,7 @@ pub fn presets(output: Output) -> Result<(), Failure> {
         views.push(json!({
             "name": name,
             "description": preset.description,
+            "provider": Some(api.provider).filter(|it| !it.is_empty()),
             "hosts": hosts,
             "variables": variables,
         }));

@@ -7,7 +7,7 @@ use chancery_admission::{read, replace_public};
 use chancery_connection::PublicSealingKey;
 use clap::Args;
 
-use super::{Registry, delivery, key_id_of};
+use super::{Registry, delivery, key_id_of, name_of};
 use crate::{cluster::ClusterArgs, failure::Failure, output::Output};
 
 /// The file with the public key, in a profile and in a gateway's directory.
@@ -44,9 +44,9 @@ impl SealingKeyArgs {
         name: &str,
     ) -> Result<(), Failure> {
         let id = key.id();
-        let in_use: Vec<_> = match registry.find(name) {
+        let in_use: Vec<_> = match registry.sealed().find(|it| name_of(it) == name) {
             Some(connection) => vec![key_id_of(connection)],
-            None => registry.connections.iter().map(key_id_of).collect(),
+            None => registry.sealed().map(key_id_of).collect(),
         };
         let Some(other) = in_use.first() else {
             return Ok(());

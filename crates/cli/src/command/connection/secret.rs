@@ -9,7 +9,10 @@ use std::{
 };
 
 use chancery_client::v1::{self, upstream::Credential};
-use chancery_connection::MAX_SECRET_BYTES;
+use chancery_connection::{
+    MAX_SECRET_BYTES,
+    provider::{self, Kind},
+};
 use chancery_files::read_text_from;
 use clap::Args;
 use zeroize::Zeroizing;
@@ -46,8 +49,22 @@ impl SecretArgs {
         .next("give the secret with --secret-file FILE, or on standard input"))
     }
 
+    /// Refuses a secret for a connection that has none.
+    pub fn refuse_file(&self) -> Result<(), Failure> {
+        if self.secret_file.is_none() {
+            return Ok(());
+        }
+        Err(Failure::usage(
+            "this connection has no secret: its provider trusts the cluster's signing keys instead",
+        )
+        .next("leave out --secret-file"))
+    }
+
     /// Reads the secret of this connection.
     pub fn read(&self, spec: &v1::ConnectionSpec) -> Result<Zeroizing<String>, Failure> {
+        if Kind::of(spec) == Some(Kind::GitHubApp) {
+            return self.private_key(&spec.name);
+        }
         let text = self.text(&spec.name)?;
         let secret = text.trim();
         check(secret, spec).map_err(|why| {
@@ -55,6 +72,25 @@ impl SecretArgs {
                 .next("give only the secret, as its provider shows it; nothing was changed")
         })?;
         Ok(Zeroizing::new(secret.to_owned()))
+    }
+
+    /// Reads the private key of a GitHub App, which has too many lines for a prompt.
+    fn private_key(&self, name: &str) -> Result<Zeroizing<String>, Failure> {
+        let next = "give --secret-file with the `.pem` file that GitHub generated for the App";
+        let path = self.secret_file.as_deref();
+        if path.is_none_or(|it| it.as_os_str() == "-") && io::stdin().is_terminal() {
+            return Err(Failure::usage("a private key cannot be typed at a prompt").next(next));
+        }
+        let text = self.text(name)?;
+        // Allocated once, so that growing leaves no copy of the key behind.
+        let mut key = Zeroizing::new(String::with_capacity(text.len() + 1));
+        for line in text.trim().lines() {
+            key.push_str(line.trim());
+            key.push('\n');
+        }
+        provider::check_secret(Kind::GitHubApp, key.as_bytes())
+            .map_err(|why| Failure::usage(why).next(next))?;
+        Ok(key)
     }
 
     fn text(&self, name: &str) -> Result<Zeroizing<String>, Failure> {
@@ -94,11 +130,9 @@ fn check(secret: &str, spec: &v1::ConnectionSpec) -> Result<(), String> {
         return Err("looks like `NAME=value`, the setting of an environment variable".to_owned());
     }
     let is_quoted = |quote: char| secret.starts_with(quote) && secret.ends_with(quote);
-    for credential in spec
-        .upstreams
-        .iter()
-        .filter_map(|it| it.credential.as_ref())
-    {
+    // With a provider, upstreams receive the provider's credential and not the secret.
+    let receivers = spec.upstreams.iter().filter(|_| spec.provider.is_none());
+    for credential in receivers.filter_map(|it| it.credential.as_ref()) {
         return Err(match credential {
             Credential::Header(header) if !secret.is_ascii() => format!(
                 "has a character outside ASCII, which the header `{}` cannot carry",

@@ -2,23 +2,35 @@
 
 use chancery_client::Client;
 
-use super::finding::Finding;
-use crate::command::connection::{
-    Registry,
-    delivery::{self, Probe},
-    key_id_of, name_of,
+use super::{budgets, discovery, finding::Finding};
+use crate::command::{
+    connection::{
+        Registry,
+        definition::has_secret,
+        delivery::{self, Probe},
+        key_id_of, name_of,
+    },
+    discovery::Destination,
 };
 
-/// Asks a serving node for the gateways, and each gateway for its status.
-pub(super) async fn check(client: &Client) -> Vec<Finding> {
-    match Registry::read_if_supported(client, String::new()).await {
-        Ok(Some(registry)) => findings(&registry, &delivery::probe(&registry.gateways).await),
-        Ok(None) => Vec::new(),
+/// Asks a serving node for the gateways, and each gateway for its status. Also checks the budgets
+/// and the published documents, if connections depend on them.
+pub(super) async fn check(client: &Client, published: Option<&Destination>) -> Vec<Finding> {
+    let registry = match Registry::read_if_supported(client, String::new()).await {
+        Ok(registry) => registry.unwrap_or_default(),
         Err(failure) => {
             let what = format!("the gateways were not checked: {}", failure.message);
-            vec![Finding::warning(None, what, failure.next)]
+            return vec![Finding::warning(None, what, failure.next)];
         }
+    };
+    let mut found = findings(&registry, &delivery::probe(&registry.gateways).await);
+    if !registry.connections.is_empty() {
+        found.extend(budgets::check(client).await);
     }
+    if published.is_some() || !registry.specs().all(has_secret) {
+        found.extend(discovery::check(client, published).await);
+    }
+    found
 }
 
 fn findings(registry: &Registry, probes: &[Probe<'_>]) -> Vec<Finding> {
@@ -60,8 +72,16 @@ fn findings(registry: &Registry, probes: &[Probe<'_>]) -> Vec<Finding> {
         }
         for connection in &registry.connections {
             let (name, key_id) = (name_of(connection), key_id_of(connection));
+            let is_unusable = (status.unusable_revisions).contains(&connection.changed_revision);
+            if connection.secret.is_none() {
+                if is_unusable {
+                    let what = format!("cannot use the provider of connection {name}");
+                    add(true, &what, "read the gateway's log, and check its release");
+                }
+                continue;
+            }
             let has_key = status.key_ids.iter().any(|id| id == key_id);
-            if (status.unusable_revisions).contains(&connection.changed_revision) || !has_key {
+            if is_unusable || !has_key {
                 let next = match has_key {
                     true => format!("run `chancery connection rotate {name}`"),
                     false => format!(
@@ -112,6 +132,7 @@ mod tests {
                 .map(|(ready, key, unusable)| GatewayStatus {
                     ready,
                     revision: 7,
+                    state_revision: 7,
                     key_ids: vec![key.to_owned()],
                     unusable_revisions: vec![unusable],
                 }),

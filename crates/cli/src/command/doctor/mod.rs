@@ -1,5 +1,7 @@
 //! `chancery doctor`: finds current and imminent problems in a cluster, and suggests remedies.
 
+mod budgets;
+mod discovery;
 mod examination;
 mod finding;
 mod gateways;
@@ -18,6 +20,7 @@ pub use self::examination::{NodeReport, examine};
 use self::finding::{Finding, Severity};
 use crate::{
     cluster::ClusterArgs,
+    command::discovery::Destination,
     failure::{Failure, Kind},
     other_clusters::{self, ProbedNode},
     output::{Column, Output},
@@ -33,12 +36,17 @@ const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(3));
 Checks every member of the cluster. One reachable node is enough: it forwards the checks to the
 others. Requires an operator's profile, with any role. After a restore or a recovery, the command
 also checks the addresses of the previous cluster's nodes. It asks each gateway whether it is ready
-and can open every connection's secret.
+and can open every connection's secret, and reports exhausted budgets. If a connection uses workload
+identity federation, it compares the documents at the issuer URL with the current signing keys.
 
 For monitoring: the exit code is 0 if there are no problems, 6 if a problem needs attention, and
 4 if no node is reachable. With --output json, `severity` is `warning` for problems that can wait
 until working hours.")]
 pub struct DoctorArgs {
+    /// Read the discovery document and the JWKS from this destination of `chancery discovery
+    /// publish`, instead of from the issuer URL
+    #[arg(long, value_name = "DESTINATION")]
+    published: Option<Destination>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -74,7 +82,7 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     let serving = serving.and_then(|node| clients.iter().find(|it| it.0 == node.endpoint));
     let mut findings = members::complete(&mut nodes, &clients, output).await;
     if let Some((_, client)) = serving {
-        findings.extend(gateways::check(client).await);
+        findings.extend(gateways::check(client, args.published.as_ref()).await);
     }
     findings.extend(examine(&nodes));
     findings.extend(others.iter().map(of_other_cluster));

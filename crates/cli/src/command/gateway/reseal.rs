@@ -68,7 +68,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
     }
 
     let (mut views, mut failures, mut last_change) = (Vec::new(), Vec::new(), String::new());
-    for connection in &sealed.connections {
+    for connection in sealed.connections.iter().filter(|it| it.secret.is_some()) {
         let name = name_of(connection);
         let resealed = async {
             let Some(mut request) = reseal(connection, &sealed.trust_domain, &keys, &target)?
@@ -106,8 +106,9 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
     // Before the registry, so that a change that is approved meanwhile is seen in one of the two.
     let is_pending = has_pending_changes(&admin).await?;
     let registry = Registry::read(&admin, last_change).await?;
-    let (done, left): (Vec<_>, Vec<_>) =
-        (registry.connections.iter()).partition(|it| key_id_of(it) == target.id());
+    let (done, left): (Vec<_>, Vec<_>) = registry
+        .sealed()
+        .partition(|it| key_id_of(it) == target.id());
     let done: Vec<_> = done.into_iter().map(name_of).collect();
     let gateways = delivery::wait(&registry, &done).await;
     match output.is_json() {

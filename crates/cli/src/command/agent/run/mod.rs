@@ -13,7 +13,7 @@ mod token_files;
 use std::{
     ffi::OsString,
     os::unix::process::ExitStatusExt,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, ExitStatus},
     sync::{
         Arc,
@@ -22,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::RUN_VARIABLE;
+use chancery_client::{Client, RUN_VARIABLE};
 use clap::Args;
 use tokio::sync::oneshot;
 
@@ -32,7 +32,7 @@ use crate::{
     cluster::ClusterArgs,
     failure::{Failure, Kind},
     order::ReasonArgs,
-    output::Output,
+    output::{Format, Output},
     span::DurationArg,
 };
 
@@ -198,6 +198,26 @@ async fn run_in(
     // Removes the socket's directory.
     let _ = keeping.await;
     ended
+}
+
+/// Runs `task` as an instance of an agent. Without a directory, the instance ends afterwards.
+pub(crate) async fn as_instance<T>(
+    of: &EnrolmentOptions,
+    directory: Option<&Path>,
+    task: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let home = InstanceDir::of(directory)?;
+    home.check_not_owned()?;
+    let instance = Instance::in_home(&home.path, false)?;
+    // The notes of an enrolment are about the agent's program, and there is none.
+    let without_notes = Output::new(Format::Json);
+    let mut run = last_run::LastRun::of(of, &instance);
+    let who = identity::identity(of, &instance, &mut run, without_notes).await?;
+    let outcome = task(&instance.client()?).await;
+    if home.is_temporary {
+        farewell(&instance, who.instance).await;
+    }
+    outcome
 }
 
 /// Ends the instance, if there is one. If no node answers, it ends by itself.

@@ -1,0 +1,54 @@
+//! Small JSON documents below a prefix. Unlike a backup, a document replaces the previous one.
+
+use object_store::{Attribute, Attributes, ObjectStore as _, ObjectStoreExt as _};
+use tokio::runtime::Handle;
+
+use super::{Connection, Object, explained};
+use crate::error::BackupError;
+
+const MAX_BYTES: u64 = 256 << 10;
+
+impl Object {
+    fn connect_below(&self, path: &str) -> Result<Connection, BackupError> {
+        let key = match self.key.trim_end_matches('/') {
+            "" => path.to_owned(),
+            prefix => format!("{prefix}/{path}"),
+        };
+        let bucket = self.bucket.clone();
+        Connection::new(Self { bucket, key }, Handle::current())
+    }
+
+    /// Writes the document `path` below this location, with a `Cache-Control` header.
+    ///
+    /// # Errors
+    /// The bucket's.
+    pub async fn put_json(
+        &self,
+        path: &str,
+        json: String,
+        cache_control: &'static str,
+    ) -> Result<(), BackupError> {
+        let to = self.connect_below(path)?;
+        let mut attributes = Attributes::new();
+        attributes.insert(Attribute::ContentType, "application/json".into());
+        attributes.insert(Attribute::CacheControl, cache_control.into());
+        let written = (to.store).put_opts(&to.path, json.into(), attributes.into());
+        let written = written.await.map(drop);
+        written.map_err(|error| to.object.fault(explained(&error)))
+    }
+
+    /// Reads the document `path` below this location.
+    ///
+    /// # Errors
+    /// The bucket's, or that the document has more than 256 KiB.
+    pub async fn get_json(&self, path: &str) -> Result<String, BackupError> {
+        let from = self.connect_below(path)?;
+        let failed = |error: object_store::Error| from.object.fault(explained(&error));
+        let found = from.store.get(&from.path).await.map_err(failed)?;
+        if found.meta.size > MAX_BYTES {
+            return Err(from.object.fault("the document has more than 256 KiB"));
+        }
+        let bytes = found.bytes().await.map_err(failed)?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+}

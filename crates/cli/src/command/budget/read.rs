@@ -1,0 +1,142 @@
+//! `budget list`, and the budgets that other commands show.
+
+use chancery_client::{Client, v1};
+use clap::Args;
+use serde::Serialize;
+
+use super::syntax::{Measure, subject_of};
+use crate::{
+    caller::agent_id,
+    cluster::ClusterArgs,
+    command::connection::is_unsupported,
+    failure::Failure,
+    output::{Column, Output},
+    read::ReadArgs,
+    span::instant,
+};
+
+const PAGE: u32 = 1_000;
+
+/// Arguments of `budget list`.
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    /// List only this agent's own budgets. `chancery show AGENT` also shows those of its owners
+    #[arg(long, value_name = "AGENT", conflicts_with = "owner")]
+    agent: Option<String>,
+    /// List only this owner's budgets
+    #[arg(long, value_name = "NAME")]
+    owner: Option<String>,
+    /// List only the budgets at this connection
+    #[arg(long, value_name = "NAME")]
+    connection: Option<String>,
+    /// List only the budgets that have nothing left
+    #[arg(long)]
+    exhausted: bool,
+    #[command(flatten)]
+    read: ReadArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// A budget in its current period.
+#[derive(Debug, Serialize)]
+pub struct BudgetView {
+    subject: String,
+    connection: String,
+    limit: u64,
+    unit: &'static str,
+    period: &'static str,
+    spent: u64,
+    /// The part of `left` that gateways hold.
+    leased: u64,
+    left: u64,
+    resets_at: Option<String>,
+}
+
+pub const COLUMNS: [Column; 8] = [
+    ("subject", "/subject"),
+    ("connection", "/connection"),
+    ("limit", "/limit"),
+    ("unit", "/unit"),
+    ("per", "/period"),
+    ("spent", "/spent"),
+    ("left", "/left"),
+    ("resets", "/resets_at"),
+];
+
+impl From<&v1::Budget> for BudgetView {
+    fn from(budget: &v1::Budget) -> Self {
+        let key = budget.key.clone().unwrap_or_default();
+        let (measure, usage) = (Measure::of(&key), budget.usage.unwrap_or_default());
+        Self {
+            subject: subject_of(&key),
+            connection: key.connection,
+            limit: budget.limit,
+            unit: measure.unit(),
+            period: measure.period(),
+            spent: usage.spent,
+            leased: usage.leased,
+            left: usage.left,
+            resets_at: instant(usage.resets_ms / 1_000),
+        }
+    }
+}
+
+pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
+    let client = args.cluster.client()?;
+    let request = v1::ListBudgetsRequest {
+        agent: match &args.agent {
+            Some(name) => agent_id(&client, name).await?,
+            None => String::new(),
+        },
+        owner: args.owner.clone().unwrap_or_default(),
+        connection: args.connection.clone().unwrap_or_default(),
+        min_revision: args.read.min_revision(),
+        ..v1::ListBudgetsRequest::default()
+    };
+    let budgets = all(&client, request).await?;
+    let mut views: Vec<_> = budgets.iter().map(BudgetView::from).collect();
+    views.retain(|view| !args.exhausted || view.left == 0);
+    output.list(&views, &COLUMNS)
+}
+
+/// Reads every page. A node of a release without budgets has none.
+pub async fn all(
+    client: &Client,
+    mut request: v1::ListBudgetsRequest,
+) -> Result<Vec<v1::Budget>, Failure> {
+    request.page_size = PAGE;
+    let mut budgets = Vec::new();
+    loop {
+        let page = match client.list_budgets(request.clone()).await {
+            Err(error) if is_unsupported(&error) && budgets.is_empty() => return Ok(budgets),
+            page => page?,
+        };
+        budgets.extend(page.budgets);
+        if page.next_page_token.is_empty() {
+            return Ok(budgets);
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+/// The budgets that limit an agent: its own, and those of its templates and owners.
+pub async fn of_agent(client: &Client, agent: &v1::Agent) -> Result<Vec<v1::Budget>, Failure> {
+    let Some(spec) = &agent.spec else {
+        return Ok(Vec::new());
+    };
+    let agents = [&spec.id].into_iter().chain(&agent.templates);
+    let agents = agents.map(|id| v1::ListBudgetsRequest {
+        agent: id.clone(),
+        ..v1::ListBudgetsRequest::default()
+    });
+    let owners = spec.owners.iter().map(|name| v1::ListBudgetsRequest {
+        owner: name.clone(),
+        ..v1::ListBudgetsRequest::default()
+    });
+    let mut budgets = Vec::new();
+    for request in agents.chain(owners) {
+        budgets.extend(all(client, request).await?);
+    }
+    Ok(budgets)
+}

@@ -1,0 +1,46 @@
+//! Reports exhausted budgets.
+
+use chancery_client::{Client, v1};
+
+use super::finding::Finding;
+use crate::{
+    command::budget::{read, syntax::describe},
+    span::instant,
+};
+
+/// How many budgets are named.
+const MAX_NAMED: usize = 10;
+
+/// A limit of 0 is deliberate, and is not reported.
+pub(super) async fn check(client: &Client) -> Vec<Finding> {
+    let budgets = match read::all(client, v1::ListBudgetsRequest::default()).await {
+        Ok(budgets) => budgets,
+        Err(failure) => {
+            let what = format!("the budgets were not checked: {}", failure.message);
+            return vec![Finding::warning(None, what, failure.next)];
+        }
+    };
+    let mut exhausted = budgets.iter().filter_map(|budget| {
+        let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
+        (budget.limit > 0 && usage.left == 0).then_some((key, usage.resets_ms))
+    });
+    let named = exhausted.by_ref().take(MAX_NAMED).map(|(key, resets_ms)| {
+        let until = instant(resets_ms / 1_000).unwrap_or_default();
+        Finding::warning(
+            None,
+            format!("the budget `{}` is exhausted until {until}", describe(key)),
+            "see what spent it with `chancery calls`, and raise it with `chancery budget set` if \
+             that was intended",
+        )
+    });
+    let mut findings: Vec<_> = named.collect();
+    if let more @ 1.. = exhausted.count() {
+        let what = format!("{more} more budgets are exhausted");
+        findings.push(Finding::warning(
+            None,
+            what,
+            "run `chancery budget list --exhausted`",
+        ));
+    }
+    findings
+}
