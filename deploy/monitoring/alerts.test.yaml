@@ -340,3 +340,24 @@ tests:
               action: >-
                 `chancery calls --audience connection:NAME` shows who calls. Stop an agent that is in a loop, or raise
                 the limit with `chancery budget set`. At the limit, gateways refuse calls until the period ends.
+
+  - name: one provider keeps refusing, and another fails once
+    interval: 30s
+    input_series:
+      - series: 'chancery_gateway_credential_fetches_total{job="g", connection="aws", outcome="refused"}'
+        values: '0+1x30'
+      - series: 'chancery_gateway_credential_fetches_total{job="g", connection="github", outcome="issued"}'
+        values: '0+1x30'
+      - series: 'chancery_gateway_credential_fetches_total{job="g", connection="github", outcome="unavailable"}'
+        values: '0x2 1x28'
+    alert_rule_test:
+      - { eval_time: 5m, alertname: ChanceryGatewayCannotFetchCredential }
+      - eval_time: 13m
+        alertname: ChanceryGatewayCannotFetchCredential
+        exp_alerts:
+          - exp_labels: { severity: warning, job: g, connection: aws }
+            exp_annotations:
+              summary: Gateways keep failing to get short-lived credentials for the connection aws.
+              action: >-
+                `chancery connection test NAME --agent AGENT` shows the provider's error. If the provider validates
+                Chancery's assertions, run `chancery doctor` to check that the published JWKS is current.

@@ -224,3 +224,15 @@ groups:
           action: >-
             The gateway removed the secret, but can miss other encodings. Find the rule with
             `chancery calls --audience connection:NAME`, narrow it, and rotate the secret.
+
+      - alert: ChanceryGatewayCannotFetchCredential
+        expr: >-
+          sum by (job, connection) (increase(chancery_gateway_credential_fetches_total{outcome!="issued"}[5m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Gateways keep failing to get short-lived credentials for the connection {{ $labels.connection }}.
+          action: >-
+            `chancery connection test NAME --agent AGENT` shows the provider's error. If the provider validates
+            Chancery's assertions, run `chancery doctor` to check that the published JWKS is current.
