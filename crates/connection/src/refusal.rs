@@ -54,6 +54,9 @@ impl Refusal {
         let json = HeaderValue::from_static("application/json");
         headers.insert(header::CONTENT_TYPE, json);
         if let Ok(reason) = HeaderValue::from_str(&self.reason) {
+            if spec.is_some_and(|spec| spec.error_format == "aws") {
+                headers.insert("x-amzn-errortype", reason.clone());
+            }
             headers.insert(REASON_HEADER, reason);
         }
         if let Some(wait) = self.retry_after {
@@ -87,6 +90,8 @@ impl Refusal {
             "anthropic" => {
                 json!({ "type": "error", "error": { "type": kind, "message": message } })
             }
+            // The proxy translates this for the AWS services that do not speak JSON.
+            "aws" => json!({ "__type": reason, "message": message }),
             "github" => json!({ "message": message, "status": self.status.as_str() }),
             "slack" => {
                 let metadata = json!({ "messages": [message] });
@@ -107,6 +112,7 @@ mod tests {
         for (format, mcp_path, pointer) in [
             ("openai", "", "/error/message"),
             ("anthropic", "", "/error/message"),
+            ("aws", "", "/message"),
             ("github", "", "/message"),
             ("slack", "", "/response_metadata/messages/0"),
             ("", "/mcp", "/error/message"),

@@ -55,6 +55,12 @@ impl Rule {
         &self.pattern
     }
 
+    /// The methods that it allows. If there are none, it allows every method.
+    #[must_use]
+    pub fn methods(&self) -> &[String] {
+        &self.methods
+    }
+
     /// Whether the rule allows the call. `GET` also allows `HEAD`. Paths are compared byte for
     /// byte. A rule with argument limits allows no HTTP call, because the limits cannot be checked.
     #[must_use]

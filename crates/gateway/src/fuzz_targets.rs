@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::{
     hygiene::{self, CredentialNames},
     mcp::message::Message,
+    providers::{self, aws},
     scrub::Scrubber,
     websocket::frames::{Frames, messages},
 };
@@ -91,7 +92,43 @@ pub fn websocket_frames(input: &[u8]) -> bool {
     true
 }
 
+/// The input is a target, and a form on the next line. In an accepted request to STS, an ordinary
+/// parser of forms finds only actions that return no credential.
+pub fn aws_call(input: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(input);
+    let (target, form) = text.split_once('\n').unwrap_or((&text, ""));
+    let Ok(target) = chancery_connection::Target::parse(target) else {
+        return false;
+    };
+    let call = aws::Call::new(
+        "sts.amazonaws.com",
+        "s3",
+        &http::Method::POST,
+        target,
+        &HeaderMap::new(),
+    );
+    if call.check(form.as_bytes()).is_err() {
+        return false;
+    }
+    for form in [target.query().unwrap_or_default(), form] {
+        for (name, value) in form_urlencoded::parse(form.as_bytes()) {
+            assert!(name != "Action" || !value.starts_with("Assume") && value != "GetSessionToken");
+        }
+    }
+    true
+}
+
+/// An accepted answer of a provider has a token that a header can carry, and a bounded lifetime.
+pub fn provider_answer(input: &[u8]) -> bool {
+    let answers = providers::read_as_every_kind(input);
+    for answer in &answers {
+        assert!(!answer.token.is_empty() && HeaderValue::from_str(&answer.token).is_ok());
+        assert!(!answer.lifetime.is_zero() && answer.lifetime.as_secs() <= 86_400);
+    }
+    !answers.is_empty()
+}
+
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { gateway_headers, mcp_message, websocket_frames }
+    chancery_fuzzing::exercise! { aws_call, gateway_headers, mcp_message, provider_answer, websocket_frames }
 }

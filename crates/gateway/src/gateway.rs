@@ -27,6 +27,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// What all requests share.
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
+    pub(crate) client: Client,
     pub(crate) verifier: Verifier,
     pub(crate) connections: Connections,
     pub(crate) agents: Agents,
@@ -52,7 +53,6 @@ impl Shared {
 /// A gateway that has bound its addresses.
 pub struct Gateway {
     shared: Arc<Shared>,
-    client: Client,
     acceptor: TlsAcceptor,
     workers: Workers,
     listener: (TcpListener, SocketAddr),
@@ -79,6 +79,7 @@ impl Gateway {
         let shared = Arc::new(Shared {
             limits: config.limits,
             verifier: Verifier::follow(&client, VerifierConfig::default()),
+            client,
             connections,
             agents: Agents::new(&config.limits),
             peers: Peers::new(config.limits.connections),
@@ -92,7 +93,6 @@ impl Gateway {
         (shared.verifier).set_call_reporting(chancery_client::CallReporting::Each);
         Ok(Self {
             shared,
-            client,
             acceptor,
             workers: Workers::start().map_err(Error::setup)?,
             listener,
@@ -120,8 +120,8 @@ impl Gateway {
     pub async fn serve(self, shutdown: impl Future<Output = ()> + Send) -> Result<(), Error> {
         let shared = self.shared;
         let mut background = JoinSet::new();
-        let (follower, client) = (shared.clone(), self.client);
-        background.spawn(async move { follower.connections.follow(&client).await });
+        let follower = shared.clone();
+        background.spawn(async move { follower.connections.follow(&follower.client).await });
         background.spawn(sweep(shared.clone()));
         if let Some((listener, _)) = self.health {
             background.spawn(health::serve(listener, shared.clone()));
@@ -173,6 +173,7 @@ async fn sweep(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
         shared.agents.sweep();
+        shared.connections.sweep();
         shared.telemetry.upkeep();
         shared.connections.retry_unusable().await;
     }

@@ -6,6 +6,8 @@
 //! agent ◄── body, websocket ◄── scrub: remove the secret ◄── response ◄─────────────┘
 //! ```
 //!
+//! For a connection with a provider, `providers` fetches a short-lived credential instead.
+//!
 //! Each request is authorized by itself. Each upstream socket belongs to one token, and is reset
 //! before the gateway acknowledges that token's revocation (`upstream::socket`).
 
@@ -26,6 +28,7 @@ mod health;
 mod hygiene;
 mod listener;
 mod mcp;
+mod providers;
 mod refusals;
 mod request;
 mod scrub;

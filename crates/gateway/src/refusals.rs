@@ -7,6 +7,8 @@ use chancery_connection::Refusal;
 use chancery_credential::Claims;
 use http::StatusCode;
 
+use crate::scrub::Scrubber;
+
 /// A reason code, and the status of its responses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Code(StatusCode, &'static str);
@@ -16,6 +18,7 @@ pub(crate) const OVERRIDE: Code = Code(StatusCode::BAD_REQUEST, "OVERRIDE_NOT_AL
 pub(crate) const UPGRADE: Code = Code(StatusCode::BAD_REQUEST, "UPGRADE_NOT_ALLOWED");
 pub(crate) const INVALID_MCP: Code = Code(StatusCode::BAD_REQUEST, "INVALID_MCP_MESSAGE");
 pub(crate) const INCOMPLETE: Code = Code(StatusCode::BAD_REQUEST, "INCOMPLETE_REQUEST");
+pub(crate) const UNSIGNABLE: Code = Code(StatusCode::BAD_REQUEST, "UNSUPPORTED_AWS_REQUEST");
 pub(crate) const NO_TOKEN: Code = Code(StatusCode::UNAUTHORIZED, "NO_TOKEN");
 pub(crate) const MALFORMED: Code = Code(StatusCode::UNAUTHORIZED, "MALFORMED");
 pub(crate) const TOKEN_TOO_OLD: Code = Code(StatusCode::UNAUTHORIZED, "TOKEN_PREDATES_CONNECTION");
@@ -25,6 +28,8 @@ pub(crate) const TOOL_CALL: Code = Code(StatusCode::FORBIDDEN, "TOOL_CALL_NOT_AL
 pub(crate) const HOST: Code = Code(StatusCode::FORBIDDEN, "HOST_NOT_IN_CONNECTION");
 pub(crate) const NOT_MCP_PATH: Code = Code(StatusCode::FORBIDDEN, "NOT_MCP_PATH");
 pub(crate) const FOREIGN_CREDENTIAL: Code = Code(StatusCode::FORBIDDEN, "FOREIGN_CREDENTIAL");
+pub(crate) const CREDENTIAL_CALL: Code = Code(StatusCode::FORBIDDEN, "CREDENTIAL_CALL_REFUSED");
+pub(crate) const NOTHING_GRANTED: Code = Code(StatusCode::FORBIDDEN, "NO_GITHUB_ACCESS");
 pub(crate) const UNKNOWN_CONNECTION: Code = Code(StatusCode::NOT_FOUND, "UNKNOWN_CONNECTION");
 pub(crate) const UNKNOWN_SESSION: Code = Code(StatusCode::NOT_FOUND, "UNKNOWN_MCP_SESSION");
 pub(crate) const METHOD: Code = Code(StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED");
@@ -40,6 +45,9 @@ pub(crate) const ADDRESS: Code = Code(StatusCode::BAD_GATEWAY, "ADDRESS_NOT_ALLO
 pub(crate) const UNREACHABLE: Code = Code(StatusCode::BAD_GATEWAY, "UPSTREAM_UNREACHABLE");
 pub(crate) const UPSTREAM_FAILED: Code = Code(StatusCode::BAD_GATEWAY, "UPSTREAM_FAILED");
 pub(crate) const UNSCRUBBABLE: Code = Code(StatusCode::BAD_GATEWAY, "UNREADABLE_RESPONSE");
+pub(crate) const PROVIDER_REFUSED: Code = Code(StatusCode::BAD_GATEWAY, "PROVIDER_REFUSED");
+pub(crate) const PROVIDER_UNAVAILABLE: Code =
+    Code(StatusCode::SERVICE_UNAVAILABLE, "PROVIDER_UNAVAILABLE");
 pub(crate) const NOT_READY: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "GATEWAY_NOT_READY");
 pub(crate) const NO_SECRET: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "SECRET_UNAVAILABLE");
 pub(crate) const GATEWAY_FULL: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "GATEWAY_FULL");
@@ -61,6 +69,13 @@ fn refusal(status: StatusCode, code: &str, message: String) -> Refusal {
         retry_after: is_temporary.then_some(Duration::from_secs(1)),
         ..Refusal::new(status, code, message)
     }
+}
+
+/// Removes a secret from a refusal that may quote a server.
+pub(crate) fn scrubbed(mut refusal: Refusal, scrubber: &Scrubber) -> Refusal {
+    let message = scrubber.whole(refusal.message.into());
+    refusal.message = String::from_utf8_lossy(&message).into_owned();
+    refusal
 }
 
 /// The command that gives a grant to the token's acting agent. `grant` must have no single quote.

@@ -14,6 +14,7 @@ const REQUESTS: &str = "chancery_gateway_requests_total";
 const STREAMS_CUT: &str = "chancery_gateway_streams_cut_total";
 const SCRUBBED: &str = "chancery_gateway_secrets_scrubbed_total";
 const UPSTREAM_SECONDS: &str = "chancery_gateway_upstream_response_seconds";
+const FETCHES: &str = "chancery_gateway_credential_fetches_total";
 const READY: &str = "chancery_gateway_ready";
 const UNUSABLE: &str = "chancery_gateway_unusable_connections";
 const OPEN_STREAMS: &str = "chancery_gateway_open_streams";
@@ -37,6 +38,7 @@ impl Telemetry {
             describe_counter!(REQUESTS, "Requests, by connection and outcome.");
             describe_counter!(STREAMS_CUT, "Responses that were cut after they began.");
             describe_counter!(SCRUBBED, "Occurrences of a secret removed from responses.");
+            describe_counter!(FETCHES, "Fetches of short-lived credentials, by outcome.");
             describe_histogram!(
                 UPSTREAM_SECONDS,
                 "Time until the upstream's response headers."
@@ -86,6 +88,9 @@ pub(crate) struct Meters {
     pub(crate) cut_stale: Counter,
     pub(crate) cut_too_old: Counter,
     pub(crate) cut_failed: Counter,
+    pub(crate) fetch_issued: Counter,
+    pub(crate) fetch_refused: Counter,
+    pub(crate) fetch_unavailable: Counter,
     pub(crate) scrubbed: Counter,
     pub(crate) upstream_seconds: Histogram,
 }
@@ -103,6 +108,9 @@ impl Meters {
             cut_stale: outcome(STREAMS_CUT, "stale"),
             cut_too_old: outcome(STREAMS_CUT, "too_old"),
             cut_failed: outcome(STREAMS_CUT, "failed"),
+            fetch_issued: outcome(FETCHES, "issued"),
+            fetch_refused: outcome(FETCHES, "refused"),
+            fetch_unavailable: outcome(FETCHES, "unavailable"),
             scrubbed: counter!(SCRUBBED, "connection" => name()),
             upstream_seconds: histogram!(UPSTREAM_SECONDS, "connection" => name()),
         }

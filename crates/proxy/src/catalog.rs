@@ -6,7 +6,7 @@ use std::{
 };
 
 use chancery_client::{Client, TokenPolicy, TokenSource, v1};
-use chancery_connection::{Authority, Route, audience};
+use chancery_connection::{Authority, Route, audience, provider::Kind};
 use parking_lot::Mutex;
 
 use crate::{credentials::tag, gateways::Gateways};
@@ -177,6 +177,10 @@ impl Connection {
         })
     }
 
+    pub(crate) fn is_aws(&self) -> bool {
+        Kind::of(&self.spec) == Some(Kind::Aws)
+    }
+
     fn grants_of<'a>(
         &self,
         who: &'a v1::WhoAmIResponse,
@@ -191,6 +195,8 @@ impl Grant {
         let request = v1::MintRequest {
             limited_audience: grant.audience.clone(),
             tool_calls: grant.tool_calls.clone(),
+            // They narrow a GitHub App's permissions. A pattern is not a scope.
+            scopes: (grant.scopes.iter().filter(|it| !it.contains('*')).cloned()).collect(),
             ..v1::MintRequest::default()
         };
         // A call is waiting, and the first call after `resume` must succeed. The program's own

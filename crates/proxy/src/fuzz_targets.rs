@@ -4,7 +4,7 @@ use chancery_client::v1::upstream::Credential;
 use chancery_connection::Target;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
-use crate::{choice::ToolRequest, credentials::RunSecret, listener::BaseUrl, peer::Socket};
+use crate::{aws, choice::ToolRequest, credentials::RunSecret, listener::BaseUrl, peer::Socket};
 
 /// The target of a request to a base URL, and one header on each further line. What is forwarded
 /// has the same path, and no credential or placeholder in its headers or query.
@@ -24,6 +24,9 @@ pub fn proxy_request(input: &[u8]) -> bool {
     };
     let secret = RunSecret("s3cret".to_owned());
     let place = Credential::QueryParameter("key".to_owned());
+    if aws::pass_scope(&secret, &mut headers, target).is_err() {
+        return false;
+    }
     let Ok((_, remaining)) = secret.take(&mut headers, target, &[&place]) else {
         return false;
     };

@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+mod aws;
 mod body;
 mod catalog;
 mod certificates;

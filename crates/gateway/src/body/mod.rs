@@ -4,7 +4,7 @@ mod received;
 mod request;
 mod response;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use chancery_client::Ended;
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
@@ -17,6 +17,8 @@ pub(crate) use self::{
 use crate::{
     connections::{Connection, Secret},
     listener::Busy,
+    providers::Issued,
+    scrub::Scrubber,
 };
 
 /// An admitted request. It counts against the agent's limit until both of its bodies have ended.
@@ -24,6 +26,8 @@ pub(crate) struct Stream {
     pub(crate) connection: Arc<Connection>,
     /// The version of the secret that the request carries.
     pub(crate) secret: Arc<Secret>,
+    /// The short-lived credential that the request carries, if the connection has a provider.
+    pub(crate) issued: OnceLock<Arc<Issued>>,
     /// When the stream reaches the maximum age.
     pub(crate) deadline: Instant,
     pub(crate) _permit: OwnedSemaphorePermit,
@@ -42,6 +46,10 @@ pub(crate) enum Cut {
 }
 
 impl Stream {
+    pub(crate) fn scrubber(&self) -> &Scrubber {
+        (self.issued.get()).map_or(&self.secret.scrubber, |it| &it.scrubber)
+    }
+
     pub(crate) fn is_too_old(&self) -> bool {
         Instant::now() >= self.deadline
     }

@@ -62,7 +62,7 @@ impl Relayed {
                 .get_or_insert_with(|| Box::pin(sleep_until(deadline)));
             return timer.as_mut().poll(cx).map(|()| Err(Cut::TooOld));
         };
-        let scrubber = &self.stream.secret.scrubber;
+        let scrubber = self.stream.scrubber();
         let data = match frame.transpose()?.map(Frame::into_data) {
             Some(Ok(data)) => {
                 self.ending = self.body.is_end_stream().then_some(Ending::Complete(None));

@@ -97,6 +97,15 @@ impl Connections {
         self.table.borrow().status()
     }
 
+    /// Forgets the short-lived credentials that are no longer used.
+    pub(crate) fn sweep(&self) {
+        let all: Vec<_> = self.table.borrow().connections.values().cloned().collect();
+        let providers = all
+            .iter()
+            .filter_map(|it| it.secret.as_ref()?.provider.as_ref());
+        providers.for_each(|provider| provider.sweep());
+    }
+
     pub(crate) fn opens_nothing(&self) -> bool {
         self.table.borrow().opens_nothing()
     }

@@ -14,6 +14,7 @@ use crate::{
     credential::{Credential, revealing_texts},
     hygiene::CredentialNames,
     mcp::SessionKeys,
+    providers::Provider,
     scrub::{Scrubber, Text},
     telemetry::{Meters, Telemetry},
 };
@@ -41,9 +42,11 @@ pub(crate) struct Connection {
     pub(crate) meters: Meters,
 }
 
-/// An opened secret.
+/// An opened secret, or a provider with the secret that it needs.
 pub(crate) struct Secret {
-    sealed: v1::SealedSecret,
+    sealed: Option<v1::SealedSecret>,
+    /// It has the cached credentials, which therefore end with this version of the connection.
+    pub(crate) provider: Option<Arc<Provider>>,
     pub(crate) upstreams: Vec<Upstream>,
     pub(crate) scrubber: Scrubber,
     /// What gives away this secret, and the one before it, which may not be revoked yet.
@@ -52,7 +55,7 @@ pub(crate) struct Secret {
 
 impl Secret {
     pub(crate) fn key_id(&self) -> &str {
-        &self.sealed.key_id
+        self.sealed.as_ref().map_or("", |it| &it.key_id)
     }
 }
 
@@ -63,7 +66,9 @@ pub(crate) struct Upstream {
     pub(crate) host_header: HeaderValue,
     /// The authority as HTTP/2 sends it.
     pub(crate) uri_authority: uri::Authority,
-    pub(crate) credential: Credential,
+    pub(crate) placement: v1::upstream::Credential,
+    /// `None` if the connection has a provider.
+    pub(crate) credential: Option<Credential>,
     /// Whether the server declined HTTP/2 in the latest handshake.
     pub(crate) is_http1: AtomicBool,
 }
@@ -106,7 +111,7 @@ impl Table {
         keys: &[SealingKey],
         telemetry: &Telemetry,
     ) -> Option<Connection> {
-        let (spec, sealed) = (registered.spec.as_ref()?, registered.secret.as_ref()?);
+        let (spec, sealed) = (registered.spec.as_ref()?, registered.secret.as_ref());
         let audience = chancery_connection::audience(&spec.name).parse().ok()?;
         let meters = telemetry.meters(&spec.name);
         let previous = self.connections.get(&spec.name);
@@ -114,7 +119,10 @@ impl Table {
         let previous = previous.filter(|it| it.spec == *spec);
         let mut secret = previous.and_then(|it| it.secret.clone());
         let mut problem = None;
-        if secret.as_ref().is_none_or(|it| it.sealed != *sealed) {
+        if secret
+            .as_ref()
+            .is_none_or(|it| it.sealed.as_ref() != sealed)
+        {
             match open(spec, sealed, replaced, trust_domain, keys, &meters) {
                 Ok(opened) => secret = Some(Arc::new(opened)),
                 Err(why) => problem = Some(why),
@@ -155,6 +163,7 @@ impl Table {
         GatewayStatus {
             ready: self.state.is_some(),
             revision: all.map(|it| it.changed_revision).max().unwrap_or(0),
+            state_revision: self.state.map_or(0, |it| it.revision.0),
             key_ids: self.key_ids.clone(),
             unusable_revisions,
         }
@@ -163,19 +172,33 @@ impl Table {
 
 fn open(
     spec: &v1::ConnectionSpec,
-    sealed: &v1::SealedSecret,
+    sealed: Option<&v1::SealedSecret>,
     replaced: Option<&Secret>,
     trust_domain: &str,
     keys: &[SealingKey],
     meters: &Meters,
 ) -> Result<Secret, String> {
-    let id = &sealed.key_id;
-    let key = keys.iter().find(|key| key.public().id() == *id);
-    let key = key.ok_or_else(|| format!("copy {id}.key into this gateway's sealing keys"))?;
-    let secret = key
-        .open(trust_domain, spec, sealed)
-        .map_err(|error| error.to_string())?;
-    let (mut upstreams, mut texts) = (Vec::new(), Vec::new());
+    let secret = match sealed {
+        Some(sealed) => {
+            let id = &sealed.key_id;
+            let key = keys.iter().find(|key| key.public().id() == *id);
+            let key =
+                key.ok_or_else(|| format!("copy {id}.key into this gateway's sealing keys"))?;
+            key.open(trust_domain, spec, sealed)
+                .map_err(|error| error.to_string())?
+        }
+        None if spec.provider.is_some() => Text::default(),
+        None => return Err("the connection has neither a secret nor a provider".to_owned()),
+    };
+    let provider = spec
+        .provider
+        .as_ref()
+        .map(|it| Provider::new(it, &secret, trust_domain));
+    let provider = provider.transpose()?.map(Arc::new);
+    let mut upstreams = Vec::new();
+    let mut texts = provider
+        .as_ref()
+        .map_or_else(Vec::new, |it| it.revealing_texts());
     for upstream in &spec.upstreams {
         let authority = Authority::of(upstream).map_err(|error| error.to_string())?;
         let host = authority.to_string();
@@ -183,14 +206,19 @@ fn open(
             .credential
             .as_ref()
             .ok_or("a host has no credential")?;
-        texts.extend(revealing_texts(placement, &secret));
+        let mut credential = None;
+        if provider.is_none() {
+            texts.extend(revealing_texts(placement, &secret));
+            credential = Some(Credential::new(placement, &secret).ok_or(
+                "the secret has a line break or another character that no header can carry",
+            )?);
+        }
         upstreams.push(Upstream {
             authority: Arc::new(authority),
             host_header: host.parse().map_err(|_| "a host is invalid")?,
             uri_authority: host.parse().map_err(|_| "a host is invalid")?,
-            credential: Credential::new(placement, &secret).ok_or(
-                "the secret has a line break or another character that no header can carry",
-            )?,
+            placement: placement.clone(),
+            credential,
             is_http1: AtomicBool::new(false),
         });
     }
@@ -199,7 +227,8 @@ fn open(
     let texts = [texts, earlier];
     let scrubber = Scrubber::new(&texts.concat(), meters.scrubbed.clone());
     Ok(Secret {
-        sealed: sealed.clone(),
+        sealed: sealed.cloned(),
+        provider,
         upstreams,
         scrubber: scrubber.map_err(|error| error.to_string())?,
         texts,

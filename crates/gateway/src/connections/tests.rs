@@ -54,13 +54,14 @@ fn message(
             changed_revision: revision,
             ..v1::Connection::default()
         }],
+        ..v1::WatchConnectionsResponse::default()
     }
 }
 
 fn attached(connections: &Connections) -> Option<String> {
     let secret = connections.get("api")?.secret.clone()?;
     let mut target = String::new();
-    (secret.upstreams[0].credential).attach(&mut HeaderMap::new(), &mut target);
+    (secret.upstreams[0].credential.as_ref()?).attach(&mut HeaderMap::new(), &mut target);
     Some(target)
 }
 

@@ -290,7 +290,7 @@ pub(crate) fn with_hyphens<T>(name: &HeaderName, f: impl FnOnce(&str) -> T) -> T
 }
 
 /// The letters and digits of a parameter's name in lower case, which all of its spellings share.
-fn parameter_name(sent: &str) -> String {
+pub(crate) fn parameter_name(sent: &str) -> String {
     let name = decoded(sent);
     let mut parts = name.split(['[', '=', '\0']);
     let name = parts.find(|part| !part.is_empty()).unwrap_or_default();
@@ -302,7 +302,7 @@ fn parameter_name(sent: &str) -> String {
 }
 
 /// Decodes as often as a chain of servers might.
-fn decoded(sent: &str) -> String {
+pub(crate) fn decoded(sent: &str) -> String {
     // IIS decodes `%u0061`.
     let mut text = sent.to_owned();
     for _ in 0..4 {

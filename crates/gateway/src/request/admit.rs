@@ -69,7 +69,7 @@ fn expectations(request: &Parts) -> Result<Expectations, Refusal> {
 }
 
 /// RFC 6750 §2.1.
-fn bearer(header: &HeaderValue) -> Option<&str> {
+pub(super) fn bearer(header: &HeaderValue) -> Option<&str> {
     let (scheme, token) = header.to_str().ok()?.split_once(' ')?;
     scheme
         .eq_ignore_ascii_case("bearer")

@@ -67,11 +67,31 @@ pub(super) fn http(
     Ok(())
 }
 
-/// The limits on the body of an MCP request.
+/// The limits on a body that must be read before it is sent.
 pub(super) struct Buffering<'a> {
     pub(super) limit: usize,
     pub(super) agent: &'a Agent,
     pub(super) reservation: &'a mut Reservation,
+}
+
+impl Buffering<'_> {
+    /// Reads the whole body. `what` names it in a refusal.
+    pub(super) async fn read(self, body: Received, what: &str) -> Result<Bytes, Refusal> {
+        let limit = self.limit;
+        let check_size = |bytes: u64| match bytes <= limit as u64 {
+            true => Ok(()),
+            false => Err(BODY_TOO_LARGE.because(format!(
+                "{what} may have at most {limit} bytes: send less, or raise \
+                 `--max-buffered-body-bytes`"
+            ))),
+        };
+        check_size(body.size_hint().lower())?;
+        let admit = |read: usize, next: usize| {
+            check_size((read + next) as u64)?;
+            self.agent.reserve(self.reservation, next)
+        };
+        buffer(body, admit).await
+    }
 }
 
 /// Checks everything about an MCP request that does not need its body.
@@ -115,21 +135,7 @@ pub(super) async fn mcp_message(
         return buffer(body, refuse_data).await;
     }
     mcp::check_content(&mut head.headers)?;
-    let limit = buffering.limit;
-    let check_size = |bytes: u64| {
-        match bytes <= limit as u64 {
-        true => Ok(()),
-        false => Err(BODY_TOO_LARGE.because(format!(
-            "an MCP message may have at most {limit} bytes: send less, or raise `--max-buffered-body-bytes`"
-        ))),
-    }
-    };
-    check_size(body.size_hint().lower())?;
-    let admit = |read: usize, next: usize| {
-        check_size((read + next) as u64)?;
-        buffering.agent.reserve(buffering.reservation, next)
-    };
-    let body = buffer(body, admit).await?;
+    let body = buffering.read(body, "an MCP message").await?;
     let message = Message::parse(&body)?;
     record.request_id = message.request_id().cloned().map(Box::new);
     if let Some(method) = message.method() {

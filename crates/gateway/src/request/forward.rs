@@ -1,6 +1,6 @@
 //! Takes an admitted request through every check, sends it, and prepares the response.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use chancery_client::Accepted;
 use chancery_connection::{Refusal, Route, WEBSOCKET};
@@ -13,23 +13,24 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{
     authorize::{self, Buffering},
+    provided::Provided,
     record::Record,
 };
 use crate::{
     agents::{Agent, Reservation},
     body::{Received, Relayed, RequestBody, ResponseBody, Stream},
-    connections::{Connection, Upstream},
+    connections::{Connection, Secret, Upstream},
     gateway::Shared,
     hygiene,
     listener::Peer,
     mcp::Session,
-    refusals::{HOST, INVALID_TARGET, NO_SECRET, STREAM_TOO_OLD},
+    refusals::{self, HOST, INVALID_TARGET, NO_SECRET, STREAM_TOO_OLD},
     upstream::{self, Destination, Head, Lease},
     websocket,
 };
 
 pub(super) async fn forward(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     peer: &Arc<Peer>,
     connection: &Arc<Connection>,
     token: &Accepted,
@@ -60,20 +61,24 @@ pub(super) async fn forward(
         .remove::<OnUpgrade>()
         .filter(|_| is_websocket);
     let accepts_trailers = hygiene::members(&head.headers, &header::TE).any(|it| it == b"trailers");
+    let provided = Provided::of(&stream.secret, &route, &head)?;
     // From here on, the headers that are checked are those that are sent.
     hygiene::clean_request(&mut head.headers);
 
     let (mut session, mut reservation) = (None, Reservation::default());
+    let buffering = Buffering {
+        limit: shared.limits.buffered_body_bytes,
+        agent: &agent,
+        reservation: &mut reservation,
+    };
     let body = if connection.spec.mcp_path.is_empty() {
         authorize::http(token, &route, record)?;
-        RequestBody::of(body, &stream).await?
+        match &provided {
+            Some(it) => Box::pin(it.body(&route, &mut head, body, &stream, buffering)).await?,
+            None => RequestBody::of(body, &stream).await?,
+        }
     } else {
         authorize::mcp_endpoint(connection, &route, &head, is_websocket)?;
-        let buffering = Buffering {
-            limit: shared.limits.buffered_body_bytes,
-            agent: &agent,
-            reservation: &mut reservation,
-        };
         let body = authorize::mcp_message(token, &mut head, body, buffering, record).await?;
         let chain = [&token.sub]
             .into_iter()
@@ -91,7 +96,13 @@ pub(super) async fn forward(
     if is_websocket {
         websocket::announce(&mut head.headers);
     }
-    upstream.credential.attach(&mut head.headers, &mut target);
+    if let Some(credential) = &upstream.credential {
+        credential.attach(&mut head.headers, &mut target);
+    } else if let Some(provided) = &provided {
+        let issued = Box::pin(provided.credential(shared, connection, token)).await?;
+        let issued = stream.issued.get_or_init(|| issued);
+        provided.attach(issued, upstream, &mut head, &mut target, &body)?;
+    }
     let head = Head {
         method: head.method,
         target: target
@@ -110,12 +121,17 @@ pub(super) async fn forward(
     };
     let sent_at = Instant::now();
     let sending = upstream::send(&destination, head, body, || record.accept());
-    let (response, lease) = timeout_at(stream.deadline, sending).await.map_err(|_| {
+    let sent = timeout_at(stream.deadline, sending).await.map_err(|_| {
         STREAM_TOO_OLD.because(format!(
             "{} did not respond within the maximum stream age, and may have executed the request",
             route.upstream
         ))
-    })??;
+    })?;
+    let (response, lease) =
+        sent.map_err(|refusal| refusals::scrubbed(refusal, stream.scrubber()))?;
+    if let Some((provided, issued)) = provided.as_ref().zip(stream.issued.get()) {
+        provided.provider.observe(token, issued, &response);
+    }
     connection.meters.upstream_seconds.record(sent_at.elapsed());
     let mut response = relay(shared, response, lease, stream.clone(), upgrade)?;
     if let Some(session) = session {
@@ -125,20 +141,25 @@ pub(super) async fn forward(
     Ok(response)
 }
 
+pub(super) fn secret_of(connection: &Connection) -> Result<&Arc<Secret>, Refusal> {
+    connection.secret.as_ref().ok_or_else(|| {
+        NO_SECRET.because("this gateway cannot open the connection's secret: its log says why")
+    })
+}
+
 fn open_stream(
     shared: &Shared,
     peer: &Arc<Peer>,
     connection: &Arc<Connection>,
     agent: &Agent,
 ) -> Result<Arc<Stream>, Refusal> {
-    let secret = connection.secret.clone().ok_or_else(|| {
-        NO_SECRET.because("this gateway cannot open the connection's secret: its log says why")
-    })?;
+    let secret = secret_of(connection)?.clone();
     Ok(Arc::new(Stream {
         _permit: agent.open_stream()?,
         _busy: peer.busy(),
         connection: connection.clone(),
         secret,
+        issued: OnceLock::new(),
         deadline: Instant::now() + shared.limits.stream_age,
     }))
 }
@@ -165,13 +186,15 @@ fn relay(
 ) -> Result<Response<ResponseBody>, Refusal> {
     let (mut head, body) = response.into_parts();
     let is_switching = head.status == StatusCode::SWITCHING_PROTOCOLS;
+    // S3 returns an object in the encoding in which it was stored.
+    let is_signed = stream.secret.provider.as_ref().is_some_and(|it| it.signs());
     if is_switching {
         websocket::check_response(&head.headers)?;
-    } else if !body.is_end_stream() {
+    } else if !body.is_end_stream() && !is_signed {
         hygiene::check_response(&head.headers)?;
     }
     hygiene::clean_response(&mut head.headers);
-    stream.secret.scrubber.headers(&mut head.headers);
+    stream.scrubber().headers(&mut head.headers);
     let body = if is_switching {
         let both = upgrade.zip(head.extensions.remove::<OnUpgrade>());
         let (agent, server) = both.ok_or_else(websocket::unrequested)?;

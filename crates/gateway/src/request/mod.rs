@@ -3,6 +3,7 @@
 mod admit;
 mod authorize;
 mod forward;
+mod provided;
 mod record;
 
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::{
     connections::Connection,
     gateway::Shared,
     listener::Peer,
-    refusals::GATEWAY_FULL,
+    refusals::{self, GATEWAY_FULL},
 };
 
 pub(crate) async fn handle(
@@ -46,8 +47,7 @@ pub(crate) async fn handle(
     if refusal.status.is_server_error()
         && let Some(secret) = connection.and_then(|it| it.secret.as_ref())
     {
-        let scrubbed = secret.scrubber.whole(refusal.message.into());
-        refusal.message = String::from_utf8_lossy(&scrubbed).into_owned();
+        refusal = refusals::scrubbed(refusal, &secret.scrubber);
     }
     let spec = connection.map(|it| &it.spec);
     // The message may quote a path, which the log must not keep.
@@ -70,7 +70,7 @@ fn own_response(response: Response<Bytes>, peer: &Peer, is_head: bool) -> Respon
 
 /// Sets `known` if the connection arrives while the request waits for it.
 async fn serve(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     peer: &Arc<Peer>,
     certificate: Option<CertificateThumbprint>,
     known: &mut Option<Arc<Connection>>,
@@ -101,6 +101,11 @@ async fn serve(
                 known.insert(shared.connections.wait_for(name, token.rev).await?)
             }
         };
+        if head.method == Method::GET && head.uri.path().get(1..) == Some(&connection.spec.name) {
+            let test = Box::pin(provided::test(shared, connection, &token, &head)).await?;
+            record.accept();
+            return Ok(json_response(&test, peer));
+        }
         forward::forward(shared, peer, connection, &token, &mut record, head, body).await
     };
     served.await.map_err(|refusal| record.refuse(refusal))
@@ -108,8 +113,11 @@ async fn serve(
 
 async fn status(shared: &Shared, peer: &Peer) -> Response<ResponseBody> {
     shared.connections.reload_keys().await;
-    let status = serde_json::to_vec(&shared.status()).unwrap_or_default();
-    let mut response = Response::new(Bytes::from(status));
+    json_response(&shared.status(), peer)
+}
+
+fn json_response(value: &impl serde::Serialize, peer: &Peer) -> Response<ResponseBody> {
+    let mut response = Response::new(Bytes::from(serde_json::to_vec(value).unwrap_or_default()));
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
     own_response(response, peer, false)

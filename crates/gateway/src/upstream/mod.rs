@@ -7,6 +7,7 @@
 
 mod address;
 mod dial;
+mod exchange;
 mod pool;
 mod resolver;
 mod socket;
@@ -21,6 +22,7 @@ use hyper::body::Incoming;
 
 pub(crate) use self::{
     dial::Dialer,
+    exchange::exchange,
     pool::{Lease, Pool},
 };
 use crate::{

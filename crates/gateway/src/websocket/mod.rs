@@ -79,7 +79,7 @@ pub(crate) async fn relay(agent: OnUpgrade, server: OnUpgrade, lease: Lease, str
             let mut down = pin!(copy_frames(
                 &mut from_server,
                 &mut to_agent,
-                &stream.secret.scrubber
+                stream.scrubber()
             ));
             tokio::select! {
                 copied = &mut down => copied?,

@@ -1,5 +1,6 @@
 //! The environment variables that point a program at the proxy.
 
+mod aws;
 mod keys;
 pub(crate) mod no_proxy;
 mod roots;
@@ -66,6 +67,7 @@ impl Environment {
         environment.set("NODE_USE_ENV_PROXY", "1");
         no_proxy::set(&mut environment, inputs);
         roots::set(&mut environment, inputs)?;
+        aws::set(&mut environment, inputs);
         keys::set(&mut environment, inputs);
         Ok(environment)
     }

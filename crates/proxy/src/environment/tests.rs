@@ -126,3 +126,30 @@ fn each_bundle_has_its_previous_roots_and_the_ca() {
         assert_eq!(bundle, expected, "{name}");
     }
 }
+
+#[test]
+fn an_aws_connection_replaces_real_credentials_and_keeps_the_region() {
+    let setting = |name: &str, value: &str| v1::ProviderSetting {
+        name: name.to_owned(),
+        value: value.to_owned(),
+    };
+    let aws = v1::ConnectionSpec {
+        provider: Some(v1::Provider {
+            kind: "aws".to_owned(),
+            settings: vec![
+                setting("region", "eu-west-1"),
+                setting("role-arn", "arn:aws:iam::1:role/a"),
+            ],
+        }),
+        ..spec("aws", "s3.eu-west-1.amazonaws.com")
+    };
+    let built = Built::new(
+        &[aws],
+        &[("AWS_SESSION_TOKEN", REAL_KEY), ("AWS_REGION", "us-west-2")],
+    );
+    assert!(built.get("AWS_ACCESS_KEY_ID").contains("s3cret"));
+    assert_eq!(built.0.changes["AWS_SESSION_TOKEN"], None);
+    assert_eq!(built.get("AWS_DEFAULT_REGION"), "us-west-2");
+    assert!(!built.0.changes.contains_key("AWS_REGION"));
+    assert!(!built.0.notes.concat().contains(REAL_KEY));
+}

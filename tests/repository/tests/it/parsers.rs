@@ -468,6 +468,11 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "PublicSealingKey",
         By("sealing_key"),
     ),
+    (
+        "connection/src/provider/mod.rs",
+        "parse",
+        Not("looks up names, and hands URLs to what `gateway_route` runs"),
+    ),
     ("connection/src/target.rs", "Authority", By("gateway_route")),
     ("connection/src/target.rs", "parse", By("gateway_route")),
     (
@@ -477,6 +482,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ),
     ("gateway/src/mcp/json.rs", "parse", By("mcp_message")),
     ("gateway/src/mcp/message.rs", "parse", By("mcp_message")),
+    ("proxy/src/aws.rs", "parse", By("proxy_request")),
     ("proxy/src/choice.rs", "parse", By("proxy_tool_request")),
     ("proxy/src/credentials.rs", "decoded", By("proxy_request")),
     ("proxy/src/credentials.rs", "parse", By("proxy_request")),

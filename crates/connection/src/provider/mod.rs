@@ -3,9 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use aws_lc_rs::signature::RsaKeyPair;
 use chancery_client::v1;
+use http::HeaderName;
+use rustls::pki_types::{PrivateKeyDer, pem::PemObject};
 
 use crate::{Authority, Target};
+
+/// The header in which the proxy tells a gateway for which `REGION/SERVICE` an AWS SDK has signed.
+pub const AWS_SCOPE_HEADER: HeaderName = HeaderName::from_static("chancery-aws-scope");
 
 /// A kind of provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,49 +40,93 @@ pub struct Setting {
 }
 
 const fn required(name: &'static str, help: &'static str) -> Setting {
-    Setting { name, is_required: true, help }
+    Setting {
+        name,
+        is_required: true,
+        help,
+    }
 }
 
 const fn optional(name: &'static str, help: &'static str) -> Setting {
-    Setting { name, is_required: false, help }
+    Setting {
+        name,
+        is_required: false,
+        help,
+    }
 }
 
 const AWS: &[Setting] = &[
     required("role-arn", "the ARN of the IAM role that agents assume"),
-    required("region", "the region of the STS endpoint, such as us-east-1"),
-    optional("token-url", "the STS endpoint; the default is https://sts.REGION.amazonaws.com/"),
+    required(
+        "region",
+        "the region of the STS endpoint, such as us-east-1",
+    ),
+    optional(
+        "token-url",
+        "the STS endpoint; the default is https://sts.REGION.amazonaws.com/",
+    ),
 ];
 const GITHUB_APP: &[Setting] = &[
     required("app-id", "the App's client ID or app ID"),
     required("installation-id", "the number of the App's installation"),
-    required("account", "the organization or user on which the App is installed"),
-    required("permissions", "the most that a token may have, such as contents:write,issues:read"),
-    optional("api-url", "the REST API; the default is https://api.github.com"),
+    required(
+        "account",
+        "the organization or user on which the App is installed",
+    ),
+    required(
+        "permissions",
+        "the most that a token may have, such as contents:write,issues:read",
+    ),
+    optional(
+        "api-url",
+        "the REST API; the default is https://api.github.com",
+    ),
 ];
 const OAUTH: &[Setting] = &[
     required("token-url", "the authorization server's token endpoint"),
     required("client-id", "the client's ID"),
-    optional("client-auth", "how the secret is sent: basic (the default) or post"),
+    optional(
+        "client-auth",
+        "how the secret is sent: basic (the default) or post",
+    ),
     optional("scope", "the scopes to request, separated by spaces"),
     optional("audience", "the `audience` parameter, which Auth0 requires"),
     optional("resource", "the `resource` parameter of RFC 8707"),
 ];
 const OPENAI: &[Setting] = &[
-    required("identity-provider-id", "the ID of the workload identity provider at OpenAI"),
+    required(
+        "identity-provider-id",
+        "the ID of the workload identity provider at OpenAI",
+    ),
     required("service-account-id", "the ID of the service account"),
-    optional("token-url", "the token endpoint; the default is https://auth.openai.com/oauth/token"),
+    optional(
+        "token-url",
+        "the token endpoint; the default is https://auth.openai.com/oauth/token",
+    ),
 ];
 const ANTHROPIC: &[Setting] = &[
     required("federation-rule-id", "the ID of the federation rule"),
     required("organization-id", "the ID of the organization"),
     optional("service-account-id", "the ID of the service account"),
-    optional("workspace-id", "the ID of the workspace, if the rule covers several"),
-    optional("token-url", "the token endpoint; the default is https://api.anthropic.com/v1/oauth/token"),
+    optional(
+        "workspace-id",
+        "the ID of the workspace, if the rule covers several",
+    ),
+    optional(
+        "token-url",
+        "the token endpoint; the default is https://api.anthropic.com/v1/oauth/token",
+    ),
 ];
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 5] = [Self::Aws, Self::GitHubApp, Self::OAuth, Self::OpenAi, Self::Anthropic];
+    pub const ALL: [Self; 5] = [
+        Self::Aws,
+        Self::GitHubApp,
+        Self::OAuth,
+        Self::OpenAi,
+        Self::Anthropic,
+    ];
 
     /// The kind of a connection's provider, if it has one that this build knows.
     #[must_use]
@@ -151,21 +201,30 @@ impl Settings {
             let known = known.ok_or_else(|| {
                 let names: Vec<_> = kind.settings().iter().map(|it| it.name).collect();
                 let (given, names) = (&given.name, names.join(", "));
-                InvalidProvider(format!("the provider {name} has no setting {given:?}: it has {names}"))
+                InvalidProvider(format!(
+                    "the provider {name} has no setting {given:?}: it has {names}"
+                ))
             })?;
-            check(known.name, &given.value).map_err(|rule| {
-                InvalidProvider(format!("the setting {} {rule}", known.name))
-            })?;
+            check(known.name, &given.value)
+                .map_err(|rule| InvalidProvider(format!("the setting {} {rule}", known.name)))?;
             if values.insert(known.name, given.value.clone()).is_some() {
-                return Err(InvalidProvider(format!("the setting {} is given twice", known.name)));
+                return Err(InvalidProvider(format!(
+                    "the setting {} is given twice",
+                    known.name
+                )));
             }
         }
         let missing = kind.settings().iter();
         let missing = missing.filter(|it| it.is_required && !values.contains_key(it.name));
-        let missing: Vec<_> = missing.map(|it| format!("{} ({})", it.name, it.help)).collect();
+        let missing: Vec<_> = missing
+            .map(|it| format!("{} ({})", it.name, it.help))
+            .collect();
         match missing.is_empty() {
             true => Ok(Self { kind, values }),
-            false => Err(InvalidProvider(format!("the provider {name} needs {}", missing.join(" and ")))),
+            false => Err(InvalidProvider(format!(
+                "the provider {name} needs {}",
+                missing.join(" and ")
+            ))),
         }
     }
 
@@ -194,6 +253,44 @@ impl Settings {
     }
 }
 
+/// Checks that a provider of this kind can use a secret.
+///
+/// # Errors
+/// [`InvalidProvider`], which does not quote the secret.
+pub fn check_secret(kind: Kind, secret: &[u8]) -> Result<(), InvalidProvider> {
+    let name = kind.name();
+    match kind {
+        Kind::GitHubApp => rsa_key(secret).map(drop),
+        Kind::OAuth if !secret.is_empty() => Ok(()),
+        Kind::OAuth => Err(InvalidProvider(format!(
+            "the provider {name} needs the client secret"
+        ))),
+        _ => Err(InvalidProvider(format!(
+            "the provider {name} takes no secret"
+        ))),
+    }
+}
+
+/// Reads an RSA private key in PEM, as PKCS #1 or PKCS #8.
+///
+/// # Errors
+/// [`InvalidProvider`], which does not quote the key.
+pub fn rsa_key(pem: &[u8]) -> Result<RsaKeyPair, InvalidProvider> {
+    let der = PrivateKeyDer::from_pem_slice(pem)
+        .ok()
+        .map(zeroize::Zeroizing::new);
+    let key = match der.as_deref() {
+        Some(PrivateKeyDer::Pkcs1(der)) => RsaKeyPair::from_der(der.secret_pkcs1_der()).ok(),
+        Some(PrivateKeyDer::Pkcs8(der)) => RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()).ok(),
+        _ => None,
+    };
+    key.ok_or_else(|| {
+        let message = "the secret is not an unencrypted RSA private key in PEM: use the .pem file \
+                       from the GitHub App's settings, under Private keys";
+        InvalidProvider(message.to_owned())
+    })
+}
+
 /// Splits an HTTPS URL into its server and its path with the query.
 #[must_use]
 pub fn split_url(url: &str) -> Option<(Authority, &str)> {
@@ -218,7 +315,11 @@ fn is_made_of(text: &str, is_allowed: impl Fn(u8) -> bool) -> bool {
 
 /// Returns the rule that a value breaks.
 fn check(name: &str, value: &str) -> Result<(), &'static str> {
-    let is_label = || is_made_of(value, |it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+    let is_label = || {
+        is_made_of(value, |it| {
+            it.is_ascii_alphanumeric() || b"-_".contains(&it)
+        })
+    };
     let (is_valid, rule) = match name {
         _ if value.len() > 1_024 || !is_made_of(value, |it| matches!(it, b' '..=b'~')) => {
             (false, "must have 1 to 1,024 printable ASCII characters")
@@ -232,7 +333,10 @@ fn check(name: &str, value: &str) -> Result<(), &'static str> {
             "must look like arn:aws:iam::123456789012:role/agents",
         ),
         "region" | "account" => (is_label(), "must consist of letters, digits and hyphens"),
-        "installation-id" => (is_made_of(value, |it| it.is_ascii_digit()), "must be a number"),
+        "installation-id" => (
+            is_made_of(value, |it| it.is_ascii_digit()),
+            "must be a number",
+        ),
         "permissions" => (
             github_permissions(value).is_some(),
             "must look like contents:write,issues:read",
@@ -244,47 +348,4 @@ fn check(name: &str, value: &str) -> Result<(), &'static str> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parse(kind: &str, settings: &str) -> Result<Settings, InvalidProvider> {
-        let setting = |it: &str| {
-            let (name, value) = it.split_once('=').unwrap();
-            v1::ProviderSetting { name: name.to_owned(), value: value.to_owned() }
-        };
-        Settings::parse(&v1::Provider {
-            kind: kind.to_owned(),
-            settings: settings.split_whitespace().map(setting).collect(),
-        })
-    }
-
-    #[test]
-    fn the_token_url_follows_from_the_settings() {
-        let aws = parse("aws", "role-arn=arn:aws:iam::1:role/a region=eu-west-1").unwrap();
-        assert_eq!(aws.token_url(), "https://sts.eu-west-1.amazonaws.com/");
-        let app = "app-id=1 installation-id=7 account=acme permissions=issues:read";
-        let app = parse("github-app", &format!("{app} api-url=https://git.example/api/v3/"));
-        assert_eq!(
-            app.unwrap().token_url(),
-            "https://git.example/api/v3/app/installations/7/access_tokens"
-        );
-    }
-
-    #[test]
-    fn a_bad_setting_is_named() {
-        for (kind, settings, expected) in [
-            ("gcp", "", "choose one of aws"),
-            ("aws", "region=us-east-1", "needs role-arn"),
-            ("aws", "arn=x", "no setting \"arn\""),
-            ("aws", "region=evil.example/", "region must consist"),
-            ("oauth", "token-url=http://idp.example/token", "token-url must be"),
-            ("oauth", "token-url=https://a@idp.example/token", "token-url must be"),
-            ("oauth", "client-id=a client-id=b", "given twice"),
-            ("github-app", "installation-id=7/../8", "must be a number"),
-            ("github-app", "permissions=contents:all", "permissions must look like"),
-        ] {
-            let error = parse(kind, settings).unwrap_err().to_string();
-            assert!(error.contains(expected), "{settings}: {error}");
-        }
-    }
-}
+mod tests;

@@ -11,7 +11,7 @@ use hyper::{body::Incoming, upgrade::OnUpgrade};
 use hyper_util::rt::TokioIo;
 
 use crate::{
-    Shared,
+    Shared, aws,
     body::{Body, Relayed, refuse},
     catalog::Table,
     choice::{Call, Choice, ToolRequest},
@@ -59,6 +59,8 @@ pub(crate) async fn forward(
     let user_agent = request.headers().get(header::USER_AGENT);
     let is_git = user_agent.is_some_and(|it| it.as_bytes().starts_with(b"git/"));
     let method = request.method().clone();
+    let is_aws = (shared.catalog.table().serving(to.upstream)).any(|it| it.is_aws());
+    let aws_protocol = is_aws.then(|| aws::Protocol::of(request.headers()));
     let mut response = match Prepared::new(shared, request, &to).await {
         Ok(prepared) => prepared.send(shared, to.upstream, is_git).await,
         Err(refusal) => {
@@ -72,6 +74,9 @@ pub(crate) async fn forward(
         // git shows the body of an error only if it is plain text.
         let text = HeaderValue::from_static("text/plain");
         response.headers_mut().insert(header::CONTENT_TYPE, text);
+    }
+    if let Some(protocol) = aws_protocol {
+        response = protocol.translate_refusal(response).await;
     }
     *response.version_mut() = Version::default();
     response
@@ -120,6 +125,9 @@ impl Prepared {
         let own = upstreams.filter(|(host, _)| host == to.upstream);
         let places: Vec<_> = own.filter_map(|(_, place)| place.as_ref()).collect();
         let is_websocket = remove_hop_by_hop(&mut head.headers) && head.method == Method::GET;
+        if table.serving(to.upstream).any(|it| it.is_aws()) {
+            aws::pass_scope(&shared.secret, &mut head.headers, target)?;
+        }
         let (presented, remaining) = shared.secret.take(&mut head.headers, target, &places)?;
         if !to.is_authenticated && presented.tag.is_none() && presented.delegated.is_none() {
             let message = "a request to a base URL needs the placeholder key that `chancery agent \
@@ -364,33 +372,4 @@ async fn relay(program: OnUpgrade, gateway: OnUpgrade) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_suspension_is_final_and_an_outage_can_be_retried() {
-        let refusal = |reason: &str| chancery_client::Refusal {
-            code: 7.into(),
-            reason: reason.to_owned(),
-            message: String::new(),
-            remedy: String::new(),
-            retry_after: None,
-        };
-        let outage = |reason| Error::Unavailable {
-            last: String::new(),
-            refusal: Some(Box::new(refusal(reason))),
-        };
-        let suspended = Error::Refused(refusal("AGENT_SUSPENDED"));
-        for (error, status, reason) in [
-            (suspended, 403, "AGENT_SUSPENDED"),
-            (outage("RATE_LIMITED"), 429, "RATE_LIMITED"),
-            (outage("STALE"), 503, "CLUSTER_UNREACHABLE"),
-        ] {
-            let refusal = mint_refusal(error);
-            assert_eq!(
-                (refusal.status.as_u16(), &*refusal.reason),
-                (status, reason)
-            );
-        }
-    }
-}
+mod tests;

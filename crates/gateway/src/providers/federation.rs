@@ -1,0 +1,101 @@
+//! Workload identity federation at OpenAI and Anthropic: an assertion buys an access token.
+
+use bytes::Bytes;
+use chancery_connection::{Refusal, provider::Settings};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, header, request::Builder};
+use serde_json::{Map, Value};
+
+use super::{Answer, Problem, Source, Wanted, json_text, oauth};
+use crate::hygiene;
+
+const BETA: HeaderName = HeaderName::from_static("anthropic-beta");
+/// Anthropic's API accepts an access token only with this flag.
+const OAUTH_BETA: &str = "oauth-2025-04-20";
+const FEDERATION_BETA: &str = "oidc-federation-2026-04-01";
+
+/// Token exchange (RFC 8693), in JSON.
+pub(super) struct OpenAi(pub(super) Settings);
+
+/// The JWT bearer grant (RFC 7523), in JSON.
+pub(super) struct Anthropic(pub(super) Settings);
+
+impl Source for OpenAi {
+    fn request(&self, post: Builder, wanted: &Wanted<'_>) -> Result<(Builder, String), Refusal> {
+        let grant = [
+            (
+                "grant_type",
+                "urn:ietf:params:oauth:grant-type:token-exchange",
+            ),
+            ("subject_token_type", "urn:ietf:params:oauth:token-type:jwt"),
+            ("subject_token", wanted.assertion),
+        ];
+        Ok(with_json(post, &grant, &self.0))
+    }
+
+    fn answer(&self, body: &[u8]) -> Option<Answer> {
+        oauth::answer(body)
+    }
+
+    fn problem(&self, response: &Response<Bytes>) -> Problem {
+        let hint = "check that the identity provider at OpenAI has this cluster's issuer, JWKS and \
+                    audience, and maps this agent to the service account";
+        problem(response, hint)
+    }
+}
+
+impl Source for Anthropic {
+    fn request(&self, post: Builder, wanted: &Wanted<'_>) -> Result<(Builder, String), Refusal> {
+        let grant = [
+            ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"),
+            ("assertion", wanted.assertion),
+        ];
+        let post = post.header(BETA, format!("{OAUTH_BETA},{FEDERATION_BETA}"));
+        Ok(with_json(post, &grant, &self.0))
+    }
+
+    fn answer(&self, body: &[u8]) -> Option<Answer> {
+        oauth::answer(body)
+    }
+
+    fn problem(&self, response: &Response<Bytes>) -> Problem {
+        let hint = "check that the federation issuer at Anthropic has this cluster's current JWKS, \
+                    and that the rule matches this agent and the audience";
+        problem(response, hint)
+    }
+
+    fn add_headers(&self, headers: &mut HeaderMap) {
+        let flags = hygiene::members(headers, &BETA).filter(|it| *it != OAUTH_BETA.as_bytes());
+        let flags: Vec<_> = flags.chain([OAUTH_BETA.as_bytes()]).collect();
+        if let Ok(flags) = HeaderValue::from_bytes(&flags.join(&b',')) {
+            headers.insert(BETA, flags);
+        }
+    }
+}
+
+/// Each setting that ends in `-id` is the field of that name, with underscores.
+fn with_json(post: Builder, grant: &[(&str, &str)], settings: &Settings) -> (Builder, String) {
+    let ids = settings
+        .kind
+        .settings()
+        .iter()
+        .filter(|it| it.name.ends_with("-id"));
+    let ids = ids.filter_map(|it| Some((it.name, settings.get(it.name)?)));
+    let fields = grant.iter().copied().chain(ids);
+    let json: Map<_, _> = fields
+        .map(|(name, value)| (name.replace('-', "_"), value.into()))
+        .collect();
+    (
+        post.header(header::CONTENT_TYPE, "application/json"),
+        Value::Object(json).to_string(),
+    )
+}
+
+/// Both answer in the format of RFC 6749 §5.2, or in that of their APIs.
+fn problem(response: &Response<Bytes>, hint: &'static str) -> Problem {
+    Problem {
+        code: json_text(response.body(), &["/error", "/error/code", "/error/type"]),
+        detail: json_text(response.body(), &["/error_description", "/error/message"]),
+        hint,
+        is_temporary: false,
+    }
+}

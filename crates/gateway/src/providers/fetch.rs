@@ -1,0 +1,245 @@
+//! One attempt to get a credential from a provider.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use chancery_client::{Accepted, Error, v1};
+use chancery_connection::Refusal;
+use futures::future::BoxFuture;
+use http::{HeaderMap, Request, Response, header};
+use tokio::time::{Instant, timeout};
+use zeroize::Zeroizing;
+
+use super::{
+    Answer, Issued, Problem, Provider, Wanted,
+    cache::{Failure, Outcome},
+};
+use crate::{
+    connections::Connection,
+    credential::revealing_texts,
+    gateway::Shared,
+    refusals::{self, ADDRESS, PROVIDER_REFUSED, PROVIDER_UNAVAILABLE},
+    scrub::{Scrubber, Text},
+    upstream,
+};
+
+/// For the assertion and the provider's answer together.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// Of a longer credential only this many last bytes are scrubbed, without which it is useless. A
+/// scrubber for a whole JWT would take hundreds of kilobytes for each agent.
+const SCRUBBED_BYTES: usize = 48;
+/// A longer word in a provider's error may be a part of the assertion.
+const MAX_WORD_BYTES: usize = 40;
+const MAX_WORDS: usize = 40;
+
+/// The request that needs a credential.
+pub(crate) struct Caller<'a> {
+    pub(crate) shared: &'a Arc<Shared>,
+    pub(crate) connection: &'a Arc<Connection>,
+    pub(crate) token: &'a Accepted,
+    /// The token as it was sent.
+    pub(crate) bearer: &'a str,
+}
+
+/// A fetch that does not borrow from the request. Its socket ends with the request's token.
+pub(super) fn start(
+    provider: &Arc<Provider>,
+    caller: &Caller<'_>,
+    narrowing: &str,
+) -> BoxFuture<'static, Outcome> {
+    let (provider, narrowing) = (provider.clone(), narrowing.to_owned());
+    let (shared, connection) = (caller.shared.clone(), caller.connection.clone());
+    let (token, bearer) = (
+        caller.token.clone(),
+        Zeroizing::new(caller.bearer.to_owned()),
+    );
+    Box::pin(async move {
+        let caller = Caller {
+            shared: &shared,
+            connection: &connection,
+            token: &token,
+            bearer: &bearer,
+        };
+        let outcome = timeout(TIMEOUT, fetch(&provider, &caller, &narrowing)).await;
+        let outcome = outcome.unwrap_or_else(|_| {
+            let late = format!(
+                "{} issued no credential within {TIMEOUT:?}: try again",
+                provider.server
+            );
+            Err(Failure::Provider(PROVIDER_UNAVAILABLE.because(late)))
+        });
+        let meters = &connection.meters;
+        let Err(Failure::Provider(refusal) | Failure::Token(refusal)) = &outcome else {
+            meters.fetch_issued.increment(1);
+            return outcome;
+        };
+        match refusal.retry_after {
+            Some(_) => meters.fetch_unavailable.increment(1),
+            None => meters.fetch_refused.increment(1),
+        }
+        if let Err(ended) = shared.verifier.hold(&token) {
+            return Err(Failure::Token(refusals::ended(&ended)));
+        }
+        let (connection, agent) = (&connection.spec.name, token.acting_agent().as_str());
+        tracing::warn!(
+            connection,
+            agent,
+            reason = refusal.reason,
+            "cannot get a credential; see `chancery connection test`"
+        );
+        outcome
+    })
+}
+
+async fn fetch(provider: &Provider, caller: &Caller<'_>, narrowing: &str) -> Outcome {
+    let (shared, server) = (caller.shared, &provider.server);
+    let assertion = match provider.kind.has_secret() {
+        true => Zeroizing::default(),
+        false => mint_assertion(caller).await?,
+    };
+    let post = Request::post(&provider.target)
+        .header(header::HOST, server.to_string())
+        .header(header::USER_AGENT, "chancery-gateway")
+        .header(header::ACCEPT_ENCODING, "identity");
+    let wanted = Wanted {
+        agent: caller.token.acting_agent(),
+        narrowing,
+        assertion: &assertion,
+    };
+    let (post, body) = provider
+        .source
+        .request(post, &wanted)
+        .map_err(Failure::Provider)?;
+    let request = post
+        .header(header::CONTENT_LENGTH, body.len())
+        .body(body.into());
+    let request = request.map_err(|_| refused("the provider's token URL is invalid".to_owned()))?;
+    let hold = shared.verifier.hold(caller.token);
+    let hold = hold.map_err(|ended| Failure::Token(refusals::ended(&ended)))?;
+    let requested_at = Instant::now();
+    let response = upstream::exchange(&shared.dialer, hold, server, request).await;
+    let response = response.map_err(|refusal| {
+        Failure::Provider(match refusal.reason == ADDRESS.as_str() {
+            true => refusal,
+            false => PROVIDER_UNAVAILABLE
+                .because(format!("cannot get a credential: {}", refusal.message)),
+        })
+    })?;
+    if !response.status().is_success() {
+        return Err(Failure::Provider(provider.refusal(&response)));
+    }
+    let answer = provider.source.answer(response.body()).ok_or_else(|| {
+        refused(format!(
+            "{server} answered without a usable bearer credential, or with an expired one: check \
+             the connection's token URL and the gateway's clock"
+        ))
+    })?;
+    let scrubber = scrubber(provider, &answer, caller.connection)?;
+    Ok(Arc::new(Issued {
+        answer,
+        scrubber,
+        requested_at,
+    }))
+}
+
+async fn mint_assertion(caller: &Caller<'_>) -> Result<Zeroizing<String>, Failure> {
+    let request = v1::MintAssertionRequest {
+        token: caller.bearer.to_owned(),
+    };
+    match caller.shared.client.mint_assertion(request).await {
+        Ok(response) => Ok(Zeroizing::new(response.assertion)),
+        Err(Error::Refused(refusal)) if refusal.retry_after.is_none() => {
+            let message = format!("the cluster refused an assertion for the provider: {refusal}");
+            Err(Failure::Token(PROVIDER_REFUSED.because(message)))
+        }
+        Err(error) => {
+            let message = format!("the cluster issued no assertion for the provider: {error}");
+            Err(Failure::Provider(PROVIDER_UNAVAILABLE.because(message)))
+        }
+    }
+}
+
+fn scrubber(
+    provider: &Provider,
+    answer: &Answer,
+    connection: &Connection,
+) -> Result<Scrubber, Failure> {
+    let mut texts = provider.revealing_texts();
+    let placements = connection
+        .spec
+        .upstreams
+        .iter()
+        .flat_map(|it| &it.credential);
+    texts.extend(placements.flat_map(|it| revealing_texts(it, answer.token.as_bytes())));
+    texts.extend(
+        answer
+            .aws_keys
+            .iter()
+            .map(|it| Text::new(it.secret_access_key().into())),
+    );
+    for text in &mut texts {
+        let excess = text.len().saturating_sub(SCRUBBED_BYTES);
+        text.drain(..excess);
+    }
+    Scrubber::new(&texts, connection.meters.scrubbed.clone()).map_err(|it| refused(it.to_string()))
+}
+
+fn refused(message: String) -> Failure {
+    Failure::Provider(PROVIDER_REFUSED.because(message))
+}
+
+impl Provider {
+    /// The refusal for a response that is not a success. The caller scrubs the client secret.
+    pub(super) fn refusal(&self, response: &Response<Bytes>) -> Refusal {
+        let Problem {
+            code,
+            detail,
+            hint,
+            is_temporary,
+        } = self.source.problem(response);
+        let (server, status) = (&self.server, response.status().as_u16());
+        let words = code
+            .split_whitespace()
+            .chain(detail.split_whitespace())
+            .take(MAX_WORDS);
+        let is_safe =
+            |it: &str| it.len() <= MAX_WORD_BYTES && it.bytes().all(|it| it.is_ascii_graphic());
+        let said: String = words
+            .flat_map(|it| [" ", if is_safe(it) { it } else { "..." }])
+            .collect();
+        if is_temporary || matches!(status, 408 | 429 | 500..) {
+            let message =
+                format!("{server} cannot issue a credential now ({status}{said}): try again");
+            let refusal = PROVIDER_UNAVAILABLE.because(message);
+            return Refusal {
+                retry_after: retry_after(response.headers()).or(refusal.retry_after),
+                ..refusal
+            };
+        }
+        let hint = match status {
+            300..400 => "redirects are not followed, so set the final URL in the connection",
+            _ => hint,
+        };
+        PROVIDER_REFUSED.because(format!(
+            "{server} refused to issue a credential ({status}{said}): {hint}"
+        ))
+    }
+}
+
+/// RFC 9110 §10.2.3, or else the time at which GitHub's exhausted rate limit resets.
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = |name: &str| headers.get(name)?.to_str().ok();
+    let time = match text("retry-after") {
+        Some(value) => match value.parse() {
+            Ok(seconds) => return Some(Duration::from_secs(seconds)),
+            Err(_) => jiff::fmt::rfc2822::DateTimeParser::new()
+                .parse_timestamp(value)
+                .ok()?,
+        },
+        None if text("x-ratelimit-remaining") == Some("0") => {
+            jiff::Timestamp::from_second(text("x-ratelimit-reset")?.parse().ok()?).ok()?
+        }
+        None => return None,
+    };
+    jiff::Timestamp::now().duration_until(time).try_into().ok()
+}

@@ -1,0 +1,331 @@
+//! Installation tokens of a GitHub App, narrowed to what an agent's token allows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use aws_lc_rs::{
+    rand::SystemRandom,
+    signature::{RSA_PKCS1_SHA256, RsaKeyPair},
+};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use bytes::Bytes;
+use chancery_connection::{
+    Refusal, Rule,
+    provider::{Settings, github_permissions, rsa_key, split_url},
+};
+use chancery_credential::{Claims, SpiffeId};
+use http::{Response, header, request::Builder};
+use serde_json::json;
+
+use super::{Answer, Problem, Source, Wanted, json_text, plain_path};
+use crate::refusals::{NOTHING_GRANTED, PROVIDER_REFUSED};
+
+/// Allows for a clock that is ahead of GitHub's.
+const BACKDATE_SECONDS: i64 = 60;
+/// GitHub accepts at most ten minutes.
+const JWT_SECONDS: i64 = 300;
+
+pub(super) struct App {
+    id: String,
+    key: RsaKeyPair,
+    installation: Installation,
+}
+
+/// What the narrowing depends on.
+struct Installation {
+    /// In lower case.
+    account: String,
+    /// The API's path: empty, or `/api/v3` at GitHub Enterprise Server.
+    api_path: String,
+    permissions: String,
+}
+
+/// Which of the account's repositories a rule reaches.
+enum Reach {
+    None,
+    One(String),
+    Many,
+}
+
+impl App {
+    pub(super) fn new(settings: &Settings, secret: &[u8]) -> Result<Self, String> {
+        let get = |name| settings.get(name).unwrap_or_default();
+        let api_path = split_url(get("api-url")).map(|(_, path)| plain_path(path));
+        Ok(Self {
+            id: get("app-id").to_owned(),
+            key: rsa_key(secret).map_err(|error| error.to_string())?,
+            installation: Installation {
+                account: get("account").to_ascii_lowercase(),
+                api_path: api_path.unwrap_or_default(),
+                permissions: get("permissions").to_owned(),
+            },
+        })
+    }
+
+    fn jwt(&self) -> Result<String, Refusal> {
+        let now = jiff::Timestamp::now().as_second();
+        let claims =
+            json!({ "iss": self.id, "iat": now - BACKDATE_SECONDS, "exp": now + JWT_SECONDS });
+        let parts = [json!({ "alg": "RS256", "typ": "JWT" }), claims];
+        let signed = parts
+            .map(|it| URL_SAFE_NO_PAD.encode(it.to_string()))
+            .join(".");
+        let mut signature = vec![0; self.key.public_modulus_len()];
+        (self.key)
+            .sign(
+                &RSA_PKCS1_SHA256,
+                &SystemRandom::new(),
+                signed.as_bytes(),
+                &mut signature,
+            )
+            .map_err(|_| {
+                PROVIDER_REFUSED.because("the App's private key cannot sign: replace it")
+            })?;
+        Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
+    }
+}
+
+impl Source for App {
+    fn request(&self, post: Builder, wanted: &Wanted<'_>) -> Result<(Builder, String), Refusal> {
+        let post = post
+            .header(header::AUTHORIZATION, format!("Bearer {}", self.jwt()?))
+            .header(header::ACCEPT, "application/vnd.github+json")
+            .header(header::CONTENT_TYPE, "application/json");
+        Ok((post, wanted.narrowing.to_owned()))
+    }
+
+    fn answer(&self, body: &[u8]) -> Option<Answer> {
+        answer(body)
+    }
+
+    fn problem(&self, response: &Response<Bytes>) -> Problem {
+        let hint = match response.status().as_u16() {
+            401 => "check the connection's app-id and private key, and the gateway's clock",
+            404 => "check the connection's installation-id",
+            422 => {
+                "give the installation every repository that the grant names, and the connection's permissions"
+            }
+            _ => "check that the App is installed and not suspended",
+        };
+        let headers = response.headers();
+        // A rate limit may have the status 403.
+        let is_temporary = headers.contains_key(header::RETRY_AFTER)
+            || headers
+                .get("x-ratelimit-remaining")
+                .is_some_and(|it| it == "0");
+        Problem {
+            code: String::new(),
+            detail: json_text(response.body(), &["/message"]),
+            hint,
+            is_temporary,
+        }
+    }
+
+    fn describe(&self, _: &SpiffeId, narrowing: &str) -> String {
+        format!("an installation token for {narrowing}")
+    }
+
+    /// The body of the request for a token.
+    fn narrowing(&self, token: &Claims) -> Result<String, Refusal> {
+        let rules: Vec<_> = token
+            .restrictions()
+            .tool_calls
+            .iter()
+            .map(Rule::from)
+            .collect();
+        self.installation
+            .narrowing(&rules, &token.scope.to_string())
+    }
+
+    fn is_credential_path(&self, path: &str) -> bool {
+        self.installation.is_credential_path(path)
+    }
+}
+
+pub(super) fn answer(body: &[u8]) -> Option<Answer> {
+    Answer::until(
+        json_text(body, &["/token"]),
+        &json_text(body, &["/expires_at"]),
+    )
+}
+
+impl Installation {
+    /// GitHub reads an empty list as "everything", so an empty result is refused.
+    fn narrowing(&self, rules: &[Rule], scopes: &str) -> Result<String, Refusal> {
+        let permissions = self.permissions(scopes, rules.iter().all(is_read_only));
+        if permissions.is_empty() {
+            return Err(NOTHING_GRANTED.because(format!(
+                "the token's scopes name none of the connection's permissions: use some of {}",
+                self.permissions
+            )));
+        }
+        let mut repositories = BTreeSet::new();
+        for rule in rules {
+            match self.reach(rule.pattern()) {
+                Reach::Many => return Ok(json!({ "permissions": permissions }).to_string()),
+                Reach::One(name) => drop(repositories.insert(name)),
+                Reach::None => {}
+            }
+        }
+        if repositories.is_empty() {
+            let account = &self.account;
+            return Err(NOTHING_GRANTED.because(format!(
+                "no rule of this grant names a repository of {account}, so its GitHub token would \
+                 reach none. Put a rule such as `/graphql` into the same grant as a rule for \
+                 `/repos/{account}/REPOSITORY/*`"
+            )));
+        }
+        Ok(json!({ "permissions": permissions, "repositories": repositories }).to_string())
+    }
+
+    fn permissions(&self, scopes: &str, is_read_only: bool) -> BTreeMap<&str, &str> {
+        let scopes: Vec<_> = scopes
+            .split(' ')
+            .filter_map(github_permissions)
+            .flatten()
+            .collect();
+        let mut permissions = github_permissions(&self.permissions).unwrap_or_default();
+        permissions.retain(|name, level| {
+            let has = |level| scopes.is_empty() || scopes.contains(&(*name, level));
+            // The permission `workflows` has no level for reading.
+            let is_lowered = is_read_only || !has("write");
+            if is_lowered {
+                *level = "read";
+            }
+            (has("read") || has("write")) && !(is_lowered && *name == "workflows")
+        });
+        permissions
+    }
+
+    fn reach(&self, pattern: &str) -> Reach {
+        let pattern = pattern.to_ascii_lowercase();
+        let (path, is_prefix) = pattern
+            .strip_suffix('*')
+            .map_or((&*pattern, false), |it| (it, true));
+        let api = format!("{}/repos/{}/", self.api_path, self.account);
+        for (start, suffix) in [(api, ""), (format!("/{}/", self.account), ".git")] {
+            let name = match path
+                .strip_prefix(&start)
+                .map(|rest| (rest, rest.split_once('/')))
+            {
+                Some((_, Some((name, _)))) => name,
+                Some(_) if is_prefix => return Reach::Many,
+                Some((name, None)) => name,
+                None if is_prefix && start.starts_with(path) => return Reach::Many,
+                None => continue,
+            };
+            let name = name.strip_suffix(suffix).unwrap_or(name);
+            if !name.is_empty() {
+                return Reach::One(name.to_owned());
+            }
+        }
+        Reach::None
+    }
+
+    fn is_credential_path(&self, path: &str) -> bool {
+        const STARTS: [&str; 4] = [
+            "/app/",
+            "/app-manifests/",
+            "/applications/",
+            "/installation/token/",
+        ];
+        const RUNNER_TOKENS: [&str; 3] = [
+            "registration-token/",
+            "remove-token/",
+            "generate-jitconfig/",
+        ];
+        let path = format!("{}/", path.strip_prefix(&self.api_path).unwrap_or(path));
+        let of_runners = path.rsplit_once("/actions/runners/");
+        STARTS.iter().any(|it| path.starts_with(it))
+            || of_runners.is_some_and(|(_, rest)| RUNNER_TOKENS.contains(&rest))
+    }
+}
+
+/// git fetches with a `POST` to `git-upload-pack`.
+fn is_read_only(rule: &Rule) -> bool {
+    let methods = rule.methods();
+    rule.pattern().ends_with("/git-upload-pack")
+        || !methods.is_empty() && methods.iter().all(|it| it == "GET" || it == "HEAD")
+}
+
+/// <https://docs.github.com/rest/apps/apps#create-an-installation-access-token-for-an-app>
+#[cfg(test)]
+mod tests {
+    use chancery_client::ToolLimit;
+    use serde_json::Value;
+
+    use super::*;
+
+    fn installation() -> Installation {
+        Installation {
+            account: "acme".to_owned(),
+            api_path: String::new(),
+            permissions: "contents:write,issues:read".to_owned(),
+        }
+    }
+
+    fn narrow(rules: &str, scopes: &str, field: &str) -> Option<Value> {
+        let rule = |it: &str| Rule::from(&it.parse::<ToolLimit>().unwrap().0);
+        let rules: Vec<_> = rules.split(' ').map(rule).collect();
+        let body = installation().narrowing(&rules, scopes).ok()?;
+        Some(serde_json::from_str::<Value>(&body).unwrap()[field].clone())
+    }
+
+    #[test]
+    fn a_token_reaches_only_the_repositories_that_its_rules_name() {
+        for (rules, expected) in [
+            ("/repos/acme/app/* /graphql", Some(json!(["app"]))),
+            (
+                "/repos/Acme/App /acme/lib.git/*",
+                Some(json!(["app", "lib"])),
+            ),
+            (
+                "/repos/acme/app/* /repos/other/* /user*",
+                Some(json!(["app"])),
+            ),
+            ("/repos/acme/app*", Some(Value::Null)),
+            ("/repos/acme/*", Some(Value::Null)),
+            ("/*", Some(Value::Null)),
+            ("/graphql", None),
+            ("/repos/acme-other/*", None),
+        ] {
+            assert_eq!(narrow(rules, "", "repositories"), expected, "{rules}");
+        }
+    }
+
+    #[test]
+    fn scopes_and_read_only_rules_lower_the_permissions() {
+        let fetch = "/acme/a.git/*(action:GET) /acme/a.git/git-upload-pack(action:POST)";
+        for (rules, scopes, expected) in [
+            (
+                "/*",
+                "other",
+                Some(json!({ "contents": "write", "issues": "read" })),
+            ),
+            (
+                fetch,
+                "",
+                Some(json!({ "contents": "read", "issues": "read" })),
+            ),
+            ("/*", "issues:write", Some(json!({ "issues": "read" }))),
+            ("/*", "contents:read", Some(json!({ "contents": "read" }))),
+            ("/*", "administration:write", None),
+        ] {
+            assert_eq!(narrow(rules, scopes, "permissions"), expected, "{scopes}");
+        }
+    }
+
+    #[test]
+    fn the_endpoints_of_the_app_and_of_its_token_are_refused() {
+        let is_refused = |path| installation().is_credential_path(&plain_path(path));
+        assert!(
+            ["/app", "/APP//installations/8", "/installation/%74oken/"]
+                .into_iter()
+                .all(is_refused)
+        );
+        assert!(
+            !["/installation/repositories", "/repos/acme/app/issues"]
+                .into_iter()
+                .any(is_refused)
+        );
+    }
+}

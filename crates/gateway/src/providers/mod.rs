@@ -1,0 +1,299 @@
+//! Short-lived credentials, which a connection's provider issues for each agent.
+//!
+//! ```text
+//! Provider ─► cache: by agent and narrowing ─► fetch: [assertion ─►] token endpoint
+//!                                                └ Source: aws, github, oauth, federation
+//! ```
+
+pub(crate) mod aws;
+mod cache;
+mod federation;
+mod fetch;
+mod github;
+mod oauth;
+
+use std::{sync::Arc, time::Duration};
+
+use chancery_client::v1;
+use chancery_connection::{
+    Authority, Refusal,
+    provider::{Kind, Settings, check_secret, split_url},
+};
+use chancery_credential::{Claims, SpiffeId};
+use http::{HeaderMap, Response, StatusCode, header, request};
+use serde_json::Value;
+use tokio::time::Instant;
+use zeroize::Zeroizing;
+
+use self::cache::Cache;
+pub(crate) use self::fetch::Caller;
+use crate::{
+    hygiene,
+    refusals::CREDENTIAL_CALL,
+    scrub::{Scrubber, Text},
+};
+
+const MAX_TOKEN_BYTES: usize = 16 << 10;
+/// A credential that lasts longer is treated as if it expired after this time.
+const MAX_LIFETIME: Duration = Duration::from_secs(86_400);
+
+/// The protocol of one kind of provider. It does no I/O.
+trait Source: Send + Sync {
+    /// Completes a `POST` to the token URL, and returns it with its body.
+    fn request(
+        &self,
+        post: request::Builder,
+        wanted: &Wanted<'_>,
+    ) -> Result<(request::Builder, String), Refusal>;
+
+    /// Reads the body of a success.
+    fn answer(&self, body: &[u8]) -> Option<Answer>;
+
+    /// Reads a failure.
+    fn problem(&self, response: &Response<bytes::Bytes>) -> Problem;
+
+    /// What a credential is, for people.
+    fn describe(&self, _agent: &SpiffeId, _narrowing: &str) -> String {
+        "an access token".to_owned()
+    }
+
+    /// How the credential for this token is limited. An agent's tokens with the same narrowing
+    /// share a credential.
+    fn narrowing(&self, _token: &Claims) -> Result<String, Refusal> {
+        Ok(String::new())
+    }
+
+    /// Whether a [`plain_path`] other than the token URL's issues or manages credentials.
+    fn is_credential_path(&self, _path: &str) -> bool {
+        false
+    }
+
+    /// Adds what the API needs besides the credential.
+    fn add_headers(&self, _headers: &mut HeaderMap) {}
+}
+
+/// For whom a credential is requested.
+struct Wanted<'a> {
+    agent: &'a SpiffeId,
+    narrowing: &'a str,
+    /// Empty if the provider takes a secret instead.
+    assertion: &'a str,
+}
+
+/// A credential as the provider returned it.
+pub(crate) struct Answer {
+    /// The bearer token, or AWS's session token.
+    pub(crate) token: Zeroizing<String>,
+    pub(crate) aws_keys: Option<aws_credential_types::Credentials>,
+    pub(crate) lifetime: Duration,
+}
+
+impl Answer {
+    /// `None` if the token has expired, or no header can carry it.
+    fn new(token: String, lifetime: Duration) -> Option<Self> {
+        let token = Zeroizing::new(token);
+        let is_valid = (1..=MAX_TOKEN_BYTES).contains(&token.len())
+            && token.bytes().all(|it| it.is_ascii_graphic())
+            && !lifetime.is_zero();
+        is_valid.then(|| Self {
+            token,
+            aws_keys: None,
+            lifetime: lifetime.min(MAX_LIFETIME),
+        })
+    }
+
+    /// The same, with an expiry in RFC 3339.
+    fn until(token: String, expiry: &str) -> Option<Self> {
+        let left = jiff::Timestamp::now().duration_until(expiry.parse().ok()?);
+        Self::new(token, left.try_into().ok()?)
+    }
+}
+
+/// Why a provider did not issue a credential. `code` and `detail` are its own words.
+#[derive(Default)]
+struct Problem {
+    code: String,
+    detail: String,
+    hint: &'static str,
+    /// Whether a retry may succeed, although the status does not say so.
+    is_temporary: bool,
+}
+
+/// A credential that is ready for requests.
+pub(crate) struct Issued {
+    pub(crate) answer: Answer,
+    pub(crate) scrubber: Scrubber,
+    /// Its lifetime counts from here.
+    pub(crate) requested_at: Instant,
+}
+
+/// The provider of one version of a connection, with the credentials that it has issued.
+pub(crate) struct Provider {
+    kind: Kind,
+    source: Box<dyn Source>,
+    server: Arc<Authority>,
+    target: String,
+    /// The token URL's [`plain_path`].
+    token_path: String,
+    /// A secret that is sent to the provider.
+    client_secret: Option<Text>,
+    cache: Cache,
+}
+
+impl Provider {
+    /// `secret` is empty if the connection has none.
+    pub(crate) fn new(
+        provider: &v1::Provider,
+        secret: &[u8],
+        trust_domain: &str,
+    ) -> Result<Self, String> {
+        let settings = Settings::parse(provider).map_err(|error| error.to_string())?;
+        let (kind, url) = (settings.kind, settings.token_url());
+        if kind.has_secret() {
+            check_secret(kind, secret).map_err(|error| error.to_string())?;
+        }
+        let (server, target) = split_url(&url).ok_or("the provider's token URL is invalid")?;
+        let source: Box<dyn Source> = match kind {
+            Kind::Aws => Box::new(aws::Sts::new(&settings, trust_domain)),
+            Kind::GitHubApp => Box::new(github::App::new(&settings, secret)?),
+            Kind::OAuth => Box::new(oauth::Client::new(settings, secret)),
+            Kind::OpenAi => Box::new(federation::OpenAi(settings)),
+            Kind::Anthropic => Box::new(federation::Anthropic(settings)),
+        };
+        Ok(Self {
+            kind,
+            source,
+            server: Arc::new(server),
+            target: target.to_owned(),
+            token_path: plain_path(target),
+            client_secret: (kind == Kind::OAuth).then(|| Text::new(secret.to_vec())),
+            cache: Cache::default(),
+        })
+    }
+
+    /// Whether requests are signed, so that the secret part of a credential is never sent.
+    pub(crate) fn signs(&self) -> bool {
+        self.kind == Kind::Aws
+    }
+
+    /// What the provider could echo of the connection's secret.
+    pub(crate) fn revealing_texts(&self) -> Vec<Text> {
+        self.client_secret.iter().cloned().collect()
+    }
+
+    /// Refuses a path that issues credentials, on any host, because a server may have several
+    /// names. AWS has one path for all of STS, so [`aws::Call`] decides there.
+    pub(crate) fn check_path(&self, path: &str) -> Result<(), Refusal> {
+        if self.signs() {
+            return Ok(());
+        }
+        let path = plain_path(path);
+        let rest = path.strip_prefix(&self.token_path);
+        let is_below = |rest: &str| !self.token_path.is_empty() && rest.starts_with(['/', '.']);
+        match rest.is_some_and(|it| it.is_empty() || is_below(it))
+            || self.source.is_credential_path(&path)
+        {
+            true => Err(credential_call()),
+            false => Ok(()),
+        }
+    }
+
+    /// The cached credential for the caller's token, or else a new one.
+    pub(crate) async fn credential(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+    ) -> Result<Arc<Issued>, Refusal> {
+        let narrowing = self.source.narrowing(caller.token)?;
+        let fetch = || fetch::start(self, caller, &narrowing);
+        self.cache
+            .get(caller.token.acting_agent(), &narrowing, fetch)
+            .await
+    }
+
+    pub(crate) fn add_headers(&self, headers: &mut HeaderMap) {
+        self.source.add_headers(headers);
+    }
+
+    /// Discards a credential that the API no longer accepts. The request is not sent again.
+    pub(crate) fn observe<B>(&self, token: &Claims, used: &Arc<Issued>, response: &Response<B>) {
+        if response.status() == StatusCode::UNAUTHORIZED
+            || self.signs() && aws::is_expired(response.headers())
+        {
+            (self.cache).discard(token.acting_agent(), |_, it| Arc::ptr_eq(it, used));
+        }
+    }
+
+    /// Discards the credential for this token, so that the next request fetches one.
+    pub(crate) fn discard(&self, token: &Claims) -> Result<(), Refusal> {
+        let narrowing = self.source.narrowing(token)?;
+        self.cache
+            .discard(token.acting_agent(), |it, _| it == narrowing);
+        Ok(())
+    }
+
+    pub(crate) fn describe(&self, token: &Claims) -> Result<String, Refusal> {
+        Ok(self
+            .source
+            .describe(token.acting_agent(), &self.source.narrowing(token)?))
+    }
+
+    pub(crate) fn sweep(&self) {
+        self.cache.sweep(Instant::now());
+    }
+}
+
+fn credential_call() -> Refusal {
+    CREDENTIAL_CALL.because(
+        "this call issues or manages credentials, which an agent may never hold: call the API \
+         directly, and the gateway authenticates the request",
+    )
+}
+
+/// What all spellings of a path share: it is decoded, in lower case, and without a query, path
+/// parameters or empty segments. The root is the empty text.
+fn plain_path(target: &str) -> String {
+    let path = hygiene::decoded(target).to_uppercase().to_lowercase();
+    let segments = path
+        .split(['?', '#'])
+        .next()
+        .unwrap_or_default()
+        .split(['/', '\\']);
+    let segments = segments
+        .filter_map(|it| it.split(';').next())
+        .map(str::trim);
+    segments
+        .filter(|it| !it.is_empty())
+        .flat_map(|it| ["/", it])
+        .collect()
+}
+
+fn with_form<'a>(
+    post: request::Builder,
+    pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> (request::Builder, String) {
+    let form = form_urlencoded::Serializer::new(String::new())
+        .extend_pairs(pairs)
+        .finish();
+    (
+        post.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded"),
+        form,
+    )
+}
+
+/// The first text that a JSON body has at one of these pointers, or the empty text.
+fn json_text(body: &[u8], pointers: &[&str]) -> String {
+    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    let text = pointers.iter().find_map(|it| json.pointer(it)?.as_str());
+    text.unwrap_or_default().to_owned()
+}
+
+#[cfg(any(test, fuzzing))]
+pub(crate) fn read_as_every_kind(body: &[u8]) -> Vec<Answer> {
+    [aws::answer, github::answer, oauth::answer]
+        .iter()
+        .filter_map(|read| read(body))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests;

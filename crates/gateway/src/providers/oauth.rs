@@ -1,0 +1,91 @@
+//! OAuth client credentials (RFC 6749 §4.4).
+
+use std::time::Duration;
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use chancery_connection::{Refusal, provider::Settings};
+use http::{Response, header, request::Builder};
+use serde_json::Value;
+use zeroize::Zeroizing;
+
+use super::{Answer, Problem, Source, Wanted, json_text, with_form};
+
+/// For an answer without `expires_in`, which is only recommended (§5.1).
+const DEFAULT_SECONDS: f64 = 300.0;
+
+pub(super) struct Client {
+    settings: Settings,
+    secret: Zeroizing<String>,
+}
+
+impl Client {
+    pub(super) fn new(settings: Settings, secret: &[u8]) -> Self {
+        let secret = Zeroizing::new(String::from_utf8_lossy(secret).into_owned());
+        Self { settings, secret }
+    }
+}
+
+impl Source for Client {
+    fn request(&self, mut post: Builder, _: &Wanted<'_>) -> Result<(Builder, String), Refusal> {
+        let id = self.settings.get("client-id").unwrap_or_default();
+        let mut form = vec![("grant_type", "client_credentials")];
+        let options = ["scope", "audience", "resource"].into_iter();
+        form.extend(options.filter_map(|name| Some((name, self.settings.get(name)?))));
+        if self.settings.get("client-auth") == Some("post") {
+            form.extend([("client_id", id), ("client_secret", self.secret.as_str())]);
+        } else {
+            // §2.3.1: each part is form-encoded first.
+            let encode =
+                |it: &str| form_urlencoded::byte_serialize(it.as_bytes()).collect::<String>();
+            let pair = Zeroizing::new(format!("{}:{}", encode(id), encode(&self.secret)));
+            post = post.header(
+                header::AUTHORIZATION,
+                format!("Basic {}", STANDARD.encode(&*pair)),
+            );
+        }
+        Ok(with_form(
+            post.header(header::ACCEPT, "application/json"),
+            form,
+        ))
+    }
+
+    fn answer(&self, body: &[u8]) -> Option<Answer> {
+        answer(body)
+    }
+
+    /// §5.2. The description is left out, because it could quote a part of the client secret.
+    fn problem(&self, response: &Response<Bytes>) -> Problem {
+        let code = json_text(response.body(), &["/error"]);
+        let hint = match code.as_str() {
+            "invalid_client" => "check the connection's client-id, client-auth and secret",
+            "invalid_scope" => "check the connection's scope",
+            "invalid_target" => "check the connection's resource and audience",
+            "unauthorized_client" | "unsupported_grant_type" => {
+                "allow the client credentials grant for this client"
+            }
+            _ => "check the connection's settings against the client's registration",
+        };
+        let is_temporary = code == "temporarily_unavailable";
+        Problem {
+            code,
+            hint,
+            is_temporary,
+            ..Problem::default()
+        }
+    }
+}
+
+/// §5.1. Some servers send `expires_in` as a text.
+pub(super) fn answer(body: &[u8]) -> Option<Answer> {
+    let json: Value = serde_json::from_slice(body).ok()?;
+    let seconds = match json.get("expires_in") {
+        None | Some(Value::Null) => DEFAULT_SECONDS,
+        Some(Value::String(text)) => text.parse().ok()?,
+        Some(number) => number.as_f64()?,
+    };
+    let kind = json.get("token_type").and_then(Value::as_str);
+    let token = json.get("access_token")?.as_str()?;
+    let answer = Answer::new(token.to_owned(), Duration::try_from_secs_f64(seconds).ok()?);
+    answer.filter(|_| kind.is_none_or(|it| it.eq_ignore_ascii_case("bearer")))
+}
