@@ -88,7 +88,14 @@ pub enum State {
     CannotOpen,
 }
 
-/// The state with respect to the connections that were changed at these revisions.
+impl Probe<'_> {
+    /// The state with respect to the connections that were changed at these revisions.
+    pub fn state(&self, revisions: &[u64]) -> State {
+        let status = self.status.as_ref();
+        status.map_or(State::Unreachable, |status| state(status, revisions))
+    }
+}
+
 fn state(status: &GatewayStatus, revisions: &[u64]) -> State {
     let mut revisions = revisions.iter();
     if (revisions.clone()).any(|it| status.unusable_revisions.contains(it)) {
