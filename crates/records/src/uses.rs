@@ -44,6 +44,10 @@ pub(super) struct Counting {
 
 impl Counting {
     pub(super) fn add(&mut self, issued: Issued) {
+        // A gateway requested it, with its own key and from its own address.
+        if issued.audience.is_for_assertions() {
+            return;
+        }
         let instance = (issued.grant_sets.iter()).find_map(InstanceNumber::from_set_name);
         // Whoever acts has asked, and not whoever it acts for.
         let (agent, delegator) = match issued.actors.into_iter().next() {
@@ -137,5 +141,23 @@ impl Counting {
         let mut all: Vec<Uses> = self.ways.drain().map(uses).collect();
         all.append(&mut self.seen);
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::issued;
+
+    #[test]
+    fn a_gateways_assertion_is_not_the_agents_activity() {
+        let mut counting = Counting::default();
+        counting.add(Issued {
+            audience: "urn:chancery:gateway:aws".parse().unwrap(),
+            ..issued(1, 0)
+        });
+        assert!(counting.take().is_empty());
+        counting.add(issued(1, 0));
+        assert_eq!(counting.take().len(), 1);
     }
 }

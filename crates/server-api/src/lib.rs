@@ -11,6 +11,7 @@
 //! | `audit` | the audit log, proofs, activity, findings |
 //! | `calls` | `CallService` |
 //! | `gateways` | `GatewayService` |
+//! | `budgets` | `BudgetService` |
 //! | [`health`] | readiness, `grpc.health.v1` |
 //!
 //! A service parses its request into the model's types, reads the node's state or proposes a
@@ -21,6 +22,7 @@
 #![warn(unreachable_pub)]
 
 mod audit;
+mod budgets;
 mod calls;
 mod cluster;
 mod components;

@@ -9,8 +9,8 @@ use chancery_server_replica::feed::RevocationFeed;
 use chancery_wire::v1::{
     activity_service_server::ActivityServiceServer, agent_service_server::AgentServiceServer,
     approval_service_server::ApprovalServiceServer, audience_service_server::AudienceServiceServer,
-    backup_service_server::BackupServiceServer, call_service_server::CallServiceServer,
-    certificate_service_server::CertificateServiceServer,
+    backup_service_server::BackupServiceServer, budget_service_server::BudgetServiceServer,
+    call_service_server::CallServiceServer, certificate_service_server::CertificateServiceServer,
     cluster_service_server::ClusterServiceServer, finding_service_server::FindingServiceServer,
     gateway_service_server::GatewayServiceServer, grant_set_service_server::GrantSetServiceServer,
     history_service_server::HistoryServiceServer, instance_service_server::InstanceServiceServer,
@@ -27,6 +27,7 @@ use tonic_health::server::HealthReporter;
 use crate::{
     Components,
     audit::{activity::Activities, findings::Findings, history::Histories, proofs::Proofs},
+    budgets::{Budgets, LEASE_REQUEST_BYTES},
     cluster::{
         Clusters, backups::Backups, jwks, keys::Keys, membership::Membership,
         settings::SettingsHandler, this_node::ThisNode,
@@ -55,8 +56,9 @@ pub struct ReflectionError(String);
 
 const MESSAGE_BYTES: usize = Limits::MESSAGE_BYTES;
 
-/// The one method that reads more than [`MESSAGE_BYTES`].
+/// The methods that read more than [`MESSAGE_BYTES`].
 const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
+const LEASE_BUDGETS: &str = "/chancery.v1.BudgetService/LeaseBudgets";
 
 /// The one method that runs at a lower priority.
 const REPORT_CALLS: &str = "/chancery.v1.CallService/ReportCalls";
@@ -163,6 +165,7 @@ fn add_credentials(
     let batches = RevocationServiceServer::new(revocations.clone())
         .max_decoding_message_size(Limits::BATCH_BYTES);
     grpc.add_at(CHECK_STREAM, batches);
+    add_gateways(grpc, node, tokens.clone());
     let oauth = OauthContext {
         replica: replica.clone(),
         tokens,
@@ -181,16 +184,31 @@ fn add_credentials(
         .merge(crl::routes(node.certificates.clone()))
 }
 
-fn add_registry(grpc: &mut GrpcServices, node: &Components, provider_tokens: &Arc<ProviderTokens>) {
+fn add_gateways(grpc: &mut GrpcServices, node: &Components, tokens: Tokens) {
     let Components {
         replica, scheduler, ..
     } = node;
     let gateways = Gateways {
         replica: replica.clone(),
         scheduler: scheduler.clone(),
+        tokens,
+        latest: Arc::default(),
     };
-    // All connections with their sealed secrets can exceed the other services' limit on responses.
+    // All connections and budgets can exceed the other services' limit on responses.
     grpc.add_service(GatewayServiceServer::new(gateways).max_decoding_message_size(MESSAGE_BYTES));
+    let budgets = Budgets {
+        replica: replica.clone(),
+        scheduler: scheduler.clone(),
+    };
+    add_services!(grpc, BudgetServiceServer(budgets.clone()));
+    let leases = BudgetServiceServer::new(budgets).max_decoding_message_size(LEASE_REQUEST_BYTES);
+    grpc.add_at(LEASE_BUDGETS, leases);
+}
+
+fn add_registry(grpc: &mut GrpcServices, node: &Components, provider_tokens: &Arc<ProviderTokens>) {
+    let Components {
+        replica, scheduler, ..
+    } = node;
     add_services!(
         grpc,
         AgentServiceServer(Agents {

@@ -119,6 +119,8 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::RemoveGateway(_)
         | Command::PutConnection { .. }
         | Command::RemoveConnection(_)
+        | Command::PutBudget { .. }
+        | Command::RemoveBudget(_)
         | Command::SetSettings(_)
         | Command::Approve(_) => true,
         Command::Bootstrap(_)
@@ -153,6 +155,7 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::RaiseFinding(_)
         | Command::CloseFinding { .. }
         | Command::SlowAgent { .. }
+        | Command::LeaseBudgets(_)
         | Command::Decline(_) => false,
     }
 }

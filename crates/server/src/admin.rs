@@ -16,7 +16,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::metrics::Gauges;
+use crate::metrics::{Gauges, budgets};
 
 /// The state that the routes read.
 #[derive(Clone)]
@@ -85,6 +85,6 @@ async fn ready(State(admin): State<Admin>) -> Response {
 
 async fn metrics(State(admin): State<Admin>) -> Response {
     admin.gauges.read();
-    let text = admin.prometheus.render();
+    let text = admin.prometheus.render() + &budgets::render(&admin.gauges.consensus);
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }

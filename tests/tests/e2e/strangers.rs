@@ -63,6 +63,7 @@ async fn every_method_refuses_unauthorized_callers() {
     )
     .await;
     let may = [
+        "BudgetService/ListBudgets",
         "CertificateService/Authorities",
         "CertificateService/Issue",
         "GatewayService/AwaitGateways",

@@ -10,8 +10,9 @@ use crate::{call::Idempotence, client::Client, error::Error};
 
 /// The largest part of a backup that a node sends.
 const BACKUP_PART_BYTES: usize = 32 << 20;
-/// The largest message of `WatchConnections`: 256 connections of the largest size.
-const CONNECTIONS_BYTES: usize = 16 << 20;
+/// The largest message of `WatchConnections`: 256 connections of the largest size, and 50,000 budgets
+/// of agents with the longest SPIFFE IDs.
+const CONNECTIONS_BYTES: usize = 128 << 20;
 
 impl Client {
     /// Streams a backup of one revision, which has every change that was acknowledged before.
@@ -33,8 +34,8 @@ impl Client {
         .await
     }
 
-    /// Streams all connections with their sealed secrets: once at the start, and again whenever one
-    /// changes. Only a gateway may call it.
+    /// Streams all connections with their sealed secrets, and all budgets: once at the start, and
+    /// again whenever one changes. Only a gateway may call it.
     ///
     /// RPC: `GatewayService/WatchConnections`.
     ///

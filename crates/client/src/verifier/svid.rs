@@ -1,7 +1,7 @@
 //! Verifies JWT-SVIDs, with which agents authenticate to SPIFFE-aware programs.
 
 use chancery_credential::Audience;
-use chancery_revocation::Possession;
+use chancery_revocation::{Possession, Reason};
 
 use super::{Accepted, Expectations, Rejected, Verifier};
 
@@ -13,6 +13,10 @@ impl Verifier {
     /// # Errors
     /// [`Rejected`]: treat the client as unauthenticated.
     pub async fn verify_svid(&self, token: &str, audience: Audience) -> Result<Accepted, Rejected> {
+        // A gateway's assertion has the same form, but is only for a connection's provider.
+        if audience.is_for_assertions() {
+            return Err(Rejected::Refused(Reason::OtherKind));
+        }
         let proof = Possession {
             svid: true,
             ..Possession::default()

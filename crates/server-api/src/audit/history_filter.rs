@@ -61,8 +61,8 @@ fn about(text: &str) -> Result<(), String> {
 }
 
 fn command(text: &str) -> Result<(), String> {
-    // The leader's periodic commands are not in the history.
-    let is_listed = |name: &&str| !matches!(*name, "TICK" | "COMPARE_STATE");
+    // The leader's periodic commands and gateways' leases are not in the history.
+    let is_listed = |name: &&str| !matches!(*name, "TICK" | "COMPARE_STATE" | "LEASE_BUDGETS");
     let known: Vec<_> = Command::NAMES.into_iter().filter(is_listed).collect();
     if text.is_empty() || known.contains(&text) {
         return Ok(());

@@ -44,7 +44,7 @@ impl Gateways {
 
 /// The connections whose exact audience an agent's grants have. A grant that is suspended or not
 /// yet valid counts, so that the agent's proxy sends the request on and reports the refusal.
-fn named_by_grants(state: &State, agent: &SpiffeId) -> Vec<Arc<ConnectionRecord>> {
+pub(crate) fn named_by_grants(state: &State, agent: &SpiffeId) -> Vec<Arc<ConnectionRecord>> {
     let Some(agent) = state.agent(agent) else {
         return Vec::new();
     };

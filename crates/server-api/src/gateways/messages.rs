@@ -2,8 +2,8 @@
 //! bytes after the round trip, because it is the associated data of its sealed secret.
 
 use chancery_authority::{
-    Connection, ConnectionRecord, ConnectionSpec, SealedSecret, ServiceRecord, State, Upstream,
-    UpstreamCredential,
+    Connection, ConnectionRecord, ConnectionSpec, Provider, ProviderSetting, SealedSecret,
+    ServiceRecord, State, Upstream, UpstreamCredential,
 };
 use chancery_server_replica::parse;
 use chancery_wire::v1::{self, upstream::Credential};
@@ -23,8 +23,8 @@ pub(super) fn read_connection(
         placeholder_prefix,
         base_url_variable,
         base_url_path,
+        provider,
     } = parse::required("spec", spec)?;
-    let v1::SealedSecret { key_id, ciphertext } = parse::required("secret", secret)?;
     let upstreams = upstreams.into_iter().map(read_upstream);
     Ok(Connection {
         spec: ConnectionSpec {
@@ -36,12 +36,19 @@ pub(super) fn read_connection(
             placeholder_prefix,
             base_url_variable,
             base_url_path,
+            provider: provider.map(read_provider),
         },
-        secret: SealedSecret {
+        secret: secret.map(|v1::SealedSecret { key_id, ciphertext }| SealedSecret {
             key_id,
             ciphertext: ciphertext.into(),
-        },
+        }),
     })
+}
+
+fn read_provider(v1::Provider { kind, settings }: v1::Provider) -> Provider {
+    let setting = |v1::ProviderSetting { name, value }| ProviderSetting { name, value };
+    let settings = settings.into_iter().map(setting).collect();
+    Provider { kind, settings }
 }
 
 fn read_upstream(upstream: v1::Upstream) -> Result<Upstream, Status> {
@@ -69,11 +76,12 @@ pub(super) fn connection_message(record: &ConnectionRecord) -> Option<v1::Connec
     let Connection { spec, secret } = record.current.as_ref()?;
     Some(v1::Connection {
         spec: Some(spec_message(spec.clone())),
-        secret: Some(v1::SealedSecret {
+        secret: secret.as_ref().map(|secret| v1::SealedSecret {
             key_id: secret.key_id.clone(),
             ciphertext: Vec::new(),
         }),
-        ciphertext_sha256: secret.ciphertext_sha256().to_vec(),
+        ciphertext_sha256: (secret.as_ref())
+            .map_or_else(Vec::new, |it| it.ciphertext_sha256().to_vec()),
         created_revision: record.created_at.0,
         changed_revision: record.changed_at.0,
     })
@@ -82,7 +90,9 @@ pub(super) fn connection_message(record: &ConnectionRecord) -> Option<v1::Connec
 /// The same with the ciphertext, for a gateway.
 pub(super) fn connection_with_ciphertext(record: &ConnectionRecord) -> Option<v1::Connection> {
     let mut message = connection_message(record)?;
-    message.secret.as_mut()?.ciphertext = record.current.as_ref()?.secret.ciphertext.to_vec();
+    if let (Some(sent), Some(stored)) = (&mut message.secret, &record.current.as_ref()?.secret) {
+        sent.ciphertext = stored.ciphertext.to_vec();
+    }
     Some(message)
 }
 
@@ -96,6 +106,7 @@ fn spec_message(spec: ConnectionSpec) -> v1::ConnectionSpec {
         placeholder_prefix,
         base_url_variable,
         base_url_path,
+        provider,
     } = spec;
     v1::ConnectionSpec {
         name: name.to_string(),
@@ -106,7 +117,14 @@ fn spec_message(spec: ConnectionSpec) -> v1::ConnectionSpec {
         placeholder_prefix,
         base_url_variable,
         base_url_path,
+        provider: provider.map(provider_message),
     }
+}
+
+fn provider_message(Provider { kind, settings }: Provider) -> v1::Provider {
+    let setting = |ProviderSetting { name, value }| v1::ProviderSetting { name, value };
+    let settings = settings.into_iter().map(setting).collect();
+    v1::Provider { kind, settings }
 }
 
 fn upstream_message(upstream: Upstream) -> v1::Upstream {

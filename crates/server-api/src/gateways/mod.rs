@@ -5,22 +5,49 @@ mod list;
 mod messages;
 mod watch;
 
-use std::pin::Pin;
+use std::{pin::Pin, sync::Arc};
 
 use chancery_authority::{Command, GatewaySpec};
-use chancery_credential::Revision;
-use chancery_server_listener::{caller::Caller, scheduler::FairScheduler};
+use chancery_credential::{KeyThumbprint, Revision};
+use chancery_server_listener::{
+    caller::{Caller, refuse},
+    scheduler::FairScheduler,
+};
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::v1::{self, gateway_service_server::GatewayService};
 use futures::Stream;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
-use crate::split;
+pub(crate) use self::list::named_by_grants;
+use crate::{split, tokens::Tokens};
 
 /// The `GatewayService` of a node.
 pub(crate) struct Gateways {
     pub replica: Replica,
     pub scheduler: FairScheduler,
+    pub tokens: Tokens,
+    pub latest: Arc<watch::Latest>,
+}
+
+/// The key that the caller proved, if it is a gateway's. The table of routes admits every service.
+pub(crate) fn gateway_key(replica: &Replica, caller: &Caller) -> Result<KeyThumbprint, Status> {
+    let directory = replica.consensus.directory();
+    let is_gateway =
+        |key: &KeyThumbprint| directory.principal(key).is_some_and(|it| it.is_gateway());
+    let key = caller.evidence.key().copied().filter(is_gateway);
+    key.ok_or_else(|| not_a_gateway(caller))
+}
+
+fn not_a_gateway(caller: &Caller) -> Status {
+    refuse(
+        Code::PermissionDenied,
+        "NOT_A_GATEWAY",
+        format!(
+            "{} is not a gateway, and only gateways may call this method",
+            caller.identity
+        ),
+        "connect with a key that an admin has registered with `chancery gateway add`",
+    )
 }
 
 impl Gateways {
@@ -100,8 +127,17 @@ impl GatewayService for Gateways {
         request: Request<v1::WatchConnectionsRequest>,
     ) -> Result<Response<Self::WatchConnectionsStream>, Status> {
         let (caller, _) = split(request)?;
-        let stream = watch::connections(self.replica.clone(), caller).await?;
+        let stream = watch::connections(self, caller).await?;
         Ok(Response::new(Box::pin(stream)))
+    }
+
+    async fn mint_assertion(
+        &self,
+        request: Request<v1::MintAssertionRequest>,
+    ) -> Result<Response<v1::MintAssertionResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let assertion = self.tokens.assertion_for(&caller, &message.token).await?;
+        Ok(Response::new(v1::MintAssertionResponse { assertion }))
     }
 
     async fn await_gateways(

@@ -3,38 +3,63 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{Connections, Holder, State};
-use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_listener::{caller::Caller, spawn_abort_on_drop::spawn_abort_on_drop};
 use chancery_server_replica::Replica;
 use chancery_wire::v1;
 use futures::{Stream, StreamExt as _, stream};
-use tonic::{Code, Status};
+use tokio::{sync::Mutex, time::Instant};
+use tonic::Status;
 
-use super::messages::{connection_with_ciphertext, trust_domain};
+use super::{
+    Gateways,
+    messages::{connection_with_ciphertext, trust_domain},
+    not_a_gateway,
+};
+use crate::budgets::budget_message;
 
 /// How often the read lease is checked while the state does not change.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// Changes that follow a snapshot within this time share the next one.
+const COALESCE: Duration = Duration::from_millis(250);
+
+/// The newest snapshot that any stream of this node has taken. Streams share it, because the state is
+/// locked while up to 50,000 budgets are collected.
+#[derive(Default)]
+pub(crate) struct Latest(Mutex<Option<Arc<Snapshot>>>);
+
+struct Snapshot {
+    /// The directory's connections just before the message was built. They are replaced whenever a
+    /// connection or a budget's definition changes, and the state is never behind the directory.
+    seen: Arc<Connections>,
+    taken_at: Instant,
+    message: v1::WatchConnectionsResponse,
+}
 
 struct Watcher {
     replica: Replica,
+    latest: Arc<Latest>,
     caller: Caller,
-    /// The directory's connections just before the last message was built. The state, from which
-    /// messages are built, is never behind the directory.
-    seen: Arc<Connections>,
+    /// That of the snapshot that was sent last.
+    seen: Option<Arc<Connections>>,
 }
 
-/// All connections, and again after each change. The stream ends with an error when the caller is no
-/// longer a gateway, and when this node's state may be stale, which sends the gateway to another node.
+/// All connections and budgets, and again after each change. The stream ends with an error when the
+/// caller is no longer a gateway, and when this node's state may be stale, which sends the gateway to
+/// another node.
 pub(super) async fn connections(
-    replica: Replica,
+    service: &Gateways,
     caller: Caller,
-) -> Result<impl Stream<Item = Result<v1::WatchConnectionsResponse, Status>>, Status> {
+) -> Result<impl Stream<Item = Result<v1::WatchConnectionsResponse, Status>> + use<>, Status> {
     // A gateway that comes from another node must not go back to an older secret.
-    replica.next_proof().await?;
+    service.replica.next_proof().await?;
     let mut watcher = Watcher {
-        replica,
+        replica: service.replica.clone(),
+        latest: service.latest.clone(),
         caller,
-        seen: Arc::default(),
+        seen: None,
     };
+    // Other services must not make the node take snapshots.
+    watcher.check_caller().await?;
     let first = watcher.read().await?;
     let changes = stream::try_unfold(watcher, |mut watcher| async move {
         watcher.changed().await?;
@@ -44,23 +69,62 @@ pub(super) async fn connections(
     Ok(stream::iter([Ok(first)]).chain(changes))
 }
 
-impl Watcher {
-    async fn read(&mut self) -> Result<v1::WatchConnectionsResponse, Status> {
-        self.seen = self.replica.consensus.directory().connections();
-        // The caller is checked against the very state that the secrets are from.
+impl Latest {
+    /// A snapshot that is newer than the one with `seen`. A new stream gets a new one without delay.
+    async fn after(
+        &self,
+        seen: Option<Arc<Connections>>,
+        replica: &Replica,
+    ) -> Result<Arc<Snapshot>, Status> {
+        let mut latest = self.0.lock().await;
+        if let (Some(latest), Some(seen)) = (&*latest, &seen) {
+            if !Arc::ptr_eq(&latest.seen, seen) {
+                return Ok(latest.clone());
+            }
+            tokio::time::sleep(COALESCE.saturating_sub(latest.taken_at.elapsed())).await;
+        }
+        let snapshot = Arc::new(Snapshot::take(replica).await?);
+        *latest = Some(snapshot.clone());
+        Ok(snapshot)
+    }
+}
+
+impl Snapshot {
+    async fn take(replica: &Replica) -> Result<Self, Status> {
+        let seen = replica.consensus.directory().connections();
         let read = |state: &State| {
-            let records = || state.connections().cloned().collect::<Vec<_>>();
-            (self.is_gateway(state)).then(|| (records(), trust_domain(state)))
+            let connections: Vec<_> = state.connections().cloned().collect();
+            let budgets: Vec<_> = state.budgets_after(None).cloned().collect();
+            (connections, budgets, trust_domain(state))
         };
-        let (found, revision) = self.replica.read_state(read).await?;
-        let (records, trust_domain) = found.ok_or_else(|| self.not_a_gateway())?;
-        Ok(v1::WatchConnectionsResponse {
-            consistency_token: self.replica.token_for(revision),
-            connections: (records.iter())
+        let ((connections, budgets, trust_domain), revision) = replica.read_state(read).await?;
+        let message = v1::WatchConnectionsResponse {
+            consistency_token: replica.token_for(revision),
+            connections: (connections.iter())
                 .filter_map(|record| connection_with_ciphertext(record))
                 .collect(),
             trust_domain,
+            budgets: budgets.iter().map(|it| budget_message(it, None)).collect(),
+        };
+        Ok(Self {
+            seen,
+            taken_at: Instant::now(),
+            message,
         })
+    }
+}
+
+impl Watcher {
+    async fn read(&mut self) -> Result<v1::WatchConnectionsResponse, Status> {
+        // A stream is polled only while its gateway reads, so it must not hold the lock itself.
+        let (replica, latest) = (self.replica.clone(), self.latest.clone());
+        let seen = self.seen.take();
+        let snapshot =
+            spawn_abort_on_drop(async move { latest.after(seen, &replica).await }).await?;
+        self.seen = Some(snapshot.seen.clone());
+        // Against a state that is at least as new as the one that the secrets are from.
+        self.check_caller().await?;
+        Ok(snapshot.message.clone())
     }
 
     async fn changed(&self) -> Result<(), Status> {
@@ -68,27 +132,21 @@ impl Watcher {
         loop {
             let revision = consensus.view().revision();
             let (connections, _) = self.replica.read(|| consensus.directory().connections())?;
-            if !Arc::ptr_eq(&connections, &self.seen) {
+            if (self.seen.as_ref()).is_none_or(|seen| !Arc::ptr_eq(&connections, seen)) {
                 return Ok(());
             }
             let _ = tokio::time::timeout(CHECK_EVERY, consensus.wait_past(revision)).await;
         }
     }
 
-    fn is_gateway(&self, state: &State) -> bool {
-        let holder = (self.caller.evidence.key()).and_then(|key| state.holder(key));
-        matches!(holder, Some(Holder::Service(name)) if state.gateway(&name).is_some())
-    }
-
-    fn not_a_gateway(&self) -> Status {
-        refuse(
-            Code::PermissionDenied,
-            "NOT_A_GATEWAY",
-            format!(
-                "{} is not a gateway, and only gateways receive sealed secrets",
-                self.caller.identity
-            ),
-            "connect with a key that an admin has registered with `chancery gateway add`",
-        )
+    async fn check_caller(&self) -> Result<(), Status> {
+        let is_gateway = |state: &State| {
+            let holder = (self.caller.evidence.key()).and_then(|key| state.holder(key));
+            matches!(holder, Some(Holder::Service(name)) if state.gateway(&name).is_some())
+        };
+        match self.replica.read_state(is_gateway).await? {
+            (true, _) => Ok(()),
+            (false, _) => Err(not_a_gateway(&self.caller)),
+        }
     }
 }

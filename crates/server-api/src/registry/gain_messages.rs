@@ -61,7 +61,13 @@ pub(super) fn gain_messages(
 fn is_sensitive(sensitivity: &Sensitivity<'_>, grantee: &Grantee, gain: &Gain) -> bool {
     match (grantee, gain) {
         (_, Gain::Rule(rule)) if rule.operators.is_some() => true,
-        (Grantee::Agent { .. } | Grantee::GrantSet(_) | Grantee::Service { .. }, _)
+        (
+            Grantee::Agent { .. }
+            | Grantee::GrantSet(_)
+            | Grantee::Service { .. }
+            | Grantee::Budget(_),
+            _,
+        )
         | (_, Gain::Rule(_)) => sensitivity.is_sensitive(grantee, gain),
         _ => true,
     }
@@ -99,6 +105,10 @@ fn kind_and_value(gain: &Gain) -> (&'static str, String) {
         Gain::AllOwners => ("all-owners", String::new()),
         Gain::Audience(audience) => ("audience", audience.to_string()),
         Gain::Rule(_) => ("rule", String::new()),
+        Gain::Setting {
+            name: "budget",
+            value,
+        } => ("budget", value.clone()),
         Gain::Setting { name, value } => ("setting", format!("{name}={value}")),
     }
 }

@@ -177,7 +177,8 @@ impl Checker {
         }
         let directory = self.replica.consensus.directory();
         let service = (caller.evidence.key()).and_then(|key| directory.principal(key));
-        service.is_some_and(|service| directory.serves(&service, audience))
+        !audience.is_for_assertions()
+            && service.is_some_and(|service| directory.serves(&service, audience))
     }
 
     /// The refusal for a service that does not serve `audience`.
@@ -187,6 +188,7 @@ impl Checker {
         let served = service.iter().flat_map(|service| service.audiences());
         let hint = match directory.connection(audience) {
             Some(_) => ", which only gateways serve".to_owned(),
+            None if audience.is_for_assertions() => ", which no service can serve".to_owned(),
             None => audience.near_miss_hint(served.cloned()),
         };
         refuse(

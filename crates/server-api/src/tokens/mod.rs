@@ -1,6 +1,7 @@
 //! `TokenService`: mints and verifies tokens. The `exchange` and `redeem` modules implement the
 //! other methods.
 
+mod assertion;
 pub(crate) mod certificates;
 pub(crate) mod dpop;
 pub(crate) mod exchange;

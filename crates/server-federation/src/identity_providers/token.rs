@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use chancery_authority::{LONGEST_ENROLMENT_MS, PlatformClaim, PlatformRule, PlatformSpec};
-use chancery_credential::SecretHash;
+use chancery_credential::{Audience, SecretHash};
 use jsonwebtoken::{TokenData, Validation, decode, decode_header, errors::ErrorKind};
 use serde_json::Value;
 use thiserror::Error;
@@ -224,6 +224,16 @@ fn check_addressed(
     if !audiences.iter().any(|audience| audience == own) {
         return differs("aud", own, "");
     }
+    if own
+        .parse()
+        .is_ok_and(|own: Audience| own.is_for_assertions())
+    {
+        return Err(TokenError::Claim {
+            claim: "aud".to_owned(),
+            came: shown(claims.get("aud")),
+            expected: "an audience that is not reserved for gateways' assertions".to_owned(),
+        });
+    }
     let has_others = audiences.len() > 1;
     let client = claims.get("azp");
     match purpose {
@@ -340,6 +350,14 @@ mod tests {
             }
             let is_accepted = |purpose| check_addressed(&claims, &platform, purpose).is_ok();
             assert_eq!(purposes.map(is_accepted), accepted, "{claims}");
+        }
+        let for_assertions = PlatformSpec {
+            audience: "urn:chancery:gateway:aws".to_owned(),
+            ..platform
+        };
+        let claims = json!({ "iss": for_assertions.issuer, "aud": for_assertions.audience });
+        for purpose in purposes {
+            assert!(check_addressed(&claims, &for_assertions, purpose).is_err());
         }
     }
 

@@ -48,6 +48,7 @@ pub(super) struct Shared {
     urgent: Arc<Tally>,
     streams: Arc<Tally>,
     policies: Arc<Tally>,
+    connection_streams: Arc<Tally>,
     batches: Arc<Tally>,
     pages: Arc<Tally>,
     forms: Arc<Tally>,
@@ -110,6 +111,7 @@ impl Callers {
             urgent: Tally::new(),
             streams: Tally::new(),
             policies: Tally::new(),
+            connection_streams: Tally::new(),
             batches: Tally::new(),
             pages: Tally::new(),
             forms: Tally::new(),
@@ -262,6 +264,11 @@ impl Shared {
         let (tally, share, what) = match shape {
             Shape::Streaming => (&self.streams, self.bounds.streams, "streams"),
             Shape::Policy => (&self.policies, self.bounds.streams, "policy streams"),
+            Shape::Connections => (
+                &self.connection_streams,
+                self.bounds.streams,
+                "connection streams",
+            ),
             Shape::Batches => (&self.batches, self.bounds.batches, "batch streams"),
             Shape::Pages | Shape::HttpPages => (&self.pages, self.bounds.pages, "list pages"),
             Shape::Unary | Shape::Http => (&self.requests, self.bounds.requests, "requests"),

@@ -173,7 +173,7 @@ where
     } = admitted;
     let for_body = authorization.clone();
     let outcome = match route.shape {
-        Shape::Streaming | Shape::Policy | Shape::Batches => {
+        Shape::Streaming | Shape::Policy | Shape::Connections | Shape::Batches => {
             Box::pin(stream(inner, request, for_body)).await
         }
         Shape::Unary
@@ -459,6 +459,7 @@ fn answer(shape: Shape, refusal: Refusal) -> Response<Body> {
         | Shape::Pages
         | Shape::Streaming
         | Shape::Policy
+        | Shape::Connections
         | Shape::Batches => status.into_http(),
     }
 }

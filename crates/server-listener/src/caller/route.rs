@@ -21,9 +21,12 @@ pub enum Shape {
     Pages,
     /// gRPC, with a stream in either direction.
     Streaming,
-    /// As `Streaming`, for the call policy and for connections. It has slots of its own, so that it
+    /// As `Streaming`, for the call policy. It has slots of its own, so that it
     /// does not halve the number of a service's replicas that can watch revocations.
     Policy,
+    /// As `Streaming`, for connections. A gateway also has the other two streams, so this one has
+    /// slots of its own too.
+    Connections,
     /// As `Streaming`, with messages of up to [`Limits::BATCH_BYTES`].
     ///
     /// [`Limits::BATCH_BYTES`]: crate::listener::Limits::BATCH_BYTES
@@ -46,7 +49,10 @@ impl Shape {
     /// Whether many requests can come in one call.
     #[must_use]
     pub const fn is_stream(self) -> bool {
-        matches!(self, Self::Streaming | Self::Policy | Self::Batches)
+        matches!(
+            self,
+            Self::Streaming | Self::Policy | Self::Connections | Self::Batches
+        )
     }
 }
 
@@ -144,13 +150,13 @@ pub const METRICS_PATH: &str = "/metrics";
 
 use Operation::{
     Approve, BackUp, BeginRun, Certify, CertifyIssuingCas, ChangeSettings, CheckTokens,
-    EndInstance, Enrol, FindSignIns, Introduce, ListConnections, ManageGateways, ManageNodes,
-    ManageTrustDomains, Mint, Probe, RaiseVersion, ReadHistory, ReadMetrics, ReadPrincipals,
-    ReadRegistry, RegisterAgents, RegisterOperators, RegisterServices, Resume, RevokeKeys,
-    RevokeToken, RevokeTokenId, RotateKeys, SignIn, SignOut, SlowAgents, Suspend, UseOauth,
-    WatchConnections,
+    EndInstance, Enrol, FindSignIns, Introduce, LeaseBudgets, ListConnections, ManageBudgets,
+    ManageGateways, ManageNodes, ManageTrustDomains, Mint, Probe, RaiseVersion, ReadHistory,
+    ReadMetrics, ReadPrincipals, ReadRegistry, RegisterAgents, RegisterOperators, RegisterServices,
+    Resume, RevokeKeys, RevokeToken, RevokeTokenId, RotateKeys, SignIn, SignOut, SlowAgents,
+    Suspend, UseOauth, WatchConnections,
 };
-use Shape::{Batches, Form, Http, HttpPages, Pages, Policy, Streaming, Unary, Urgent};
+use Shape::{Batches, Connections, Form, Http, HttpPages, Pages, Policy, Streaming, Unary, Urgent};
 
 /// All routes, in the order of their paths.
 pub const ROUTES: &[Route] = &[
@@ -204,6 +210,26 @@ pub const ROUTES: &[Route] = &[
         Unary,
     ),
     route("/chancery.v1.BackupService/Create", &[BackUp], Streaming),
+    route(
+        "/chancery.v1.BudgetService/LeaseBudgets",
+        &[LeaseBudgets],
+        Unary,
+    ),
+    route(
+        "/chancery.v1.BudgetService/ListBudgets",
+        &[ListConnections],
+        Pages,
+    ),
+    route(
+        "/chancery.v1.BudgetService/PutBudget",
+        &[ManageBudgets],
+        Unary,
+    ),
+    route(
+        "/chancery.v1.BudgetService/RemoveBudget",
+        &[ManageBudgets],
+        Unary,
+    ),
     route("/chancery.v1.CallService/ListCalls", &[ReadRegistry], Pages),
     route(
         "/chancery.v1.CallService/ReportCalls",
@@ -288,6 +314,11 @@ pub const ROUTES: &[Route] = &[
         Pages,
     ),
     route(
+        "/chancery.v1.GatewayService/MintAssertion",
+        &[WatchConnections],
+        Unary,
+    ),
+    route(
         "/chancery.v1.GatewayService/PutConnection",
         &[ManageGateways],
         Unary,
@@ -310,7 +341,7 @@ pub const ROUTES: &[Route] = &[
     route(
         "/chancery.v1.GatewayService/WatchConnections",
         &[WatchConnections],
-        Policy,
+        Connections,
     ),
     route("/chancery.v1.GrantSetService/Get", &[ReadRegistry], Unary),
     route("/chancery.v1.GrantSetService/List", &[ReadRegistry], Pages),
@@ -538,6 +569,7 @@ impl Route {
             | Shape::Pages
             | Shape::Streaming
             | Shape::Policy
+            | Shape::Connections
             | Shape::Batches
             | Shape::Form => method == Method::POST,
         }

@@ -117,6 +117,7 @@ fn an_auditor_changes_nothing_and_an_agent_asks_for_itself() {
             "ApprovalService/List",
             "AudienceService/List",
             "BackupService/Create",
+            "BudgetService/ListBudgets",
             "CallService/ListCalls",
             "CallService/ReportCalls",
             "CallService/WatchCallPolicy",
@@ -155,6 +156,7 @@ fn an_auditor_changes_nothing_and_an_agent_asks_for_itself() {
     assert_eq!(
         may(&registry::agent("a")),
         [
+            "BudgetService/ListBudgets",
             "CertificateService/Authorities",
             "CertificateService/Issue",
             "GatewayService/AwaitGateways",
@@ -175,10 +177,12 @@ fn an_auditor_changes_nothing_and_an_agent_asks_for_itself() {
     assert_eq!(
         may(&registry::service("a")),
         [
+            "BudgetService/LeaseBudgets",
             "CallService/ReportCalls",
             "CallService/WatchCallPolicy",
             "CertificateService/Authorities",
             "GatewayService/AwaitGateways",
+            "GatewayService/MintAssertion",
             "GatewayService/WatchConnections",
             "KeyService/List",
             "PrincipalService/WhoAmI",

@@ -173,6 +173,9 @@ pub fn authorize(
     now: u64,
 ) -> Result<Allowed, MintRefusal> {
     check_authorization(agent, directory, now)?;
+    if wanted.audience.is_for_assertions() {
+        return Err(reserved(wanted));
+    }
     let connection = directory.connection(&wanted.audience);
     if let Some(removed) = connection.as_ref().filter(|it| it.current.is_none()) {
         return Err(MintRefusal::ConnectionRemoved(removed.name.to_string()));
@@ -217,6 +220,18 @@ pub fn authorize(
         narrowed,
         connection,
     })
+}
+
+/// With an assertion, an agent could get a provider's credential that outlives its suspension.
+#[cold]
+fn reserved(wanted: &TokenRequest) -> MintRefusal {
+    MintRefusal::NotGranted {
+        audience: wanted.audience.to_string(),
+        scopes: wanted.scopes.to_string(),
+        missing: "the audience is reserved for gateways, and no grant can cover it; request a \
+                  token for `connection:NAME` instead"
+            .to_owned(),
+    }
 }
 
 /// The grant that covers a request, as far as a token depends on it.

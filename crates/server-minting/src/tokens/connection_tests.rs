@@ -1,16 +1,17 @@
 //! Tokens for connections.
 
 use chancery_authority::{
-    Command, Connection, ConnectionSpec, SealedSecret, Upstream, UpstreamCredential,
+    Command, Connection, ConnectionSpec, Provider, SealedSecret, Upstream, UpstreamCredential,
 };
 use chancery_credential::{
-    Algorithm, Claims, Conditions, Grant, Restrictions, ToolCalls, UnverifiedToken,
+    Algorithm, Claims, Conditions, Grant, Restrictions, Subject, ToolCalls, UnverifiedToken,
 };
 use chancery_revocation::{Verdict, check};
 use chancery_server_replica::test_support::{agent, grant, key};
 
 use super::{
-    Bearer, Delegator, MintError, Requester, SignedIn, TokenRequest,
+    AssertionError, AssertionRequest, Bearer, Delegator, MintError, Requester, SignedIn,
+    TokenRequest,
     test_support::{MinterFixture, NOW, certificate},
 };
 
@@ -55,6 +56,15 @@ fn node() -> MinterFixture {
 }
 
 fn create_connection(node: &mut MinterFixture) {
+    create_with(node, None);
+}
+
+/// A connection with a provider gets no secret.
+fn create_with(node: &mut MinterFixture, provider: Option<Provider>) {
+    let secret = provider.is_none().then(|| SealedSecret {
+        key_id: "0".repeat(16),
+        ciphertext: [7; 64].into(),
+    });
     let connection = Box::new(Connection {
         spec: ConnectionSpec {
             name: "github".parse().unwrap(),
@@ -69,11 +79,9 @@ fn create_connection(node: &mut MinterFixture) {
             placeholder_prefix: String::new(),
             base_url_variable: String::new(),
             base_url_path: String::new(),
+            provider,
         },
-        secret: SealedSecret {
-            key_id: "0".repeat(16),
-            ciphertext: [7; 64].into(),
-        },
+        secret,
     });
     node.fixture.order(Command::PutConnection {
         connection,
@@ -86,6 +94,15 @@ fn mint(
     name: &str,
     delegator: Option<Delegator<'_>>,
 ) -> Result<String, &'static str> {
+    mint_at(node, name, AUDIENCE, delegator)
+}
+
+fn mint_at(
+    node: &MinterFixture,
+    name: &str,
+    audience: &str,
+    delegator: Option<Delegator<'_>>,
+) -> Result<String, &'static str> {
     let requester = Requester {
         agent: &agent(name, Vec::new()).id,
         key: key(name),
@@ -94,7 +111,7 @@ fn mint(
         address: None,
     };
     let wanted = TokenRequest {
-        audience: AUDIENCE.parse().unwrap(),
+        audience: audience.parse().unwrap(),
         scopes: Default::default(),
         ttl_seconds: 0,
         until: 0,
@@ -178,4 +195,61 @@ fn removing_a_connection_revokes_its_tokens_and_ends_minting() {
     for name in ["triage", "wild"] {
         assert_eq!(mint(&node, name, None), Err("CONNECTION_REMOVED"));
     }
+}
+
+#[test]
+fn no_grant_covers_the_audience_of_assertions() {
+    let mut node = node();
+    let reserved = "urn:chancery:gateway:github";
+    let grants = ["urn:*", reserved].map(|audience| grant(audience, &[], 0, true));
+    (node.fixture).order(Command::RegisterAgent(agent("exact", grants.into())));
+    for name in ["wild", "exact"] {
+        for audience in [reserved, "URN:Chancery:gateway:github"] {
+            assert_eq!(mint_at(&node, name, audience, None), Err("NOT_GRANTED"));
+        }
+        assert!(mint_at(&node, name, "urn:chancery:gateways", None).is_ok());
+    }
+}
+
+#[test]
+fn an_assertion_names_the_acting_agent_of_a_valid_token_for_the_connection() {
+    let mut node = node();
+    let older = mint(&node, "wild", None).unwrap();
+    let provider = Provider {
+        kind: "aws".to_owned(),
+        settings: Vec::new(),
+    };
+    create_with(&mut node, Some(provider));
+    let person = SignedIn {
+        id: "spiffe://example.org/people/ann".parse().unwrap(),
+        grant_set: "triage".parse().unwrap(),
+        expires_at: NOW.wall + 60,
+        is_barred: &|| false,
+    };
+    let token = mint(&node, "triage", Some(Delegator::Person(&person))).unwrap();
+    let unrelated = node.token();
+    let trade = |node: &MinterFixture, token: &str| {
+        node.minter.mint_assertion(AssertionRequest {
+            key_id: UnverifiedToken::parse(token).unwrap().key_id(),
+            token: &claims(token),
+            gateway_key: key("edge"),
+            address: None,
+        })
+    };
+
+    let recorded = node.minter.records.waiting();
+    let assertion = claims(&trade(&node, &token).unwrap());
+    assert_eq!(node.minter.records.waiting(), recorded + 1);
+    let triage = agent("triage", Vec::new()).id;
+    assert_eq!((&assertion.sub, assertion.act.len()), (&triage, 0));
+    assert_eq!(assertion.anc, [claims(&token).jti]);
+    assert!(assertion.is_bearer() && assertion.restrictions().svid);
+
+    let refused = trade(&node, &older);
+    assert!(matches!(refused, Err(AssertionError::NotForConnection)));
+    let refused = trade(&node, &unrelated);
+    assert!(matches!(refused, Err(AssertionError::NoProvider(_))));
+    (node.fixture).order(Command::Suspend(Subject::Agent(triage)));
+    let refused = trade(&node, &token);
+    assert!(matches!(refused, Err(AssertionError::Invalid(_))));
 }

@@ -465,7 +465,7 @@ impl<C: Clock + Clone> Minter<C> {
 
     /// The issuer that signs. A process signs only from a state in which its issuer is open:
     /// verifiers would refuse any other token.
-    fn issuer(&self, rev: Revision) -> Result<Arc<ActiveIssuer>, MintError> {
+    pub(super) fn issuer(&self, rev: Revision) -> Result<Arc<ActiveIssuer>, MintError> {
         let active = self.signer.active().ok_or(MintError::NoIssuer)?;
         if active.opened_at <= rev && active.is_open_in(&self.view) {
             Ok(active)
@@ -476,7 +476,10 @@ impl<C: Clock + Clone> Minter<C> {
 
     /// The issuer for tokens whose verifiers may know nothing but the key set, and that seldom. `None`
     /// if no node has one that they know.
-    fn lasting(&self, rev: Revision) -> Result<Option<Arc<PersistentIssuer>>, MintError> {
+    pub(super) fn lasting(
+        &self,
+        rev: Revision,
+    ) -> Result<Option<Arc<PersistentIssuer>>, MintError> {
         let is_open = |issuer: &Arc<PersistentIssuer>| {
             let known = self.view.issuer(issuer.number);
             issuer.opened_at <= rev && known.is_some_and(|known| known.state == IssuerState::Open)

@@ -5,8 +5,10 @@
 //! - [`Minter`]: the order in which a mint reads the node's state, the signature, and the
 //!   record.
 //! - [`Delegator`]: for whom a token is minted when another one is exchanged.
+//! - [`AssertionRequest`]: an assertion that a gateway presents to a connection's provider.
 //! - [`SingleUse`]: single-use tokens.
 
+mod assertion;
 mod authorize;
 mod certify;
 mod chain;
@@ -25,6 +27,7 @@ mod tests;
 pub mod throttle;
 mod token_ids;
 
+pub use assertion::{AssertionError, AssertionRequest, takes_assertions};
 pub use authorize::{Bearer, TokenRequest, authorize};
 pub use chain::{act_by, check_length};
 pub use delegate::{Delegator, SignedIn};

@@ -3,6 +3,8 @@
 use chancery_server_api::{IN_FORCE, REFUSED};
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram};
 
+use super::budgets;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// 0 from the start: otherwise the first event would not show as an increase.
@@ -53,6 +55,7 @@ const METRICS: &[(&str, &[Metric])] = &[
     ("Raft log and disk", LOG),
     ("Issuance log", RECORDS),
     ("Call log", CALLS),
+    ("Budgets", BUDGETS),
     ("Connections", CONNECTIONS),
     ("Keys and certificates", KEYS),
     ("Traces", TRACES),
@@ -416,6 +419,11 @@ const KEYS: &[Metric] = &[
         "Time until the certificate of this node's issuing CA, which signs agents' certificates, \
          expires, in seconds. Absent while the node has no such certificate.",
     ),
+];
+
+const BUDGETS: &[Metric] = &[
+    metric(Gauge, budgets::LIMIT.0, budgets::LIMIT.1).by(budgets::LABELS, &[]),
+    metric(Gauge, budgets::SPENT.0, budgets::SPENT.1).by(budgets::LABELS, &[]),
 ];
 
 const TRACES: &[Metric] = &[

@@ -1,6 +1,7 @@
 //! The node's metrics: in base units, with a bounded number of labels, and without the id of
-//! any principal.
+//! any principal except the subjects of [`budgets`].
 
+pub(crate) mod budgets;
 mod descriptions;
 
 use std::{sync::Arc, time::Duration};

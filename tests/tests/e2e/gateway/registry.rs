@@ -12,11 +12,11 @@ use chancery_tests::{
     until::until,
 };
 
-const GITHUB: &str = "connection:github";
+pub(super) const GITHUB: &str = "connection:github";
 const SECRET: &[u8] = b"the upstream's key";
 
-/// Every field is set, and no list is sorted.
-fn spec(name: &str) -> v1::ConnectionSpec {
+/// Every field but the provider is set, and no list is sorted.
+pub(super) fn spec(name: &str) -> v1::ConnectionSpec {
     use v1::upstream::Credential::{BasicUser, Header, QueryParameter};
     let upstream = |host: &str, port, credential| v1::Upstream {
         host: host.to_owned(),
@@ -40,10 +40,11 @@ fn spec(name: &str) -> v1::ConnectionSpec {
         placeholder_prefix: "ghp_".to_owned(),
         base_url_variable: "API_URL".to_owned(),
         base_url_path: "/v1".to_owned(),
+        provider: None,
     }
 }
 
-fn sealed(key: &SealingKey, spec: v1::ConnectionSpec) -> v1::PutConnectionRequest {
+pub(super) fn sealed(key: &SealingKey, spec: v1::ConnectionSpec) -> v1::PutConnectionRequest {
     v1::PutConnectionRequest {
         secret: Some(key.public().seal(TRUST_DOMAIN, &spec, SECRET).unwrap()),
         spec: Some(spec),
@@ -58,7 +59,7 @@ fn removal(name: &str) -> v1::RemoveConnectionRequest {
     }
 }
 
-fn gateway(identity: &Identity) -> v1::PutGatewayRequest {
+pub(super) fn gateway(identity: &Identity) -> v1::PutGatewayRequest {
     v1::PutGatewayRequest {
         meta: None,
         name: "edge".to_owned(),
@@ -67,14 +68,14 @@ fn gateway(identity: &Identity) -> v1::PutGatewayRequest {
     }
 }
 
-fn client_of(cluster: &Cluster, position: usize, identity: &Identity) -> Client {
+pub(super) fn client_of(cluster: &Cluster, position: usize, identity: &Identity) -> Client {
     let certificate = identity.certificate_pem();
     let copy = Identity::from_pem(&identity.private_key_pem(), Some(&certificate)).unwrap();
     cluster.client(&[position], Some(copy), patient())
 }
 
 /// An agent with one rule at `audience`.
-async fn agent(cluster: &Cluster, name: &str, audience: &str) -> Agent {
+pub(super) async fn agent(cluster: &Cluster, name: &str, audience: &str) -> Agent {
     add_owner(&cluster.operator(), OWNER).await;
     let agent = Agent::unregistered(name, OWNER);
     let mut spec = agent.spec();
@@ -114,7 +115,7 @@ async fn list(client: &Client) -> v1::ListConnectionsResponse {
 }
 
 #[track_caller]
-fn assert_refused<T>(outcome: Result<T, Error>, reason: &str) -> Error {
+pub(super) fn assert_refused<T>(outcome: Result<T, Error>, reason: &str) -> Error {
     let Err(error) = outcome else {
         panic!("not refused with {reason}");
     };
@@ -354,6 +355,8 @@ mod upgrades {
             "VERSION_TOO_LOW",
         );
         assert!(list(&admin).await.connections.is_empty());
+        let budgets = admin.list_budgets(Default::default()).await.unwrap();
+        assert!(budgets.budgets.is_empty());
         cluster.raise_version(0).await.unwrap();
         admin.put_gateway(register).await.unwrap();
         admin.put_connection(create).await.unwrap();

@@ -1,0 +1,70 @@
+//! Converts budgets to and from the API.
+
+use chancery_authority::{
+    BudgetKey, BudgetPeriod, BudgetRecord, BudgetSubject, BudgetUnit, BudgetUsage,
+};
+use chancery_server_replica::parse;
+use chancery_wire::v1::{self, budget_key::Subject};
+use tonic::Status;
+
+pub(super) fn read_key(key: v1::BudgetKey) -> Result<BudgetKey, Status> {
+    let unit = match key.unit() {
+        v1::BudgetUnit::Calls => BudgetUnit::Calls,
+        v1::BudgetUnit::Tokens => BudgetUnit::Tokens,
+        v1::BudgetUnit::Unspecified => {
+            return Err(parse::invalid("key.unit", "expected calls or tokens"));
+        }
+    };
+    let period = match key.period() {
+        v1::BudgetPeriod::Hour => BudgetPeriod::Hour,
+        v1::BudgetPeriod::Day => BudgetPeriod::Day,
+        v1::BudgetPeriod::Month => BudgetPeriod::Month,
+        v1::BudgetPeriod::Unspecified => {
+            return Err(parse::invalid("key.period", "expected hour, day or month"));
+        }
+    };
+    Ok(BudgetKey {
+        connection: parse::field("key.connection", &key.connection)?,
+        subject: match parse::required("key.subject", key.subject)? {
+            Subject::Agent(id) => BudgetSubject::Agent(parse::field("key.agent", &id)?),
+            Subject::Owner(name) => BudgetSubject::Owner(parse::field("key.owner", &name)?),
+        },
+        unit,
+        period,
+    })
+}
+
+pub(super) fn key_message(key: &BudgetKey) -> v1::BudgetKey {
+    let unit = match key.unit {
+        BudgetUnit::Calls => v1::BudgetUnit::Calls,
+        BudgetUnit::Tokens => v1::BudgetUnit::Tokens,
+    };
+    let period = match key.period {
+        BudgetPeriod::Hour => v1::BudgetPeriod::Hour,
+        BudgetPeriod::Day => v1::BudgetPeriod::Day,
+        BudgetPeriod::Month => v1::BudgetPeriod::Month,
+    };
+    v1::BudgetKey {
+        connection: key.connection.to_string(),
+        subject: Some(match &key.subject {
+            BudgetSubject::Agent(id) => Subject::Agent(id.to_string()),
+            BudgetSubject::Owner(name) => Subject::Owner(name.to_string()),
+        }),
+        unit: unit.into(),
+        period: period.into(),
+    }
+}
+
+pub(crate) fn budget_message(record: &BudgetRecord, usage: Option<BudgetUsage>) -> v1::Budget {
+    v1::Budget {
+        key: Some(key_message(&record.key)),
+        limit: record.ledger.limit,
+        id: record.id.0,
+        usage: usage.map(|usage| v1::BudgetUsage {
+            spent: usage.spent,
+            leased: usage.leased,
+            left: usage.left,
+            resets_ms: usage.resets_ms,
+        }),
+    }
+}

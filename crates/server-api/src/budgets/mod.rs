@@ -1,0 +1,67 @@
+//! `BudgetService`: budgets, and the slices that gateways lease of them.
+
+mod lease;
+mod list;
+mod messages;
+
+use chancery_authority::Command;
+use chancery_server_listener::scheduler::FairScheduler;
+use chancery_server_replica::{Replica, parse};
+use chancery_wire::v1::{self, budget_service_server::BudgetService};
+use tonic::{Request, Response, Status};
+
+use self::messages::read_key;
+pub(crate) use self::{lease::LEASE_REQUEST_BYTES, messages::budget_message};
+use crate::split;
+
+/// The `BudgetService` of a node.
+#[derive(Clone)]
+pub(crate) struct Budgets {
+    pub replica: Replica,
+    pub scheduler: FairScheduler,
+}
+
+#[tonic::async_trait]
+impl BudgetService for Budgets {
+    async fn put_budget(
+        &self,
+        request: Request<v1::PutBudgetRequest>,
+    ) -> Result<Response<v1::PutBudgetResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let command = Command::PutBudget {
+            key: read_key(parse::required("key", message.key)?)?,
+            limit: message.limit,
+        };
+        let done = self.replica.command(&caller, message.meta, command).await?;
+        let committed = Some(self.replica.committed(&done));
+        Ok(Response::new(v1::PutBudgetResponse { committed }))
+    }
+
+    async fn remove_budget(
+        &self,
+        request: Request<v1::RemoveBudgetRequest>,
+    ) -> Result<Response<v1::RemoveBudgetResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let command = Command::RemoveBudget(read_key(parse::required("key", message.key)?)?);
+        let done = self.replica.command(&caller, message.meta, command).await?;
+        let committed = Some(self.replica.committed(&done));
+        Ok(Response::new(v1::RemoveBudgetResponse { committed }))
+    }
+
+    async fn list_budgets(
+        &self,
+        request: Request<v1::ListBudgetsRequest>,
+    ) -> Result<Response<v1::ListBudgetsResponse>, Status> {
+        let (caller, message) = split(request)?;
+        self.list(&caller, &message).await.map(Response::new)
+    }
+
+    async fn lease_budgets(
+        &self,
+        request: Request<v1::LeaseBudgetsRequest>,
+    ) -> Result<Response<v1::LeaseBudgetsResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let leases = self.lease(&caller, &message).await?;
+        Ok(Response::new(v1::LeaseBudgetsResponse { leases }))
+    }
+}
