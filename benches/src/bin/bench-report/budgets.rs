@@ -161,7 +161,7 @@ async fn put_budgets(deployment: &Deployment, agents: &[Agent]) {
         let committed = operator.put_budget(request).await.unwrap().committed;
         revision(&committed.unwrap().consistency_token).unwrap()
     };
-    let puts = stream::iter(agents).map(|agent| put(agent));
+    let puts = stream::iter(agents).map(put);
     let revisions: Vec<u64> = puts.buffer_unordered(SETUP_CONCURRENCY).collect().await;
     let latest = revisions.into_iter().max().unwrap();
     for gateway in &deployment.gateways {
@@ -187,7 +187,7 @@ async fn connect(deployment: &Deployment, agents: &[Agent]) -> Fleet {
         }
         tokens
     };
-    let mints = stream::iter(agents).map(|agent| mint(agent));
+    let mints = stream::iter(agents).map(mint);
     let tokens: Vec<Vec<String>> = mints.buffered(SETUP_CONCURRENCY).collect().await;
     let open = async |side: usize| {
         let (gateway, prefix) = (
