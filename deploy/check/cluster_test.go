@@ -99,5 +99,7 @@ func (c *cluster) callsOfEveryKind() {
 		_ = watch.Process.Kill()
 		_ = watch.Wait()
 	}
+	c.run("connection", "add", "aws", "--preset", "aws", "--set", "role-arn=arn:aws:iam::123456789012:role/agents", "--set", "region=us-east-1")
+	c.run("budget", "set", "billing", "aws", "100", "calls/day")
 	c.run("suspend", "agent", "billing", "--reason", "a test")
 }

@@ -6,7 +6,10 @@ use chancery_client::{Client, Identity, Verifier, VerifierConfig};
 use chancery_connection::{GatewayStatus, tls};
 use tokio::{net::TcpListener, task::JoinSet, time::timeout};
 use tokio_rustls::TlsAcceptor;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{AbortOnDropHandle, TaskTracker},
+};
 
 use crate::{
     Config, Error, Limits,
@@ -113,7 +116,8 @@ impl Gateway {
     }
 
     /// Serves until `shutdown` completes. The gateway then stops accepting, waits up to
-    /// [`Limits::drain`] for open streams, cuts the rest, and reports its last calls.
+    /// [`Limits::drain`] for open streams, cuts the rest, reports its last calls and returns its
+    /// slices of budgets.
     ///
     /// # Errors
     /// None at present: a gateway that has started outlasts every failure of the network.
@@ -123,6 +127,7 @@ impl Gateway {
         let follower = shared.clone();
         background.spawn(async move { follower.connections.follow(&follower.client).await });
         background.spawn(sweep(shared.clone()));
+        let leasing = AbortOnDropHandle::new(tokio::spawn(lease(shared.clone())));
         if let Some((listener, _)) = self.health {
             background.spawn(health::serve(listener, shared.clone()));
         }
@@ -152,11 +157,16 @@ impl Gateway {
         let _ = timeout(CUT_GRACE, shared.tasks.wait()).await;
         shared.closing.cancel();
         shared.tasks.wait().await;
-        if timeout(FLUSH_TIMEOUT, shared.verifier.flush_calls())
-            .await
-            .is_err()
-        {
+        shared.connections.budgets.finish();
+        let (calls, slices) = tokio::join!(
+            timeout(FLUSH_TIMEOUT, shared.verifier.flush_calls()),
+            timeout(FLUSH_TIMEOUT, leasing)
+        );
+        if calls.is_err() {
             tracing::warn!("no node accepted the last calls, so the call log lacks them");
+        }
+        if slices.is_err() {
+            tracing::warn!("no node took back the slices of budgets, so they count as spent");
         }
         Ok(())
     }
@@ -167,6 +177,14 @@ async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Error>
     let listener = TcpListener::bind(address).await.map_err(error)?;
     let bound = listener.local_addr().map_err(error)?;
     Ok((listener, bound))
+}
+
+async fn lease(shared: Arc<Shared>) {
+    let (budgets, leases) = (
+        &shared.connections.budgets,
+        shared.telemetry.budget_leases(),
+    );
+    budgets.lease(&shared.client, leases).await;
 }
 
 async fn sweep(shared: Arc<Shared>) {

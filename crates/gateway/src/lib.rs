@@ -7,6 +7,7 @@
 //! ```
 //!
 //! For a connection with a provider, `providers` fetches a short-lived credential instead.
+//! `budgets` reserves a request's cost before it is sent, and settles it from the response.
 //!
 //! Each request is authorized by itself. Each upstream socket belongs to one token, and is reset
 //! before the gateway acknowledges that token's revocation (`upstream::socket`).
@@ -15,6 +16,7 @@
 
 mod agents;
 mod body;
+mod budgets;
 mod config;
 mod connections;
 mod credential;

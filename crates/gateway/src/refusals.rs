@@ -37,6 +37,8 @@ pub(crate) const BODY_TOO_LARGE: Code = Code(StatusCode::PAYLOAD_TOO_LARGE, "BOD
 pub(crate) const ENCODING: Code = Code(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_ENCODING");
 pub(crate) const TOO_MANY_STREAMS: Code = Code(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_STREAMS");
 pub(crate) const BUFFERS_FULL: Code = Code(StatusCode::TOO_MANY_REQUESTS, "BUFFERS_FULL");
+pub(crate) const BUDGET_EXHAUSTED: Code = Code(StatusCode::TOO_MANY_REQUESTS, "BUDGET_EXHAUSTED");
+pub(crate) const BUDGET_RESERVED: Code = Code(StatusCode::TOO_MANY_REQUESTS, "BUDGET_RESERVED");
 pub(crate) const HEADERS_TOO_LARGE: Code = Code(
     StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
     "HEADERS_TOO_LARGE",
@@ -48,6 +50,8 @@ pub(crate) const UNSCRUBBABLE: Code = Code(StatusCode::BAD_GATEWAY, "UNREADABLE_
 pub(crate) const PROVIDER_REFUSED: Code = Code(StatusCode::BAD_GATEWAY, "PROVIDER_REFUSED");
 pub(crate) const PROVIDER_UNAVAILABLE: Code =
     Code(StatusCode::SERVICE_UNAVAILABLE, "PROVIDER_UNAVAILABLE");
+pub(crate) const BUDGET_UNAVAILABLE: Code =
+    Code(StatusCode::SERVICE_UNAVAILABLE, "BUDGET_UNAVAILABLE");
 pub(crate) const NOT_READY: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "GATEWAY_NOT_READY");
 pub(crate) const NO_SECRET: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "SECRET_UNAVAILABLE");
 pub(crate) const GATEWAY_FULL: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "GATEWAY_FULL");

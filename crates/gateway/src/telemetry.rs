@@ -15,6 +15,8 @@ const STREAMS_CUT: &str = "chancery_gateway_streams_cut_total";
 const SCRUBBED: &str = "chancery_gateway_secrets_scrubbed_total";
 const UPSTREAM_SECONDS: &str = "chancery_gateway_upstream_response_seconds";
 const FETCHES: &str = "chancery_gateway_credential_fetches_total";
+const BUDGET_SPENT: &str = "chancery_gateway_budget_spent_total";
+const BUDGET_LEASES: &str = "chancery_gateway_budget_leases_total";
 const READY: &str = "chancery_gateway_ready";
 const UNUSABLE: &str = "chancery_gateway_unusable_connections";
 const OPEN_STREAMS: &str = "chancery_gateway_open_streams";
@@ -39,6 +41,8 @@ impl Telemetry {
             describe_counter!(STREAMS_CUT, "Responses that were cut after they began.");
             describe_counter!(SCRUBBED, "Occurrences of a secret removed from responses.");
             describe_counter!(FETCHES, "Fetches of short-lived credentials, by outcome.");
+            describe_counter!(BUDGET_SPENT, "Calls and model tokens charged to budgets.");
+            describe_counter!(BUDGET_LEASES, "Requests to lease slices of budgets.");
             describe_histogram!(
                 UPSTREAM_SECONDS,
                 "Time until the upstream's response headers."
@@ -58,6 +62,16 @@ impl Telemetry {
 
     pub(crate) fn meters(&self, connection: &str) -> Meters {
         with_local_recorder(&self.recorder, || Meters::register(connection))
+    }
+
+    pub(crate) fn budget_spent(&self, connection: &str, unit: &'static str) -> Counter {
+        let register =
+            || counter!(BUDGET_SPENT, "connection" => connection.to_owned(), "unit" => unit);
+        with_local_recorder(&self.recorder, register)
+    }
+
+    pub(crate) fn budget_leases(&self) -> Counter {
+        with_local_recorder(&self.recorder, || counter!(BUDGET_LEASES))
     }
 
     /// Moves the histograms' samples into their buckets.

@@ -195,8 +195,6 @@ impl Grant {
         let request = v1::MintRequest {
             limited_audience: grant.audience.clone(),
             tool_calls: grant.tool_calls.clone(),
-            // They narrow a GitHub App's permissions. A pattern is not a scope.
-            scopes: (grant.scopes.iter().filter(|it| !it.contains('*')).cloned()).collect(),
             ..v1::MintRequest::default()
         };
         // A call is waiting, and the first call after `resume` must succeed. The program's own

@@ -51,7 +51,7 @@ operations! {
     Certify: "Obtain an X.509 certificate for the calling agent", Who::AGENT, KEY;
     CheckTokens: "Verify tokens, redeem single-use tokens, watch revocations and throttles, and report calls", Who::SERVICE.or(Who::OPERATOR), KEY;
     ReadMetrics: "Read metrics", Who::SERVICE.or(Who::OPERATOR), KEY;
-    ReadRegistry: "Read agents, owners, grant sets, budgets, settings, node status and the call log", Who::OPERATOR, KEY;
+    ReadRegistry: "Read agents, owners, grant sets, settings, node status and the call log", Who::OPERATOR, KEY;
     ReadPrincipals: "Read operators and services", Who::AUDITOR.or(Who::ADMIN).or(Who::REGISTRAR), KEY;
     ReadHistory: "Read the audit log, and obtain proofs that tokens were minted", Who::AUDITOR, KEY;
     BackUp: "Back up the registry and the audit log", Who::AUDITOR, KEY;
@@ -82,8 +82,8 @@ operations! {
     CertifyIssuingCas: "Publish the certificates of the nodes' issuing CAs", Who::ADMIN, KEY;
     ManageTrustDomains: "Add, change and remove federated trust domains", Who::ADMIN, KEY;
     ManageGateways: "Add, change and remove gateways and connections", Who::ADMIN, KEY;
-    ListConnections: "List gateways and connections, without secrets (an agent gets only the connections that its grants name)", Who::AGENT.or(Who::OPERATOR), KEY_OR_CERTIFICATE;
-    WatchConnections: "Receive connections with their sealed secrets (only gateways, which count as services in this table)", Who::SERVICE, KEY;
+    ListConnections: "List gateways, connections and budgets, without secrets (an agent gets only those that apply to it)", Who::AGENT.or(Who::OPERATOR), KEY_OR_CERTIFICATE;
+    WatchConnections: "Receive connections with their sealed secrets, and mint assertions (only gateways, which count as services in this table)", Who::SERVICE, KEY;
     ManageBudgets: "Set and remove budgets (a team's operators can only create and lower those of that team's agents and owners)", Who::REGISTRAR, KEY;
     LeaseBudgets: "Lease slices of budgets (only gateways)", Who::SERVICE, KEY;
     Maintain: "Advance log time, delete expired entries, and refresh the bundles of federated trust domains", Who::LEADER, KEY;

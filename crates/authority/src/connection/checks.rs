@@ -13,7 +13,7 @@ use crate::rejection::{Reason, Rejection};
 const MAX_KEY_VARIABLES: usize = 8;
 const MAX_PROVIDER_SETTINGS: usize = 16;
 const MAX_SETTING_BYTES: usize = 1_024;
-const ERROR_FORMATS: [&str; 5] = ["", "openai", "anthropic", "github", "slack"];
+const ERROR_FORMATS: [&str; 6] = ["", "openai", "anthropic", "github", "slack", "aws"];
 /// A placeholder must not replace a variable that decides what a program runs, such as `PATH`.
 const KEY_SUFFIXES: [&str; 4] = ["_KEY", "_TOKEN", "_SECRET", "_PASSWORD"];
 /// Headers that route or frame a request, or that apply to one hop (RFC 9110 §7.6.1).

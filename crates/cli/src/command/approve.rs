@@ -217,10 +217,7 @@ impl GainView {
             _ if self.unprotected.is_empty() => self.value.clone(),
             _ => format!("{} (drops {})", self.value, self.unprotected.join(" ")),
         };
-        let gain = match (&*self.kind, value.strip_prefix("budget=")) {
-            ("setting", Some(limit)) => format!("budget {limit}"),
-            (kind, _) => format!("{kind} {value}").trim_end().to_owned(),
-        };
+        let gain = format!("{} {value}", self.kind).trim_end().to_owned();
         let row = |grant: String| GainRow {
             subject: match self.agents {
                 0 => self.subject.clone(),

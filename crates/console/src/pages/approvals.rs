@@ -82,9 +82,9 @@ fn row(gain: &v1::Gain) -> Vec<Cell> {
     if gain.agents > 0 {
         who = who.line(counted(gain.agents as usize, "agent", "agents"));
     }
-    let mut what = match (gain.kind.as_str(), gain.value.strip_prefix("budget=")) {
-        ("setting", Some(limit)) => Cell::text("higher budget").line(limit),
-        (kind, _) => Cell::text(kind.replace('-', " ")).line(value(gain)),
+    let mut what = match gain.kind.as_str() {
+        "budget" => Cell::text("higher budget").line(&gain.value),
+        kind => Cell::text(kind.replace('-', " ")).line(value(gain)),
     };
     if !gain.unprotected.is_empty() {
         let audiences = gain.unprotected.join(" ");

@@ -13,7 +13,7 @@ use http_body_util::{Either, Full};
 use tokio::time::{Sleep, sleep_until};
 
 use super::{Cut, Received, Stream};
-use crate::{hygiene, scrub::Held, upstream::Lease};
+use crate::{budgets::Charge, hygiene, scrub::Held, upstream::Lease};
 
 /// The gateway's own text, or an upstream server's body.
 pub(crate) type ResponseBody = Either<Full<Bytes>, Relayed>;
@@ -23,6 +23,8 @@ pub(crate) struct Relayed {
     lease: Lease,
     stream: Arc<Stream>,
     held: Held,
+    /// Set while a token budget waits for the response's `usage`.
+    charge: Option<Box<Charge>>,
     /// Set only once the body has had to wait.
     timer: Option<Pin<Box<Sleep>>>,
     /// What is returned after the last data.
@@ -35,12 +37,18 @@ enum Ending {
 }
 
 impl Relayed {
-    pub(crate) const fn new(body: Received, lease: Lease, stream: Arc<Stream>) -> Self {
+    pub(crate) const fn new(
+        body: Received,
+        lease: Lease,
+        stream: Arc<Stream>,
+        charge: Option<Box<Charge>>,
+    ) -> Self {
         Self {
             body,
             lease,
             stream,
             held: Held::new(),
+            charge,
             timer: None,
             ending: None,
         }
@@ -78,6 +86,13 @@ impl Relayed {
                 Bytes::new()
             }
         };
+        if let Some(charge) = &mut self.charge {
+            charge.read(&data);
+        }
+        // Settled before the agent has the end, so that its next call finds the rest free.
+        if self.ending.is_some() {
+            self.charge = None;
+        }
         Poll::Ready(Ok(scrubber.chunk(
             &mut self.held,
             data,

@@ -4,7 +4,7 @@ use std::{
     fmt,
     pin::pin,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
-    time::{Duration, UNIX_EPOCH},
+    time::Duration,
 };
 
 use chancery_budget::{Account, Reservation, Shortage};
@@ -129,9 +129,8 @@ impl Budget {
     }
 
     fn exhaustion(&self, amount: u64, left: u64, resets_ms: u64) -> String {
-        // `humantime` cannot print a time after the year 9999.
-        let resets = UNIX_EPOCH + Duration::from_millis(resets_ms.min(200_000_000_000_000));
-        let resets = humantime::format_rfc3339_seconds(resets);
+        let resets = jiff::Timestamp::from_millisecond(resets_ms.cast_signed());
+        let resets = resets.unwrap_or(jiff::Timestamp::MAX);
         match left {
             0 => format!("{self} is exhausted. It resets at {resets}"),
             _ => format!(

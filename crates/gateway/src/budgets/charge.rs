@@ -66,7 +66,7 @@ impl Covering<'_> {
             };
             charge
                 .held
-                .extend(try_join_all(short.into_iter().map(wait)).await?);
+                .extend(Box::pin(try_join_all(short.into_iter().map(wait))).await?);
         }
         Ok(charge)
     }

@@ -6,7 +6,6 @@ use chancery_budget::Urgency;
 use chancery_client::{Client, RetryPolicy, v1};
 use metrics::Counter;
 use tokio::time::{Instant, sleep_until, timeout};
-use tokio_util::sync::CancellationToken;
 
 use super::{Budget, Budgets, now};
 
@@ -18,20 +17,19 @@ const MAX_REPORTS: usize = 4_096;
 const MAX_WITH_OPTIONAL_REPORTS: usize = 128;
 
 impl Budgets {
-    /// Leases until `finishing` is cancelled, then returns every slice.
-    pub(crate) async fn lease(
-        &self,
-        client: &Client,
-        leases: Counter,
-        finishing: CancellationToken,
-    ) {
+    /// Makes [`lease`](Self::lease) return every slice, and end.
+    pub(crate) fn finish(&self) {
+        self.finishing.cancel();
+    }
+
+    pub(crate) async fn lease(&self, client: &Client, leases: Counter) {
         let client = client.with_retry(RetryPolicy {
             deadline: TIMEOUT,
             ..RetryPolicy::default()
         });
         let (mut is_recalled, mut last_problem) = (false, String::new());
         loop {
-            if finishing.is_cancelled() && !std::mem::replace(&mut is_recalled, true) {
+            if self.finishing.is_cancelled() && !std::mem::replace(&mut is_recalled, true) {
                 let table = self.table.read().clone();
                 table
                     .by_id
@@ -44,7 +42,7 @@ impl Budgets {
                 return;
             } else if budgets.is_empty() {
                 let demand = timeout(INTERVAL, self.demand.notified());
-                finishing.run_until_cancelled(demand).await;
+                self.finishing.run_until_cancelled(demand).await;
                 continue;
             }
             leases.increment(1);

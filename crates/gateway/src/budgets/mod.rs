@@ -13,6 +13,7 @@ use chancery_client::{SystemClock, v1, v1::budget_key::Subject};
 use chancery_credential::{Claims, ConsistencyToken, GrantSetName};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use self::budget::Budget;
 pub(crate) use self::{
@@ -26,6 +27,7 @@ pub(crate) struct Budgets {
     table: RwLock<Arc<Table>>,
     /// Notified when a call begins to wait for a lease.
     demand: Notify,
+    finishing: CancellationToken,
 }
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! The cluster's connections, with their secrets opened.
+//! The cluster's connections, with their secrets opened and their budgets.
 
 mod table;
 
@@ -16,6 +16,7 @@ use self::table::Table;
 pub(crate) use self::table::{Connection, Secret, Upstream};
 use crate::{
     Error,
+    budgets::Budgets,
     mcp::SessionKeys,
     read_sealing_keys,
     refusals::{NOT_READY, UNKNOWN_CONNECTION},
@@ -31,6 +32,7 @@ const MIN_READ_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Connections {
     table: watch::Sender<Table>,
+    pub(crate) budgets: Budgets,
     /// Locked while the next table is built.
     sources: Mutex<Sources>,
     directory: PathBuf,
@@ -50,6 +52,7 @@ impl Connections {
         let keys = read_sealing_keys(&directory)?;
         Ok(Self {
             table: watch::Sender::new(Table::default().next(None, &keys, &telemetry)),
+            budgets: Budgets::default(),
             sources: Mutex::new(Sources {
                 keys,
                 keys_read_at: Instant::now(),
@@ -141,7 +144,7 @@ impl Connections {
         }
     }
 
-    async fn update(&self, message: v1::WatchConnectionsResponse) {
+    async fn update(&self, mut message: v1::WatchConnectionsResponse) {
         let mut sources = self.sources.lock().await;
         if !self.table.borrow().is_superseded_by(&message) {
             return;
@@ -151,10 +154,11 @@ impl Connections {
         if secrets.any(|secret| !ids.contains(&secret.key_id)) {
             self.read_keys(&mut sources).await;
         }
-        tracing::info!(
-            count = message.connections.len(),
-            "received the connections"
-        );
+        let (count, budgets) = (message.connections.len(), message.budgets.len());
+        tracing::info!(count, budgets, "received the connections");
+        // First, so that no request finds a connection without its budgets.
+        self.budgets.update(&message, &self.telemetry);
+        message.budgets = Vec::new();
         sources.latest = Some(message);
         self.publish(&sources);
     }

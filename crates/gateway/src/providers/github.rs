@@ -42,7 +42,8 @@ struct Installation {
 /// Which of the account's repositories a rule reaches.
 enum Reach {
     None,
-    One(String),
+    /// With the permissions that the rule can need, unless that is any.
+    One(String, Option<&'static [&'static str]>),
     Many,
 }
 
@@ -132,8 +133,7 @@ impl Source for App {
             .iter()
             .map(Rule::from)
             .collect();
-        self.installation
-            .narrowing(&rules, &token.scope.to_string())
+        self.installation.narrowing(&rules)
     }
 
     fn is_credential_path(&self, path: &str) -> bool {
@@ -150,50 +150,52 @@ pub(super) fn answer(body: &[u8]) -> Option<Answer> {
 
 impl Installation {
     /// GitHub reads an empty list as "everything", so an empty result is refused.
-    fn narrowing(&self, rules: &[Rule], scopes: &str) -> Result<String, Refusal> {
-        let permissions = self.permissions(scopes, rules.iter().all(is_read_only));
-        if permissions.is_empty() {
-            return Err(NOTHING_GRANTED.because(format!(
-                "the token's scopes name none of the connection's permissions: use some of {}",
-                self.permissions
-            )));
-        }
-        let mut repositories = BTreeSet::new();
+    fn narrowing(&self, rules: &[Rule]) -> Result<String, Refusal> {
+        let most = github_permissions(&self.permissions).unwrap_or_default();
+        let (mut permissions, mut repositories) = (BTreeMap::new(), BTreeSet::new());
+        let mut reaches_many = false;
         for rule in rules {
+            let mut needed: Option<&[&str]> = None;
             match self.reach(rule.pattern()) {
-                Reach::Many => return Ok(json!({ "permissions": permissions }).to_string()),
-                Reach::One(name) => drop(repositories.insert(name)),
+                Reach::Many => reaches_many = true,
+                Reach::One(name, names) => {
+                    repositories.insert(name);
+                    needed = names;
+                }
                 Reach::None => {}
             }
+            for (name, level) in most
+                .iter()
+                .filter(|it| needed.is_none_or(|all| all.contains(it.0)))
+            {
+                if !is_read_only(rule) {
+                    permissions.insert(*name, *level);
+                } else if *name != "workflows" {
+                    // That permission has no level for reading.
+                    permissions.entry(*name).or_insert("read");
+                }
+            }
         }
-        if repositories.is_empty() {
-            let account = &self.account;
+        let account = &self.account;
+        if !reaches_many && repositories.is_empty() {
             return Err(NOTHING_GRANTED.because(format!(
                 "no rule of this grant names a repository of {account}, so its GitHub token would \
                  reach none. Put a rule such as `/graphql` into the same grant as a rule for \
-                 `/repos/{account}/REPOSITORY/*`"
+                 `/repos/{account}/REPOSITORY/`"
             )));
         }
-        Ok(json!({ "permissions": permissions, "repositories": repositories }).to_string())
-    }
-
-    fn permissions(&self, scopes: &str, is_read_only: bool) -> BTreeMap<&str, &str> {
-        let scopes: Vec<_> = scopes
-            .split(' ')
-            .filter_map(github_permissions)
-            .flatten()
-            .collect();
-        let mut permissions = github_permissions(&self.permissions).unwrap_or_default();
-        permissions.retain(|name, level| {
-            let has = |level| scopes.is_empty() || scopes.contains(&(*name, level));
-            // The permission `workflows` has no level for reading.
-            let is_lowered = is_read_only || !has("write");
-            if is_lowered {
-                *level = "read";
+        if permissions.is_empty() {
+            return Err(NOTHING_GRANTED.because(format!(
+                "the rules of this grant need a permission that the connection lacks: it has only {}",
+                self.permissions
+            )));
+        }
+        Ok(match reaches_many {
+            true => json!({ "permissions": permissions }).to_string(),
+            false => {
+                json!({ "permissions": permissions, "repositories": repositories }).to_string()
             }
-            (has("read") || has("write")) && !(is_lowered && *name == "workflows")
-        });
-        permissions
+        })
     }
 
     fn reach(&self, pattern: &str) -> Reach {
@@ -202,20 +204,21 @@ impl Installation {
             .strip_suffix('*')
             .map_or((&*pattern, false), |it| (it, true));
         let api = format!("{}/repos/{}/", self.api_path, self.account);
-        for (start, suffix) in [(api, ""), (format!("/{}/", self.account), ".git")] {
-            let name = match path
-                .strip_prefix(&start)
-                .map(|rest| (rest, rest.split_once('/')))
-            {
-                Some((_, Some((name, _)))) => name,
-                Some(_) if is_prefix => return Reach::Many,
-                Some((name, None)) => name,
-                None if is_prefix && start.starts_with(path) => return Reach::Many,
-                None => continue,
+        for (start, is_git) in [(api, false), (format!("/{}/", self.account), true)] {
+            let (name, resource) =
+                match path.strip_prefix(&start).map(|it| (it, it.split_once('/'))) {
+                    Some((_, Some(split))) => split,
+                    Some(_) if is_prefix => return Reach::Many,
+                    Some((name, None)) => (name, ""),
+                    None if is_prefix && start.starts_with(path) => return Reach::Many,
+                    None => continue,
+                };
+            let (name, resource) = match is_git {
+                true => (name.strip_suffix(".git").unwrap_or(name), "git"),
+                false => (name, resource.split('/').next().unwrap_or_default()),
             };
-            let name = name.strip_suffix(suffix).unwrap_or(name);
             if !name.is_empty() {
-                return Reach::One(name.to_owned());
+                return Reach::One(name.to_owned(), permissions_for(resource));
             }
         }
         Reach::None
@@ -240,6 +243,17 @@ impl Installation {
     }
 }
 
+/// The permissions that the endpoints below `/repos/OWNER/REPOSITORY/RESOURCE` can need.
+fn permissions_for(resource: &str) -> Option<&'static [&'static str]> {
+    match resource {
+        // A pull request is also an issue.
+        "issues" | "labels" | "milestones" => Some(&["issues", "pull_requests"]),
+        "pulls" => Some(&["pull_requests", "contents", "workflows"]),
+        "contents" | "git" | "readme" | "releases" => Some(&["contents", "workflows"]),
+        _ => None,
+    }
+}
+
 /// git fetches with a `POST` to `git-upload-pack`.
 fn is_read_only(rule: &Rule) -> bool {
     let methods = rule.methods();
@@ -259,14 +273,14 @@ mod tests {
         Installation {
             account: "acme".to_owned(),
             api_path: String::new(),
-            permissions: "contents:write,issues:read".to_owned(),
+            permissions: "contents:write,issues:write,checks:read".to_owned(),
         }
     }
 
-    fn narrow(rules: &str, scopes: &str, field: &str) -> Option<Value> {
+    fn narrow(rules: &str, field: &str) -> Option<Value> {
         let rule = |it: &str| Rule::from(&it.parse::<ToolLimit>().unwrap().0);
         let rules: Vec<_> = rules.split(' ').map(rule).collect();
-        let body = installation().narrowing(&rules, scopes).ok()?;
+        let body = installation().narrowing(&rules).ok()?;
         Some(serde_json::from_str::<Value>(&body).unwrap()[field].clone())
     }
 
@@ -288,29 +302,28 @@ mod tests {
             ("/graphql", None),
             ("/repos/acme-other/*", None),
         ] {
-            assert_eq!(narrow(rules, "", "repositories"), expected, "{rules}");
+            assert_eq!(narrow(rules, "repositories"), expected, "{rules}");
         }
     }
 
     #[test]
-    fn scopes_and_read_only_rules_lower_the_permissions() {
+    fn a_token_has_only_the_permissions_that_its_rules_need() {
         let fetch = "/acme/a.git/*(action:GET) /acme/a.git/git-upload-pack(action:POST)";
-        for (rules, scopes, expected) in [
+        let mixed = "/repos/acme/a/issues/* /repos/acme/a/*(action:GET)";
+        for (rules, expected) in [
             (
                 "/*",
-                "other",
-                Some(json!({ "contents": "write", "issues": "read" })),
+                json!({ "contents": "write", "issues": "write", "checks": "read" }),
             ),
+            (fetch, json!({ "contents": "read" })),
+            ("/acme/a.git/*", json!({ "contents": "write" })),
+            ("/repos/acme/a/issues*", json!({ "issues": "write" })),
             (
-                fetch,
-                "",
-                Some(json!({ "contents": "read", "issues": "read" })),
+                mixed,
+                json!({ "contents": "read", "issues": "write", "checks": "read" }),
             ),
-            ("/*", "issues:write", Some(json!({ "issues": "read" }))),
-            ("/*", "contents:read", Some(json!({ "contents": "read" }))),
-            ("/*", "administration:write", None),
         ] {
-            assert_eq!(narrow(rules, scopes, "permissions"), expected, "{scopes}");
+            assert_eq!(narrow(rules, "permissions"), Some(expected), "{rules}");
         }
     }
 

@@ -5,27 +5,28 @@ use std::sync::{Arc, OnceLock};
 use chancery_client::Accepted;
 use chancery_connection::{Refusal, Route, WEBSOCKET};
 use chancery_credential::SpiffeId;
-use http::{Response, StatusCode, header, request::Parts};
+use http::{Response, header, request::Parts};
 use http_body::Body;
-use http_body_util::{Either, Full};
-use hyper::{body::Incoming, upgrade::OnUpgrade};
+use hyper::upgrade::OnUpgrade;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
     authorize::{self, Buffering},
+    metered,
     provided::Provided,
     record::Record,
+    relay::relay,
 };
 use crate::{
     agents::{Agent, Reservation},
-    body::{Received, Relayed, RequestBody, ResponseBody, Stream},
+    body::{Received, RequestBody, ResponseBody, Stream},
     connections::{Connection, Secret, Upstream},
     gateway::Shared,
     hygiene,
     listener::Peer,
     mcp::Session,
-    refusals::{self, HOST, INVALID_TARGET, NO_SECRET, STREAM_TOO_OLD},
-    upstream::{self, Destination, Head, Lease},
+    refusals::{self, HOST, INVALID_TARGET, NO_SECRET, STREAM_TOO_OLD, UPGRADE},
+    upstream::{self, Destination, Head},
     websocket,
 };
 
@@ -65,6 +66,12 @@ pub(super) async fn forward(
     // From here on, the headers that are checked are those that are sent.
     hygiene::clean_request(&mut head.headers);
 
+    let budgets = shared.connections.budgets.covering(route.connection, token);
+    let is_metered = budgets.counts_tokens();
+    if is_metered && is_websocket {
+        return Err(UPGRADE.because("a token budget cannot count what a WebSocket uses: use HTTP"));
+    }
+
     let (mut session, mut reservation) = (None, Reservation::default());
     let buffering = Buffering {
         limit: shared.limits.buffered_body_bytes,
@@ -73,8 +80,9 @@ pub(super) async fn forward(
     };
     let body = if connection.spec.mcp_path.is_empty() {
         authorize::http(token, &route, record)?;
-        match &provided {
-            Some(it) => Box::pin(it.body(&route, &mut head, body, &stream, buffering)).await?,
+        match provided.as_ref().filter(|it| it.provider.signs()) {
+            Some(it) => Box::pin(it.aws_body(&route, &mut head, body, &stream, buffering)).await?,
+            None if is_metered => Box::pin(metered::body(&head, body, &stream, buffering)).await?,
             None => RequestBody::of(body, &stream).await?,
         }
     } else {
@@ -91,6 +99,9 @@ pub(super) async fn forward(
         session = Some(Session::open(keys, owner, &mut head.headers)?);
         RequestBody::Buffered(body)
     };
+
+    let tokens = is_metered.then(|| metered::tokens(&head, route.target, &body));
+    let mut charge = budgets.reserve(tokens.unwrap_or(0)).await?;
 
     let mut target = route.target.as_str().to_owned();
     if is_websocket {
@@ -120,7 +131,10 @@ pub(super) async fn forward(
         upstream,
     };
     let sent_at = Instant::now();
-    let sending = upstream::send(&destination, head, body, || record.accept());
+    let sending = upstream::send(&destination, head, body, || {
+        record.accept();
+        charge.sent();
+    });
     let sent = timeout_at(stream.deadline, sending).await.map_err(|_| {
         STREAM_TOO_OLD.because(format!(
             "{} did not respond within the maximum stream age, and may have executed the request",
@@ -133,7 +147,7 @@ pub(super) async fn forward(
         provided.provider.observe(token, issued, &response);
     }
     connection.meters.upstream_seconds.record(sent_at.elapsed());
-    let mut response = relay(shared, response, lease, stream.clone(), upgrade)?;
+    let mut response = relay(shared, response, lease, stream.clone(), upgrade, charge)?;
     if let Some(session) = session {
         session.bind(stream.secret.key_id(), response.headers_mut());
     }
@@ -174,48 +188,4 @@ fn find_upstream<'a>(stream: &'a Stream, route: &Route<'_>) -> Result<&'a Upstre
                 "{host} is not a host of this connection: see `chancery connection show {name}`"
             ))
         })
-}
-
-/// Builds the agent's response from only the status, the cleaned headers and the scrubbed body.
-fn relay(
-    shared: &Shared,
-    response: Response<Incoming>,
-    lease: Lease,
-    stream: Arc<Stream>,
-    upgrade: Option<OnUpgrade>,
-) -> Result<Response<ResponseBody>, Refusal> {
-    let (mut head, body) = response.into_parts();
-    let is_switching = head.status == StatusCode::SWITCHING_PROTOCOLS;
-    // S3 returns an object in the encoding in which it was stored.
-    let is_signed = stream.secret.provider.as_ref().is_some_and(|it| it.signs());
-    if is_switching {
-        websocket::check_response(&head.headers)?;
-    } else if !body.is_end_stream() && !is_signed {
-        hygiene::check_response(&head.headers)?;
-    }
-    hygiene::clean_response(&mut head.headers);
-    stream.scrubber().headers(&mut head.headers);
-    let body = if is_switching {
-        let both = upgrade.zip(head.extensions.remove::<OnUpgrade>());
-        let (agent, server) = both.ok_or_else(websocket::unrequested)?;
-        websocket::announce(&mut head.headers);
-        let relay = websocket::relay(agent, server, lease, stream);
-        shared.tasks.spawn(
-            shared
-                .closing
-                .child_token()
-                .run_until_cancelled_owned(Box::pin(relay)),
-        );
-        Either::Left(Full::default())
-    } else {
-        Either::Right(Relayed::new(
-            Received::new(body, head.version),
-            lease,
-            stream,
-        ))
-    };
-    let mut response = Response::new(body);
-    *response.status_mut() = head.status;
-    *response.headers_mut() = head.headers;
-    Ok(response)
 }

@@ -3,8 +3,10 @@
 mod admit;
 mod authorize;
 mod forward;
+mod metered;
 mod provided;
 mod record;
+mod relay;
 
 use std::sync::Arc;
 

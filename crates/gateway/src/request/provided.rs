@@ -51,8 +51,8 @@ impl<'a> Provided<'a> {
         }
     }
 
-    /// Prepares the body. For AWS, it also refuses what returns credentials or cannot be signed.
-    pub(super) async fn body(
+    /// Prepares the body for AWS, and refuses what returns credentials or cannot be signed.
+    pub(super) async fn aws_body(
         &self,
         route: &Route<'_>,
         head: &mut Parts,
@@ -60,9 +60,6 @@ impl<'a> Provided<'a> {
         stream: &Arc<Stream>,
         buffering: Buffering<'_>,
     ) -> Result<RequestBody, Refusal> {
-        if !self.provider.signs() {
-            return RequestBody::of(body, stream).await;
-        }
         // SDKs download a large object in ranges, and would corrupt it if they got the whole for
         // each. No range can reveal the secret key, which is never sent.
         head.headers

@@ -165,7 +165,14 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("connection", &["client", "credential"]),
     (
         "gateway",
-        &["budget", "client", "connection", "credential", "files", "outbound"],
+        &[
+            "budget",
+            "client",
+            "connection",
+            "credential",
+            "files",
+            "outbound",
+        ],
     ),
     ("budget", &["wire"]),
     ("proxy", &["client", "connection", "credential", "outbound"]),
