@@ -54,7 +54,7 @@ impl Connection {
         require(is_path(mcp_path), format_args!("the MCP path {PATH_RULE}"))?;
         require(
             ERROR_FORMATS.contains(&error_format.as_str()),
-            "the error format must be `openai`, `anthropic`, `github`, `slack` or empty",
+            "the error format must be `openai`, `anthropic`, `github`, `slack`, `aws` or empty",
         )?;
         require(
             key_variables.len() <= MAX_KEY_VARIABLES && are_distinct(key_variables.iter()),
