@@ -98,7 +98,7 @@ type ConnectionSpec struct {
 	// The path of the MCP endpoint, if the upstream is an MCP server. Grants then name tools, and no
 	// other path is forwarded. If empty, grants name HTTP methods and paths.
 	McpPath string `protobuf:"bytes,3,opt,name=mcp_path,json=mcpPath,proto3" json:"mcp_path,omitempty"`
-	// The format of refusals: `openai`, `anthropic`, `github` or `slack`. Empty for plain JSON.
+	// The format of refusals: `openai`, `anthropic`, `github`, `slack` or `aws`. Empty for plain JSON.
 	ErrorFormat string `protobuf:"bytes,4,opt,name=error_format,json=errorFormat,proto3" json:"error_format,omitempty"`
 	// The environment variables that `agent run` sets to a placeholder key, at most 8. Each name
 	// ends in `_KEY`, `_TOKEN`, `_SECRET` or `_PASSWORD`.
@@ -110,7 +110,9 @@ type ConnectionSpec struct {
 	// clients that ignore proxies. Its name ends in `_URL`. May be empty.
 	BaseUrlVariable string `protobuf:"bytes,7,opt,name=base_url_variable,json=baseUrlVariable,proto3" json:"base_url_variable,omitempty"`
 	// The path that the base URL ends in, such as `/v1`. May be empty.
-	BaseUrlPath   string `protobuf:"bytes,8,opt,name=base_url_path,json=baseUrlPath,proto3" json:"base_url_path,omitempty"`
+	BaseUrlPath string `protobuf:"bytes,8,opt,name=base_url_path,json=baseUrlPath,proto3" json:"base_url_path,omitempty"`
+	// Where gateways get short-lived credentials. If unset, they attach the sealed secret itself.
+	Provider      *Provider `protobuf:"bytes,9,opt,name=provider,proto3" json:"provider,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -201,6 +203,123 @@ func (x *ConnectionSpec) GetBaseUrlPath() string {
 	return ""
 }
 
+func (x *ConnectionSpec) GetProvider() *Provider {
+	if x != nil {
+		return x.Provider
+	}
+	return nil
+}
+
+// A source of short-lived credentials.
+type Provider struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `aws`, `github-app`, `oauth`, `openai` or `anthropic`.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// At most 16 settings, in order of their names. None of them is secret.
+	Settings      []*ProviderSetting `protobuf:"bytes,2,rep,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Provider) Reset() {
+	*x = Provider{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Provider) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Provider) ProtoMessage() {}
+
+func (x *Provider) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Provider.ProtoReflect.Descriptor instead.
+func (*Provider) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Provider) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Provider) GetSettings() []*ProviderSetting {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+// A setting of a provider, such as `role-arn`.
+type ProviderSetting struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1 to 32 lower-case letters, digits and hyphens.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// 1 to 1,024 printable ASCII characters.
+	Value         string `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProviderSetting) Reset() {
+	*x = ProviderSetting{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProviderSetting) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProviderSetting) ProtoMessage() {}
+
+func (x *ProviderSetting) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProviderSetting.ProtoReflect.Descriptor instead.
+func (*ProviderSetting) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ProviderSetting) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ProviderSetting) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
 // A server of a connection. It is always reached over TLS.
 type Upstream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -222,7 +341,7 @@ type Upstream struct {
 
 func (x *Upstream) Reset() {
 	*x = Upstream{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[2]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -234,7 +353,7 @@ func (x *Upstream) String() string {
 func (*Upstream) ProtoMessage() {}
 
 func (x *Upstream) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[2]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -247,7 +366,7 @@ func (x *Upstream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upstream.ProtoReflect.Descriptor instead.
 func (*Upstream) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{2}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Upstream) GetHost() string {
@@ -337,7 +456,7 @@ type HeaderCredential struct {
 
 func (x *HeaderCredential) Reset() {
 	*x = HeaderCredential{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[3]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -349,7 +468,7 @@ func (x *HeaderCredential) String() string {
 func (*HeaderCredential) ProtoMessage() {}
 
 func (x *HeaderCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[3]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -362,7 +481,7 @@ func (x *HeaderCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeaderCredential.ProtoReflect.Descriptor instead.
 func (*HeaderCredential) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{3}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HeaderCredential) GetName() string {
@@ -393,7 +512,7 @@ type SealedSecret struct {
 
 func (x *SealedSecret) Reset() {
 	*x = SealedSecret{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[4]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -405,7 +524,7 @@ func (x *SealedSecret) String() string {
 func (*SealedSecret) ProtoMessage() {}
 
 func (x *SealedSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[4]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -418,7 +537,7 @@ func (x *SealedSecret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealedSecret.ProtoReflect.Descriptor instead.
 func (*SealedSecret) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{4}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SealedSecret) GetKeyId() string {
@@ -440,7 +559,8 @@ type Connection struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The API that it describes.
 	Spec *ConnectionSpec `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
-	// The sealed secret. Its `ciphertext` is sent only to gateways.
+	// The sealed secret. Its `ciphertext` is sent only to gateways. Unset if the connection's provider
+	// needs no secret.
 	Secret *SealedSecret `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
 	// The SHA-256 of the ciphertext, for comparing the connection with a file.
 	CiphertextSha256 []byte `protobuf:"bytes,3,opt,name=ciphertext_sha256,json=ciphertextSha256,proto3" json:"ciphertext_sha256,omitempty"`
@@ -454,7 +574,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[5]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -466,7 +586,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[5]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -479,7 +599,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{5}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Connection) GetSpec() *ConnectionSpec {
@@ -534,7 +654,7 @@ type PutGatewayRequest struct {
 
 func (x *PutGatewayRequest) Reset() {
 	*x = PutGatewayRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[6]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -546,7 +666,7 @@ func (x *PutGatewayRequest) String() string {
 func (*PutGatewayRequest) ProtoMessage() {}
 
 func (x *PutGatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[6]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -559,7 +679,7 @@ func (x *PutGatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGatewayRequest.ProtoReflect.Descriptor instead.
 func (*PutGatewayRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{6}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PutGatewayRequest) GetMeta() *CommandMeta {
@@ -601,7 +721,7 @@ type PutGatewayResponse struct {
 
 func (x *PutGatewayResponse) Reset() {
 	*x = PutGatewayResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[7]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -613,7 +733,7 @@ func (x *PutGatewayResponse) String() string {
 func (*PutGatewayResponse) ProtoMessage() {}
 
 func (x *PutGatewayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[7]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -626,7 +746,7 @@ func (x *PutGatewayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGatewayResponse.ProtoReflect.Descriptor instead.
 func (*PutGatewayResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{7}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PutGatewayResponse) GetCommitted() *Committed {
@@ -649,7 +769,7 @@ type RemoveGatewayRequest struct {
 
 func (x *RemoveGatewayRequest) Reset() {
 	*x = RemoveGatewayRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[8]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -661,7 +781,7 @@ func (x *RemoveGatewayRequest) String() string {
 func (*RemoveGatewayRequest) ProtoMessage() {}
 
 func (x *RemoveGatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[8]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -674,7 +794,7 @@ func (x *RemoveGatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGatewayRequest.ProtoReflect.Descriptor instead.
 func (*RemoveGatewayRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{8}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RemoveGatewayRequest) GetMeta() *CommandMeta {
@@ -702,7 +822,7 @@ type RemoveGatewayResponse struct {
 
 func (x *RemoveGatewayResponse) Reset() {
 	*x = RemoveGatewayResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[9]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -714,7 +834,7 @@ func (x *RemoveGatewayResponse) String() string {
 func (*RemoveGatewayResponse) ProtoMessage() {}
 
 func (x *RemoveGatewayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[9]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -727,7 +847,7 @@ func (x *RemoveGatewayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGatewayResponse.ProtoReflect.Descriptor instead.
 func (*RemoveGatewayResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{9}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RemoveGatewayResponse) GetCommitted() *Committed {
@@ -744,7 +864,8 @@ type PutConnectionRequest struct {
 	Meta *CommandMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
 	// The API. A cluster has at most 256 connections.
 	Spec *ConnectionSpec `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
-	// The secret, sealed for `spec` and the cluster's trust domain.
+	// The secret, sealed for `spec` and the cluster's trust domain. Unset if the provider is `aws`,
+	// `openai` or `anthropic`.
 	Secret *SealedSecret `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`
 	// The `changed_revision` of the connection to replace, or 0 to create one. Refused with
 	// `CONNECTION_CHANGED` if it does not match.
@@ -755,7 +876,7 @@ type PutConnectionRequest struct {
 
 func (x *PutConnectionRequest) Reset() {
 	*x = PutConnectionRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[10]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -767,7 +888,7 @@ func (x *PutConnectionRequest) String() string {
 func (*PutConnectionRequest) ProtoMessage() {}
 
 func (x *PutConnectionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[10]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -780,7 +901,7 @@ func (x *PutConnectionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutConnectionRequest.ProtoReflect.Descriptor instead.
 func (*PutConnectionRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{10}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PutConnectionRequest) GetMeta() *CommandMeta {
@@ -822,7 +943,7 @@ type PutConnectionResponse struct {
 
 func (x *PutConnectionResponse) Reset() {
 	*x = PutConnectionResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[11]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -834,7 +955,7 @@ func (x *PutConnectionResponse) String() string {
 func (*PutConnectionResponse) ProtoMessage() {}
 
 func (x *PutConnectionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[11]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -847,7 +968,7 @@ func (x *PutConnectionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutConnectionResponse.ProtoReflect.Descriptor instead.
 func (*PutConnectionResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{11}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PutConnectionResponse) GetCommitted() *Committed {
@@ -870,7 +991,7 @@ type RemoveConnectionRequest struct {
 
 func (x *RemoveConnectionRequest) Reset() {
 	*x = RemoveConnectionRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[12]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +1003,7 @@ func (x *RemoveConnectionRequest) String() string {
 func (*RemoveConnectionRequest) ProtoMessage() {}
 
 func (x *RemoveConnectionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[12]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +1016,7 @@ func (x *RemoveConnectionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveConnectionRequest.ProtoReflect.Descriptor instead.
 func (*RemoveConnectionRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{12}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RemoveConnectionRequest) GetMeta() *CommandMeta {
@@ -923,7 +1044,7 @@ type RemoveConnectionResponse struct {
 
 func (x *RemoveConnectionResponse) Reset() {
 	*x = RemoveConnectionResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[13]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -935,7 +1056,7 @@ func (x *RemoveConnectionResponse) String() string {
 func (*RemoveConnectionResponse) ProtoMessage() {}
 
 func (x *RemoveConnectionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[13]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -948,7 +1069,7 @@ func (x *RemoveConnectionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveConnectionResponse.ProtoReflect.Descriptor instead.
 func (*RemoveConnectionResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{13}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RemoveConnectionResponse) GetCommitted() *Committed {
@@ -969,7 +1090,7 @@ type ListConnectionsRequest struct {
 
 func (x *ListConnectionsRequest) Reset() {
 	*x = ListConnectionsRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[14]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -981,7 +1102,7 @@ func (x *ListConnectionsRequest) String() string {
 func (*ListConnectionsRequest) ProtoMessage() {}
 
 func (x *ListConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[14]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -994,7 +1115,7 @@ func (x *ListConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*ListConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{14}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListConnectionsRequest) GetMinRevision() string {
@@ -1021,7 +1142,7 @@ type ListConnectionsResponse struct {
 
 func (x *ListConnectionsResponse) Reset() {
 	*x = ListConnectionsResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[15]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1033,7 +1154,7 @@ func (x *ListConnectionsResponse) String() string {
 func (*ListConnectionsResponse) ProtoMessage() {}
 
 func (x *ListConnectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[15]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1046,7 +1167,7 @@ func (x *ListConnectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConnectionsResponse.ProtoReflect.Descriptor instead.
 func (*ListConnectionsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{15}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListConnectionsResponse) GetConsistencyToken() string {
@@ -1086,7 +1207,7 @@ type WatchConnectionsRequest struct {
 
 func (x *WatchConnectionsRequest) Reset() {
 	*x = WatchConnectionsRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[16]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1098,7 +1219,7 @@ func (x *WatchConnectionsRequest) String() string {
 func (*WatchConnectionsRequest) ProtoMessage() {}
 
 func (x *WatchConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[16]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1111,10 +1232,10 @@ func (x *WatchConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*WatchConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{16}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{18}
 }
 
-// All connections. Each message replaces the previous one.
+// All connections and budgets. Each message replaces the previous one.
 type WatchConnectionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consistency token of a state that has these connections.
@@ -1122,14 +1243,16 @@ type WatchConnectionsResponse struct {
 	// The connections, with their sealed secrets.
 	Connections []*Connection `protobuf:"bytes,2,rep,name=connections,proto3" json:"connections,omitempty"`
 	// The cluster's trust domain, for which secrets are sealed.
-	TrustDomain   string `protobuf:"bytes,3,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
+	TrustDomain string `protobuf:"bytes,3,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
+	// The budgets, without their usage.
+	Budgets       []*Budget `protobuf:"bytes,4,rep,name=budgets,proto3" json:"budgets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchConnectionsResponse) Reset() {
 	*x = WatchConnectionsResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[17]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1141,7 +1264,7 @@ func (x *WatchConnectionsResponse) String() string {
 func (*WatchConnectionsResponse) ProtoMessage() {}
 
 func (x *WatchConnectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[17]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1154,7 +1277,7 @@ func (x *WatchConnectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchConnectionsResponse.ProtoReflect.Descriptor instead.
 func (*WatchConnectionsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{17}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *WatchConnectionsResponse) GetConsistencyToken() string {
@@ -1178,6 +1301,107 @@ func (x *WatchConnectionsResponse) GetTrustDomain() string {
 	return ""
 }
 
+func (x *WatchConnectionsResponse) GetBudgets() []*Budget {
+	if x != nil {
+		return x.Budgets
+	}
+	return nil
+}
+
+// The request of `GatewayService.MintAssertion`.
+type MintAssertionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A valid token for the audience `connection:NAME`. The connection's provider must be one that
+	// takes assertions, which means that the connection has no secret.
+	Token         string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MintAssertionRequest) Reset() {
+	*x = MintAssertionRequest{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MintAssertionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MintAssertionRequest) ProtoMessage() {}
+
+func (x *MintAssertionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MintAssertionRequest.ProtoReflect.Descriptor instead.
+func (*MintAssertionRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *MintAssertionRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+// The response of `GatewayService.MintAssertion`.
+type MintAssertionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// An ES256 JWT that is valid for five minutes. Its subject is the token's acting agent, and its
+	// audience is `urn:chancery:gateway:NAME`, for which no agent can mint a token.
+	Assertion     string `protobuf:"bytes,1,opt,name=assertion,proto3" json:"assertion,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MintAssertionResponse) Reset() {
+	*x = MintAssertionResponse{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MintAssertionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MintAssertionResponse) ProtoMessage() {}
+
+func (x *MintAssertionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MintAssertionResponse.ProtoReflect.Descriptor instead.
+func (*MintAssertionResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *MintAssertionResponse) GetAssertion() string {
+	if x != nil {
+		return x.Assertion
+	}
+	return ""
+}
+
 // The request of `GatewayService.AwaitGateways`.
 type AwaitGatewaysRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1192,7 +1416,7 @@ type AwaitGatewaysRequest struct {
 
 func (x *AwaitGatewaysRequest) Reset() {
 	*x = AwaitGatewaysRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[18]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1428,7 @@ func (x *AwaitGatewaysRequest) String() string {
 func (*AwaitGatewaysRequest) ProtoMessage() {}
 
 func (x *AwaitGatewaysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[18]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1441,7 @@ func (x *AwaitGatewaysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitGatewaysRequest.ProtoReflect.Descriptor instead.
 func (*AwaitGatewaysRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{18}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AwaitGatewaysRequest) GetConsistencyToken() string {
@@ -1251,7 +1475,7 @@ type AwaitGatewaysResponse struct {
 
 func (x *AwaitGatewaysResponse) Reset() {
 	*x = AwaitGatewaysResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[19]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1487,7 @@ func (x *AwaitGatewaysResponse) String() string {
 func (*AwaitGatewaysResponse) ProtoMessage() {}
 
 func (x *AwaitGatewaysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[19]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1500,7 @@ func (x *AwaitGatewaysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitGatewaysResponse.ProtoReflect.Descriptor instead.
 func (*AwaitGatewaysResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{19}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AwaitGatewaysResponse) GetEnforced() bool {
@@ -1304,11 +1528,11 @@ var File_chancery_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\x19chancery/v1/gateway.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1dchancery/v1/consistency.proto\"d\n" +
+	"\x19chancery/v1/gateway.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x18chancery/v1/budget.proto\x1a\x1dchancery/v1/consistency.proto\"d\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12'\n" +
 	"\x0fkey_thumbprints\x18\x02 \x03(\tR\x0ekeyThumbprints\x12\x1c\n" +
-	"\taddresses\x18\x03 \x03(\tR\taddresses\"\xbb\x02\n" +
+	"\taddresses\x18\x03 \x03(\tR\taddresses\"\xee\x02\n" +
 	"\x0eConnectionSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\tupstreams\x18\x02 \x03(\v2\x15.chancery.v1.UpstreamR\tupstreams\x12\x19\n" +
@@ -1317,7 +1541,14 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\rkey_variables\x18\x05 \x03(\tR\fkeyVariables\x12-\n" +
 	"\x12placeholder_prefix\x18\x06 \x01(\tR\x11placeholderPrefix\x12*\n" +
 	"\x11base_url_variable\x18\a \x01(\tR\x0fbaseUrlVariable\x12\"\n" +
-	"\rbase_url_path\x18\b \x01(\tR\vbaseUrlPath\"\xc5\x01\n" +
+	"\rbase_url_path\x18\b \x01(\tR\vbaseUrlPath\x121\n" +
+	"\bprovider\x18\t \x01(\v2\x15.chancery.v1.ProviderR\bprovider\"X\n" +
+	"\bProvider\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x128\n" +
+	"\bsettings\x18\x02 \x03(\v2\x1c.chancery.v1.ProviderSettingR\bsettings\";\n" +
+	"\x0fProviderSetting\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\xc5\x01\n" +
 	"\bUpstream\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\rR\x04port\x127\n" +
@@ -1374,11 +1605,16 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\vconnections\x18\x02 \x03(\v2\x17.chancery.v1.ConnectionR\vconnections\x120\n" +
 	"\bgateways\x18\x03 \x03(\v2\x14.chancery.v1.GatewayR\bgateways\x12!\n" +
 	"\ftrust_domain\x18\x04 \x01(\tR\vtrustDomain\"\x19\n" +
-	"\x17WatchConnectionsRequest\"\xa5\x01\n" +
+	"\x17WatchConnectionsRequest\"\xd4\x01\n" +
 	"\x18WatchConnectionsResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x129\n" +
 	"\vconnections\x18\x02 \x03(\v2\x17.chancery.v1.ConnectionR\vconnections\x12!\n" +
-	"\ftrust_domain\x18\x03 \x01(\tR\vtrustDomain\"\x80\x01\n" +
+	"\ftrust_domain\x18\x03 \x01(\tR\vtrustDomain\x12-\n" +
+	"\abudgets\x18\x04 \x03(\v2\x13.chancery.v1.BudgetR\abudgets\",\n" +
+	"\x14MintAssertionRequest\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\"5\n" +
+	"\x15MintAssertionResponse\x12\x1c\n" +
+	"\tassertion\x18\x01 \x01(\tR\tassertion\"\x80\x01\n" +
 	"\x14AwaitGatewaysRequest\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12;\n" +
 	"\fwait_at_most\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -1386,7 +1622,7 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x15AwaitGatewaysResponse\x12\x1a\n" +
 	"\benforced\x18\x01 \x01(\bR\benforced\x12!\n" +
 	"\fhas_gateways\x18\x02 \x01(\bR\vhasGateways\x122\n" +
-	"\aat_most\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06atMost2\x89\x05\n" +
+	"\aat_most\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06atMost2\xe1\x05\n" +
 	"\x0eGatewayService\x12M\n" +
 	"\n" +
 	"PutGateway\x12\x1e.chancery.v1.PutGatewayRequest\x1a\x1f.chancery.v1.PutGatewayResponse\x12V\n" +
@@ -1395,7 +1631,8 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x10RemoveConnection\x12$.chancery.v1.RemoveConnectionRequest\x1a%.chancery.v1.RemoveConnectionResponse\x12\\\n" +
 	"\x0fListConnections\x12#.chancery.v1.ListConnectionsRequest\x1a$.chancery.v1.ListConnectionsResponse\x12a\n" +
 	"\x10WatchConnections\x12$.chancery.v1.WatchConnectionsRequest\x1a%.chancery.v1.WatchConnectionsResponse0\x01\x12V\n" +
-	"\rAwaitGateways\x12!.chancery.v1.AwaitGatewaysRequest\x1a\".chancery.v1.AwaitGatewaysResponseB8\n" +
+	"\rAwaitGateways\x12!.chancery.v1.AwaitGatewaysRequest\x1a\".chancery.v1.AwaitGatewaysResponse\x12V\n" +
+	"\rMintAssertion\x12!.chancery.v1.MintAssertionRequest\x1a\".chancery.v1.MintAssertionResponseB8\n" +
 	"\vchancery.v1B\x11GatewayOuterClassZ\x16chancery/v1;chanceryv1b\x06proto3"
 
 var (
@@ -1410,71 +1647,81 @@ func file_chancery_v1_gateway_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_gateway_proto_rawDescData
 }
 
-var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_chancery_v1_gateway_proto_goTypes = []any{
 	(*Gateway)(nil),                  // 0: chancery.v1.Gateway
 	(*ConnectionSpec)(nil),           // 1: chancery.v1.ConnectionSpec
-	(*Upstream)(nil),                 // 2: chancery.v1.Upstream
-	(*HeaderCredential)(nil),         // 3: chancery.v1.HeaderCredential
-	(*SealedSecret)(nil),             // 4: chancery.v1.SealedSecret
-	(*Connection)(nil),               // 5: chancery.v1.Connection
-	(*PutGatewayRequest)(nil),        // 6: chancery.v1.PutGatewayRequest
-	(*PutGatewayResponse)(nil),       // 7: chancery.v1.PutGatewayResponse
-	(*RemoveGatewayRequest)(nil),     // 8: chancery.v1.RemoveGatewayRequest
-	(*RemoveGatewayResponse)(nil),    // 9: chancery.v1.RemoveGatewayResponse
-	(*PutConnectionRequest)(nil),     // 10: chancery.v1.PutConnectionRequest
-	(*PutConnectionResponse)(nil),    // 11: chancery.v1.PutConnectionResponse
-	(*RemoveConnectionRequest)(nil),  // 12: chancery.v1.RemoveConnectionRequest
-	(*RemoveConnectionResponse)(nil), // 13: chancery.v1.RemoveConnectionResponse
-	(*ListConnectionsRequest)(nil),   // 14: chancery.v1.ListConnectionsRequest
-	(*ListConnectionsResponse)(nil),  // 15: chancery.v1.ListConnectionsResponse
-	(*WatchConnectionsRequest)(nil),  // 16: chancery.v1.WatchConnectionsRequest
-	(*WatchConnectionsResponse)(nil), // 17: chancery.v1.WatchConnectionsResponse
-	(*AwaitGatewaysRequest)(nil),     // 18: chancery.v1.AwaitGatewaysRequest
-	(*AwaitGatewaysResponse)(nil),    // 19: chancery.v1.AwaitGatewaysResponse
-	(*CommandMeta)(nil),              // 20: chancery.v1.CommandMeta
-	(*Committed)(nil),                // 21: chancery.v1.Committed
-	(*durationpb.Duration)(nil),      // 22: google.protobuf.Duration
+	(*Provider)(nil),                 // 2: chancery.v1.Provider
+	(*ProviderSetting)(nil),          // 3: chancery.v1.ProviderSetting
+	(*Upstream)(nil),                 // 4: chancery.v1.Upstream
+	(*HeaderCredential)(nil),         // 5: chancery.v1.HeaderCredential
+	(*SealedSecret)(nil),             // 6: chancery.v1.SealedSecret
+	(*Connection)(nil),               // 7: chancery.v1.Connection
+	(*PutGatewayRequest)(nil),        // 8: chancery.v1.PutGatewayRequest
+	(*PutGatewayResponse)(nil),       // 9: chancery.v1.PutGatewayResponse
+	(*RemoveGatewayRequest)(nil),     // 10: chancery.v1.RemoveGatewayRequest
+	(*RemoveGatewayResponse)(nil),    // 11: chancery.v1.RemoveGatewayResponse
+	(*PutConnectionRequest)(nil),     // 12: chancery.v1.PutConnectionRequest
+	(*PutConnectionResponse)(nil),    // 13: chancery.v1.PutConnectionResponse
+	(*RemoveConnectionRequest)(nil),  // 14: chancery.v1.RemoveConnectionRequest
+	(*RemoveConnectionResponse)(nil), // 15: chancery.v1.RemoveConnectionResponse
+	(*ListConnectionsRequest)(nil),   // 16: chancery.v1.ListConnectionsRequest
+	(*ListConnectionsResponse)(nil),  // 17: chancery.v1.ListConnectionsResponse
+	(*WatchConnectionsRequest)(nil),  // 18: chancery.v1.WatchConnectionsRequest
+	(*WatchConnectionsResponse)(nil), // 19: chancery.v1.WatchConnectionsResponse
+	(*MintAssertionRequest)(nil),     // 20: chancery.v1.MintAssertionRequest
+	(*MintAssertionResponse)(nil),    // 21: chancery.v1.MintAssertionResponse
+	(*AwaitGatewaysRequest)(nil),     // 22: chancery.v1.AwaitGatewaysRequest
+	(*AwaitGatewaysResponse)(nil),    // 23: chancery.v1.AwaitGatewaysResponse
+	(*CommandMeta)(nil),              // 24: chancery.v1.CommandMeta
+	(*Committed)(nil),                // 25: chancery.v1.Committed
+	(*Budget)(nil),                   // 26: chancery.v1.Budget
+	(*durationpb.Duration)(nil),      // 27: google.protobuf.Duration
 }
 var file_chancery_v1_gateway_proto_depIdxs = []int32{
-	2,  // 0: chancery.v1.ConnectionSpec.upstreams:type_name -> chancery.v1.Upstream
-	3,  // 1: chancery.v1.Upstream.header:type_name -> chancery.v1.HeaderCredential
-	1,  // 2: chancery.v1.Connection.spec:type_name -> chancery.v1.ConnectionSpec
-	4,  // 3: chancery.v1.Connection.secret:type_name -> chancery.v1.SealedSecret
-	20, // 4: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	21, // 5: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
-	20, // 6: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	21, // 7: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
-	20, // 8: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
-	1,  // 9: chancery.v1.PutConnectionRequest.spec:type_name -> chancery.v1.ConnectionSpec
-	4,  // 10: chancery.v1.PutConnectionRequest.secret:type_name -> chancery.v1.SealedSecret
-	21, // 11: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
-	20, // 12: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
-	21, // 13: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
-	5,  // 14: chancery.v1.ListConnectionsResponse.connections:type_name -> chancery.v1.Connection
-	0,  // 15: chancery.v1.ListConnectionsResponse.gateways:type_name -> chancery.v1.Gateway
-	5,  // 16: chancery.v1.WatchConnectionsResponse.connections:type_name -> chancery.v1.Connection
-	22, // 17: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
-	22, // 18: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
-	6,  // 19: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
-	8,  // 20: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
-	10, // 21: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
-	12, // 22: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
-	14, // 23: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
-	16, // 24: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
-	18, // 25: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
-	7,  // 26: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
-	9,  // 27: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
-	11, // 28: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
-	13, // 29: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
-	15, // 30: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
-	17, // 31: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
-	19, // 32: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
-	26, // [26:33] is the sub-list for method output_type
-	19, // [19:26] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	4,  // 0: chancery.v1.ConnectionSpec.upstreams:type_name -> chancery.v1.Upstream
+	2,  // 1: chancery.v1.ConnectionSpec.provider:type_name -> chancery.v1.Provider
+	3,  // 2: chancery.v1.Provider.settings:type_name -> chancery.v1.ProviderSetting
+	5,  // 3: chancery.v1.Upstream.header:type_name -> chancery.v1.HeaderCredential
+	1,  // 4: chancery.v1.Connection.spec:type_name -> chancery.v1.ConnectionSpec
+	6,  // 5: chancery.v1.Connection.secret:type_name -> chancery.v1.SealedSecret
+	24, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	25, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
+	24, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	25, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
+	24, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	1,  // 11: chancery.v1.PutConnectionRequest.spec:type_name -> chancery.v1.ConnectionSpec
+	6,  // 12: chancery.v1.PutConnectionRequest.secret:type_name -> chancery.v1.SealedSecret
+	25, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
+	24, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	25, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
+	7,  // 16: chancery.v1.ListConnectionsResponse.connections:type_name -> chancery.v1.Connection
+	0,  // 17: chancery.v1.ListConnectionsResponse.gateways:type_name -> chancery.v1.Gateway
+	7,  // 18: chancery.v1.WatchConnectionsResponse.connections:type_name -> chancery.v1.Connection
+	26, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
+	27, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
+	27, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
+	8,  // 22: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
+	10, // 23: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
+	12, // 24: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
+	14, // 25: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
+	16, // 26: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
+	18, // 27: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
+	22, // 28: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
+	20, // 29: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
+	9,  // 30: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
+	11, // 31: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
+	13, // 32: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
+	15, // 33: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
+	17, // 34: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
+	19, // 35: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
+	23, // 36: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
+	21, // 37: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
+	30, // [30:38] is the sub-list for method output_type
+	22, // [22:30] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_gateway_proto_init() }
@@ -1482,8 +1729,9 @@ func file_chancery_v1_gateway_proto_init() {
 	if File_chancery_v1_gateway_proto != nil {
 		return
 	}
+	file_chancery_v1_budget_proto_init()
 	file_chancery_v1_consistency_proto_init()
-	file_chancery_v1_gateway_proto_msgTypes[2].OneofWrappers = []any{
+	file_chancery_v1_gateway_proto_msgTypes[4].OneofWrappers = []any{
 		(*Upstream_Header)(nil),
 		(*Upstream_BasicUser)(nil),
 		(*Upstream_QueryParameter)(nil),
@@ -1494,7 +1742,7 @@ func file_chancery_v1_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_gateway_proto_rawDesc), len(file_chancery_v1_gateway_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

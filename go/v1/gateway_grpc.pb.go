@@ -26,6 +26,7 @@ const (
 	GatewayService_ListConnections_FullMethodName  = "/chancery.v1.GatewayService/ListConnections"
 	GatewayService_WatchConnections_FullMethodName = "/chancery.v1.GatewayService/WatchConnections"
 	GatewayService_AwaitGateways_FullMethodName    = "/chancery.v1.GatewayService/AwaitGateways"
+	GatewayService_MintAssertion_FullMethodName    = "/chancery.v1.GatewayService/MintAssertion"
 )
 
 // GatewayServiceClient is the client API for GatewayService service.
@@ -48,11 +49,14 @@ type GatewayServiceClient interface {
 	// Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
 	// agent those that its grants name.
 	ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (*ListConnectionsResponse, error)
-	// Streams all connections with their sealed secrets: once at the start, and again whenever one
-	// changes. Only gateways may call it.
+	// Streams all connections with their sealed secrets, and all budgets: once at the start, and again
+	// whenever one changes. Only gateways may call it.
 	WatchConnections(ctx context.Context, in *WatchConnectionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchConnectionsResponse], error)
 	// Waits until a change is enforced on every node and at every gateway. Any principal may call it.
 	AwaitGateways(ctx context.Context, in *AwaitGatewaysRequest, opts ...grpc.CallOption) (*AwaitGatewaysResponse, error)
+	// Trades an agent's token for a connection for an assertion, which the connection's provider
+	// exchanges for a short-lived credential. Only gateways may call it.
+	MintAssertion(ctx context.Context, in *MintAssertionRequest, opts ...grpc.CallOption) (*MintAssertionResponse, error)
 }
 
 type gatewayServiceClient struct {
@@ -142,6 +146,16 @@ func (c *gatewayServiceClient) AwaitGateways(ctx context.Context, in *AwaitGatew
 	return out, nil
 }
 
+func (c *gatewayServiceClient) MintAssertion(ctx context.Context, in *MintAssertionRequest, opts ...grpc.CallOption) (*MintAssertionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MintAssertionResponse)
+	err := c.cc.Invoke(ctx, GatewayService_MintAssertion_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // GatewayServiceServer is the server API for GatewayService service.
 // All implementations must embed UnimplementedGatewayServiceServer
 // for forward compatibility.
@@ -162,11 +176,14 @@ type GatewayServiceServer interface {
 	// Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
 	// agent those that its grants name.
 	ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error)
-	// Streams all connections with their sealed secrets: once at the start, and again whenever one
-	// changes. Only gateways may call it.
+	// Streams all connections with their sealed secrets, and all budgets: once at the start, and again
+	// whenever one changes. Only gateways may call it.
 	WatchConnections(*WatchConnectionsRequest, grpc.ServerStreamingServer[WatchConnectionsResponse]) error
 	// Waits until a change is enforced on every node and at every gateway. Any principal may call it.
 	AwaitGateways(context.Context, *AwaitGatewaysRequest) (*AwaitGatewaysResponse, error)
+	// Trades an agent's token for a connection for an assertion, which the connection's provider
+	// exchanges for a short-lived credential. Only gateways may call it.
+	MintAssertion(context.Context, *MintAssertionRequest) (*MintAssertionResponse, error)
 	mustEmbedUnimplementedGatewayServiceServer()
 }
 
@@ -197,6 +214,9 @@ func (UnimplementedGatewayServiceServer) WatchConnections(*WatchConnectionsReque
 }
 func (UnimplementedGatewayServiceServer) AwaitGateways(context.Context, *AwaitGatewaysRequest) (*AwaitGatewaysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AwaitGateways not implemented")
+}
+func (UnimplementedGatewayServiceServer) MintAssertion(context.Context, *MintAssertionRequest) (*MintAssertionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method MintAssertion not implemented")
 }
 func (UnimplementedGatewayServiceServer) mustEmbedUnimplementedGatewayServiceServer() {}
 func (UnimplementedGatewayServiceServer) testEmbeddedByValue()                        {}
@@ -338,6 +358,24 @@ func _GatewayService_AwaitGateways_Handler(srv interface{}, ctx context.Context,
 	return interceptor(ctx, in, info, handler)
 }
 
+func _GatewayService_MintAssertion_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MintAssertionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GatewayServiceServer).MintAssertion(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: GatewayService_MintAssertion_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GatewayServiceServer).MintAssertion(ctx, req.(*MintAssertionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // GatewayService_ServiceDesc is the grpc.ServiceDesc for GatewayService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -368,6 +406,10 @@ var GatewayService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AwaitGateways",
 			Handler:    _GatewayService_AwaitGateways_Handler,
+		},
+		{
+			MethodName: "MintAssertion",
+			Handler:    _GatewayService_MintAssertion_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

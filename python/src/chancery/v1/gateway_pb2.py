@@ -23,10 +23,11 @@ _sym_db = _symbol_database.Default()
 
 
 from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb2
+from chancery.v1 import budget_pb2 as chancery_dot_v1_dot_budget__pb2
 from chancery.v1 import consistency_pb2 as chancery_dot_v1_dot_consistency__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19\x63hancery/v1/gateway.proto\x12\x0b\x63hancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1d\x63hancery/v1/consistency.proto\"C\n\x07Gateway\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x17\n\x0fkey_thumbprints\x18\x02 \x03(\t\x12\x11\n\taddresses\x18\x03 \x03(\t\"\xd5\x01\n\x0e\x43onnectionSpec\x12\x0c\n\x04name\x18\x01 \x01(\t\x12(\n\tupstreams\x18\x02 \x03(\x0b\x32\x15.chancery.v1.Upstream\x12\x10\n\x08mcp_path\x18\x03 \x01(\t\x12\x14\n\x0c\x65rror_format\x18\x04 \x01(\t\x12\x15\n\rkey_variables\x18\x05 \x03(\t\x12\x1a\n\x12placeholder_prefix\x18\x06 \x01(\t\x12\x19\n\x11\x62\x61se_url_variable\x18\x07 \x01(\t\x12\x15\n\rbase_url_path\x18\x08 \x01(\t\"\x96\x01\n\x08Upstream\x12\x0c\n\x04host\x18\x01 \x01(\t\x12\x0c\n\x04port\x18\x02 \x01(\r\x12/\n\x06header\x18\x03 \x01(\x0b\x32\x1d.chancery.v1.HeaderCredentialH\x00\x12\x14\n\nbasic_user\x18\x04 \x01(\tH\x00\x12\x19\n\x0fquery_parameter\x18\x05 \x01(\tH\x00\x42\x0c\n\ncredential\"0\n\x10HeaderCredential\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\t\"2\n\x0cSealedSecret\x12\x0e\n\x06key_id\x18\x01 \x01(\t\x12\x12\n\nciphertext\x18\x02 \x01(\x0c\"\xb1\x01\n\nConnection\x12)\n\x04spec\x18\x01 \x01(\x0b\x32\x1b.chancery.v1.ConnectionSpec\x12)\n\x06secret\x18\x02 \x01(\x0b\x32\x19.chancery.v1.SealedSecret\x12\x19\n\x11\x63iphertext_sha256\x18\x03 \x01(\x0c\x12\x18\n\x10\x63reated_revision\x18\x04 \x01(\x04\x12\x18\n\x10\x63hanged_revision\x18\x05 \x01(\x04\"q\n\x11PutGatewayRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x13\n\x0bpublic_keys\x18\x03 \x03(\x0c\x12\x11\n\taddresses\x18\x04 \x03(\t\"?\n\x12PutGatewayResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"L\n\x14RemoveGatewayRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0c\n\x04name\x18\x02 \x01(\t\"B\n\x15RemoveGatewayResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"\xaf\x01\n\x14PutConnectionRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12)\n\x04spec\x18\x02 \x01(\x0b\x32\x1b.chancery.v1.ConnectionSpec\x12)\n\x06secret\x18\x03 \x01(\x0b\x32\x19.chancery.v1.SealedSecret\x12\x19\n\x11replaces_revision\x18\x04 \x01(\x04\"B\n\x15PutConnectionResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"O\n\x17RemoveConnectionRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0c\n\x04name\x18\x02 \x01(\t\"E\n\x18RemoveConnectionResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\".\n\x16ListConnectionsRequest\x12\x14\n\x0cmin_revision\x18\x01 \x01(\t\"\xa0\x01\n\x17ListConnectionsResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12,\n\x0b\x63onnections\x18\x02 \x03(\x0b\x32\x17.chancery.v1.Connection\x12&\n\x08gateways\x18\x03 \x03(\x0b\x32\x14.chancery.v1.Gateway\x12\x14\n\x0ctrust_domain\x18\x04 \x01(\t\"\x19\n\x17WatchConnectionsRequest\"y\n\x18WatchConnectionsResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12,\n\x0b\x63onnections\x18\x02 \x03(\x0b\x32\x17.chancery.v1.Connection\x12\x14\n\x0ctrust_domain\x18\x03 \x01(\t\"b\n\x14\x41waitGatewaysRequest\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12/\n\x0cwait_at_most\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\"k\n\x15\x41waitGatewaysResponse\x12\x10\n\x08\x65nforced\x18\x01 \x01(\x08\x12\x14\n\x0chas_gateways\x18\x02 \x01(\x08\x12*\n\x07\x61t_most\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration2\x89\x05\n\x0eGatewayService\x12M\n\nPutGateway\x12\x1e.chancery.v1.PutGatewayRequest\x1a\x1f.chancery.v1.PutGatewayResponse\x12V\n\rRemoveGateway\x12!.chancery.v1.RemoveGatewayRequest\x1a\".chancery.v1.RemoveGatewayResponse\x12V\n\rPutConnection\x12!.chancery.v1.PutConnectionRequest\x1a\".chancery.v1.PutConnectionResponse\x12_\n\x10RemoveConnection\x12$.chancery.v1.RemoveConnectionRequest\x1a%.chancery.v1.RemoveConnectionResponse\x12\\\n\x0fListConnections\x12#.chancery.v1.ListConnectionsRequest\x1a$.chancery.v1.ListConnectionsResponse\x12\x61\n\x10WatchConnections\x12$.chancery.v1.WatchConnectionsRequest\x1a%.chancery.v1.WatchConnectionsResponse0\x01\x12V\n\rAwaitGateways\x12!.chancery.v1.AwaitGatewaysRequest\x1a\".chancery.v1.AwaitGatewaysResponseB8\n\x0b\x63hancery.v1B\x11GatewayOuterClassZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19\x63hancery/v1/gateway.proto\x12\x0b\x63hancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x18\x63hancery/v1/budget.proto\x1a\x1d\x63hancery/v1/consistency.proto\"C\n\x07Gateway\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x17\n\x0fkey_thumbprints\x18\x02 \x03(\t\x12\x11\n\taddresses\x18\x03 \x03(\t\"\xfe\x01\n\x0e\x43onnectionSpec\x12\x0c\n\x04name\x18\x01 \x01(\t\x12(\n\tupstreams\x18\x02 \x03(\x0b\x32\x15.chancery.v1.Upstream\x12\x10\n\x08mcp_path\x18\x03 \x01(\t\x12\x14\n\x0c\x65rror_format\x18\x04 \x01(\t\x12\x15\n\rkey_variables\x18\x05 \x03(\t\x12\x1a\n\x12placeholder_prefix\x18\x06 \x01(\t\x12\x19\n\x11\x62\x61se_url_variable\x18\x07 \x01(\t\x12\x15\n\rbase_url_path\x18\x08 \x01(\t\x12\'\n\x08provider\x18\t \x01(\x0b\x32\x15.chancery.v1.Provider\"H\n\x08Provider\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12.\n\x08settings\x18\x02 \x03(\x0b\x32\x1c.chancery.v1.ProviderSetting\".\n\x0fProviderSetting\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t\"\x96\x01\n\x08Upstream\x12\x0c\n\x04host\x18\x01 \x01(\t\x12\x0c\n\x04port\x18\x02 \x01(\r\x12/\n\x06header\x18\x03 \x01(\x0b\x32\x1d.chancery.v1.HeaderCredentialH\x00\x12\x14\n\nbasic_user\x18\x04 \x01(\tH\x00\x12\x19\n\x0fquery_parameter\x18\x05 \x01(\tH\x00\x42\x0c\n\ncredential\"0\n\x10HeaderCredential\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\t\"2\n\x0cSealedSecret\x12\x0e\n\x06key_id\x18\x01 \x01(\t\x12\x12\n\nciphertext\x18\x02 \x01(\x0c\"\xb1\x01\n\nConnection\x12)\n\x04spec\x18\x01 \x01(\x0b\x32\x1b.chancery.v1.ConnectionSpec\x12)\n\x06secret\x18\x02 \x01(\x0b\x32\x19.chancery.v1.SealedSecret\x12\x19\n\x11\x63iphertext_sha256\x18\x03 \x01(\x0c\x12\x18\n\x10\x63reated_revision\x18\x04 \x01(\x04\x12\x18\n\x10\x63hanged_revision\x18\x05 \x01(\x04\"q\n\x11PutGatewayRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x13\n\x0bpublic_keys\x18\x03 \x03(\x0c\x12\x11\n\taddresses\x18\x04 \x03(\t\"?\n\x12PutGatewayResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"L\n\x14RemoveGatewayRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0c\n\x04name\x18\x02 \x01(\t\"B\n\x15RemoveGatewayResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"\xaf\x01\n\x14PutConnectionRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12)\n\x04spec\x18\x02 \x01(\x0b\x32\x1b.chancery.v1.ConnectionSpec\x12)\n\x06secret\x18\x03 \x01(\x0b\x32\x19.chancery.v1.SealedSecret\x12\x19\n\x11replaces_revision\x18\x04 \x01(\x04\"B\n\x15PutConnectionResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"O\n\x17RemoveConnectionRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0c\n\x04name\x18\x02 \x01(\t\"E\n\x18RemoveConnectionResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\".\n\x16ListConnectionsRequest\x12\x14\n\x0cmin_revision\x18\x01 \x01(\t\"\xa0\x01\n\x17ListConnectionsResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12,\n\x0b\x63onnections\x18\x02 \x03(\x0b\x32\x17.chancery.v1.Connection\x12&\n\x08gateways\x18\x03 \x03(\x0b\x32\x14.chancery.v1.Gateway\x12\x14\n\x0ctrust_domain\x18\x04 \x01(\t\"\x19\n\x17WatchConnectionsRequest\"\x9f\x01\n\x18WatchConnectionsResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12,\n\x0b\x63onnections\x18\x02 \x03(\x0b\x32\x17.chancery.v1.Connection\x12\x14\n\x0ctrust_domain\x18\x03 \x01(\t\x12$\n\x07\x62udgets\x18\x04 \x03(\x0b\x32\x13.chancery.v1.Budget\"%\n\x14MintAssertionRequest\x12\r\n\x05token\x18\x01 \x01(\t\"*\n\x15MintAssertionResponse\x12\x11\n\tassertion\x18\x01 \x01(\t\"b\n\x14\x41waitGatewaysRequest\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12/\n\x0cwait_at_most\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\"k\n\x15\x41waitGatewaysResponse\x12\x10\n\x08\x65nforced\x18\x01 \x01(\x08\x12\x14\n\x0chas_gateways\x18\x02 \x01(\x08\x12*\n\x07\x61t_most\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration2\xe1\x05\n\x0eGatewayService\x12M\n\nPutGateway\x12\x1e.chancery.v1.PutGatewayRequest\x1a\x1f.chancery.v1.PutGatewayResponse\x12V\n\rRemoveGateway\x12!.chancery.v1.RemoveGatewayRequest\x1a\".chancery.v1.RemoveGatewayResponse\x12V\n\rPutConnection\x12!.chancery.v1.PutConnectionRequest\x1a\".chancery.v1.PutConnectionResponse\x12_\n\x10RemoveConnection\x12$.chancery.v1.RemoveConnectionRequest\x1a%.chancery.v1.RemoveConnectionResponse\x12\\\n\x0fListConnections\x12#.chancery.v1.ListConnectionsRequest\x1a$.chancery.v1.ListConnectionsResponse\x12\x61\n\x10WatchConnections\x12$.chancery.v1.WatchConnectionsRequest\x1a%.chancery.v1.WatchConnectionsResponse0\x01\x12V\n\rAwaitGateways\x12!.chancery.v1.AwaitGatewaysRequest\x1a\".chancery.v1.AwaitGatewaysResponse\x12V\n\rMintAssertion\x12!.chancery.v1.MintAssertionRequest\x1a\".chancery.v1.MintAssertionResponseB8\n\x0b\x63hancery.v1B\x11GatewayOuterClassZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,46 +35,54 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'chancery.v1.gateway_pb2', _
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013chancery.v1B\021GatewayOuterClassZ\026chancery/v1;chanceryv1'
-  _globals['_GATEWAY']._serialized_start=105
-  _globals['_GATEWAY']._serialized_end=172
-  _globals['_CONNECTIONSPEC']._serialized_start=175
-  _globals['_CONNECTIONSPEC']._serialized_end=388
-  _globals['_UPSTREAM']._serialized_start=391
-  _globals['_UPSTREAM']._serialized_end=541
-  _globals['_HEADERCREDENTIAL']._serialized_start=543
-  _globals['_HEADERCREDENTIAL']._serialized_end=591
-  _globals['_SEALEDSECRET']._serialized_start=593
-  _globals['_SEALEDSECRET']._serialized_end=643
-  _globals['_CONNECTION']._serialized_start=646
-  _globals['_CONNECTION']._serialized_end=823
-  _globals['_PUTGATEWAYREQUEST']._serialized_start=825
-  _globals['_PUTGATEWAYREQUEST']._serialized_end=938
-  _globals['_PUTGATEWAYRESPONSE']._serialized_start=940
-  _globals['_PUTGATEWAYRESPONSE']._serialized_end=1003
-  _globals['_REMOVEGATEWAYREQUEST']._serialized_start=1005
-  _globals['_REMOVEGATEWAYREQUEST']._serialized_end=1081
-  _globals['_REMOVEGATEWAYRESPONSE']._serialized_start=1083
-  _globals['_REMOVEGATEWAYRESPONSE']._serialized_end=1149
-  _globals['_PUTCONNECTIONREQUEST']._serialized_start=1152
-  _globals['_PUTCONNECTIONREQUEST']._serialized_end=1327
-  _globals['_PUTCONNECTIONRESPONSE']._serialized_start=1329
-  _globals['_PUTCONNECTIONRESPONSE']._serialized_end=1395
-  _globals['_REMOVECONNECTIONREQUEST']._serialized_start=1397
-  _globals['_REMOVECONNECTIONREQUEST']._serialized_end=1476
-  _globals['_REMOVECONNECTIONRESPONSE']._serialized_start=1478
-  _globals['_REMOVECONNECTIONRESPONSE']._serialized_end=1547
-  _globals['_LISTCONNECTIONSREQUEST']._serialized_start=1549
-  _globals['_LISTCONNECTIONSREQUEST']._serialized_end=1595
-  _globals['_LISTCONNECTIONSRESPONSE']._serialized_start=1598
-  _globals['_LISTCONNECTIONSRESPONSE']._serialized_end=1758
-  _globals['_WATCHCONNECTIONSREQUEST']._serialized_start=1760
-  _globals['_WATCHCONNECTIONSREQUEST']._serialized_end=1785
-  _globals['_WATCHCONNECTIONSRESPONSE']._serialized_start=1787
-  _globals['_WATCHCONNECTIONSRESPONSE']._serialized_end=1908
-  _globals['_AWAITGATEWAYSREQUEST']._serialized_start=1910
-  _globals['_AWAITGATEWAYSREQUEST']._serialized_end=2008
-  _globals['_AWAITGATEWAYSRESPONSE']._serialized_start=2010
-  _globals['_AWAITGATEWAYSRESPONSE']._serialized_end=2117
-  _globals['_GATEWAYSERVICE']._serialized_start=2120
-  _globals['_GATEWAYSERVICE']._serialized_end=2769
+  _globals['_GATEWAY']._serialized_start=131
+  _globals['_GATEWAY']._serialized_end=198
+  _globals['_CONNECTIONSPEC']._serialized_start=201
+  _globals['_CONNECTIONSPEC']._serialized_end=455
+  _globals['_PROVIDER']._serialized_start=457
+  _globals['_PROVIDER']._serialized_end=529
+  _globals['_PROVIDERSETTING']._serialized_start=531
+  _globals['_PROVIDERSETTING']._serialized_end=577
+  _globals['_UPSTREAM']._serialized_start=580
+  _globals['_UPSTREAM']._serialized_end=730
+  _globals['_HEADERCREDENTIAL']._serialized_start=732
+  _globals['_HEADERCREDENTIAL']._serialized_end=780
+  _globals['_SEALEDSECRET']._serialized_start=782
+  _globals['_SEALEDSECRET']._serialized_end=832
+  _globals['_CONNECTION']._serialized_start=835
+  _globals['_CONNECTION']._serialized_end=1012
+  _globals['_PUTGATEWAYREQUEST']._serialized_start=1014
+  _globals['_PUTGATEWAYREQUEST']._serialized_end=1127
+  _globals['_PUTGATEWAYRESPONSE']._serialized_start=1129
+  _globals['_PUTGATEWAYRESPONSE']._serialized_end=1192
+  _globals['_REMOVEGATEWAYREQUEST']._serialized_start=1194
+  _globals['_REMOVEGATEWAYREQUEST']._serialized_end=1270
+  _globals['_REMOVEGATEWAYRESPONSE']._serialized_start=1272
+  _globals['_REMOVEGATEWAYRESPONSE']._serialized_end=1338
+  _globals['_PUTCONNECTIONREQUEST']._serialized_start=1341
+  _globals['_PUTCONNECTIONREQUEST']._serialized_end=1516
+  _globals['_PUTCONNECTIONRESPONSE']._serialized_start=1518
+  _globals['_PUTCONNECTIONRESPONSE']._serialized_end=1584
+  _globals['_REMOVECONNECTIONREQUEST']._serialized_start=1586
+  _globals['_REMOVECONNECTIONREQUEST']._serialized_end=1665
+  _globals['_REMOVECONNECTIONRESPONSE']._serialized_start=1667
+  _globals['_REMOVECONNECTIONRESPONSE']._serialized_end=1736
+  _globals['_LISTCONNECTIONSREQUEST']._serialized_start=1738
+  _globals['_LISTCONNECTIONSREQUEST']._serialized_end=1784
+  _globals['_LISTCONNECTIONSRESPONSE']._serialized_start=1787
+  _globals['_LISTCONNECTIONSRESPONSE']._serialized_end=1947
+  _globals['_WATCHCONNECTIONSREQUEST']._serialized_start=1949
+  _globals['_WATCHCONNECTIONSREQUEST']._serialized_end=1974
+  _globals['_WATCHCONNECTIONSRESPONSE']._serialized_start=1977
+  _globals['_WATCHCONNECTIONSRESPONSE']._serialized_end=2136
+  _globals['_MINTASSERTIONREQUEST']._serialized_start=2138
+  _globals['_MINTASSERTIONREQUEST']._serialized_end=2175
+  _globals['_MINTASSERTIONRESPONSE']._serialized_start=2177
+  _globals['_MINTASSERTIONRESPONSE']._serialized_end=2219
+  _globals['_AWAITGATEWAYSREQUEST']._serialized_start=2221
+  _globals['_AWAITGATEWAYSREQUEST']._serialized_end=2319
+  _globals['_AWAITGATEWAYSRESPONSE']._serialized_start=2321
+  _globals['_AWAITGATEWAYSRESPONSE']._serialized_end=2428
+  _globals['_GATEWAYSERVICE']._serialized_start=2431
+  _globals['_GATEWAYSERVICE']._serialized_end=3168
 # @@protoc_insertion_point(module_scope)

@@ -3,6 +3,7 @@
 isort:skip_file
 """
 
+from chancery.v1 import budget_pb2 as _budget_pb2
 from chancery.v1 import consistency_pb2 as _consistency_pb2
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
@@ -72,6 +73,7 @@ class ConnectionSpec(_message.Message):
     PLACEHOLDER_PREFIX_FIELD_NUMBER: _builtins.int
     BASE_URL_VARIABLE_FIELD_NUMBER: _builtins.int
     BASE_URL_PATH_FIELD_NUMBER: _builtins.int
+    PROVIDER_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The connection's name: 1 to 48 lower-case letters, digits and hyphens, beginning with a letter."""
     mcp_path: _builtins.str
@@ -79,7 +81,7 @@ class ConnectionSpec(_message.Message):
     other path is forwarded. If empty, grants name HTTP methods and paths.
     """
     error_format: _builtins.str
-    """The format of refusals: `openai`, `anthropic`, `github` or `slack`. Empty for plain JSON."""
+    """The format of refusals: `openai`, `anthropic`, `github`, `slack` or `aws`. Empty for plain JSON."""
     placeholder_prefix: _builtins.str
     """How a placeholder key begins, such as `sk-`, for clients that check the shape of keys. At most
     32 letters, digits, hyphens and underscores.
@@ -100,6 +102,10 @@ class ConnectionSpec(_message.Message):
         ends in `_KEY`, `_TOKEN`, `_SECRET` or `_PASSWORD`.
         """
 
+    @_builtins.property
+    def provider(self) -> Global___Provider:
+        """Where gateways get short-lived credentials. If unset, they attach the sealed secret itself."""
+
     def __init__(
         self,
         *,
@@ -111,14 +117,69 @@ class ConnectionSpec(_message.Message):
         placeholder_prefix: _builtins.str = ...,
         base_url_variable: _builtins.str = ...,
         base_url_path: _builtins.str = ...,
+        provider: Global___Provider | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["provider", b"provider"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_url_path", b"base_url_path", "base_url_variable", b"base_url_variable", "error_format", b"error_format", "key_variables", b"key_variables", "mcp_path", b"mcp_path", "name", b"name", "placeholder_prefix", b"placeholder_prefix", "upstreams", b"upstreams"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_url_path", b"base_url_path", "base_url_variable", b"base_url_variable", "error_format", b"error_format", "key_variables", b"key_variables", "mcp_path", b"mcp_path", "name", b"name", "placeholder_prefix", b"placeholder_prefix", "provider", b"provider", "upstreams", b"upstreams"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ConnectionSpec: _TypeAlias = ConnectionSpec  # noqa: Y015
+
+@_typing.final
+class Provider(_message.Message):
+    """A source of short-lived credentials."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    SETTINGS_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    """`aws`, `github-app`, `oauth`, `openai` or `anthropic`."""
+    @_builtins.property
+    def settings(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProviderSetting]:
+        """At most 16 settings, in order of their names. None of them is secret."""
+
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        settings: _abc.Iterable[Global___ProviderSetting] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["kind", b"kind", "settings", b"settings"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Provider: _TypeAlias = Provider  # noqa: Y015
+
+@_typing.final
+class ProviderSetting(_message.Message):
+    """A setting of a provider, such as `role-arn`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    VALUE_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """1 to 32 lower-case letters, digits and hyphens."""
+    value: _builtins.str
+    """1 to 1,024 printable ASCII characters."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        value: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "value", b"value"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProviderSetting: _TypeAlias = ProviderSetting  # noqa: Y015
 
 @_typing.final
 class Upstream(_message.Message):
@@ -241,7 +302,9 @@ class Connection(_message.Message):
 
     @_builtins.property
     def secret(self) -> Global___SealedSecret:
-        """The sealed secret. Its `ciphertext` is sent only to gateways."""
+        """The sealed secret. Its `ciphertext` is sent only to gateways. Unset if the connection's provider
+        needs no secret.
+        """
 
     def __init__(
         self,
@@ -400,7 +463,9 @@ class PutConnectionRequest(_message.Message):
 
     @_builtins.property
     def secret(self) -> Global___SealedSecret:
-        """The secret, sealed for `spec` and the cluster's trust domain."""
+        """The secret, sealed for `spec` and the cluster's trust domain. Unset if the provider is `aws`,
+        `openai` or `anthropic`.
+        """
 
     def __init__(
         self,
@@ -573,13 +638,14 @@ Global___WatchConnectionsRequest: _TypeAlias = WatchConnectionsRequest  # noqa: 
 
 @_typing.final
 class WatchConnectionsResponse(_message.Message):
-    """All connections. Each message replaces the previous one."""
+    """All connections and budgets. Each message replaces the previous one."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     CONSISTENCY_TOKEN_FIELD_NUMBER: _builtins.int
     CONNECTIONS_FIELD_NUMBER: _builtins.int
     TRUST_DOMAIN_FIELD_NUMBER: _builtins.int
+    BUDGETS_FIELD_NUMBER: _builtins.int
     consistency_token: _builtins.str
     """The consistency token of a state that has these connections."""
     trust_domain: _builtins.str
@@ -588,20 +654,73 @@ class WatchConnectionsResponse(_message.Message):
     def connections(self) -> _containers.RepeatedCompositeFieldContainer[Global___Connection]:
         """The connections, with their sealed secrets."""
 
+    @_builtins.property
+    def budgets(self) -> _containers.RepeatedCompositeFieldContainer[_budget_pb2.Budget]:
+        """The budgets, without their usage."""
+
     def __init__(
         self,
         *,
         consistency_token: _builtins.str = ...,
         connections: _abc.Iterable[Global___Connection] | None = ...,
         trust_domain: _builtins.str = ...,
+        budgets: _abc.Iterable[_budget_pb2.Budget] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["connections", b"connections", "consistency_token", b"consistency_token", "trust_domain", b"trust_domain"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["budgets", b"budgets", "connections", b"connections", "consistency_token", b"consistency_token", "trust_domain", b"trust_domain"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___WatchConnectionsResponse: _TypeAlias = WatchConnectionsResponse  # noqa: Y015
+
+@_typing.final
+class MintAssertionRequest(_message.Message):
+    """The request of `GatewayService.MintAssertion`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOKEN_FIELD_NUMBER: _builtins.int
+    token: _builtins.str
+    """A valid token for the audience `connection:NAME`. The connection's provider must be one that
+    takes assertions, which means that the connection has no secret.
+    """
+    def __init__(
+        self,
+        *,
+        token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["token", b"token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MintAssertionRequest: _TypeAlias = MintAssertionRequest  # noqa: Y015
+
+@_typing.final
+class MintAssertionResponse(_message.Message):
+    """The response of `GatewayService.MintAssertion`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ASSERTION_FIELD_NUMBER: _builtins.int
+    assertion: _builtins.str
+    """An ES256 JWT that is valid for five minutes. Its subject is the token's acting agent, and its
+    audience is `urn:chancery:gateway:NAME`, for which no agent can mint a token.
+    """
+    def __init__(
+        self,
+        *,
+        assertion: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assertion", b"assertion"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MintAssertionResponse: _TypeAlias = MintAssertionResponse  # noqa: Y015
 
 @_typing.final
 class AwaitGatewaysRequest(_message.Message):

@@ -72,6 +72,11 @@ class GatewayServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.AwaitGatewaysRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_gateway__pb2.AwaitGatewaysResponse.FromString,
                 _registered_method=True)
+        self.MintAssertion = channel.unary_unary(
+                '/chancery.v1.GatewayService/MintAssertion',
+                request_serializer=chancery_dot_v1_dot_gateway__pb2.MintAssertionRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_gateway__pb2.MintAssertionResponse.FromString,
+                _registered_method=True)
 
 
 class GatewayServiceServicer(object):
@@ -118,8 +123,8 @@ class GatewayServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def WatchConnections(self, request, context):
-        """Streams all connections with their sealed secrets: once at the start, and again whenever one
-        changes. Only gateways may call it.
+        """Streams all connections with their sealed secrets, and all budgets: once at the start, and again
+        whenever one changes. Only gateways may call it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -127,6 +132,14 @@ class GatewayServiceServicer(object):
 
     def AwaitGateways(self, request, context):
         """Waits until a change is enforced on every node and at every gateway. Any principal may call it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def MintAssertion(self, request, context):
+        """Trades an agent's token for a connection for an assertion, which the connection's provider
+        exchanges for a short-lived credential. Only gateways may call it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -169,6 +182,11 @@ def add_GatewayServiceServicer_to_server(servicer, server):
                     servicer.AwaitGateways,
                     request_deserializer=chancery_dot_v1_dot_gateway__pb2.AwaitGatewaysRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_gateway__pb2.AwaitGatewaysResponse.SerializeToString,
+            ),
+            'MintAssertion': grpc.unary_unary_rpc_method_handler(
+                    servicer.MintAssertion,
+                    request_deserializer=chancery_dot_v1_dot_gateway__pb2.MintAssertionRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_gateway__pb2.MintAssertionResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -363,6 +381,33 @@ class GatewayService(object):
             '/chancery.v1.GatewayService/AwaitGateways',
             chancery_dot_v1_dot_gateway__pb2.AwaitGatewaysRequest.SerializeToString,
             chancery_dot_v1_dot_gateway__pb2.AwaitGatewaysResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def MintAssertion(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.GatewayService/MintAssertion',
+            chancery_dot_v1_dot_gateway__pb2.MintAssertionRequest.SerializeToString,
+            chancery_dot_v1_dot_gateway__pb2.MintAssertionResponse.FromString,
             options,
             channel_credentials,
             insecure,

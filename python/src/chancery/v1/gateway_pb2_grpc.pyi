@@ -51,11 +51,15 @@ class GatewayServiceStub:
     agent those that its grants name.
     """
     WatchConnections: _grpc.UnaryStreamMultiCallable[_gateway_pb2.WatchConnectionsRequest, _gateway_pb2.WatchConnectionsResponse]
-    """Streams all connections with their sealed secrets: once at the start, and again whenever one
-    changes. Only gateways may call it.
+    """Streams all connections with their sealed secrets, and all budgets: once at the start, and again
+    whenever one changes. Only gateways may call it.
     """
     AwaitGateways: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.AwaitGatewaysRequest, _gateway_pb2.AwaitGatewaysResponse]
     """Waits until a change is enforced on every node and at every gateway. Any principal may call it."""
+    MintAssertion: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.MintAssertionRequest, _gateway_pb2.MintAssertionResponse]
+    """Trades an agent's token for a connection for an assertion, which the connection's provider
+    exchanges for a short-lived credential. Only gateways may call it.
+    """
 
 @_typing.type_check_only
 class GatewayServiceAsyncStub(GatewayServiceStub):
@@ -80,11 +84,15 @@ class GatewayServiceAsyncStub(GatewayServiceStub):
     agent those that its grants name.
     """
     WatchConnections: _aio.UnaryStreamMultiCallable[_gateway_pb2.WatchConnectionsRequest, _gateway_pb2.WatchConnectionsResponse]  # type: ignore[assignment]
-    """Streams all connections with their sealed secrets: once at the start, and again whenever one
-    changes. Only gateways may call it.
+    """Streams all connections with their sealed secrets, and all budgets: once at the start, and again
+    whenever one changes. Only gateways may call it.
     """
     AwaitGateways: _aio.UnaryUnaryMultiCallable[_gateway_pb2.AwaitGatewaysRequest, _gateway_pb2.AwaitGatewaysResponse]  # type: ignore[assignment]
     """Waits until a change is enforced on every node and at every gateway. Any principal may call it."""
+    MintAssertion: _aio.UnaryUnaryMultiCallable[_gateway_pb2.MintAssertionRequest, _gateway_pb2.MintAssertionResponse]  # type: ignore[assignment]
+    """Trades an agent's token for a connection for an assertion, which the connection's provider
+    exchanges for a short-lived credential. Only gateways may call it.
+    """
 
 class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
     """Manages gateways and connections. A connection describes an outside API and holds its secret,
@@ -142,8 +150,8 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _gateway_pb2.WatchConnectionsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_gateway_pb2.WatchConnectionsResponse], _abc.AsyncIterator[_gateway_pb2.WatchConnectionsResponse]]:
-        """Streams all connections with their sealed secrets: once at the start, and again whenever one
-        changes. Only gateways may call it.
+        """Streams all connections with their sealed secrets, and all budgets: once at the start, and again
+        whenever one changes. Only gateways may call it.
         """
 
     @_abc_1.abstractmethod
@@ -153,5 +161,15 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_gateway_pb2.AwaitGatewaysResponse, _abc.Awaitable[_gateway_pb2.AwaitGatewaysResponse]]:
         """Waits until a change is enforced on every node and at every gateway. Any principal may call it."""
+
+    @_abc_1.abstractmethod
+    def MintAssertion(
+        self,
+        request: _gateway_pb2.MintAssertionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_gateway_pb2.MintAssertionResponse, _abc.Awaitable[_gateway_pb2.MintAssertionResponse]]:
+        """Trades an agent's token for a connection for an assertion, which the connection's provider
+        exchanges for a short-lived credential. Only gateways may call it.
+        """
 
 def add_GatewayServiceServicer_to_server(servicer: GatewayServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
