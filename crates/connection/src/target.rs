@@ -167,8 +167,12 @@ fn check_path(path: &str) -> Result<(), InvalidTarget> {
         return Err(InvalidTarget::Encoding);
     }
     let mut reading = Cow::Borrowed(path);
-    for _ in 0..=MAX_ENCODINGS {
-        if reading.contains(char::is_control) {
+    for round in 0..=MAX_ENCODINGS {
+        // After one round, a `%` is usually literal, as in `50%daily`, and decodes to any byte.
+        // Then only what could end the path or the request line is refused.
+        let is_refused =
+            |it: char| matches!(it, '\0' | '\r' | '\n') || round <= 1 && it.is_control();
+        if reading.contains(is_refused) {
             return Err(InvalidTarget::Character);
         }
         if has_dot_segment(&reading) {
@@ -179,20 +183,38 @@ fn check_path(path: &str) -> Result<(), InvalidTarget> {
         if reading.split('%').skip(1).any(is_unicode_escape) {
             return Err(InvalidTarget::Encoding);
         }
-        match percent_decode_str(&reading).decode_utf8() {
-            Ok(Cow::Borrowed(_)) => return Ok(()),
-            Ok(Cow::Owned(decoded)) => reading = Cow::Owned(decoded),
+        let Cow::Owned(bytes) = Cow::<[u8]>::from(percent_decode_str(&reading)) else {
+            return Ok(());
+        };
+        reading = Cow::Owned(match String::from_utf8(bytes) {
+            Ok(decoded) => decoded,
+            Err(error) if round > 0 && !has_overlong_form(error.as_bytes()) => {
+                String::from_utf8_lossy(error.as_bytes()).into_owned()
+            }
             Err(_) => return Err(InvalidTarget::Encoding),
-        }
+        });
     }
     Err(InvalidTarget::Encoding)
 }
 
-/// Servers differ in what ends a segment, and some apply Unicode normalization first.
+/// A lenient decoder reads such a form as ASCII: `C0 AE` is a dot.
+fn has_overlong_form(bytes: &[u8]) -> bool {
+    bytes.windows(2).any(|it| {
+        matches!(
+            it,
+            [0xc0 | 0xc1, 0x80..=0xbf] | [0xe0 | 0xf0 | 0xf8 | 0xfc, 0x80]
+        )
+    })
+}
+
+/// Servers differ in what ends a segment, and some apply Unicode normalization first. Some drop
+/// control characters and invalid bytes, so those cannot hide dots.
 fn has_dot_segment(path: &str) -> bool {
     const ENDS: [char; 8] = ['/', '\\', ';', '?', '#', '\u{ff0f}', '\u{ff3c}', '\u{fe68}'];
     const DOTS: [char; 5] = ['.', '\u{2024}', '\u{2025}', '\u{fe52}', '\u{ff0e}'];
-    let mut segments = path.split(ENDS).map(str::trim);
+    let is_end =
+        |it: char| ENDS.contains(&it) || it.is_control() || it == char::REPLACEMENT_CHARACTER;
+    let mut segments = path.split(is_end).map(str::trim);
     segments.any(|segment| !segment.is_empty() && segment.chars().all(|it| DOTS.contains(&it)))
 }
 
@@ -260,6 +282,12 @@ mod tests {
             ("/a/%ef%bc%8e%ef%bc%8e/b", DotSegment),
             ("/a/%2525252e%2525252e/b", Encoding),
             ("/a/%c0%ae%c0%ae/b", Encoding),
+            ("/a/%25c0%25ae%25c0%25ae/b", Encoding),
+            ("/a/%25da/%252e%252e/b", DotSegment),
+            ("/a/.%25ff./b", DotSegment),
+            ("/a/.%2509./b", DotSegment),
+            ("/a/%250d%250a", Character),
+            ("/a/%da", Encoding),
             ("/a/%u002e", Encoding),
             ("/a/%25u002e", Encoding),
             ("/a/%2", Encoding),
@@ -286,6 +314,8 @@ mod tests {
             "/repos/a/b/compare/main...topic",
             "/repos/a/.github/contents/100%25.md",
             "/bucket//key",
+            "/bucket/50%25daily.csv",
+            "/bucket/50%2510off.csv",
             "/search?q=../%zz",
         ] {
             assert_eq!(Target::parse(text).unwrap().as_str(), text);

@@ -24,8 +24,9 @@ const MIN_BYTES_WITH_HEAD: usize = 20;
 pub(crate) type Text = Zeroizing<Vec<u8>>;
 
 /// Finds one secret in all of its encodings.
+#[derive(Clone)]
 pub(crate) struct Scrubber {
-    finder: AhoCorasick,
+    finders: Vec<AhoCorasick>,
     outlines: Vec<Outline>,
     found: Counter,
 }
@@ -51,10 +52,31 @@ impl Scrubber {
             .kind(Some(AhoCorasickKind::ContiguousNFA))
             .build(patterns.iter().map(|pattern| pattern.as_slice()))?;
         Ok(Self {
-            finder,
+            finders: vec![finder],
             outlines,
             found,
         })
+    }
+
+    /// A scrubber that also finds `text`, in no other encoding. It shares this one's automata, so
+    /// it is cheap enough for each request.
+    pub(crate) fn with(&self, text: &[u8]) -> Result<Self, BuildError> {
+        let mut wider = self.clone();
+        if !text.is_empty() {
+            let finder = AhoCorasick::builder()
+                .kind(Some(AhoCorasickKind::NoncontiguousNFA))
+                .build([text])?;
+            wider.finders.push(finder);
+            let is_short = text.len() < MIN_BYTES_WITH_HEAD;
+            wider
+                .outlines
+                .push(Outline::of(text, if is_short { 0 } else { HEAD_BYTES }));
+        }
+        Ok(wider)
+    }
+
+    fn is_match(&self, text: &[u8]) -> bool {
+        self.finders.iter().any(|it| it.is_match(text))
     }
 
     /// Scrubs a complete text.
@@ -75,7 +97,13 @@ impl Scrubber {
         };
         let mut decided = undecided_from(0);
         let mut masked: Option<Vec<u8>> = None;
-        for found in self.finder.find_iter(&text) {
+        let mut matches: Vec<_> = self
+            .finders
+            .iter()
+            .flat_map(|it| it.find_iter(&text))
+            .collect();
+        matches.sort_by_key(aho_corasick::Match::start);
+        for found in matches {
             if found.start() >= decided {
                 break;
             }
@@ -98,10 +126,10 @@ impl Scrubber {
     pub(crate) fn headers(&self, headers: &mut HeaderMap) {
         let mut revealing = Vec::new();
         for (name, value) in headers.iter_mut() {
-            if self.finder.is_match(name.as_str()) {
+            if self.is_match(name.as_ref()) {
                 self.found.increment(1);
                 revealing.push(name.clone());
-            } else if self.finder.is_match(value.as_bytes()) {
+            } else if self.is_match(value.as_bytes()) {
                 let scrubbed = self.whole(Bytes::copy_from_slice(value.as_bytes()));
                 *value = HeaderValue::from_maybe_shared(scrubbed)
                     .unwrap_or(HeaderValue::from_static(""));
@@ -139,7 +167,7 @@ impl Scrubber {
 }
 
 /// What may be disclosed of a pattern. Most keys begin with a public prefix such as `sk-`.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Outline {
     head: Vec<u8>,
     length: usize,

@@ -97,5 +97,6 @@ fn problem(response: &Response<Bytes>, hint: &'static str) -> Problem {
         detail: json_text(response.body(), &["/error_description", "/error/message"]),
         hint,
         is_temporary: false,
+        default_wait: None,
     }
 }

@@ -4,9 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use chancery_client::{Accepted, Error, v1};
-use chancery_connection::Refusal;
+use chancery_connection::{Authority, Refusal};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Request, Response, header};
+use metrics::Counter;
 use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
@@ -171,17 +172,34 @@ fn scrubber(
         .iter()
         .flat_map(|it| &it.credential);
     texts.extend(placements.flat_map(|it| revealing_texts(it, answer.token.as_bytes())));
-    texts.extend(
-        answer
-            .aws_keys
-            .iter()
-            .map(|it| Text::new(it.secret_access_key().into())),
-    );
+    scrubber_of(texts, answer, connection.meters.scrubbed.clone())
+        .map_err(|it| refused(it.to_string()))
+}
+
+/// Finds the ends of `texts`, and of the secret parts of an AWS session.
+pub(super) fn scrubber_of(
+    mut texts: Vec<Text>,
+    answer: &Answer,
+    found: Counter,
+) -> Result<Scrubber, aho_corasick::BuildError> {
+    let token = answer.token.as_bytes();
+    if let Some(keys) = &answer.aws_keys {
+        texts.extend([keys.secret_access_key().as_bytes(), token].map(|it| Text::new(it.into())));
+    }
     for text in &mut texts {
         let excess = text.len().saturating_sub(SCRUBBED_BYTES);
         text.drain(..excess);
     }
-    Scrubber::new(&texts, connection.meters.scrubbed.clone()).map_err(|it| refused(it.to_string()))
+    let scrubber = Scrubber::new(&texts, found)?;
+    if answer.aws_keys.is_none() {
+        return Ok(scrubber);
+    }
+    // S3's errors have the canonical request, with the session token, also in spaced hex.
+    let end = token
+        .iter()
+        .skip(token.len().saturating_sub(SCRUBBED_BYTES));
+    let digits = Zeroizing::new(end.map(|it| format!("{it:02x}")).collect::<Vec<_>>());
+    scrubber.with(&Text::new(digits.join(" ").into()))
 }
 
 fn refused(message: String) -> Failure {
@@ -191,13 +209,22 @@ fn refused(message: String) -> Failure {
 impl Provider {
     /// The refusal for a response that is not a success. The caller scrubs the client secret.
     pub(super) fn refusal(&self, response: &Response<Bytes>) -> Refusal {
-        let Problem {
+        self.source
+            .problem(response)
+            .refusal(&self.server, response)
+    }
+}
+
+impl Problem {
+    pub(super) fn refusal(self, server: &Authority, response: &Response<Bytes>) -> Refusal {
+        let Self {
             code,
             detail,
             hint,
             is_temporary,
-        } = self.source.problem(response);
-        let (server, status) = (&self.server, response.status().as_u16());
+            default_wait,
+        } = self;
+        let status = response.status().as_u16();
         let words = code
             .split_whitespace()
             .chain(detail.split_whitespace())
@@ -212,7 +239,9 @@ impl Provider {
                 format!("{server} cannot issue a credential now ({status}{said}): try again");
             let refusal = PROVIDER_UNAVAILABLE.because(message);
             return Refusal {
-                retry_after: retry_after(response.headers()).or(refusal.retry_after),
+                retry_after: retry_after(response.headers())
+                    .or(default_wait)
+                    .or(refusal.retry_after),
                 ..refusal
             };
         }

@@ -29,7 +29,7 @@ use self::cache::Cache;
 pub(crate) use self::fetch::Caller;
 use crate::{
     hygiene,
-    refusals::CREDENTIAL_CALL,
+    refusals::{CREDENTIAL_CALL, UNSIGNABLE},
     scrub::{Scrubber, Text},
 };
 
@@ -81,6 +81,7 @@ struct Wanted<'a> {
 }
 
 /// A credential as the provider returned it.
+#[derive(Clone)]
 pub(crate) struct Answer {
     /// The bearer token, or AWS's session token.
     pub(crate) token: Zeroizing<String>,
@@ -117,6 +118,8 @@ struct Problem {
     hint: &'static str,
     /// Whether a retry may succeed, although the status does not say so.
     is_temporary: bool,
+    /// How long to wait if the headers do not say.
+    default_wait: Option<Duration>,
 }
 
 /// A credential that is ready for requests.
@@ -125,6 +128,19 @@ pub(crate) struct Issued {
     pub(crate) scrubber: Scrubber,
     /// Its lifetime counts from here.
     pub(crate) requested_at: Instant,
+}
+
+impl Issued {
+    /// The credential of one signed request. With the signature, an agent could send the request
+    /// again without the gateway, so it is scrubbed from the response.
+    pub(crate) fn with_signature(&self, signature: &str) -> Result<Self, Refusal> {
+        let scrubber = self.scrubber.with(signature.as_bytes());
+        Ok(Self {
+            answer: self.answer.clone(),
+            scrubber: scrubber.map_err(|why| UNSIGNABLE.because(why.to_string()))?,
+            requested_at: self.requested_at,
+        })
+    }
 }
 
 /// The provider of one version of a connection, with the credentials that it has issued.
@@ -215,11 +231,13 @@ impl Provider {
     }
 
     /// Discards a credential that the API no longer accepts. The request is not sent again.
-    pub(crate) fn observe<B>(&self, token: &Claims, used: &Arc<Issued>, response: &Response<B>) {
+    pub(crate) fn observe<B>(&self, token: &Claims, used: &Issued, response: &Response<B>) {
         if response.status() == StatusCode::UNAUTHORIZED
             || self.signs() && aws::is_expired(response.headers())
         {
-            (self.cache).discard(token.acting_agent(), |_, it| Arc::ptr_eq(it, used));
+            (self.cache).discard(token.acting_agent(), |_, it| {
+                it.answer.token == used.answer.token
+            });
         }
     }
 
@@ -251,7 +269,7 @@ fn credential_call() -> Refusal {
 
 /// What all spellings of a path share: it is decoded, in lower case, and without a query, path
 /// parameters or empty segments. The root is the empty text.
-fn plain_path(target: &str) -> String {
+pub(crate) fn plain_path(target: &str) -> String {
     let path = hygiene::decoded(target).to_uppercase().to_lowercase();
     let segments = path
         .split(['?', '#'])

@@ -71,6 +71,7 @@ impl Source for Client {
             code,
             hint,
             is_temporary,
+            default_wait: None,
             ..Problem::default()
         }
     }

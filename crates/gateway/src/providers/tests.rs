@@ -120,3 +120,45 @@ fn the_token_url_is_refused_in_every_spelling() {
     }
     assert!(oauth.check_path("/oauth/tokens").is_ok());
 }
+
+/// The elements are those of S3's `SignatureDoesNotMatch`.
+#[test]
+fn an_aws_response_reveals_neither_the_signature_nor_the_session_token() {
+    let (token, signature) = ("IQoJb3JpZ2luX2VjEXAMPLE/token+0=", "f0e8bdb8".repeat(8));
+    let mut answer = Answer::new(token.to_owned(), MAX_LIFETIME).unwrap();
+    answer.aws_keys = Some(aws_credential_types::Credentials::new(
+        "id",
+        "wJalrXUtnFEMI/K7MDENG/bPxRfiCY",
+        None,
+        None,
+        "test",
+    ));
+    let issued = Issued {
+        scrubber: fetch::scrubber_of(Vec::new(), &answer, metrics::Counter::noop()).unwrap(),
+        answer,
+        requested_at: Instant::now(),
+    };
+    let scrubber = issued.with_signature(&signature).unwrap().scrubber;
+    let spaced: Vec<_> = token.bytes().map(|it| format!("{it:02x}")).collect();
+    let echoes = [signature.as_str(), token, &spaced.join(" ")].map(str::to_owned);
+    let body = |[signature, token, spaced]: [String; 3]| {
+        format!(
+            "<SignatureProvided>{signature}</SignatureProvided><CanonicalRequest>{token}\n\
+             </CanonicalRequest><CanonicalRequestBytes>3a {spaced} 0a</CanonicalRequestBytes>"
+        )
+    };
+    let expected = body(echoes.each_ref().map(|it| "*".repeat(it.len())));
+    let text = Bytes::from(body(echoes));
+    for size in 1..=text.len() {
+        let (mut held, mut output) = (crate::scrub::Held::new(), Vec::new());
+        for chunk in text.chunks(size) {
+            output.extend(scrubber.chunk(&mut held, text.slice_ref(chunk), false));
+        }
+        output.extend(scrubber.chunk(&mut held, Bytes::new(), true));
+        assert_eq!(String::from_utf8(output).unwrap(), expected, "{size}");
+    }
+    let mut headers = HeaderMap::new();
+    headers.insert("x-echo", signature.parse().unwrap());
+    scrubber.headers(&mut headers);
+    assert_eq!(headers["x-echo"], "*".repeat(64));
+}

@@ -105,14 +105,15 @@ impl<'a> Provided<'a> {
     }
 
     /// Attaches the credential, or signs with it. Nothing may change the request afterwards.
+    /// Returns the credential whose scrubber covers all that was attached.
     pub(super) fn attach(
         &self,
-        issued: &Issued,
+        issued: Arc<Issued>,
         upstream: &Upstream,
         head: &mut Parts,
         target: &mut String,
         body: &RequestBody,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Arc<Issued>, Refusal> {
         if let Some(keys) = &issued.answer.aws_keys {
             let body = match body {
                 RequestBody::Buffered(bytes) => bytes.as_ref(),
@@ -120,7 +121,8 @@ impl<'a> Provided<'a> {
             };
             let scope = aws::Scope::of(self.aws_scope.as_ref())?;
             let url = format!("https://{}{target}", upstream.authority);
-            return scope.sign(keys, head, &url, body, std::time::SystemTime::now());
+            let signature = scope.sign(keys, head, &url, body, std::time::SystemTime::now())?;
+            return issued.with_signature(&signature).map(Arc::new);
         }
         let credential = Credential::new(&upstream.placement, issued.answer.token.as_bytes());
         let invalid = || PROVIDER_REFUSED.because("no header can carry the provider's credential");
@@ -128,7 +130,7 @@ impl<'a> Provided<'a> {
             .ok_or_else(invalid)?
             .attach(&mut head.headers, target);
         self.provider.add_headers(&mut head.headers);
-        Ok(())
+        Ok(issued)
     }
 }
 

@@ -28,11 +28,13 @@ pub(super) fn relay(
 ) -> Result<Response<ResponseBody>, Refusal> {
     let (mut head, body) = response.into_parts();
     let is_switching = head.status == StatusCode::SWITCHING_PROTOCOLS;
-    // S3 returns an object in the encoding in which it was stored.
+    // S3 returns an object in the encoding in which it was stored. An error may echo the
+    // request, so it must be readable for the scrubber.
     let is_signed = stream.secret.provider.as_ref().is_some_and(|it| it.signs());
+    let may_be_encoded = is_signed && head.status.is_success();
     if is_switching {
         websocket::check_response(&head.headers)?;
-    } else if !body.is_end_stream() && !is_signed {
+    } else if !body.is_end_stream() && !may_be_encoded {
         hygiene::check_response(&head.headers)?;
     }
     hygiene::clean_response(&mut head.headers);

@@ -27,21 +27,65 @@ const NOUNS: &str = "credential credentials accesskey accesstoken authtoken auth
 const OPERATIONS: &str = "assume getcredentialsfor getclustercredentials getopenidtoken \
     getspacecredentials createtoken createoauth2token createpresigned createbuild initiateauth \
     admininitiateauth respondtoauthchallenge adminrespondtoauthchallenge updateloginprofile";
-/// The REST paths of such operations. `*` stands for one segment.
-const PATHS: &str = "/federation/credentials /access/credentials /token /v1/token /oauth2/token \
-    /v1/authorization-token /clusters/*/assume-role-for-pod-identity /sessions /user/federate/* \
-    /v20180820/accessgrantsinstance/dataaccess /role-aliases/*/credentials /identities/*/token \
-    /identities/api-key /tokens/* /tokens/*/refresh /sessions/*/endpoint \
-    /sessions/*/presigned-notebook-url /applications/*/sessions/*/endpoint \
-    /v2/domains/*/environments/*/credentials /v2/domains/*/connections/* \
+/// The REST paths of such operations, if no other API is likely to have them. `*` stands for one
+/// segment.
+const PATHS: &str = "/v20180820/accessgrantsinstance/dataaccess /role-aliases/*/credentials \
+    /clusters/*/assume-role-for-pod-identity /virtualclusters/*/endpoints/*/credentials \
     /*/farms/*/*/*/read-roles /*/farms/*/*/*/user-roles /*/farms/*/fleets/*/workers/*/fleet-roles \
     /*/farms/*/fleets/*/workers/*/queue-roles /*/microvms/*/auth-token \
-    /*/microvms/*/shell-auth-token /clitoken/* /webtoken/*";
+    /*/microvms/*/shell-auth-token";
+/// Operations and paths that return credentials only at some services, each of which is known by a
+/// label of its host or by its signing name. A path may begin with the only method that does so.
+const BY_SERVICE: &[(&str, &str)] = &[
+    (
+        "account-access account-access-runtime",
+        "/access/credentials",
+    ),
+    ("acm", "exportcertificate"),
+    ("airflow", "/clitoken/* /webtoken/*"),
+    ("amplifyuibuilder", "/tokens/* /tokens/*/refresh"),
+    (
+        "athena",
+        "/sessions/*/endpoint /sessions/*/presigned-notebook-url",
+    ),
+    (
+        "bedrock-agentcore",
+        "/identities/*/token /identities/api-key /identities/getworkloadaccesstoken \
+         /identities/getworkloadaccesstokenforjwt /identities/getworkloadaccesstokenforuserid",
+    ),
+    ("codeartifact", "/v1/authorization-token"),
+    ("codecatalyst", "put/v1/accesstokens"),
+    (
+        "codepipeline",
+        "getjobdetails getthirdpartyjobdetails pollforjobs",
+    ),
+    ("connect", "/user/federate/*"),
+    ("credentialbroker amazoncognito", "/oauth2/token"),
+    (
+        "datazone",
+        "/v2/domains/*/environments/*/credentials get/v2/domains/*/connections/*",
+    ),
+    ("ec2 lightsail", "createkeypair"),
+    ("emr-serverless", "/applications/*/sessions/*/endpoint"),
+    (
+        "iot iotsecuredtunneling",
+        "/keys-and-certificate /provisioning-templates/*/provisioning-claim opentunnel \
+         rotatetunnelaccesstoken",
+    ),
+    ("oidc sso-oauth", "/token"),
+    ("rolesanywhere", "/sessions"),
+    ("route53globalresolver", "get/tokens/* post/tokens/*"),
+    ("signin", "/v1/token"),
+    ("ssm sagemaker", "startsession resumesession"),
+    ("sso awsssoportal", "/federation/credentials"),
+];
 
 /// What a request's head says about its operation.
 pub(crate) struct Call {
     /// In lower case, with letters and digits only.
     operations: Vec<String>,
+    /// The entries of [`BY_SERVICE`] that apply.
+    of_service: Vec<&'static str>,
     is_sts: bool,
     is_credential_path: bool,
     may_have_form: bool,
@@ -102,11 +146,14 @@ impl Call {
         let is_untyped_post = types.is_empty() && method == Method::POST;
         let may_be_query =
             types.contains("form-") || is_untyped_post || path.is_empty() && !has_target;
+        let of_service = entries_of(is);
+        let mut paths = PATHS.split(' ').chain(of_service.iter().copied());
+        let has_path = !is_s3 && paths.any(|it| is_match(it, method, &path));
         Self {
             operations,
+            of_service,
             is_sts: is("sts"),
-            is_credential_path: is_s3_session
-                || !is_s3 && PATHS.split(' ').any(|it| is_match(it, &path)),
+            is_credential_path: is_s3_session || has_path,
             may_have_form: is("sts") || is("iam") || !is_s3 && may_be_query,
             is_opaque: types.contains("multipart")
                 || !hygiene::has_only(headers, &header::CONTENT_ENCODING, "identity"),
@@ -134,13 +181,22 @@ impl Call {
             .peekable();
         let is_allowed = match self.is_sts {
             true => operations.peek().is_some() && operations.all(|it| SAFE_AT_STS.contains(&&*it)),
-            false => !operations.any(|it| returns_credentials(&it)),
+            false => {
+                !operations.any(|it| returns_credentials(&it) || self.of_service.contains(&&*it))
+            }
         };
         match is_allowed && !self.is_credential_path {
             true => Ok(()),
             false => Err(credential_call()),
         }
     }
+}
+
+fn entries_of(is_service: impl Fn(&str) -> bool) -> Vec<&'static str> {
+    let rows = BY_SERVICE
+        .iter()
+        .filter(|(names, _)| names.split(' ').any(&is_service));
+    rows.flat_map(|(_, entries)| entries.split(' ')).collect()
 }
 
 fn returns_credentials(operation: &str) -> bool {
@@ -168,8 +224,14 @@ fn actions(form: &str) -> impl Iterator<Item = String> {
     })
 }
 
-fn is_match(pattern: &str, path: &str) -> bool {
-    let mut segments = path.split('/');
+fn is_match(pattern: &str, method: &Method, path: &str) -> bool {
+    let Some((only, pattern)) = pattern.split_once('/') else {
+        return false;
+    };
+    if !only.is_empty() && !only.eq_ignore_ascii_case(method.as_str()) {
+        return false;
+    }
+    let mut segments = path.split('/').skip(1);
     let matches = |wanted| {
         segments
             .next()
@@ -182,19 +244,20 @@ fn is_match(pattern: &str, path: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// The request is `HOST SERVICE TARGET [HEADER:VALUE]`.
+    /// The request is `HOST SERVICE [METHOD]TARGET [HEADER:VALUE]`.
     fn is_allowed(request: &str, body: &str) -> bool {
         let words: Vec<_> = request.split(' ').collect();
         let header = words.get(3).and_then(|it| it.split_once(':'));
         let headers = header.map(|(name, it)| (name.parse().unwrap(), it.parse().unwrap()));
+        let (method, target) = words[2].split_at(words[2].find('/').unwrap());
         let (host, target) = (
             format!("{}.amazonaws.com", words[0]),
-            Target::parse(words[2]).unwrap(),
+            Target::parse(target).unwrap(),
         );
         let call = Call::new(
             &host,
             words[1],
-            &Method::POST,
+            &method.parse().unwrap_or(Method::POST),
             target,
             &headers.into_iter().collect(),
         );
@@ -258,6 +321,58 @@ mod tests {
             ),
         ] {
             assert!(is_allowed(request, body), "{request} {body}");
+        }
+    }
+
+    #[test]
+    fn a_service_is_known_by_its_host_or_by_its_signing_name() {
+        for (service, call) in [
+            ("codepipeline", "/ x-amz-target:A.GetJobDetails"),
+            ("codepipeline", "/ x-amz-target:A.GetThirdPartyJobDetails"),
+            ("codepipeline", "/service/A/operation/PollForJobs"),
+            (
+                "emr-containers",
+                "/virtualclusters/a/endpoints/b/credentials",
+            ),
+            ("bedrock-agentcore", "/identities/GetWorkloadAccessToken"),
+            (
+                "bedrock-agentcore",
+                "/identities/GetWorkloadAccessTokenForJWT",
+            ),
+            (
+                "bedrock-agentcore",
+                "/identities/GetWorkloadAccessTokenForUserId",
+            ),
+            ("codecatalyst", "PUT/v1/accessTokens"),
+            ("iot", "/keys-and-certificate"),
+            ("iot", "/provisioning-templates/a/provisioning-claim"),
+            ("iot", "/ x-amz-target:A.OpenTunnel"),
+            ("iot", "/ x-amz-target:A.RotateTunnelAccessToken"),
+            ("ssm", "/ x-amz-target:A.StartSession"),
+            ("ssm", "/ x-amz-target:A.ResumeSession"),
+            ("ec2", "/?Action=CreateKeyPair"),
+            ("acm", "/ x-amz-target:A.ExportCertificate"),
+            ("rolesanywhere", "/sessions"),
+            ("oidc", "/token"),
+            ("datazone", "GET/v2/domains/a/connections/b"),
+        ] {
+            for request in [format!("{service} x {call}"), format!("x {service} {call}")] {
+                assert!(!is_allowed(&request, ""), "{request}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_same_names_are_allowed_where_they_return_no_credentials() {
+        for request in [
+            "bedrock-agent-runtime bedrock PUT/sessions/",
+            "datazone datazone DELETE/v2/domains/a/connections/b",
+            "a.execute-api execute-api /token",
+            "a.execute-api execute-api GET/tokens/1",
+            "codecatalyst codecatalyst /v1/accessTokens",
+            "elasticmapreduce elasticmapreduce / x-amz-target:A.StartSession",
+        ] {
+            assert!(is_allowed(request, ""), "{request}");
         }
     }
 }

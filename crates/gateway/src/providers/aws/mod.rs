@@ -118,6 +118,7 @@ impl Source for Sts {
             detail: message,
             hint,
             is_temporary,
+            default_wait: None,
         }
     }
 

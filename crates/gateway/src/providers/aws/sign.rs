@@ -42,8 +42,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Adds the signature. `url` has the host that is sent. `body` is used only if the request has
-    /// no [`payload_hash`].
+    /// Adds the signature and returns it. `url` has the host that is sent. `body` is used only if
+    /// the request has no [`payload_hash`].
     pub(crate) fn sign(
         &self,
         keys: &Credentials,
@@ -51,7 +51,7 @@ impl<'a> Scope<'a> {
         url: &str,
         body: &[u8],
         now: SystemTime,
-    ) -> Result<(), Refusal> {
+    ) -> Result<String, Refusal> {
         let mut settings = SigningSettings::default();
         if matches!(
             self.service,
@@ -74,20 +74,27 @@ impl<'a> Scope<'a> {
         let mut signed = Vec::new();
         for (name, value) in head.headers.iter().map(|(name, it)| (name.as_str(), it)) {
             if name.starts_with("x-amz") || name.starts_with("content-") || name == "range" {
-                signed.push((name, str::from_utf8(value.as_bytes()).map_err(unsignable)?));
+                // AWS reads other bytes differently, and rejects the signature.
+                let value = value.to_str().map_err(|_| {
+                    UNSIGNABLE.because(format!(
+                        "the header `{name:.64}` is signed, so its value must be ASCII: \
+                         percent-encode it, or encode it as in RFC 2047"
+                    ))
+                })?;
+                signed.push((name, value));
             }
         }
         let request = SignableRequest::new(head.method.as_str(), url, signed.into_iter(), body);
         let request = request.map_err(unsignable)?;
         // The library traces the canonical request, which has the session token.
         let output = dispatcher::with_default(&Dispatch::none(), || sign(request, &params));
-        let (instructions, _) = output.map_err(unsignable)?.into_parts();
+        let (instructions, signature) = output.map_err(unsignable)?.into_parts();
         for header in instructions.into_parts().0 {
             let mut value = HeaderValue::from_str(header.value()).map_err(unsignable)?;
             value.set_sensitive(true);
             head.headers.insert(header.name(), value);
         }
-        Ok(())
+        Ok(signature)
     }
 }
 
@@ -108,8 +115,7 @@ pub(crate) fn payload_hash(headers: &HeaderMap) -> Result<Option<&str>, Refusal>
 }
 
 fn unsignable<E>(_: E) -> Refusal {
-    UNSIGNABLE
-        .because("the request cannot be signed: check its URL, and that its headers are UTF-8")
+    UNSIGNABLE.because("the request cannot be signed: check its URL and its headers")
 }
 
 #[cfg(test)]
@@ -120,7 +126,7 @@ mod tests {
 
     use super::*;
 
-    fn signature(request: Builder, path: &str, body: &[u8]) -> String {
+    fn signature(request: Builder, path: &str, body: &[u8]) -> Result<String, Refusal> {
         let secret = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
         let keys = Credentials::new("AKIDEXAMPLE", secret, None, None, "test");
         let request = request.header("x-amz-date", "19990101T000000Z");
@@ -131,9 +137,13 @@ mod tests {
         };
         let url = format!("https://examplebucket.s3.amazonaws.com{path}");
         let now = UNIX_EPOCH + Duration::from_secs(1_369_353_600);
-        scope.sign(&keys, &mut head, &url, body, now).unwrap();
-        let authorization = head.headers["authorization"].to_str().unwrap();
-        authorization.rsplit('=').next().unwrap().to_owned()
+        let signature = scope.sign(&keys, &mut head, &url, body, now)?;
+        assert!(
+            head.headers["authorization"]
+                .as_bytes()
+                .ends_with(signature.as_bytes())
+        );
+        Ok(signature)
     }
 
     /// <https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-header-based-auth.html>
@@ -144,11 +154,12 @@ mod tests {
                 Request::get("/").header("range", "bytes=0-9"),
                 "/test.txt",
                 b""
-            ),
+            )
+            .unwrap(),
             "f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41"
         );
         assert_eq!(
-            signature(Request::get("/"), "/?lifecycle", b""),
+            signature(Request::get("/"), "/?lifecycle", b"").unwrap(),
             "fea454ca298b7da1c68078a5d1bdbfbbe0d65c699e0f91ac7a200a0136783543"
         );
     }
@@ -158,5 +169,12 @@ mod tests {
         let request =
             Request::put("/").header("x-amz-content-sha256", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD");
         assert!(payload_hash(request.headers_ref().unwrap()).is_err());
+    }
+
+    #[test]
+    fn a_signed_header_must_be_ascii() {
+        let request = Request::put("/").header("x-amz-meta-name", "é".as_bytes());
+        let message = signature(request, "/a", b"").unwrap_err().message;
+        assert!(message.contains("x-amz-meta-name") && message.contains("ASCII"));
     }
 }

@@ -1,6 +1,9 @@
 //! Installation tokens of a GitHub App, narrowed to what an agent's token allows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use aws_lc_rs::{
     rand::SystemRandom,
@@ -9,10 +12,10 @@ use aws_lc_rs::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use chancery_connection::{
-    Refusal, Rule,
+    Authority, Refusal, Rule,
     provider::{Settings, github_permissions, rsa_key, split_url},
 };
-use chancery_credential::{Claims, SpiffeId};
+use chancery_credential::{Claims, SpiffeId, ToolCalls};
 use http::{Response, header, request::Builder};
 use serde_json::json;
 
@@ -23,6 +26,8 @@ use crate::refusals::{NOTHING_GRANTED, PROVIDER_REFUSED};
 const BACKDATE_SECONDS: i64 = 60;
 /// GitHub accepts at most ten minutes.
 const JWT_SECONDS: i64 = 300;
+/// What GitHub asks for after a secondary rate limit that names no time.
+const RATE_LIMIT_WAIT: Duration = Duration::from_secs(60);
 
 pub(super) struct App {
     id: String,
@@ -34,6 +39,8 @@ pub(super) struct App {
 struct Installation {
     /// In lower case.
     account: String,
+    /// The API's host without a leading `api.`, which is also git's host.
+    site: String,
     /// The API's path: empty, or `/api/v3` at GitHub Enterprise Server.
     api_path: String,
     permissions: String,
@@ -51,11 +58,13 @@ impl App {
     pub(super) fn new(settings: &Settings, secret: &[u8]) -> Result<Self, String> {
         let get = |name| settings.get(name).unwrap_or_default();
         let api_path = split_url(get("api-url")).map(|(_, path)| plain_path(path));
+        let api = split_url(&settings.token_url()).map(|(server, _)| server);
         Ok(Self {
             id: get("app-id").to_owned(),
             key: rsa_key(secret).map_err(|error| error.to_string())?,
             installation: Installation {
                 account: get("account").to_ascii_lowercase(),
+                site: api.as_ref().map(site).unwrap_or_default().to_owned(),
                 api_path: api_path.unwrap_or_default(),
                 permissions: get("permissions").to_owned(),
             },
@@ -99,26 +108,7 @@ impl Source for App {
     }
 
     fn problem(&self, response: &Response<Bytes>) -> Problem {
-        let hint = match response.status().as_u16() {
-            401 => "check the connection's app-id and private key, and the gateway's clock",
-            404 => "check the connection's installation-id",
-            422 => {
-                "give the installation every repository that the grant names, and the connection's permissions"
-            }
-            _ => "check that the App is installed and not suspended",
-        };
-        let headers = response.headers();
-        // A rate limit may have the status 403.
-        let is_temporary = headers.contains_key(header::RETRY_AFTER)
-            || headers
-                .get("x-ratelimit-remaining")
-                .is_some_and(|it| it == "0");
-        Problem {
-            code: String::new(),
-            detail: json_text(response.body(), &["/message"]),
-            hint,
-            is_temporary,
-        }
+        problem(response)
     }
 
     fn describe(&self, _: &SpiffeId, narrowing: &str) -> String {
@@ -127,13 +117,8 @@ impl Source for App {
 
     /// The body of the request for a token.
     fn narrowing(&self, token: &Claims) -> Result<String, Refusal> {
-        let rules: Vec<_> = token
-            .restrictions()
-            .tool_calls
-            .iter()
-            .map(Rule::from)
-            .collect();
-        self.installation.narrowing(&rules)
+        self.installation
+            .narrowing(&token.restrictions().tool_calls)
     }
 
     fn is_credential_path(&self, path: &str) -> bool {
@@ -148,22 +133,56 @@ pub(super) fn answer(body: &[u8]) -> Option<Answer> {
     )
 }
 
+fn problem(response: &Response<Bytes>) -> Problem {
+    let (status, headers) = (response.status().as_u16(), response.headers());
+    let hint = match status {
+        401 => "check the connection's app-id and private key, and the gateway's clock",
+        404 => "check the connection's installation-id",
+        422 => {
+            "give the installation every repository that the grant names, and the connection's permissions"
+        }
+        _ => "check that the App is installed and not suspended",
+    };
+    let detail = json_text(response.body(), &["/message"]);
+    let is_limited = status == 429
+        || status == 403 && detail.to_ascii_lowercase().contains("rate limit")
+        || headers
+            .get("x-ratelimit-remaining")
+            .is_some_and(|it| it == "0");
+    Problem {
+        code: String::new(),
+        detail,
+        hint,
+        is_temporary: is_limited || headers.contains_key(header::RETRY_AFTER),
+        default_wait: is_limited.then_some(RATE_LIMIT_WAIT),
+    }
+}
+
+fn site(server: &Authority) -> &str {
+    server.host().strip_prefix("api.").unwrap_or(server.host())
+}
+
 impl Installation {
     /// GitHub reads an empty list as "everything", so an empty result is refused.
-    fn narrowing(&self, rules: &[Rule]) -> Result<String, Refusal> {
+    fn narrowing(&self, limits: &[ToolCalls]) -> Result<String, Refusal> {
         let most = github_permissions(&self.permissions).unwrap_or_default();
         let (mut permissions, mut repositories) = (BTreeMap::new(), BTreeSet::new());
         let mut reaches_many = false;
-        for rule in rules {
-            let mut needed: Option<&[&str]> = None;
-            match self.reach(rule.pattern()) {
-                Reach::Many => reaches_many = true,
-                Reach::One(name, names) => {
-                    repositories.insert(name);
-                    needed = names;
+        // A rule with argument limits allows no call.
+        for limit in limits.iter().filter(|it| it.arguments.is_empty()) {
+            let rule = &Rule::from(limit);
+            let needed = match self.reach(rule.pattern()) {
+                Reach::Many if self.covers_site(limit) => {
+                    reaches_many = true;
+                    None
                 }
-                Reach::None => {}
-            }
+                Reach::One(name, needed) => {
+                    repositories.insert(name);
+                    needed
+                }
+                // Such a rule, like `/graphql`, has what the other rules need.
+                Reach::Many | Reach::None => continue,
+            };
             for (name, level) in most
                 .iter()
                 .filter(|it| needed.is_none_or(|all| all.contains(it.0)))
@@ -198,6 +217,18 @@ impl Installation {
         })
     }
 
+    /// Whether a rule applies at the API's host or at git's.
+    fn covers_site(&self, limit: &ToolCalls) -> bool {
+        let mut servers = limit.locations.iter().filter_map(|origin| {
+            origin
+                .as_str()
+                .strip_prefix("https://")?
+                .parse::<Authority>()
+                .ok()
+        });
+        limit.locations.is_empty() || servers.any(|it| site(&it) == self.site)
+    }
+
     fn reach(&self, pattern: &str) -> Reach {
         let pattern = pattern.to_ascii_lowercase();
         let (path, is_prefix) = pattern
@@ -205,14 +236,17 @@ impl Installation {
             .map_or((&*pattern, false), |it| (it, true));
         let api = format!("{}/repos/{}/", self.api_path, self.account);
         for (start, is_git) in [(api, false), (format!("/{}/", self.account), true)] {
-            let (name, resource) =
-                match path.strip_prefix(&start).map(|it| (it, it.split_once('/'))) {
-                    Some((_, Some(split))) => split,
-                    Some(_) if is_prefix => return Reach::Many,
-                    Some((name, None)) => (name, ""),
-                    None if is_prefix && start.starts_with(path) => return Reach::Many,
-                    None => continue,
-                };
+            let (name, resource) = match path
+                .strip_prefix(&start)
+                .map(|it| (it, it.split_once('/')))
+            {
+                Some((_, Some(split))) => split,
+                Some((name, None)) if is_git && name.strip_suffix(".git").is_some() => (name, ""),
+                Some(_) if is_prefix => return Reach::Many,
+                Some((name, None)) => (name, ""),
+                None if is_prefix && start.starts_with(path) => return Reach::Many,
+                None => continue,
+            };
             let (name, resource) = match is_git {
                 true => (name.strip_suffix(".git").unwrap_or(name), "git"),
                 false => (name, resource.split('/').next().unwrap_or_default()),
@@ -263,82 +297,4 @@ fn is_read_only(rule: &Rule) -> bool {
 
 /// <https://docs.github.com/rest/apps/apps#create-an-installation-access-token-for-an-app>
 #[cfg(test)]
-mod tests {
-    use chancery_client::ToolLimit;
-    use serde_json::Value;
-
-    use super::*;
-
-    fn installation() -> Installation {
-        Installation {
-            account: "acme".to_owned(),
-            api_path: String::new(),
-            permissions: "contents:write,issues:write,checks:read".to_owned(),
-        }
-    }
-
-    fn narrow(rules: &str, field: &str) -> Option<Value> {
-        let rule = |it: &str| Rule::from(&it.parse::<ToolLimit>().unwrap().0);
-        let rules: Vec<_> = rules.split(' ').map(rule).collect();
-        let body = installation().narrowing(&rules).ok()?;
-        Some(serde_json::from_str::<Value>(&body).unwrap()[field].clone())
-    }
-
-    #[test]
-    fn a_token_reaches_only_the_repositories_that_its_rules_name() {
-        for (rules, expected) in [
-            ("/repos/acme/app/* /graphql", Some(json!(["app"]))),
-            (
-                "/repos/Acme/App /acme/lib.git/*",
-                Some(json!(["app", "lib"])),
-            ),
-            (
-                "/repos/acme/app/* /repos/other/* /user*",
-                Some(json!(["app"])),
-            ),
-            ("/repos/acme/app*", Some(Value::Null)),
-            ("/repos/acme/*", Some(Value::Null)),
-            ("/*", Some(Value::Null)),
-            ("/graphql", None),
-            ("/repos/acme-other/*", None),
-        ] {
-            assert_eq!(narrow(rules, "repositories"), expected, "{rules}");
-        }
-    }
-
-    #[test]
-    fn a_token_has_only_the_permissions_that_its_rules_need() {
-        let fetch = "/acme/a.git/*(action:GET) /acme/a.git/git-upload-pack(action:POST)";
-        let mixed = "/repos/acme/a/issues/* /repos/acme/a/*(action:GET)";
-        for (rules, expected) in [
-            (
-                "/*",
-                json!({ "contents": "write", "issues": "write", "checks": "read" }),
-            ),
-            (fetch, json!({ "contents": "read" })),
-            ("/acme/a.git/*", json!({ "contents": "write" })),
-            ("/repos/acme/a/issues*", json!({ "issues": "write" })),
-            (
-                mixed,
-                json!({ "contents": "read", "issues": "write", "checks": "read" }),
-            ),
-        ] {
-            assert_eq!(narrow(rules, "permissions"), Some(expected), "{rules}");
-        }
-    }
-
-    #[test]
-    fn the_endpoints_of_the_app_and_of_its_token_are_refused() {
-        let is_refused = |path| installation().is_credential_path(&plain_path(path));
-        assert!(
-            ["/app", "/APP//installations/8", "/installation/%74oken/"]
-                .into_iter()
-                .all(is_refused)
-        );
-        assert!(
-            !["/installation/repositories", "/repos/acme/app/issues"]
-                .into_iter()
-                .any(is_refused)
-        );
-    }
-}
+mod tests;

@@ -1,0 +1,130 @@
+
+use chancery_client::ToolLimit;
+use chancery_credential::{ArgumentLimit, ArgumentValues};
+use serde_json::Value;
+
+use super::*;
+
+fn installation() -> Installation {
+    Installation {
+        account: "acme".to_owned(),
+        site: "github.com".to_owned(),
+        api_path: String::new(),
+        permissions: "contents:write,issues:write,checks:read".to_owned(),
+    }
+}
+
+fn narrow(rules: &str, field: &str) -> Option<Value> {
+    let rule = |text: &str| {
+        let limit = text.parse::<ToolLimit>().unwrap().0;
+        let argument = |_| ArgumentLimit {
+            name: "amount".to_owned(),
+            values: ArgumentValues::Between(0, 5),
+        };
+        ToolCalls {
+            tool: limit.tool.parse().unwrap(),
+            actions: limit.actions.iter().map(|it| it.parse().unwrap()).collect(),
+            locations: limit
+                .locations
+                .iter()
+                .map(|it| it.parse().unwrap())
+                .collect(),
+            arguments: limit.arguments.iter().map(argument).collect(),
+        }
+    };
+    let rules: Vec<_> = rules.split(' ').map(rule).collect();
+    let body = installation().narrowing(&rules).ok()?;
+    Some(serde_json::from_str::<Value>(&body).unwrap()[field].clone())
+}
+
+#[test]
+fn a_token_reaches_only_the_repositories_that_its_rules_name() {
+    for (rules, expected) in [
+        ("/repos/acme/app/* /graphql", Some(json!(["app"]))),
+        (
+            "/repos/Acme/App /acme/lib.git/*",
+            Some(json!(["app", "lib"])),
+        ),
+        (
+            "/repos/acme/app/* /repos/other/* /user*",
+            Some(json!(["app"])),
+        ),
+        ("/repos/acme/app*", Some(Value::Null)),
+        ("/repos/acme/*", Some(Value::Null)),
+        ("/*", Some(Value::Null)),
+        ("/graphql", None),
+        ("/acme/app.git*", Some(json!(["app"]))),
+        ("/repos/acme/app/* /*(amount<=5)", Some(json!(["app"]))),
+        (
+            "/acme/app.git/* /*(location:https://cdn.example)",
+            Some(json!(["app"])),
+        ),
+        ("/*(location:https://api.github.com)", Some(Value::Null)),
+        ("/*(location:https://github.com)", Some(Value::Null)),
+        ("/repos/acme-other/*", None),
+    ] {
+        assert_eq!(narrow(rules, "repositories"), expected, "{rules}");
+    }
+}
+
+#[test]
+fn a_token_has_only_the_permissions_that_its_rules_need() {
+    let fetch = "/acme/a.git/*(action:GET) /acme/a.git/git-upload-pack(action:POST)";
+    let mixed = "/repos/acme/a/issues/* /repos/acme/a/*(action:GET)";
+    for (rules, expected) in [
+        (
+            "/*",
+            json!({ "contents": "write", "issues": "write", "checks": "read" }),
+        ),
+        (
+            "/repos/acme/a/issues* /graphql(action:POST)",
+            json!({ "issues": "write" }),
+        ),
+        (
+            "/repos/acme/a/issues* /repos/acme/a/*(amount<=5)",
+            json!({ "issues": "write" }),
+        ),
+        (fetch, json!({ "contents": "read" })),
+        ("/acme/a.git/*", json!({ "contents": "write" })),
+        ("/repos/acme/a/issues*", json!({ "issues": "write" })),
+        (
+            mixed,
+            json!({ "contents": "read", "issues": "write", "checks": "read" }),
+        ),
+    ] {
+        assert_eq!(narrow(rules, "permissions"), Some(expected), "{rules}");
+    }
+}
+
+#[test]
+fn the_endpoints_of_the_app_and_of_its_token_are_refused() {
+    let is_refused = |path| installation().is_credential_path(&plain_path(path));
+    assert!(
+        ["/app", "/APP//installations/8", "/installation/%74oken/"]
+            .into_iter()
+            .all(is_refused)
+    );
+    assert!(
+        !["/installation/repositories", "/repos/acme/app/issues"]
+            .into_iter()
+            .any(is_refused)
+    );
+}
+
+/// <https://docs.github.com/rest/using-the-rest-api/rate-limits-for-the-rest-api>
+#[test]
+fn a_secondary_rate_limit_is_waited_out_for_a_minute() {
+    let refusal = |status: u16, message: &str| {
+        let body = Bytes::from(json!({ "message": message }).to_string());
+        let response = Response::builder().status(status).body(body).unwrap();
+        problem(&response).refusal(&"api.github.com".parse().unwrap(), &response)
+    };
+    for limited in [
+        refusal(429, ""),
+        refusal(403, "You have exceeded a secondary rate limit"),
+    ] {
+        assert_eq!(limited.retry_after, Some(Duration::from_secs(60)));
+        assert!(!limited.message.contains("suspended"));
+    }
+    assert_eq!(refusal(403, "Forbidden").retry_after, None);
+}
