@@ -162,7 +162,10 @@ impl State {
                 Ok(record.roles)
             }
             Actor::Service(name) => {
-                let record = self.service(name).ok_or_else(unknown)?;
+                // A gateway sends no other command.
+                let is_lease = matches!(stamped.command, Command::LeaseBudgets(_));
+                let gateway = || self.gateway(name).filter(|_| is_lease);
+                let record = self.service(name).or_else(gateway).ok_or_else(unknown)?;
                 self.check_evidence(meta, &record.keys)?;
                 Ok(Roles::NONE)
             }

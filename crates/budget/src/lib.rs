@@ -220,7 +220,8 @@ impl Account {
 
     /// Takes the response to the latest report.
     pub fn leased(&mut self, response: &SliceLease) {
-        let Some(report) = self.slice.sent.take() else {
+        let is_skipped = response.size.is_some() && response.sequence != self.slice.sequence;
+        let Some(report) = self.slice.sent.take_if(|_| !is_skipped) else {
             return;
         };
         let resets_in = response.resets_in.and_then(|it| it.try_into().ok());

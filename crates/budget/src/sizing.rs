@@ -6,6 +6,8 @@ use crate::Account;
 
 /// An open slice is reported this often. After a minute without a report it counts as spent.
 const RENEWAL: Duration = Duration::from_secs(15);
+/// A gateway that has little else to report checks this often whether a budget has become scarce.
+const QUICK_RENEWAL: Duration = Duration::from_secs(2);
 /// A slice is sized to last this long at the recent rate, so that renewals alone keep it filled.
 const RUNWAY: Duration = Duration::from_secs(30);
 /// The smallest slice lasts for this many calls like the last one.
@@ -18,8 +20,8 @@ const IDLE_WHEN_SCARCE: Duration = Duration::from_secs(2);
 /// How soon an account should be reported. The greatest is the most urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// Something has been spent. A report keeps the displayed amount current.
-    Spent,
+    /// A report keeps the displayed amount current, or shows that others need the slice.
+    Optional,
     /// The slice must be renewed, refilled or returned.
     Due,
     /// A call is waiting.
@@ -46,7 +48,8 @@ impl Account {
             || free > 0 && self.is_idle(now);
         match is_due {
             true => Some(Urgency::Due),
-            false => has_spent.then_some(Urgency::Spent),
+            false => (has_spent || free > 0 && now >= report.at + QUICK_RENEWAL)
+                .then_some(Urgency::Optional),
         }
     }
 

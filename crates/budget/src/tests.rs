@@ -9,11 +9,18 @@ const fn at(seconds: u64) -> Duration {
 fn lease(size: u64, unleased: u64, left: u64) -> SliceLease {
     SliceLease {
         size: Some(size),
+        sequence: 0,
         unleased,
         left,
         resets_ms: HOUR * 1_000,
         resets_in: at(HOUR).try_into().ok(),
     }
+}
+
+/// Responds to the latest report.
+fn answer(account: &mut Account, lease: SliceLease) {
+    let sequence = account.slice.sequence;
+    account.leased(&SliceLease { sequence, ..lease });
 }
 
 /// An account that was granted `size` of `limit` at time 0.
@@ -23,7 +30,7 @@ fn holding(size: u64, limit: u64) -> Account {
     account.start_waiting(1);
     let report = account.report(7, 42, at(0));
     assert!(report.is_new && report.needed == 1 && report.wanted < 10);
-    account.leased(&lease(size, limit - size, limit));
+    answer(&mut account, lease(size, limit - size, limit));
     account.stop_waiting(1);
     account
 }
@@ -52,8 +59,24 @@ fn only_the_granted_slice_is_spent_and_it_grows_with_use() {
 #[test]
 fn a_returned_amount_is_not_spent_even_if_the_response_is_lost() {
     let mut account = holding(9, 1_000);
-    assert_eq!(account.urgency(at(14)), None);
+    let urgencies = [1, 2, 15].map(|it| account.urgency(at(it)));
+    assert_eq!(
+        urgencies,
+        [None, Some(Urgency::Optional), Some(Urgency::Due)]
+    );
     assert_eq!(account.report(7, 0, at(60)).wanted, 0);
+    assert_eq!(drain(&mut account, at(60)), 0);
+}
+
+#[test]
+fn a_report_that_the_cluster_has_skipped_counts_as_lost() {
+    let mut account = holding(9, 1_000);
+    account.report(7, 0, at(60));
+    account.leased(&SliceLease {
+        sequence: 1,
+        ..lease(9, 991, 1_000)
+    });
+    assert_eq!(account.urgency(at(60)), Some(Urgency::Due));
     assert_eq!(drain(&mut account, at(60)), 0);
 }
 
@@ -62,7 +85,7 @@ fn a_scarce_slice_is_returned_within_seconds() {
     let mut account = holding(9, 10);
     assert_eq!(account.urgency(at(2)), Some(Urgency::Due));
     assert_eq!(account.report(7, 0, at(2)).wanted, 0);
-    account.leased(&lease(0, 10, 10));
+    answer(&mut account, lease(0, 10, 10));
     assert_eq!(account.urgency(at(30)), None);
 }
 
@@ -80,10 +103,13 @@ fn a_slice_ends_with_its_period() {
 fn a_slice_that_the_cluster_has_given_up_is_not_spent() {
     let mut account = holding(9, 1_000);
     account.report(7, 0, at(1));
-    account.leased(&SliceLease {
-        size: None,
-        ..lease(0, 0, 0)
-    });
+    answer(
+        &mut account,
+        SliceLease {
+            size: None,
+            ..lease(0, 0, 0)
+        },
+    );
     assert_eq!(drain(&mut account, at(1)), 0);
 }
 
@@ -92,13 +118,13 @@ fn a_grant_that_crosses_a_recall_is_returned() {
     let mut account = holding(9, 1_000);
     account.report(7, 0, at(1));
     account.recall();
-    account.leased(&lease(9, 991, 1_000));
+    answer(&mut account, lease(9, 991, 1_000));
     assert_eq!(drain(&mut account, at(1)), 0);
     assert_eq!(account.report(7, 0, at(2)).wanted, 0);
-    account.leased(&lease(0, 3, 3));
+    answer(&mut account, lease(0, 3, 3));
     account.start_waiting(1);
     assert_eq!(account.report(7, 0, at(3)).needed, 1);
-    account.leased(&lease(2, 1, 3));
+    answer(&mut account, lease(2, 1, 3));
     assert_eq!(drain(&mut account, at(3)), 2);
 }
 

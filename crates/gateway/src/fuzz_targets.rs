@@ -6,6 +6,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
 use crate::{
+    budgets::usage::UsageReader,
     hygiene::{self, CredentialNames},
     mcp::message::Message,
     providers::{self, aws},
@@ -128,7 +129,18 @@ pub fn provider_answer(input: &[u8]) -> bool {
     !answers.is_empty()
 }
 
+/// What a response costs does not depend on how it is split. Accepted if it has a final `usage`.
+pub fn model_usage(input: &[u8]) -> bool {
+    let costs = [1, 5, usize::MAX].map(|chunk_bytes| {
+        let mut reader = UsageReader::new(input.starts_with(b"data:"));
+        input.chunks(chunk_bytes).for_each(|it| reader.read(it));
+        reader.cost(u64::MAX)
+    });
+    assert_eq!(costs, [costs[0]; 3]);
+    costs[0] < u64::MAX
+}
+
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { aws_call, gateway_headers, mcp_message, provider_answer, websocket_frames }
+    chancery_fuzzing::exercise! { aws_call, gateway_headers, mcp_message, model_usage, provider_answer, websocket_frames }
 }

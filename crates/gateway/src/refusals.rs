@@ -19,6 +19,7 @@ pub(crate) const UPGRADE: Code = Code(StatusCode::BAD_REQUEST, "UPGRADE_NOT_ALLO
 pub(crate) const INVALID_MCP: Code = Code(StatusCode::BAD_REQUEST, "INVALID_MCP_MESSAGE");
 pub(crate) const INCOMPLETE: Code = Code(StatusCode::BAD_REQUEST, "INCOMPLETE_REQUEST");
 pub(crate) const UNSIGNABLE: Code = Code(StatusCode::BAD_REQUEST, "UNSUPPORTED_AWS_REQUEST");
+pub(crate) const NOT_METERED: Code = Code(StatusCode::BAD_REQUEST, "USAGE_NOT_COUNTABLE");
 pub(crate) const NO_TOKEN: Code = Code(StatusCode::UNAUTHORIZED, "NO_TOKEN");
 pub(crate) const MALFORMED: Code = Code(StatusCode::UNAUTHORIZED, "MALFORMED");
 pub(crate) const TOKEN_TOO_OLD: Code = Code(StatusCode::UNAUTHORIZED, "TOKEN_PREDATES_CONNECTION");

@@ -110,6 +110,7 @@ fn response(state: &State, report: &SliceReport) -> Option<v1::SliceLease> {
     let resets_in = Duration::from_millis(lease.resets_ms.saturating_sub(now_ms));
     Some(v1::SliceLease {
         size: lease.size,
+        sequence: lease.sequence,
         unleased: lease.unleased,
         left: lease.left,
         resets_ms: lease.resets_ms,

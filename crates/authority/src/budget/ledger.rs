@@ -7,7 +7,7 @@ use chancery_credential::Revision;
 use super::BudgetPeriod;
 
 /// Slices of a budget at a time.
-pub const MAX_SLICES: usize = 64;
+pub const MAX_SLICES: usize = 256;
 /// After this long without a report, all of a slice is shown as spent.
 const STALE_MS: u64 = 60_000;
 /// How long after its last report a finished slice is kept, to recognize repeated reports.
@@ -22,7 +22,8 @@ pub struct BudgetLedger {
     pub period: BudgetPeriod,
     /// How much may be spent in one period.
     pub limit: u64,
-    /// When the period of `settled` and `slices` ends. It never decreases.
+    /// When the period of `settled` and `slices` ends. It decreases only after a clock that was more
+    /// than a period ahead has been corrected.
     pub resets_ms: u64,
     /// The charges of the slices that no longer exist.
     pub settled: u64,
@@ -82,6 +83,8 @@ pub struct BudgetUsage {
 pub struct SliceLease {
     /// `None` if the slice does not exist.
     pub size: Option<u64>,
+    /// That of the last report that was applied to the slice, or 0.
+    pub sequence: u64,
     /// The part of the limit that is in no slice and is not spent.
     pub unleased: u64,
     /// See [`BudgetUsage::left`].
@@ -159,6 +162,7 @@ impl BudgetLedger {
         let slice = slice.filter(|it| now_ms < self.resets_ms && !it.has_expired(now_ms));
         SliceLease {
             size: slice.map(|it| it.size),
+            sequence: slice.map_or(0, |it| it.sequence),
             unleased: usage.left.saturating_sub(usage.leased),
             left: usage.left,
             resets_ms: usage.resets_ms,
@@ -168,10 +172,13 @@ impl BudgetLedger {
     /// Applies a report at `now_ms`, in a cluster with so many registered gateways. The report's
     /// `budget` is not read.
     pub fn report(&mut self, report: &SliceReport, gateways: usize, now_ms: u64) {
+        let end_ms = self.period.end_ms(now_ms);
         if now_ms >= self.resets_ms {
-            self.resets_ms = self.period.end_ms(now_ms);
-            self.settled = 0;
+            (self.resets_ms, self.settled) = (end_ms, 0);
             self.slices.clear();
+        } else if self.resets_ms > end_ms && self.resets_ms > self.period.end_ms(end_ms) {
+            self.resets_ms = end_ms;
+            self.settle_all();
         }
         self.settle(|slice| slice.has_expired(now_ms));
         let former = self.slices.iter().find(|it| it.id == report.slice).copied();

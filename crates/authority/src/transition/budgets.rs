@@ -18,7 +18,8 @@ use crate::row::{Row, RowKey};
 use crate::stamped::Actor;
 
 /// The size of the rows that one command's reports rewrite. Further reports are skipped as if they
-/// were lost. All 4,096 fit unless their budgets have more than eight slices or very long subjects.
+/// were lost, which the gateway sees by their sequence numbers. All 4,096 fit unless their budgets
+/// have more than eight slices or very long subjects.
 const MAX_LEASED_BYTES: usize = 3 << 20;
 
 impl Transition<'_> {

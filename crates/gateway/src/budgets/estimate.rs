@@ -1,7 +1,11 @@
 //! How many model tokens a request reserves.
 
+use chancery_connection::Refusal;
 use http::Method;
 use serde::Deserialize;
+use serde_json::Value;
+
+use crate::{providers::plain_path, refusals::NOT_METERED};
 
 /// English text has about four bytes in a token, and code about three.
 const BYTES_PER_TOKEN: u64 = 3;
@@ -18,14 +22,37 @@ struct Bounds {
     max_output_tokens: Option<u64>,
     n: Option<u64>,
     best_of: Option<u64>,
+    /// A text in requests for images.
+    background: Option<Value>,
 }
 
-/// `json_bytes` is the length of the body if that is JSON, and `body` the body if it is in memory.
-pub(crate) fn estimate(method: &Method, path: &str, json_bytes: u64, body: &[u8]) -> u64 {
+/// `json_bytes` is the length of the body unless that is an upload, and `body` the body if it is in
+/// memory. Refuses a request whose cost neither it nor its response would show.
+pub(crate) fn estimate(
+    method: &Method,
+    path: &str,
+    json_bytes: u64,
+    body: &[u8],
+) -> Result<u64, Refusal> {
     if method != Method::POST || FREE_PATHS.contains(&path) {
-        return 0;
+        return Ok(0);
     }
-    let bounds: Bounds = serde_json::from_slice(body).unwrap_or_default();
+    let bounds: Bounds = match body {
+        [] => Bounds::default(),
+        // The error's text could quote the body.
+        _ => serde_json::from_slice(body).map_err(|_| {
+            NOT_METERED.because(
+                "under a token budget, the body must be a JSON object in which `max_tokens` and \
+                 similar limits are whole numbers, each given once",
+            )
+        })?,
+    };
+    if bounds.background == Some(Value::Bool(true)) || plain_path(path).ends_with("/batches") {
+        return Err(NOT_METERED.because(
+            "a token budget cannot count what a batch or a background response uses: make an \
+             ordinary call",
+        ));
+    }
     let each = (bounds.max_tokens)
         .max(bounds.max_completion_tokens)
         .max(bounds.max_output_tokens);
@@ -34,36 +61,49 @@ pub(crate) fn estimate(method: &Method, path: &str, json_bytes: u64, body: &[u8]
         .unwrap_or(DEFAULT_OUTPUT)
         .max(1)
         .saturating_mul(choices);
-    output.saturating_add(json_bytes.div_ceil(BYTES_PER_TOKEN))
+    Ok(output.saturating_add(json_bytes.div_ceil(BYTES_PER_TOKEN)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn post(path: &str, body: &str) -> Option<u64> {
+        estimate(&Method::POST, path, 30, body.as_bytes()).ok()
+    }
+
     #[test]
     fn a_request_reserves_its_input_and_its_largest_output() {
         for (body, output) in [
-            (r#"{"max_tokens":100}"#, 100),
+            (r#"{"max_tokens":100,"background":"transparent"}"#, 100),
             (r#"{"max_tokens":1,"max_completion_tokens":50,"n":3}"#, 150),
             (r#"{"max_output_tokens":7,"n":0}"#, 7),
             (r#"{"max_tokens":null,"metadata":{"max_tokens":1}}"#, 4_096),
-            (r#"{"max_tokens":-1}"#, 4_096),
-            ("not JSON", 4_096),
+            (
+                r#"{"max_tokens":18446744073709551615,"n":2}"#,
+                u64::MAX - 10,
+            ),
         ] {
-            let reserved = estimate(&Method::POST, "/v1/messages", 30, body.as_bytes());
-            assert_eq!(reserved, output + 10, "{body}");
+            assert_eq!(post("/v1/messages", body), Some(output + 10), "{body}");
         }
-        let huge = br#"{"max_tokens":18446744073709551615,"n":2}"#;
-        assert_eq!(estimate(&Method::POST, "/", 30, huge), u64::MAX);
     }
 
     #[test]
     fn a_request_that_runs_no_model_reserves_nothing() {
-        assert_eq!(estimate(&Method::GET, "/v1/models", 0, b""), 0);
-        assert_eq!(
-            estimate(&Method::POST, "/v1/messages/count_tokens", 2, b"{}"),
-            0
-        );
+        assert_eq!(estimate(&Method::GET, "/v1/models", 0, b""), Ok(0));
+        assert_eq!(post("/v1/messages/count_tokens", "{}"), Some(0));
+    }
+
+    #[test]
+    fn a_request_whose_cost_would_stay_hidden_is_refused() {
+        for (path, body) in [
+            ("/v1/responses", r#"{"background":true}"#),
+            ("/v1/messages/%42atches/", "{}"),
+            ("/v1/chat/completions", r#"{"n":128,"n":128}"#),
+            ("/v1/chat/completions", r#"{"max_tokens":64000.0}"#),
+            ("/v1/chat/completions", "\u{feff}{}"),
+        ] {
+            assert_eq!(post(path, body), None, "{path} {body}");
+        }
     }
 }

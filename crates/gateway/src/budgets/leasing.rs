@@ -13,7 +13,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The limit of `LeaseBudgets`.
 const MAX_REPORTS: usize = 4_096;
-/// Reports that only keep the displayed amounts current fill a request up to this size.
+/// Optional reports fill a request up to this size.
 const MAX_WITH_OPTIONAL_REPORTS: usize = 128;
 
 impl Budgets {
@@ -70,7 +70,7 @@ impl Budgets {
             }
         }
         ranked.sort_unstable_by_key(|(urgency, leased_at, _)| (*urgency, *leased_at));
-        let required = ranked.partition_point(|(urgency, ..)| urgency.0 > Urgency::Spent);
+        let required = ranked.partition_point(|(urgency, ..)| urgency.0 > Urgency::Optional);
         ranked.truncate(required.clamp(MAX_WITH_OPTIONAL_REPORTS, MAX_REPORTS));
         let budgets: Vec<_> = ranked.into_iter().map(|it| it.2.clone()).collect();
         // Slices of different budgets may share an id.

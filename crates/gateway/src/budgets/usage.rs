@@ -30,6 +30,8 @@ pub(crate) struct UsageReader {
     /// The largest value of each part so far. The counts in a stream are cumulative.
     parts: [u64; 4],
     total: u64,
+    /// The JSON documents so far. In a stream, nearly each has at least one token of output.
+    documents: u64,
     /// Whether a `usage` that includes the output has been seen.
     is_final: bool,
 }
@@ -37,6 +39,7 @@ pub(crate) struct UsageReader {
 #[derive(Default)]
 struct Position {
     depth: usize,
+    has_document: bool,
     in_string: bool,
     is_escaped: bool,
     /// The beginning of the latest string. Before a `{` inside an object, that is the key.
@@ -65,7 +68,8 @@ impl UsageReader {
         }
     }
 
-    /// What the call has cost. Without a final `usage`, that is at least what it reserved.
+    /// What the call has cost. Without a final `usage`, that is what it reserved, or more if the
+    /// response has shown more.
     pub(crate) fn cost(&self, reserved: u64) -> u64 {
         let seen = self
             .parts
@@ -75,13 +79,14 @@ impl UsageReader {
         if self.is_final {
             seen
         } else {
-            seen.max(reserved)
+            seen.max(reserved).max(self.documents)
         }
     }
 
     pub(crate) fn read(&mut self, data: &[u8]) {
         for &byte in data {
             if self.is_event_stream && matches!(byte, b'\n' | b'\r') {
+                self.documents += u64::from(self.position.has_document);
                 self.position = Position::default();
             } else if let Some(text) = self.position.advance(byte) {
                 self.add(&text);
@@ -155,6 +160,7 @@ impl Position {
         }
         self.key.clear();
         self.depth += 1;
+        self.has_document = true;
     }
 }
 
@@ -197,6 +203,11 @@ mod tests {
         assert_eq!(cost(&format!("{start}\n\n{delta}\n\n")), 140);
         assert_eq!(cost(start), RESERVED);
         assert_eq!(cost(&start.replace("100", "5000")), 5_026);
+    }
+
+    #[test]
+    fn a_long_stream_without_usage_costs_a_token_for_each_event() {
+        assert_eq!(cost(&"data: {\"choices\":[{}]}\n\n".repeat(1_500)), 1_500);
     }
 
     #[test]

@@ -25,7 +25,7 @@ use crate::{
     hygiene,
     listener::Peer,
     mcp::Session,
-    refusals::{self, HOST, INVALID_TARGET, NO_SECRET, STREAM_TOO_OLD, UPGRADE},
+    refusals::{self, HOST, INVALID_TARGET, NO_SECRET, NOT_METERED, STREAM_TOO_OLD},
     upstream::{self, Destination, Head},
     websocket,
 };
@@ -69,7 +69,9 @@ pub(super) async fn forward(
     let budgets = shared.connections.budgets.covering(route.connection, token);
     let is_metered = budgets.counts_tokens();
     if is_metered && is_websocket {
-        return Err(UPGRADE.because("a token budget cannot count what a WebSocket uses: use HTTP"));
+        return Err(
+            NOT_METERED.because("a token budget cannot count what a WebSocket uses: use HTTP")
+        );
     }
 
     let (mut session, mut reservation) = (None, Reservation::default());
@@ -101,7 +103,7 @@ pub(super) async fn forward(
     };
 
     let tokens = is_metered.then(|| metered::tokens(&head, route.target, &body));
-    let mut charge = budgets.reserve(tokens.unwrap_or(0)).await?;
+    let mut charge = budgets.reserve(tokens.unwrap_or(Ok(0))?).await?;
 
     let mut target = route.target.as_str().to_owned();
     if is_websocket {
@@ -111,8 +113,8 @@ pub(super) async fn forward(
         credential.attach(&mut head.headers, &mut target);
     } else if let Some(provided) = &provided {
         let issued = Box::pin(provided.credential(shared, connection, token)).await?;
-        let issued = stream.issued.get_or_init(|| issued);
-        provided.attach(issued, upstream, &mut head, &mut target, &body)?;
+        let issued = provided.attach(issued, upstream, &mut head, &mut target, &body)?;
+        stream.issued.get_or_init(|| issued);
     }
     let head = Head {
         method: head.method,

@@ -30,7 +30,7 @@ pub(super) async fn body(
 }
 
 /// The model tokens that the request reserves.
-pub(super) fn tokens(head: &Parts, target: Target<'_>, body: &RequestBody) -> u64 {
+pub(super) fn tokens(head: &Parts, target: Target<'_>, body: &RequestBody) -> Result<u64, Refusal> {
     let (length, text) = match body {
         _ if is_upload(head) => (0, &[][..]),
         RequestBody::Buffered(bytes) => (bytes.len() as u64, &bytes[..]),

@@ -83,6 +83,7 @@ fn lease_message(budget: &BudgetRecord, slice: u64, now_ms: u64) -> v1::SliceLea
     let resets_in = Duration::from_millis(lease.resets_ms.saturating_sub(now_ms).saturating_sub(1));
     v1::SliceLease {
         size: lease.size,
+        sequence: lease.sequence,
         unleased: lease.unleased,
         left: lease.left,
         resets_ms: lease.resets_ms,

@@ -71,13 +71,28 @@ fn a_period_starts_empty_and_never_goes_back() {
 }
 
 #[test]
+fn a_corrected_clock_shortens_the_period_and_keeps_its_charges() {
+    let mut ledger = ledger(100);
+    ledger.report(&report(1, 1, 10, 30), 1, 30 * DAY_MS);
+    ledger.report(&report(1, 2, 10, 30), 1, 0);
+    let lease = ledger.lease(1, 0);
+    assert_eq!(
+        (lease.size, lease.left, lease.resets_ms),
+        (None, 70, DAY_MS)
+    );
+}
+
+#[test]
 fn a_slice_too_many_settles_a_finished_one_first() {
     let mut ledger = ledger(1 << 20);
     for slice in 0..=MAX_SLICES as u64 {
         ledger.report(&report(slice, 1, u64::from(slice == 9), 1), 1, slice);
     }
     assert_eq!((ledger.slices.len(), ledger.settled), (MAX_SLICES, 1));
-    assert_eq!([0, 9].map(|it| ledger.lease(it, 100).size), [Some(1), None]);
+    assert_eq!(
+        [0, 9].map(|it| ledger.lease(it, 1_000).size),
+        [Some(1), None]
+    );
 }
 
 #[test]
