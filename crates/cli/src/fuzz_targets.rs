@@ -13,6 +13,7 @@ use crate::{
             grant::{Grant, audience},
             http_rule::{self, HttpRule},
         },
+        budget::syntax::{Measure, amount},
         platform::rule::Rule,
         token::inspect::inspect,
     },
@@ -53,6 +54,17 @@ fn fleet(input: &[u8]) -> bool {
     let is_whole = |id: &str, key: &str| id.starts_with("spiffe://") && !key.is_empty();
     assert!(lines.iter().all(|line| is_whole(line.id, line.key)));
     !lines.is_empty()
+}
+
+/// A budget's amount and measure, which mean the same when they are written out.
+fn budget_argument(input: &[u8]) -> bool {
+    let (limit, measure) = text(input).split_once(' ').unwrap_or_default();
+    let (Ok(limit), Ok(measure)) = (amount(limit), measure.parse::<Measure>()) else {
+        return false;
+    };
+    assert_eq!(amount(&limit.to_string()), Ok(limit));
+    assert_eq!(measure.to_string().parse(), Ok(measure));
+    true
 }
 
 /// A duration.
@@ -147,6 +159,7 @@ fn request_id_argument(input: &[u8]) -> bool {
 
 mod tests {
     chancery_fuzzing::exercise! {
+        budget_argument,
         client_profile,
         inspected_token,
         fleet,

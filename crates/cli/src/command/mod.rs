@@ -8,7 +8,7 @@ mod approve;
 mod audience;
 mod backup;
 mod bench;
-mod budget;
+pub(crate) mod budget;
 mod calls;
 mod certificate;
 mod checkpoint;

@@ -60,17 +60,6 @@ impl Taken {
         full.extend((!batch.encoded.is_empty()).then_some(batch));
         full
     }
-
-    /// The calls as a node reads them.
-    #[cfg(test)]
-    pub(super) fn decoded(&self) -> Vec<v1::TokenCalls> {
-        let decode = |batch: Batch| {
-            v1::ReportCallsRequest::decode(&*batch.encoded)
-                .unwrap()
-                .tokens
-        };
-        self.batches().into_iter().flat_map(decode).collect()
-    }
 }
 
 fn put_field(number: u32, message: &[u8], out: &mut Vec<u8>) {
@@ -84,6 +73,19 @@ fn move_field(number: u32, message: &mut Vec<u8>, out: &mut Vec<u8>) {
     if !message.is_empty() {
         put_field(number, message, out);
         message.clear();
+    }
+}
+
+#[cfg(test)]
+impl Taken {
+    /// The calls as a node reads them.
+    pub(super) fn decoded(&self) -> Vec<v1::TokenCalls> {
+        let decode = |batch: Batch| {
+            v1::ReportCallsRequest::decode(&*batch.encoded)
+                .unwrap()
+                .tokens
+        };
+        self.batches().into_iter().flat_map(decode).collect()
     }
 }
 

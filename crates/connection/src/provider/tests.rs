@@ -1,6 +1,6 @@
 use super::*;
 
-fn parse(kind: &str, settings: &str) -> Result<Settings, InvalidProvider> {
+fn checked(kind: &str, settings: &str) -> Result<Settings, InvalidProvider> {
     let setting = |it: &str| {
         let (name, value) = it.split_once('=').unwrap();
         v1::ProviderSetting {
@@ -16,10 +16,10 @@ fn parse(kind: &str, settings: &str) -> Result<Settings, InvalidProvider> {
 
 #[test]
 fn the_token_url_follows_from_the_settings() {
-    let aws = parse("aws", "role-arn=arn:aws:iam::1:role/a region=eu-west-1").unwrap();
+    let aws = checked("aws", "role-arn=arn:aws:iam::1:role/a region=eu-west-1").unwrap();
     assert_eq!(aws.token_url(), "https://sts.eu-west-1.amazonaws.com/");
     let app = "app-id=1 installation-id=7 account=acme permissions=issues:read";
-    let app = parse(
+    let app = checked(
         "github-app",
         &format!("{app} api-url=https://git.example/api/v3/"),
     );
@@ -54,7 +54,7 @@ fn a_bad_setting_is_named() {
             "permissions must look like",
         ),
     ] {
-        let error = parse(kind, settings).unwrap_err().to_string();
+        let error = checked(kind, settings).unwrap_err().to_string();
         assert!(error.contains(expected), "{settings}: {error}");
     }
 }

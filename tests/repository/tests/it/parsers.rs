@@ -94,6 +94,21 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "parse",
         Not("splits a node's lines at their last space"),
     ),
+    (
+        "cli/src/command/apply/budgets.rs",
+        "parse",
+        Not("splits a line into what `budget_argument` reads"),
+    ),
+    (
+        "cli/src/command/budget/syntax.rs",
+        "Measure",
+        By("budget_argument"),
+    ),
+    (
+        "cli/src/command/discovery/destination.rs",
+        "Destination",
+        Not("a path, or the location of a bucket as for backups"),
+    ),
     ("cli/src/order.rs", "RequestId", By("request_id_argument")),
     ("cli/src/span.rs", "DurationArg", By("span")),
     ("cli/src/span.rs", "Expiry", By("expiry")),

@@ -161,7 +161,7 @@ async fn a_gateway_leases_slices_and_a_raise_needs_approval() {
 
     let run = |line: &str| succeed(&cluster.path(), &line.split(' ').collect::<Vec<_>>());
     for name in ["carol", "dave"] {
-        run(&format!("operator key {name}"));
+        run(&format!("operator key {name} --profile profile"));
         let key = format!("--public-key {name}/identity.pub");
         run(&format!(
             "operator add {name} --role admin {key} --profile profile"

@@ -1,7 +1,7 @@
 //! `chancery budget`: limits the calls or model tokens of an agent or an owner at a connection.
 
 pub(super) mod read;
-pub(super) mod syntax;
+pub(crate) mod syntax;
 
 use chancery_client::{
     Client, reasons,

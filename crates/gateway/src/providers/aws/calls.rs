@@ -244,10 +244,10 @@ fn is_match(pattern: &str, method: &Method, path: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// The request is `HOST SERVICE [METHOD]TARGET [HEADER:VALUE]`.
+    /// The request is `HOST SERVICE [METHOD]TARGET [HEADER:VALUE]…`.
     fn is_allowed(request: &str, body: &str) -> bool {
         let words: Vec<_> = request.split(' ').collect();
-        let header = words.get(3).and_then(|it| it.split_once(':'));
+        let header = words[3..].iter().filter_map(|it| it.split_once(':'));
         let headers = header.map(|(name, it)| (name.parse().unwrap(), it.parse().unwrap()));
         let (method, target) = words[2].split_at(words[2].find('/').unwrap());
         let (host, target) = (
@@ -259,7 +259,7 @@ mod tests {
             words[1],
             &method.parse().unwrap_or(Method::POST),
             target,
-            &headers.into_iter().collect(),
+            &headers.collect(),
         );
         call.check(body.as_bytes()).is_ok()
     }
@@ -316,7 +316,8 @@ mod tests {
             ("iam iam /", "Action=ListAccessKeys"),
             ("sts.s3 s3 /token?uploads", "Action=AssumeRole"),
             (
-                "dynamodb dynamodb / x-amz-target:DynamoDB_20120810.PutItem",
+                "dynamodb dynamodb / x-amz-target:DynamoDB_20120810.PutItem \
+                 content-type:application/x-amz-json-1.0",
                 "{\"&Action=AssumeRole&\"}",
             ),
         ] {

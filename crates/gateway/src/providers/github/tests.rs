@@ -1,4 +1,3 @@
-
 use chancery_client::ToolLimit;
 use chancery_credential::{ArgumentLimit, ArgumentValues};
 use serde_json::Value;
@@ -46,14 +45,13 @@ fn a_token_reaches_only_the_repositories_that_its_rules_name() {
             Some(json!(["app", "lib"])),
         ),
         (
-            "/repos/acme/app/* /repos/other/* /user*",
+            "/repos/acme/app/* /repos/other/* /user",
             Some(json!(["app"])),
         ),
-        ("/repos/acme/app*", Some(Value::Null)),
+        ("/repos/acme/app.*", Some(Value::Null)),
         ("/repos/acme/*", Some(Value::Null)),
         ("/*", Some(Value::Null)),
         ("/graphql", None),
-        ("/acme/app.git*", Some(json!(["app"]))),
         ("/repos/acme/app/* /*(amount<=5)", Some(json!(["app"]))),
         (
             "/acme/app.git/* /*(location:https://cdn.example)",
@@ -77,16 +75,16 @@ fn a_token_has_only_the_permissions_that_its_rules_need() {
             json!({ "contents": "write", "issues": "write", "checks": "read" }),
         ),
         (
-            "/repos/acme/a/issues* /graphql(action:POST)",
+            "/repos/acme/a/issues /graphql(action:POST)",
             json!({ "issues": "write" }),
         ),
         (
-            "/repos/acme/a/issues* /repos/acme/a/*(amount<=5)",
+            "/repos/acme/a/issues /repos/acme/a/*(amount<=5)",
             json!({ "issues": "write" }),
         ),
         (fetch, json!({ "contents": "read" })),
         ("/acme/a.git/*", json!({ "contents": "write" })),
-        ("/repos/acme/a/issues*", json!({ "issues": "write" })),
+        ("/repos/acme/a/issues", json!({ "issues": "write" })),
         (
             mixed,
             json!({ "contents": "read", "issues": "write", "checks": "read" }),

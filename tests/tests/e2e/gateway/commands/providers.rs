@@ -61,7 +61,7 @@ async fn a_test_fails_if_the_provider_issues_nothing_and_a_new_token_url_needs_c
                --set client-id=c --set token-url=https://api.test";
     expect(&d, &format!("{add}/one"), 0, "client credentials grant");
     expect(&d, "connection test crm --agent a", REFUSED, "has a grant");
-    expect(&d, "allow a 'connection:crm GET /' --until nodes", 0, "");
+    expect(&d, "allow a 'connection:crm GET /'", 0, "");
     expect(&d, "connection test crm --agent a", UNWELL, "at gateway g1");
     assert!(d.upstream.requests().iter().any(|it| it.target == "/one"));
     assert_eq!(json(&d, "connection test api --agent a")[0]["ok"], true);
