@@ -42,10 +42,11 @@ const READERS: [&str; 33] = [
     "whoami --root --identity",
 ];
 /// Options that read the same file as one of those, with the same code.
-const ALIKE: [&str; 29] = [
+const ALIKE: [&str; 30] = [
     "agent public-key FILE",
     "connection rotate --secret-file",
     "connection seal --secret-file",
+    "connection test --secret",
     "dev --upstream-ca",
     "findings --webhook-roots",
     "gateway run --upstream-ca",

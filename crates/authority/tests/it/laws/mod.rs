@@ -100,5 +100,5 @@ fn no_sequence_of_commands_gets_around_a_suspension() {
 
 #[test]
 fn no_sequence_of_commands_gets_around_two_person_approval() {
-    search(&Cluster::new(chancery_authority::CLUSTER_VERSION, true), 60);
+    search(&Cluster::new(chancery_authority::CLUSTER_VERSION, true), 90);
 }

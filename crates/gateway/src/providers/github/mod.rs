@@ -241,7 +241,6 @@ impl Installation {
                 .map(|it| (it, it.split_once('/')))
             {
                 Some((_, Some(split))) => split,
-                Some((name, None)) if is_git && name.strip_suffix(".git").is_some() => (name, ""),
                 Some(_) if is_prefix => return Reach::Many,
                 Some((name, None)) => (name, ""),
                 None if is_prefix && start.starts_with(path) => return Reach::Many,
