@@ -13,6 +13,9 @@ pub const REASON_HEADER: HeaderName = HeaderName::from_static("chancery-reason")
 /// A JSON-RPC error code from the range that implementations define.
 const JSON_RPC_REFUSED: i32 = -32_003;
 
+/// Anthropic's SDK sleeps for any `Retry-After`, even for days, unless it is told not to retry.
+const LONG_WAIT: Duration = Duration::from_secs(60);
+
 /// Why the gateway or the proxy did not forward a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
@@ -62,6 +65,9 @@ impl Refusal {
         if let Some(wait) = self.retry_after {
             let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
             headers.insert(header::RETRY_AFTER, seconds.max(1).into());
+            if wait > LONG_WAIT {
+                headers.insert("x-should-retry", HeaderValue::from_static("false"));
+            }
         }
         response
     }
@@ -137,5 +143,22 @@ mod tests {
             ..Refusal::new(StatusCode::TOO_MANY_REQUESTS, "THROTTLED", "")
         };
         assert_eq!(refusal.response(None).headers()["retry-after"], "2");
+    }
+
+    #[test]
+    fn sdks_are_told_not_to_sit_out_a_long_wait() {
+        for (seconds, is_told) in [(60, false), (3_600, true)] {
+            let refusal = Refusal {
+                retry_after: Some(Duration::from_secs(seconds)),
+                ..Refusal::new(StatusCode::TOO_MANY_REQUESTS, "BUDGET_EXHAUSTED", "")
+            };
+            assert_eq!(
+                refusal
+                    .response(None)
+                    .headers()
+                    .contains_key("x-should-retry"),
+                is_told
+            );
+        }
     }
 }

@@ -142,6 +142,36 @@ const VARIABLES: [(&str, &[(&str, &str)]); 4] = [
         ],
     ),
     (
+        "Also set by `chancery agent run` if the agent has an AWS connection",
+        &[
+            (
+                "AWS_ACCESS_KEY_ID",
+                "A placeholder, as is `AWS_SECRET_ACCESS_KEY`. `AWS_PROFILE` and the other variables that hold or lead to real credentials are removed.",
+            ),
+            (
+                "AWS_REGION",
+                "The connection's region, unless a region is set. Also set as `AWS_DEFAULT_REGION`.",
+            ),
+            (
+                "AWS_ENDPOINT_URL_S3",
+                "The region's S3 endpoint, so that buckets are named in the path. Not set if the connection has a bucket's own host.",
+            ),
+            ("AWS_EC2_METADATA_DISABLED", "`true`."),
+            (
+                "AWS_DISABLE_REQUEST_COMPRESSION",
+                "`true`, because the gateway must read a form to know its action.",
+            ),
+            (
+                "AWS_STS_REGIONAL_ENDPOINTS",
+                "`regional`, unless it is set.",
+            ),
+            (
+                "AWS_S3_US_EAST_1_REGIONAL_ENDPOINT",
+                "`regional`, unless it is set.",
+            ),
+        ],
+    ),
+    (
         "Read for backups in S3",
         &[
             (

@@ -320,6 +320,7 @@ fn check(name: &str, value: &str) -> Result<(), &'static str> {
             it.is_ascii_alphanumeric() || b"-_".contains(&it)
         })
     };
+    let is_number = |text| is_made_of(text, |it| it.is_ascii_digit());
     let (is_valid, rule) = match name {
         _ if value.len() > 1_024 || !is_made_of(value, |it| matches!(it, b' '..=b'~')) => {
             (false, "must have 1 to 1,024 printable ASCII characters")
@@ -329,14 +330,21 @@ fn check(name: &str, value: &str) -> Result<(), &'static str> {
             "must be an https:// URL without a user name or a fragment",
         ),
         "role-arn" => (
-            value.starts_with("arn:aws") && value.contains(":role/") && !value.contains(' '),
+            matches!(
+                value.splitn(6, ':').collect::<Vec<_>>()[..],
+                ["arn", _, "iam", "", account, role]
+                    if account.len() == 12 && is_number(account) && role.starts_with("role/")
+            ) && !value.contains(' '),
             "must look like arn:aws:iam::123456789012:role/agents",
         ),
-        "region" | "account" => (is_label(), "must consist of letters, digits and hyphens"),
-        "installation-id" => (
-            is_made_of(value, |it| it.is_ascii_digit()),
-            "must be a number",
+        "region" => (
+            is_label()
+                && !value.contains(char::is_uppercase)
+                && value.rsplit_once('-').is_some_and(|(_, it)| is_number(it)),
+            "must look like us-east-1",
         ),
+        "account" => (is_label(), "must consist of letters, digits and hyphens"),
+        "installation-id" => (is_number(value), "must be a number"),
         "permissions" => (
             github_permissions(value).is_some(),
             "must look like contents:write,issues:read",

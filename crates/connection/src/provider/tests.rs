@@ -16,7 +16,11 @@ fn checked(kind: &str, settings: &str) -> Result<Settings, InvalidProvider> {
 
 #[test]
 fn the_token_url_follows_from_the_settings() {
-    let aws = checked("aws", "role-arn=arn:aws:iam::1:role/a region=eu-west-1").unwrap();
+    let aws = checked(
+        "aws",
+        "role-arn=arn:aws:iam::123456789012:role/a region=eu-west-1",
+    )
+    .unwrap();
     assert_eq!(aws.token_url(), "https://sts.eu-west-1.amazonaws.com/");
     let app = "app-id=1 installation-id=7 account=acme permissions=issues:read";
     let app = checked(
@@ -35,7 +39,13 @@ fn a_bad_setting_is_named() {
         ("gcp", "", "choose one of aws"),
         ("aws", "region=us-east-1", "needs role-arn"),
         ("aws", "arn=x", "no setting \"arn\""),
-        ("aws", "region=evil.example/", "region must consist"),
+        ("aws", "region=evil.example/", "region must look like"),
+        ("aws", "region=us-east1", "region must look like"),
+        (
+            "aws",
+            "role-arn=arn:aws:iam::12345678901:role/a",
+            "role-arn must look like",
+        ),
         (
             "oauth",
             "token-url=http://idp.example/token",

@@ -95,6 +95,11 @@ mod tests {
     }
 
     #[test]
+    fn an_embedding_has_no_output() {
+        assert_eq!(post("/v1/embeddings", "{}"), Some(11));
+    }
+
+    #[test]
     fn a_request_whose_cost_would_stay_hidden_is_refused() {
         for (path, body) in [
             ("/v1/responses", r#"{"background":true}"#),

@@ -144,7 +144,7 @@ pub(super) async fn test(
     authorize::token(token, connection)?;
     let _permit = shared.agents.get(token.acting_agent()).open_stream()?;
     let Some(provider) = &secret_of(connection)?.provider else {
-        let issued = "the connection's stored secret".to_owned();
+        let issued = "the stored secret (not tried at the API)".to_owned();
         return Ok(ConnectionTest {
             issued,
             expires_in_seconds: None,

@@ -138,7 +138,7 @@ fn an_aws_connection_replaces_real_credentials_and_keeps_the_region() {
             kind: "aws".to_owned(),
             settings: vec![
                 setting("region", "eu-west-1"),
-                setting("role-arn", "arn:aws:iam::1:role/a"),
+                setting("role-arn", "arn:aws:iam::123456789012:role/a"),
             ],
         }),
         ..spec("aws", "s3.eu-west-1.amazonaws.com")

@@ -158,8 +158,7 @@ impl TokenService for Tokens {
             .replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
-        // The turn is given back at once: it only keeps the order fair, and judging may wait for a
-        // proof of freshness.
+        // The turn only keeps the order fair. It is released before any wait for a read lease.
         drop(
             self.0
                 .scheduler

@@ -322,9 +322,10 @@ async fn a_caller_that_is_not_in_the_row_of_a_method_is_refused() {
             );
         }
     }
-    let stranger = node.connect(&crate::support::Credentials::new()).await;
-    let nobody = node.connect_as_nobody().await;
     for route in ROUTES.iter().filter(|route| !route.who.is_anyone()) {
+        // A connection is allowed fewer rejections than there are routes.
+        let stranger = node.connect(&crate::support::Credentials::new()).await;
+        let nobody = node.connect_as_nobody().await;
         assert_eq!(refused(&stranger, route).await, (401, "UNKNOWN_KEY".into()));
         assert_eq!(
             refused(&nobody, route).await,

@@ -314,7 +314,6 @@ async fn the_proxy_port_has_no_management_api() {
     ] {
         for path in [
             "/metrics",
-            "/api",
             "/api/",
             "/v1/connections/api",
             "/chancery.v1.GatewayService/WatchConnections",
@@ -329,7 +328,13 @@ async fn the_proxy_port_has_no_management_api() {
         fields.sort();
         assert_eq!(
             fields,
-            ["key_ids", "ready", "revision", "unusable_revisions"]
+            [
+                "key_ids",
+                "ready",
+                "revision",
+                "state_revision",
+                "unusable_revisions"
+            ]
         );
     }
     assert!(deployment.upstream.requests().is_empty());

@@ -70,10 +70,22 @@ pub async fn extend(
     wanted: &DesiredState,
     planned: &mut Vec<Planned>,
 ) -> Result<(), Failure> {
-    if lists(wanted).next().is_some() {
-        let found = read::all(client, v1::ListBudgetsRequest::default()).await?;
-        insert(wanted, &found, planned);
+    if lists(wanted).next().is_none() {
+        return Ok(());
     }
+    let registry = Registry::read(client, String::new()).await?;
+    let added = planned.iter().filter_map(|step| match &step.change {
+        Change::PutConnection(put) => Some(&put.spec.as_ref()?.name),
+        _ => None,
+    });
+    let added: BTreeSet<_> = added.collect();
+    for budget in lists(wanted).flat_map(|(_, list)| list) {
+        if !added.contains(&budget.connection) {
+            registry.get(&budget.connection)?;
+        }
+    }
+    let found = read::all(client, v1::ListBudgetsRequest::default()).await?;
+    insert(wanted, &found, planned);
     Ok(())
 }
 

@@ -111,7 +111,12 @@ impl ChangeArgs {
     fn split<const N: usize>(&self, form: &str) -> Result<(Subject, &[String; N]), Failure> {
         let split = match (&self.owner, self.words.as_slice()) {
             (Some(owner), rest) => Some((Subject::Owner(owner.clone()), rest)),
-            (None, [agent, rest @ ..]) => Some((Subject::Agent(agent.clone()), rest)),
+            // Also as `budget list` prints them.
+            (None, [subject, rest @ ..]) => Some(match subject.split_once(':') {
+                Some(("owner", name)) => (Subject::Owner(name.to_owned()), rest),
+                Some(("agent", id)) => (Subject::Agent(id.to_owned()), rest),
+                _ => (Subject::Agent(subject.clone()), rest),
+            }),
             (None, []) => None,
         };
         let split = split.and_then(|(subject, rest)| Some((subject, rest.try_into().ok()?)));
@@ -133,15 +138,25 @@ async fn change(
 ) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let registry = Registry::read(&client, String::new()).await?;
-    registry.get(&key.connection)?;
+    let spec = registry.get(&key.connection)?.spec.as_ref();
+    let is_model_api = spec.is_some_and(|it| ["openai", "anthropic"].contains(&&*it.error_format));
+    if limit.is_some() && key.unit() == v1::BudgetUnit::Tokens && !is_model_api {
+        output.note_always(
+            "warning: this connection is not known as a model API. Unless its responses have \
+             `usage`, each POST costs over 4,096 tokens",
+        );
+    }
     let mut same = v1::ListBudgetsRequest {
         connection: key.connection.clone(),
-        owner: args.owner.clone().unwrap_or_default(),
         ..v1::ListBudgetsRequest::default()
     };
-    if let Some(Subject::Agent(id)) = &mut key.subject {
-        *id = agent_id(&client, id).await?;
-        same.agent.clone_from(id);
+    match &mut key.subject {
+        Some(Subject::Agent(id)) => {
+            *id = agent_id(&client, id).await?;
+            same.agent.clone_from(id);
+        }
+        Some(Subject::Owner(name)) => same.owner.clone_from(name),
+        None => {}
     }
     // Before the change, so that it is also shown for one that waits for approval.
     if limit.is_some() && !has_known_subject(&client, &key).await? {

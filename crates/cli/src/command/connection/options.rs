@@ -258,7 +258,7 @@ mod tests {
         for name in presets().unwrap().keys() {
             let settings = match name.as_str() {
                 "anthropic-federation" => "federation-rule-id=r organization-id=o",
-                "aws" => "role-arn=arn:aws:iam::1:role/a region=us-east-1",
+                "aws" => "role-arn=arn:aws:iam::123456789012:role/a region=us-east-1",
                 "github-app" => "app-id=1 installation-id=2 account=a permissions=issues:read",
                 "oauth" => "token-url=https://idp.example/token client-id=c",
                 "openai-federation" => "identity-provider-id=i service-account-id=s",
@@ -275,7 +275,8 @@ mod tests {
 
     #[test]
     fn settings_are_sorted_and_the_region_names_the_hosts() {
-        let aws = "--preset aws --set role-arn=arn:aws:iam::1:role/a=b --set region=eu-west-1";
+        let aws =
+            "--preset aws --set role-arn=arn:aws:iam::123456789012:role/a=b --set region=eu-west-1";
         let aws = spec(aws).unwrap();
         assert_eq!(
             hosts_of(&aws),
@@ -286,7 +287,7 @@ mod tests {
             [
                 "provider aws at https://sts.eu-west-1.amazonaws.com/",
                 "region=eu-west-1",
-                "role-arn=arn:aws:iam::1:role/a=b"
+                "role-arn=arn:aws:iam::123456789012:role/a=b"
             ]
         );
     }

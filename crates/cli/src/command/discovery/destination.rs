@@ -24,7 +24,8 @@ impl FromStr for Destination {
     fn from_str(text: &str) -> Result<Self, String> {
         if text.starts_with("s3://") {
             text.parse().map(Self::Bucket)
-        } else if text.is_empty() || text == "-" || text.contains("://") {
+        } else if text.is_empty() || text == "-" || text.contains("://") || text.starts_with("s3:")
+        {
             Err("expected a directory, s3://BUCKET or s3://BUCKET/PREFIX".to_owned())
         } else {
             Ok(Self::Directory(text.into()))

@@ -29,7 +29,7 @@ pub(super) async fn check(client: &Client) -> Vec<Finding> {
         Finding::warning(
             None,
             format!("the budget `{}` is exhausted until {until}", describe(key)),
-            "see what spent it with `chancery calls`, and raise it with `chancery budget set` if \
+            "see who made the calls with `chancery calls`, and raise it with `chancery budget set` if \
              that was intended",
         )
     });

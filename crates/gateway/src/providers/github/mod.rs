@@ -236,16 +236,14 @@ impl Installation {
             .map_or((&*pattern, false), |it| (it, true));
         let api = format!("{}/repos/{}/", self.api_path, self.account);
         for (start, is_git) in [(api, false), (format!("/{}/", self.account), true)] {
-            let (name, resource) = match path
-                .strip_prefix(&start)
-                .map(|it| (it, it.split_once('/')))
-            {
-                Some((_, Some(split))) => split,
-                Some(_) if is_prefix => return Reach::Many,
-                Some((name, None)) => (name, ""),
-                None if is_prefix && start.starts_with(path) => return Reach::Many,
-                None => continue,
-            };
+            let (name, resource) =
+                match path.strip_prefix(&start).map(|it| (it, it.split_once('/'))) {
+                    Some((_, Some(split))) => split,
+                    Some(_) if is_prefix => return Reach::Many,
+                    Some((name, None)) => (name, ""),
+                    None if is_prefix && start.starts_with(path) => return Reach::Many,
+                    None => continue,
+                };
             let (name, resource) = match is_git {
                 true => (name.strip_suffix(".git").unwrap_or(name), "git"),
                 false => (name, resource.split('/').next().unwrap_or_default()),

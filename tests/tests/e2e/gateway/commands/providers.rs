@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{REFUSED, UNWELL, USAGE, deploy, expect, json, text, words};
 
-const AWS: &str = "aws --preset aws --host api.test --set role-arn=arn:aws:iam::1:role/agents \
+const AWS: &str = "aws --preset aws --host api.test --set role-arn=arn:aws:iam::123456789012:role/agents \
                    --set region=us-east-1 --set token-url=https://api.test/sts";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
