@@ -9,7 +9,7 @@ use super::sources::upper_snake_literals;
 use crate::Chancery;
 
 /// Variables by topic, with their meanings.
-const VARIABLES: [(&str, &[(&str, &str)]); 4] = [
+const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
     (
         "Read by commands and nodes",
         &[

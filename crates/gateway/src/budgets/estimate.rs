@@ -57,10 +57,12 @@ pub(crate) fn estimate(
         .max(bounds.max_completion_tokens)
         .max(bounds.max_output_tokens);
     let choices = bounds.n.max(bounds.best_of).unwrap_or(1).max(1);
-    let output = each
-        .unwrap_or(DEFAULT_OUTPUT)
-        .max(1)
-        .saturating_mul(choices);
+    let default = if path.ends_with("/embeddings") {
+        0
+    } else {
+        DEFAULT_OUTPUT
+    };
+    let output = each.unwrap_or(default).max(1).saturating_mul(choices);
     Ok(output.saturating_add(json_bytes.div_ceil(BYTES_PER_TOKEN)))
 }
 
