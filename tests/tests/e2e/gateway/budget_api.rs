@@ -164,7 +164,7 @@ async fn a_gateway_leases_slices_and_a_raise_needs_approval() {
         run(&format!("operator key {name} --profile profile"));
         let key = format!("--public-key {name}/identity.pub");
         run(&format!(
-            "operator add {name} --role admin {key} --profile profile"
+            "operator add {name} --role admin --role registrar {key} --profile profile"
         ));
     }
     run("settings set --second-person true --sensitive connection:github --profile profile");
