@@ -322,17 +322,20 @@ async fn a_caller_that_is_not_in_the_row_of_a_method_is_refused() {
             );
         }
     }
-    for route in ROUTES.iter().filter(|route| !route.who.is_anyone()) {
-        // A connection is allowed fewer rejections than there are routes.
-        let stranger = node.connect(&crate::support::Credentials::new()).await;
-        let nobody = node.connect_as_nobody().await;
-        assert_eq!(refused(&stranger, route).await, (401, "UNKNOWN_KEY".into()));
-        assert_eq!(
-            refused(&nobody, route).await,
-            (401, "NO_CERTIFICATE".into())
-        );
-    }
     assert!(node.is_quiet(), "a refused request reached a service");
+
+    // Together, the two strangers would exceed the quota of rejections for an address.
+    for reason in ["UNKNOWN_KEY", "NO_CERTIFICATE"] {
+        let mut node = Node::start().await;
+        let stranger = match reason {
+            "UNKNOWN_KEY" => node.connect(&crate::support::Credentials::new()).await,
+            _ => node.connect_as_nobody().await,
+        };
+        for route in ROUTES.iter().filter(|route| !route.who.is_anyone()) {
+            assert_eq!(refused(&stranger, route).await, (401, reason.into()));
+        }
+        assert!(node.is_quiet(), "a refused request reached a service");
+    }
 }
 
 #[tokio::test]
