@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use chancery_tests::{cluster::ISSUER, until::until};
+use chancery_tests::{bucket::BucketServer, cluster::ISSUER, gateway::Running, until::until};
 use serde_json::Value;
 
 use super::{REFUSED, UNWELL, USAGE, deploy, expect, json, text, words};
@@ -78,4 +78,34 @@ async fn a_test_fails_if_the_provider_issues_nothing_and_a_new_token_url_needs_c
         REFUSED,
         "provider oauth at https://api.test/two",
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_keys_in_a_bucket_follow_a_revocation() {
+    let ((d, _), bucket) = (deploy(1).await, BucketServer::start("issuer").await);
+    let mut watch = d.command(&words("discovery publish s3://issuer/prod --watch"));
+    let _watch = Running(watch.envs(bucket.environment()).spawn().unwrap());
+    let read = |name: &str| {
+        let file = bucket.file("issuer", &format!("prod/.well-known/{name}"));
+        serde_json::from_slice::<Value>(&fs::read(file).ok()?).ok()
+    };
+    let keys = || {
+        read("jwks.json")?["keys"]
+            .as_array()
+            .cloned()
+            .filter(|it| !it.is_empty())
+    };
+    let document = until("it was published", || async {
+        read("openid-configuration")
+    })
+    .await;
+    assert_eq!(document["issuer"], ISSUER);
+    let first = until("a key was published", || async { keys() }).await;
+
+    d.succeed(&words("epoch revoke --node 1 --reason theft"));
+    until("the revoked keys were withdrawn", || async {
+        let keys = read("jwks.json")?["keys"].as_array()?.clone();
+        keys.iter().all(|it| !first.contains(it)).then_some(())
+    })
+    .await;
 }
