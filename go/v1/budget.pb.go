@@ -980,7 +980,10 @@ type SliceLease struct {
 	// When the slice's period ends, in milliseconds since the Unix epoch.
 	ResetsMs uint64 `protobuf:"varint,4,opt,name=resets_ms,json=resetsMs,proto3" json:"resets_ms,omitempty"`
 	// How long it is until then. The gateway counts from when it sent the request.
-	ResetsIn      *durationpb.Duration `protobuf:"bytes,5,opt,name=resets_in,json=resetsIn,proto3" json:"resets_in,omitempty"`
+	ResetsIn *durationpb.Duration `protobuf:"bytes,5,opt,name=resets_in,json=resetsIn,proto3" json:"resets_in,omitempty"`
+	// The number of the last report that was applied to the slice. If it is not that of the request's
+	// report, the cluster has skipped the report, and the gateway must treat it as lost.
+	Sequence      uint64 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1050,6 +1053,13 @@ func (x *SliceLease) GetResetsIn() *durationpb.Duration {
 	return nil
 }
 
+func (x *SliceLease) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
 var File_chancery_v1_budget_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_budget_proto_rawDesc = "" +
@@ -1111,14 +1121,15 @@ const file_chancery_v1_budget_proto_rawDesc = "" +
 	"\x06needed\x18\x06 \x01(\x04R\x06needed\x12\x15\n" +
 	"\x06is_new\x18\a \x01(\bR\x05isNew\"G\n" +
 	"\x14LeaseBudgetsResponse\x12/\n" +
-	"\x06leases\x18\x01 \x03(\v2\x17.chancery.v1.SliceLeaseR\x06leases\"\xb3\x01\n" +
+	"\x06leases\x18\x01 \x03(\v2\x17.chancery.v1.SliceLeaseR\x06leases\"\xcf\x01\n" +
 	"\n" +
 	"SliceLease\x12\x17\n" +
 	"\x04size\x18\x01 \x01(\x04H\x00R\x04size\x88\x01\x01\x12\x1a\n" +
 	"\bunleased\x18\x02 \x01(\x04R\bunleased\x12\x12\n" +
 	"\x04left\x18\x03 \x01(\x04R\x04left\x12\x1b\n" +
 	"\tresets_ms\x18\x04 \x01(\x04R\bresetsMs\x126\n" +
-	"\tresets_in\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\bresetsInB\a\n" +
+	"\tresets_in\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\bresetsIn\x12\x1a\n" +
+	"\bsequence\x18\x06 \x01(\x04R\bsequenceB\a\n" +
 	"\x05_size*X\n" +
 	"\n" +
 	"BudgetUnit\x12\x1b\n" +

@@ -496,6 +496,7 @@ class SliceLease(_message.Message):
     LEFT_FIELD_NUMBER: _builtins.int
     RESETS_MS_FIELD_NUMBER: _builtins.int
     RESETS_IN_FIELD_NUMBER: _builtins.int
+    SEQUENCE_FIELD_NUMBER: _builtins.int
     size: _builtins.int
     """The slice's size: how much the gateway may have spent of it in total. Unset if the slice does
     not exist, because its period has ended, it was given up as lost, or its budget was removed.
@@ -506,6 +507,10 @@ class SliceLease(_message.Message):
     """The limit minus what is spent at all gateways, or 0."""
     resets_ms: _builtins.int
     """When the slice's period ends, in milliseconds since the Unix epoch."""
+    sequence: _builtins.int
+    """The number of the last report that was applied to the slice. If it is not that of the request's
+    report, the cluster has skipped the report, and the gateway must treat it as lost.
+    """
     @_builtins.property
     def resets_in(self) -> _duration_pb2.Duration:
         """How long it is until then. The gateway counts from when it sent the request."""
@@ -518,10 +523,11 @@ class SliceLease(_message.Message):
         left: _builtins.int = ...,
         resets_ms: _builtins.int = ...,
         resets_in: _duration_pb2.Duration | None = ...,
+        sequence: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_size", b"_size", "resets_in", b"resets_in", "size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_size", b"_size", "left", b"left", "resets_in", b"resets_in", "resets_ms", b"resets_ms", "size", b"size", "unleased", b"unleased"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_size", b"_size", "left", b"left", "resets_in", b"resets_in", "resets_ms", b"resets_ms", "sequence", b"sequence", "size", b"size", "unleased", b"unleased"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__size: _TypeAlias = _typing.Literal["size"]  # noqa: Y015
     _WhichOneofArgType__size: _TypeAlias = _typing.Literal["_size", b"_size"]  # noqa: Y015
