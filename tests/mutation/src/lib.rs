@@ -114,6 +114,8 @@ mutations! {
     VoidAccepted = "void-accepted",
     /// a gateway returns a part of its slice of a budget and keeps spending it
     SliceKept = "slice-kept",
+    /// the unspent part of one gateway's slice is leased to another
+    LeasedTwice = "leased-twice",
 }
 
 impl fmt::Display for Mutation {

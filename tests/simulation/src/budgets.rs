@@ -55,7 +55,7 @@ async fn raise_when_exhausted(mut client: Client) {
     }
 }
 
-/// Adds about as many calls to the limit as the gateways get in two seconds.
+/// Adds as many calls to the limit as the gateways get in a few seconds.
 async fn raise(client: &mut Client) {
     let calls = client.random.u64(30..100);
     let limit = client.oracle.lock().spending.allow(calls);

@@ -102,8 +102,8 @@ impl Process {
     /// Calls come in bursts, so that a slice is left partly unused, returned and then needed again.
     fn begin_calls(&mut self) {
         let random = &mut self.client.random;
-        self.is_busy ^= random.u8(0..10) == 0;
-        let arrived = if self.is_busy { random.u32(0..5) } else { 0 };
+        self.is_busy ^= random.u8(0..if self.is_busy { 3 } else { 25 }) == 0;
+        let arrived = if self.is_busy { random.u32(0..8) } else { 0 };
         for _ in 0..self.waiting {
             self.account.stop_waiting(1);
         }
