@@ -237,7 +237,11 @@ async fn round(deployment: &Deployment, fleet: &Fleet, next: &Cell<usize>) -> f6
     let (before, first, start) = ([0, 1].map(cpu), next.get(), Instant::now());
     let callers = (0..CALLERS).map(|_| async {
         while start.elapsed() < ROUND {
-            call_both(&fleet[next.replace(next.get() + 1) % AGENTS]).await;
+            let turn = next.replace(next.get() + 1);
+            // The side that is called first costs more, with or without budgets, so they take turns.
+            for side in [turn % 2, 1 - turn % 2] {
+                call(&fleet[turn % AGENTS][side]).await;
+            }
         }
     });
     join_all(callers).await;
