@@ -4,9 +4,9 @@ usage: python3 tests/handbook CHANCERY PAGE[,PAGE…]…
 
 Pages that are joined by commas run in one shell, so that each continues with the cluster of the one before.
 Each argument has a directory of its own. Where Linux permits it, the run has its own loopback interface, so
-that nodes have the ports shown. page.py says what is compared. A command has to succeed unless the page shows
-its error. One that can be typed again is repeated until it prints what the page shows, for a while.
-`$CHECKOUT` is the repository.
+that nodes have the ports shown, and its own tmpfs, so that `chancery doctor` finds no slow or full disk.
+page.py says what is compared. A command has to succeed unless the page shows its error. One that can be typed
+again is repeated until it prints what the page shows, for a while. `$CHECKOUT` is the repository.
 
 REWRITE=1 writes what was printed to the pages: read the difference.
 """
@@ -21,6 +21,8 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from links import broken_links
@@ -31,7 +33,7 @@ from shell import Answer, Shell
 AGAIN = re.compile(r"^(chancery (doctor|top|history|records find|\S+ (list|status|renew))\b|curl|grep)")
 PATIENCE_SECONDS = 20
 ERROR = "chancery: "
-OWN_LOOPBACK = ["unshare", "--map-root-user", "--net"]
+OWN_LOOPBACK = ["unshare", "--map-root-user", "--net", "--mount"]
 
 
 def is_true(step: Step, answer: Answer) -> bool:
@@ -56,12 +58,25 @@ def untrue(page: Path, step: Step, answer: Answer) -> str:
     return f"{page}:{step.line}: `{step.command}` {ended}, and the page says otherwise\n{difference}\n"
 
 
+@contextmanager
+def scratch_directory() -> Iterator[Path]:
+    """An empty directory, which is a tmpfs if the run has its own mount namespace."""
+    with tempfile.TemporaryDirectory() as directory:
+        mount = ["mount", "-t", "tmpfs", "-o", "size=16g,mode=700", "tmpfs", directory]
+        is_mounted = "HANDBOOK_MOUNTS" in os.environ and permitted(mount)
+        try:
+            yield Path(directory)
+        finally:
+            if is_mounted:
+                subprocess.run(["umount", "--lazy", directory], check=True)
+
+
 def check_pages(pages: list[Path], chancery: Path) -> bool:
     """Runs pages in one new shell and directory, until one of them is wrong."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("CHANCERY_")}
     environment["PATH"] = f"{chancery.parent}:{environment['PATH']}"
     environment["CHECKOUT"] = str(Path.cwd())
-    with tempfile.TemporaryDirectory() as directory, Shell(Path(directory), environment) as shell:
+    with scratch_directory() as directory, Shell(directory, environment) as shell:
         return all(check(page, shell) for page in pages)
 
 
@@ -103,6 +118,7 @@ def main() -> int:
     if "HANDBOOK_LOOPBACK" not in os.environ:
         os.environ["HANDBOOK_LOOPBACK"] = "own"
         if permitted([*OWN_LOOPBACK, "true"]):
+            os.environ["HANDBOOK_MOUNTS"] = "own"
             up = 'ip link set lo up && exec "$@"'
             os.execvp(OWN_LOOPBACK[0], [*OWN_LOOPBACK, "sh", "-c", up, "sh", sys.executable, *sys.argv])
     found = shutil.which(sys.argv[1])
