@@ -25,7 +25,8 @@ pub(crate) struct Heartbeats {
     published: Arc<Published>,
     /// The interval before the replicated settings are known.
     default_ms: u64,
-    is_paused: AtomicBool,
+    /// Shared with the network, which opens no stream of entries while this is set.
+    is_paused: Arc<AtomicBool>,
 }
 
 impl Heartbeats {
@@ -34,13 +35,14 @@ impl Heartbeats {
         raft: Raft,
         published: Arc<Published>,
         default_ms: u64,
+        is_paused: Arc<AtomicBool>,
     ) -> Self {
         Self {
             own,
             raft,
             published,
             default_ms,
-            is_paused: AtomicBool::new(false),
+            is_paused,
         }
     }
 

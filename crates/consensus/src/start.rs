@@ -116,7 +116,9 @@ impl Consensus {
                 transfers: transfers.clone(),
                 awaited: awaited.clone(),
                 acceptances: Arc::default(),
+                is_silent: Arc::default(),
             };
+            let is_silent = networks.is_silent.clone();
             let raft = build_raft(
                 &opened,
                 &options.identity,
@@ -210,7 +212,13 @@ impl Consensus {
                 versions: versions.clone(),
             });
             let heartbeat_ms = options.timing.heartbeat_ms;
-            let heartbeats = Heartbeats::new(node, raft.clone(), published.clone(), heartbeat_ms);
+            let heartbeats = Heartbeats::new(
+                node,
+                raft.clone(),
+                published.clone(),
+                heartbeat_ms,
+                is_silent,
+            );
             let heartbeats = Arc::new(heartbeats);
             let members = Arc::new(Members {
                 own: node,

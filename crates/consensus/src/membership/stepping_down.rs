@@ -112,11 +112,12 @@ impl Members {
     }
 
     /// Long enough for another voter to be elected: each waits for the leader's lease, which
-    /// lasts the longest election timeout, and then for an election timeout of its own.
+    /// lasts the longest election timeout, and then for an election timeout of its own. openraft
+    /// adds two more once a voter has seen a longer log than its own.
     fn silence(&self) -> Duration {
         let settings = self.published.directory.settings();
         let election_ms = settings.map_or(0, |settings| settings.election_max_ms);
-        SILENCE.max(Duration::from_millis(election_ms) * 2 + Duration::from_secs(1))
+        SILENCE.max(Duration::from_millis(election_ms) * 4 + Duration::from_secs(1))
     }
 
     /// Until another node leads, or this one carries entries out again.

@@ -60,6 +60,8 @@ pub(crate) struct Networks {
     pub(crate) transfers: Arc<Transfers>,
     pub(crate) awaited: Arc<EnforcementWaits>,
     pub(crate) acceptances: Arc<Acceptances>,
+    /// Set while this node is stepping down as the leader.
+    pub(crate) is_silent: Arc<AtomicBool>,
 }
 
 impl RaftNetworkFactory<Types> for Networks {
@@ -96,6 +98,7 @@ impl Networks {
             awaited: self.awaited.clone(),
             acceptances: self.acceptances.clone(),
             first_held: self.first_held.clone(),
+            is_silent: self.is_silent.clone(),
             pause: FIRST_PAUSE,
             conversation: Mutex::new(None),
         }
@@ -115,6 +118,7 @@ pub(crate) struct Network {
     awaited: Arc<EnforcementWaits>,
     acceptances: Arc<Acceptances>,
     first_held: Arc<FirstHeld>,
+    is_silent: Arc<AtomicBool>,
     /// The pause if the next stream cannot be opened.
     pause: Duration,
     /// The stream of the last single append, for the next one. Never locked: openraft wants to share this.
@@ -176,6 +180,11 @@ impl Network {
         input: impl Stream<Item = AppendEntriesRequest<Types>> + Send + 'static,
         option: &RPCOption,
     ) -> Rpc<BoxStream<'static, Rpc<StreamAppendResult<Types>>>> {
+        // A new stream can begin with an empty append, which restarts the peer's election timer.
+        if self.lane == Lane::Entries && self.is_silent.load(Ordering::Acquire) {
+            let silent = Status::unavailable("this node is stepping down");
+            return self.paced(Err(unreachable(&silent))).await;
+        }
         let mut client = self.client(self.lane)?;
         let outstanding = Arc::new(AtomicU64::new(0));
         let (own, counted, awaited) = (self.own.0, outstanding.clone(), self.awaited.clone());

@@ -40,6 +40,7 @@ impl Networks {
             transfers: Arc::default(),
             awaited: Arc::default(),
             acceptances: Arc::default(),
+            is_silent: Arc::default(),
             first_held: Arc::new(first_held),
         }
     }
@@ -79,6 +80,19 @@ async fn a_peer_that_refuses_connections_is_left_alone_for_longer_each_time() {
     assert!(trying.await.is_err());
     let calls = refusing.0.load(Ordering::Relaxed);
     assert!((1..=4).contains(&calls), "{calls} calls");
+}
+
+#[tokio::test]
+async fn a_leader_that_is_stepping_down_opens_no_stream_of_entries() {
+    let refusing = Arc::new(Refusing::default());
+    let mut entries = entries_to_a_peer(refusing.clone(), FirstHeld::default()).await;
+    for is_silent in [true, false] {
+        entries.is_silent.store(is_silent, Ordering::Release);
+        let option = RPCOption::new(Duration::from_secs(60));
+        let opened = entries.stream_append(futures::stream::pending(), option);
+        assert!(opened.await.is_err());
+        assert_eq!(refusing.0.load(Ordering::Relaxed) == 0, is_silent);
+    }
 }
 
 /// A request that tells a peer which entry comes before the next ones, without any.
