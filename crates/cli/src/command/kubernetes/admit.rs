@@ -22,7 +22,7 @@ use super::{
     nodes::{NEEDS_APPROVAL, Nodes, View},
     one_line, option,
     plan::{Action, Member, State, next_actions},
-    stateful_set::{self, Pod, PodName, Request},
+    stateful_set::{self, Phase, Pod, PodName, Request},
 };
 use crate::{
     cluster::ClusterArgs,
@@ -186,6 +186,11 @@ impl Controller<'_> {
             match renewed.and(self.renew_certificates(&state.pods).await) {
                 Ok(()) => self.renew_at = Instant::now() + RENEW_EVERY,
                 Err(failure) if self.args.watch => {
+                    reasons.push(format!("renewal: {}", one_line(&failure)));
+                }
+                // A node can be a voter before Kubernetes lets kubectl forward a port to its pod.
+                Err(failure) if state.pods.iter().any(|pod| pod.phase == Phase::Joined) => {
+                    self.renew_at = Instant::now();
                     reasons.push(format!("renewal: {}", one_line(&failure)));
                 }
                 Err(failure) => return Ok(Progress::Failed(failure)),
