@@ -10,6 +10,7 @@ use chancery_credential::{
     OwnerName, SpiffeId, Subject,
 };
 
+use crate::agent::AgentRecord;
 use crate::connection::ConnectionRecord;
 use crate::event::Event;
 use crate::finding::Slowed;
@@ -307,10 +308,18 @@ impl Directory {
 
 impl Tables {
     fn from_state(state: &State) -> Self {
-        let tables = Self::default();
-        for agent in state.agents_after(None) {
-            tables.publish_keys(state, &agent.keys);
+        let keys = state.tables.keys.len();
+        let tables = Self {
+            principals: HashMap::with_capacity_and_hasher(keys, Default::default()),
+            ..Self::default()
+        };
+        let principals = tables.principals.pin();
+        for agent in state.tables.agents.values() {
+            for key in &agent.keys {
+                principals.insert(*key, Principal::Agent(entry_of(state, agent)));
+            }
         }
+        drop(principals);
         for instance in state.instances() {
             tables.publish_instanced(state, &instance.agent);
             tables.publish_keys(state, [&instance.key]);
@@ -490,11 +499,15 @@ fn principal(state: &State, holder: &Holder) -> Option<Principal> {
 }
 
 fn agent_entry(state: &State, id: &SpiffeId) -> Option<AgentEntry> {
-    state.agent(id).map(|record| AgentEntry {
+    state.agent(id).map(|record| entry_of(state, record))
+}
+
+fn entry_of(state: &State, record: &Arc<AgentRecord>) -> AgentEntry {
+    AgentEntry {
         record: Arc::clone(record),
-        suspended: state.is_suspended(&Subject::Agent(id.clone())),
+        suspended: state.is_suspended(&Subject::Agent(record.id.clone())),
         instance: None,
-    })
+    }
 }
 
 fn published_instance(state: &State, number: InstanceNumber) -> Option<Arc<PublishedInstance>> {

@@ -54,8 +54,15 @@ impl KeyHolders {
         self.agents.len() + self.instances.len() + self.others.len()
     }
 
-    /// Rebuilds the largest map, without spare capacity.
-    pub(crate) fn pack(&mut self) {
-        self.agents = std::mem::take(&mut self.agents).into_iter().collect();
+    /// Sets the keys of all agents. A key that occurs twice is left for validation to find.
+    pub(crate) fn load_agents(&mut self, mut keys: Vec<(KeyThumbprint, SpiffeId)>) {
+        // Comparing numbers is much faster, and leaves the map's own sort next to nothing to do.
+        keys.sort_unstable_by_key(|(key, _)| {
+            key.as_bytes()
+                .first_chunk()
+                .copied()
+                .map(u64::from_be_bytes)
+        });
+        self.agents = keys.into_iter().collect();
     }
 }

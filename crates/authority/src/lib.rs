@@ -52,6 +52,7 @@ mod key_holders;
 mod keys;
 mod lasting_issuer;
 mod link;
+mod loader;
 mod node;
 mod operator;
 mod platform;
@@ -113,6 +114,7 @@ pub use inequality::Inequality;
 pub use instance::{EnrolmentRecord, EnrolmentSpec, InstanceRecord, Run};
 pub use keys::KeyChange;
 pub use link::{Link, Linked};
+pub use loader::StateLoader;
 pub use node::{NodeRecord, NodeSpec};
 pub use operator::{MAX_OPERATOR_OWNERS, OperatorChange, OperatorRecord, OperatorSpec};
 pub use platform::{

@@ -75,12 +75,6 @@ impl State {
         self.tables.put(row);
     }
 
-    /// Frees the memory that loading rows in order leaves unused, half of the tables'. It rebuilds
-    /// the largest tables.
-    pub fn pack(&mut self) {
-        self.tables.pack();
-    }
-
     /// Records that a log entry without a command was applied: only the revision changes.
     pub fn advance(&mut self, revision: Revision) {
         let clock = self.clock();

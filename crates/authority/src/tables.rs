@@ -1,6 +1,6 @@
 //! The tables in memory. Every change of any of them goes through `put` and
-//! `erase`, which keep the indexes and the sums in step, so that rows loaded from
-//! disk and commands applied lead to the same state by the same code.
+//! `erase`, which keep the indexes and the sums in step. Only `loader` stores
+//! agents and their keys itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -115,10 +115,19 @@ impl Tables {
             self.sum(key.table(), |sum| sum.subtract(&former));
             self.unindex(&former);
         }
-        self.sum(key.table(), |sum| sum.add(&row));
+        let row = self.count_in(row);
+        for (key, holder) in held_keys(&row) {
+            self.keys.insert(key, holder);
+        }
+        self.insert(row);
+    }
+
+    /// Adds a new row to the sums and to every index but that of the keys. Returns the row to store.
+    pub(crate) fn count_in(&mut self, row: Row) -> Row {
+        self.sum(row.key().table(), |sum| sum.add(&row));
         let row = self.with_shared_terms(row);
         self.index(&row);
-        self.insert(row);
+        row
     }
 
     /// The same row. An agent shares the allocation of its terms with agents that have the same.
@@ -130,12 +139,6 @@ impl Tables {
             Arc::make_mut(agent).spec.terms = Arc::clone(terms);
         }
         row
-    }
-
-    /// Rebuilds the tables that have a row for each agent, without spare capacity.
-    pub(crate) fn pack(&mut self) {
-        self.agents = std::mem::take(&mut self.agents).into_iter().collect();
-        self.keys.pack();
     }
 
     /// Deletes a row, if it is there.
@@ -534,9 +537,6 @@ impl Tables {
             increment(&mut self.connection_holders, &name);
         }
         self.log_time_ends.extend(log_time_end_of(row));
-        for (key, holder) in held_keys(row) {
-            self.keys.insert(key, holder);
-        }
         if let Row::Agent(agent) = row {
             increment(&mut self.agents_with_terms, &agent.terms);
             for set in &agent.terms.grant_sets {

@@ -42,6 +42,17 @@ impl State {
     /// # Errors
     /// The first invariant that does not hold.
     pub fn validate(&self) -> Result<(), Broken> {
+        for agent in self.tables.agents.values() {
+            self.validate_holder(&agent.keys, &Holder::Agent(agent.id.clone()))?;
+        }
+        self.validate_rows()?;
+        self.validate_ends()?;
+        self.validate_sets_in_use()?;
+        self.validate_sums()
+    }
+
+    /// Checks what rows can violate, given indexes and sums that were just built from them.
+    pub(crate) fn validate_rows(&self) -> Result<(), Broken> {
         let tables = &self.tables;
         let (Some(meta), Some(settings)) = (tables.meta, &tables.settings) else {
             let only_clock = tables.rows().all(|row| matches!(row, Row::Clock(_)));
@@ -101,7 +112,6 @@ impl State {
         self.validate_links()?;
         self.validate_principals()?;
         self.validate_keys()?;
-        self.validate_sets_in_use()?;
         for node in tables.nodes.values() {
             self.validate_node(node, &meta)?;
         }
@@ -114,8 +124,7 @@ impl State {
         ensure(
             tables.requests.len() <= MAX_REQUESTS,
             "the state tracks more request ids than the limit allows",
-        )?;
-        self.validate_sums()
+        )
     }
 
     /// Whether a revision is one that was applied.
@@ -215,22 +224,22 @@ impl State {
         )
     }
 
-    /// Checks the index of keys, and that no key is in two records.
+    fn validate_holder(&self, keys: &[KeyThumbprint], holder: &Holder) -> Result<(), Broken> {
+        ensure(
+            keys.iter()
+                .all(|key| self.holder(key).as_ref() == Some(holder)),
+            format_args!("the key index lists a key of {holder:?} under a different holder"),
+        )
+    }
+
+    /// Checks that no key is in two records. The index has one entry for a key of two agents, and
+    /// names the agent for a key that an agent shares with another principal.
     fn validate_keys(&self) -> Result<(), Broken> {
-        let mut count = 0_usize;
+        let mut count: usize = self.tables.agents.values().map(|it| it.keys.len()).sum();
         let mut check = |keys: &[KeyThumbprint], holder: &Holder| {
             count += keys.len();
-            let held = keys
-                .iter()
-                .all(|key| self.holder(key).as_ref() == Some(holder));
-            ensure(
-                held,
-                format!("the key index lists a key of {holder:?} under a different holder"),
-            )
+            self.validate_holder(keys, holder)
         };
-        for agent in self.tables.agents.values() {
-            check(&agent.keys, &Holder::Agent(agent.id.clone()))?;
-        }
         for operator in self.tables.operators.values() {
             check(&operator.keys, &Holder::Operator(operator.name.clone()))?;
         }
@@ -245,9 +254,8 @@ impl State {
         }
         ensure(
             count == self.tables.keys.len(),
-            "the key index has a key that belongs to no registration",
-        )?;
-        self.validate_ends()
+            "a key belongs to two registrations, or to none",
+        )
     }
 
     /// Checks the index of the registrations that end.

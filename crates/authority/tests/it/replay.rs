@@ -12,7 +12,8 @@ use crate::support::{
     trust_domain::{bundle, renewal, trust_domain},
 };
 use chancery_authority::{
-    CLUSTER_VERSION, Command, Reason, Role, Row, SettingsChange, Stamped, State, Table, ViewCursor,
+    CLUSTER_VERSION, Command, Reason, Role, Row, SettingsChange, Stamped, State, StateLoader,
+    Table, ViewCursor,
 };
 use chancery_credential::{Algorithm, IssuerNumber, NodeNumber, Revision, Subject, TokenId};
 use chancery_revocation::{Change, View};
@@ -32,11 +33,17 @@ fn replay(state: &mut State, log: &[(Revision, Stamped)]) -> Vec<String> {
 
 /// The state loaded from its rows, in another order than they were listed in.
 fn reloaded(state: &State) -> State {
-    let mut copy = State::default();
     let mut rows: Vec<Row> = state.rows().collect();
     rows.reverse();
-    rows.into_iter().for_each(|row| copy.load_row(row));
+    let copy = load(rows).unwrap();
+    assert!(copy == *state);
     copy
+}
+
+fn load(rows: impl IntoIterator<Item = Row>) -> Result<State, String> {
+    let mut loader = StateLoader::default();
+    rows.into_iter().for_each(|row| loader.add(row));
+    loader.finish().map_err(|broken| broken.to_string())
 }
 
 /// From every point of the log: the rows there and the rest of the log lead to the
@@ -198,12 +205,22 @@ fn what_no_log_leads_to_is_found_broken() {
     let broken = |change: &dyn Fn(&mut State)| {
         let mut state = world.state.clone();
         change(&mut state);
+        assert!(load(state.rows()).is_err());
         state.validate().unwrap_err().to_string()
     };
     let mut thief = (**world.state.agent(&agent_id("b")).unwrap()).clone();
     thief.spec.id = agent_id("thief");
     let text = broken(&|state| state.load_row(Row::Agent(thief.clone().into())));
     assert!(text.contains("under a different holder"), "{text}");
+
+    let operator = world.state.operators().next().unwrap();
+    thief.spec.keys = operator.keys.iter().copied().collect();
+    let text = broken(&|state| state.load_row(Row::Agent(thief.clone().into())));
+    assert!(text.contains("under a different holder"), "{text}");
+
+    let twice = Row::Agent(world.state.agent(&agent_id("b")).unwrap().clone());
+    let text = load(world.state.rows().chain([twice])).unwrap_err();
+    assert!(text.contains("stored twice"), "{text}");
 
     let issuer = world.state.issuers().next().unwrap();
     let mut later = (**issuer).clone();

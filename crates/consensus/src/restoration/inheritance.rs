@@ -51,7 +51,6 @@ impl Inheritance {
     /// # Errors
     /// The rows are not the state of a cluster, or not all of it.
     pub fn succeed(&mut self, lineage: Lineage, survivor: Option<NodeNumber>) -> io::Result<()> {
-        self.state.pack();
         let succeeded = self.state.succeed(lineage, survivor);
         succeeded.map_err(|rejection| invalid(rejection.to_string()))?;
         self.state

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use chancery_authority::{State, Table};
+use chancery_authority::{State, StateLoader, Table};
 use chancery_credential::{Lineage, Revision};
 use chancery_storage::{Applied, Rows};
 
@@ -64,7 +64,7 @@ pub(crate) fn load(
     applied: Option<Applied>,
     lineage: Lineage,
 ) -> Result<Loaded, LoadError> {
-    let mut state = State::default();
+    let mut loader = StateLoader::default();
     for row in rows {
         let row = row.map_err(io::Error::from)?;
         // The last tables are not part of the state.
@@ -74,15 +74,15 @@ pub(crate) fn load(
         if !Table::ALL.iter().any(|table| *table as u8 == row.table) {
             return Err(LoadError::UnknownTable(row.table));
         }
-        state.load_row(decode_row(row.value)?);
+        loader.add(decode_row(row.value)?);
     }
-    state.pack();
     let record = applied
         .map(|applied| decode_applied(applied.meta))
         .transpose()?;
     if let Some(at) = record.as_ref().and_then(|record| record.differs_at) {
         return Err(LoadError::Differs(at));
     }
+    let state = (loader.finish()).map_err(|broken| LoadError::Incoherent(broken.to_string()))?;
     check(&state, record.as_ref(), lineage)?;
     let position = record.map_or_else(Position::default, |record| Position {
         last: record.last,
@@ -94,9 +94,6 @@ pub(crate) fn load(
 
 fn check(state: &State, record: Option<&AppliedRecord>, lineage: Lineage) -> Result<(), LoadError> {
     let incoherent = |why: String| Err(LoadError::Incoherent(why));
-    if let Err(broken) = state.validate() {
-        return incoherent(broken.to_string());
-    }
     let rows = state.revision().0;
     let recorded = record
         .and_then(|record| record.last)
