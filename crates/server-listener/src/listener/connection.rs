@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +36,10 @@ use crate::{
     },
     tls::{ALPN_H2, CallerKey},
 };
+
+/// A task reserves room for a value in every future that it passes through, for as long as the
+/// connection is open. So the large values and the short-lived futures in this file are boxed.
+type Tls = Box<TlsStream<TcpStream>>;
 
 /// What all connections of a listener share.
 #[derive(Clone)]
@@ -76,7 +80,7 @@ pub(super) async fn serve<S>(
     let accepted = tokio::select! {
         () = context.drain.cancelled() => return,
         () = handshake.given_up() => Err(HandshakeError::GivenUp),
-        accepted = shake_hands(&context, tcp) => accepted,
+        accepted = Box::pin(shake_hands(&context, tcp)) => accepted,
     };
     drop(handshake);
     let (mut tls, proved) = match accepted {
@@ -101,7 +105,7 @@ pub(super) async fn serve<S>(
     let presented = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let certified = match (presented, &proved) {
         (Some(certificate), Some(proved)) if admitted.stranger => {
-            context.callers.certified(certificate, proved).await
+            Box::pin(context.callers.certified(certificate, proved)).await
         }
         _ => None,
     };
@@ -163,7 +167,7 @@ impl HandshakeError {
 async fn shake_hands(
     context: &ListenerContext,
     tcp: TcpStream,
-) -> Result<(TlsStream<TcpStream>, Option<CallerKey>), HandshakeError> {
+) -> Result<(Tls, Option<CallerKey>), HandshakeError> {
     let tls = tokio::time::timeout(context.limits.handshake_time, context.acceptor.accept(tcp))
         .await
         .map_err(|_| HandshakeError::TooSlow)?
@@ -174,13 +178,13 @@ async fn shake_hands(
         Some(certificate) => Some(CallerKey::of(certificate).ok_or(HandshakeError::Unreadable)?),
         None => None,
     };
-    Ok((tls, proved))
+    Ok((Box::new(tls), proved))
 }
 
 async fn serve_http<S>(
     context: &ListenerContext,
     inner: S,
-    tls: TlsStream<TcpStream>,
+    tls: Tls,
     connection: Connection,
     ends: (Duration, impl Future<Output = ()>),
 ) where
@@ -197,7 +201,7 @@ async fn serve_http<S>(
         let connection = connection.clone();
         move |request| answer(inner.clone(), activity.clone(), connection.clone(), request)
     };
-    let ended = if is_h2 {
+    let serving: Pin<Box<dyn Closable + Send>> = if is_h2 {
         let io = TokioIo::new(CoalescedWrites::new(tls));
         let requests = BriefRequests::default();
         let announcer = requests.clone();
@@ -207,18 +211,12 @@ async fn serve_http<S>(
             service(request)
         });
         let serving = http2_of(&context.limits, requests.clone()).serve_connection(io, service);
-        run(context, &activity, ends, requests.drive(serving)).await
+        Box::pin(requests.drive(serving))
     } else {
         let io = TokioIo::new(tls);
-        run(
-            context,
-            &activity,
-            ends,
-            http1_of(&context.limits).serve_connection(io, service_fn(service)),
-        )
-        .await
+        Box::pin(http1_of(&context.limits).serve_connection(io, service_fn(service)))
     };
-    if let Err(error) = ended {
+    if let Err(error) = run(context, &activity, ends, serving).await {
         debug!(remote = %connection.remote, %error, "connection ended");
     }
 }
@@ -241,16 +239,12 @@ where
 
 /// Drives a connection until it ends, is idle or stalled for too long, its slot is needed for
 /// another, or the node stops.
-async fn run<C>(
+async fn run(
     context: &ListenerContext,
     activity: &Activity,
     (idle, given_up): (Duration, impl Future<Output = ()>),
-    connection: C,
-) -> Result<(), hyper::Error>
-where
-    C: Closable,
-{
-    let mut connection = pin!(connection);
+    mut connection: Pin<Box<dyn Closable + Send>>,
+) -> Result<(), hyper::Error> {
     tokio::select! {
         ended = connection.as_mut() => return ended,
         () = activity.idle(idle) => {}
@@ -278,8 +272,7 @@ trait Closable: Future<Output = Result<(), hyper::Error>> {
     fn close(self: Pin<&mut Self>);
 }
 
-impl<S> Closable
-    for Driven<http2::Connection<TokioIo<CoalescedWrites<TlsStream<TcpStream>>>, S, BriefRequests>>
+impl<S> Closable for Driven<http2::Connection<TokioIo<CoalescedWrites<Tls>>, S, BriefRequests>>
 where
     S: HttpService<Incoming, ResBody = Sending, Error = Infallible>,
     S::Future: Send + 'static,
@@ -289,7 +282,7 @@ where
     }
 }
 
-impl<S> Closable for http1::Connection<TokioIo<TlsStream<TcpStream>>, S>
+impl<S> Closable for http1::Connection<TokioIo<Tls>, S>
 where
     S: HttpService<Incoming, ResBody = Sending, Error = Infallible>,
 {
