@@ -22,7 +22,7 @@ mod spiffe;
 #[doc(hidden)]
 pub mod fuzz_targets {
     pub use crate::{
-        http::fuzz_targets::{local_calls, local_parameters, local_question},
+        http::fuzz_targets::{local_calls, local_lease, local_parameters, local_question},
         spiffe::fuzz_targets::named_host,
     };
 }

@@ -1,15 +1,20 @@
 //! Accepts connections, and hands each request to its route.
 
-use std::{io, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
-use axum::Router;
+use axum::{Router, extract::Request};
+use hyper::body::Incoming;
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto::Builder,
     service::TowerToHyperService,
 };
-use tokio::{net::UnixListener, sync::Semaphore};
+use tokio::{
+    net::UnixListener,
+    sync::{OwnedSemaphorePermit, Semaphore},
+};
 use tokio_util::sync::CancellationToken;
+use tower::ServiceExt as _;
 
 use crate::{
     access::Access,
@@ -34,6 +39,12 @@ const NO_ROOM: Duration = Duration::from_millis(100);
 /// How long the last calls may take to be reported.
 const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 
+/// What an upgraded connection takes over from its HTTP connection.
+pub(crate) struct ConnectionContext {
+    pub(crate) stop: CancellationToken,
+    _slot: Option<OwnedSemaphorePermit>,
+}
+
 /// Answers programs until `stop`. Requests that are under way are cut off then.
 ///
 /// # Errors
@@ -45,7 +56,7 @@ pub async fn serve(
     stop: CancellationToken,
 ) -> io::Result<()> {
     let router = routes(&identities);
-    let room = std::sync::Arc::new(Semaphore::new(MOST_CONNECTIONS));
+    let room = Arc::new(Semaphore::new(MOST_CONNECTIONS));
     let mut server = Builder::new(TokioExecutor::new());
     server
         .http1()
@@ -81,14 +92,24 @@ pub async fn serve(
             });
             continue;
         }
-        let service = TowerToHyperService::new(router.clone());
+        let context = Arc::new(ConnectionContext {
+            stop: stop.clone(),
+            _slot: slot.ok(),
+        });
+        let service = router
+            .clone()
+            .map_request(move |mut request: Request<Incoming>| {
+                request.extensions_mut().insert(context.clone());
+                request
+            });
+        let service = TowerToHyperService::new(service);
         tokio::spawn(async move {
-            let _slot = slot;
             // The limit of the server itself begins with the first octet.
             if tokio::time::timeout(IDLE, peer.readable()).await.is_err() {
                 return;
             }
-            let serving = server.serve_connection(TokioIo::new(AnyHost::of(peer)), service);
+            let serving =
+                server.serve_connection_with_upgrades(TokioIo::new(AnyHost::of(peer)), service);
             tokio::select! {
                 ended = serving => if let Err(error) = ended {
                     tracing::debug!(%error, "a connection ended");

@@ -10,6 +10,7 @@ use chancery_credential::SpiffeId;
 use chancery_revocation::Now;
 use chancery_wire::v1;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 /// The period of a throttle's limit.
 const PERIOD_NS: u64 = 300_000_000_000;
@@ -21,6 +22,8 @@ pub(crate) struct Throttles {
     /// Whether `agents` has an entry. Most of the time it has none, and no call takes the lock.
     any: AtomicBool,
     agents: Mutex<HashMap<SpiffeId, Throttle>>,
+    /// Notified after an agent has become throttled.
+    pub(crate) added: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
@@ -47,7 +50,15 @@ impl Throttles {
             throttle.full_at = known.map_or(0, |known| known.full_at);
         }
         self.any.store(!next.is_empty(), Ordering::Relaxed);
+        let has_new = next.keys().any(|agent| !agents.contains_key(agent));
         *agents = next;
+        if has_new {
+            self.added.send_replace(());
+        }
+    }
+
+    pub(crate) fn covers(&self, agent: &SpiffeId) -> bool {
+        !self.is_empty() && self.agents.lock().contains_key(agent)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -308,7 +308,7 @@ impl Verifier {
     }
 
     /// The token, if it is for `audience` and its signature verifies.
-    fn signed(&self, token: &str, audience: &Audience) -> Option<Arc<SignedToken>> {
+    pub(super) fn signed(&self, token: &str, audience: &Audience) -> Option<Arc<SignedToken>> {
         let current = self.0.shared.current.load_full()?;
         let expected = ExpectationsRef {
             issuer: &current.issuer,

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use chancery_credential::Claims;
+use chancery_credential::{Audience, Claims, Revision};
 use chancery_revocation::{BootTime, Clock, Freshness, Reason, View};
 use chancery_wire::reasons;
 use thiserror::Error;
@@ -78,6 +78,17 @@ impl Verifier {
             Err(ended) => ended,
         }
     }
+
+    /// Like [`ended`](Self::ended), but answers at once, for a token that was accepted earlier.
+    /// **It does not authorize a request**: expiry, scopes and proofs are not checked.
+    #[must_use]
+    pub fn has_ended(&self, audience: &Audience, token: &str) -> Option<Ended> {
+        let view = self.0.shared.view().filter(|_| !self.fresh_for().is_zero());
+        let Some((view, token)) = view.zip(self.signed(token, audience)) else {
+            return Some(Ended::Stale);
+        };
+        is_still_in_force(token.claims(), token.claims().rev, &view).err()
+    }
 }
 
 /// Keeps a token among the followed ones until it is dropped.
@@ -104,7 +115,7 @@ impl Registration {
             // The end of a view is told to those who were added before it.
             if (shared.view()).is_some_and(|present| Arc::ptr_eq(&present, &view)) {
                 // What was revoked since the token was accepted was told to nobody.
-                is_still_in_force(accepted, &view)?;
+                is_still_in_force(accepted, accepted.standing.revision, &view)?;
                 return Ok((registration, receiver));
             }
         }
@@ -119,8 +130,7 @@ impl Drop for Registration {
 
 /// Judges an accepted token by the present view, which may have taken the place of the one that it was
 /// accepted by.
-fn is_still_in_force(accepted: &Accepted, view: &View) -> Result<(), Ended> {
-    let (claims, accepted_at): (&Claims, _) = (accepted, accepted.standing.revision);
+fn is_still_in_force(claims: &Claims, accepted_at: Revision, view: &View) -> Result<(), Ended> {
     // With an issuer its revoked ids are dropped, which may have been revoked after the token was accepted.
     let mut ids = std::iter::once(&claims.jti).chain(&claims.anc);
     let are_issuers_known = ids.all(|id| view.issuer(id.issuer()).is_some());

@@ -13,6 +13,7 @@ mod following;
 mod hold;
 mod outcome;
 mod presented;
+mod reuse;
 mod svid;
 mod terms;
 #[cfg(test)]

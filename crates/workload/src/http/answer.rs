@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use http::{
-    HeaderValue, StatusCode,
+    HeaderName, HeaderValue, StatusCode,
     header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
 };
 use serde::Serialize;
@@ -50,7 +50,7 @@ struct ProblemBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     active: Option<bool>,
     error: &'a str,
-    error_description: &'a str,
+    error_description: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -118,26 +118,39 @@ impl Problem {
             ..self
         }
     }
+
+    /// The status, headers and body of the response, as the members of a JSON object.
+    pub(super) fn to_message(&self) -> impl Serialize {
+        let headers = self.headers();
+        let headers = headers.map(|(name, value)| (name.to_string(), value.to_str().ok().into()));
+        let headers: serde_json::Map<_, _> = headers.collect();
+        serde_json::json!({ "status": self.status.as_u16(), "headers": headers, "body": self.body() })
+    }
+
+    fn body(&self) -> ProblemBody<'_> {
+        ProblemBody {
+            active: self.active,
+            error: self.error,
+            error_description: plain(&self.description),
+            reason: self.reason.as_deref(),
+            stopped: self.stopped,
+        }
+    }
+
+    fn headers(&self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+        let retry_after = self.retry_after.map(|after| {
+            let seconds = after.as_secs() + u64::from(after.subsec_nanos() > 0);
+            (RETRY_AFTER, HeaderValue::from(seconds.max(1)))
+        });
+        let challenge = self.challenge.clone().map(|it| (WWW_AUTHENTICATE, it));
+        retry_after.into_iter().chain(challenge)
+    }
 }
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let body = ProblemBody {
-            active: self.active,
-            error: self.error,
-            error_description: &plain(&self.description),
-            reason: self.reason.as_deref(),
-            stopped: self.stopped,
-        };
-        let mut answer = json(self.status, &body);
-        let headers = answer.headers_mut();
-        if let Some(after) = self.retry_after {
-            let seconds = after.as_secs() + u64::from(after.subsec_nanos() > 0);
-            headers.insert(RETRY_AFTER, HeaderValue::from(seconds.max(1)));
-        }
-        if let Some(challenge) = self.challenge {
-            headers.insert(WWW_AUTHENTICATE, challenge);
-        }
+        let mut answer = json(self.status, &self.body());
+        answer.headers_mut().extend(self.headers());
         answer
     }
 }

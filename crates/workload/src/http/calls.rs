@@ -11,7 +11,7 @@ use chancery_credential::Audience;
 use http::StatusCode;
 use serde::Deserialize;
 
-use super::{answer::Problem, body, question::wrong, verify::verifier};
+use super::{answer::Problem, body, question::wrong, verify::ready_verifier};
 use crate::identities::Identities;
 
 #[derive(Deserialize)]
@@ -105,7 +105,8 @@ pub(super) async fn calls(State(identities): State<Identities>, request: Request
     let answer = async {
         let body = body::read(request, "application/json").await?;
         let report = CallReport::parse(&body)?;
-        let verifier = verifier(&identities)?;
+        // Without the signing keys, the calls would be recorded without their agents.
+        let verifier = ready_verifier(&identities).await?;
         for (audience, token, calls) in &report.tokens {
             verifier.record_calls(audience, Some(token), calls);
         }

@@ -1,6 +1,8 @@
 //! Fuzz targets for what programs send over HTTP (see `chancery-fuzzing`).
 
-use super::{calls::CallReport, parameters::Parameters, question::VerifyParameters};
+use super::{
+    calls::CallReport, lease::message::Message, parameters::Parameters, question::VerifyParameters,
+};
 
 /// The parameters of `/token`: each has one value.
 pub fn local_parameters(input: &[u8]) -> bool {
@@ -36,7 +38,17 @@ pub fn local_calls(input: &[u8]) -> bool {
     CallReport::parse(input).is_ok()
 }
 
+/// A line on a `/lease` connection.
+pub fn local_lease(input: &[u8]) -> bool {
+    match Message::parse(input) {
+        Some(Message::Verify(_, body)) => assert!(input.ends_with(body.as_bytes())),
+        Some(Message::Release(_)) => assert!(input.starts_with(b"release ")),
+        None => return false,
+    }
+    true
+}
+
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { local_parameters, local_question, local_calls }
+    chancery_fuzzing::exercise! { local_parameters, local_question, local_calls, local_lease }
 }

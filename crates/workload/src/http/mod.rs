@@ -6,6 +6,7 @@ mod auth;
 mod body;
 mod calls;
 mod claims;
+mod ended;
 mod follow;
 #[cfg(any(test, fuzzing))]
 #[allow(
@@ -18,6 +19,7 @@ mod follow;
 pub(crate) mod fuzz_targets;
 mod grants;
 mod identity;
+mod lease;
 mod parameters;
 mod question;
 mod recent;
@@ -50,6 +52,8 @@ pub(crate) fn routes(identities: &Identities) -> Router {
         .merge(
             Router::new()
                 .route("/verify", post(verify::verify))
+                .route("/lease", get(lease::upgrade))
+                .route("/ended", post(ended::ended))
                 .route("/auth", get(auth::auth))
                 .route("/calls", post(calls::calls))
                 .route("/throttle", post(throttle::throttle))
@@ -92,7 +96,8 @@ pub(crate) async fn unknown(request: Request) -> Response {
         StatusCode::NOT_FOUND,
         "invalid_request",
         format!(
-            "unknown path `{path}`: use /token, /verify, /auth, /calls, /throttle or /identity"
+            "unknown path `{path}`: use /token, /verify, /lease, /ended, /auth, /calls, /throttle \
+             or /identity"
         ),
     )
     .into_response()

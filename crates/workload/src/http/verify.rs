@@ -10,6 +10,7 @@ use chancery_client::{
     Accepted, Expectations, IncomingCall, Presented, Reason, RecordCall, Rejected, Verifier,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, header::WWW_AUTHENTICATE};
+use tokio::time::Instant;
 
 use super::{
     answer::{Problem, json},
@@ -79,6 +80,20 @@ pub(super) fn verifier(identities: &Identities) -> Result<&Verifier, Problem> {
              service's profile when you start the workload agent",
         )
     })
+}
+
+/// The verifier, once it has reached a node. Just after the start, this waits for a moment.
+pub(super) async fn ready_verifier(identities: &Identities) -> Result<&Verifier, Problem> {
+    let (checking, began) = (&identities.verifier, Instant::now());
+    while checking.get().is_none() && checking.is_awaited() && began.elapsed() < AGAIN {
+        tokio::time::sleep(AGAIN / 50).await;
+    }
+    let verifier = verifier(identities)?;
+    let ready = verifier.ready(AGAIN.saturating_sub(began.elapsed())).await;
+    let why = "the workload agent has not reached a node yet: try again";
+    ready
+        .map(|()| verifier)
+        .map_err(|_| Problem::unavailable(AGAIN, why))
 }
 
 /// Judges the token that came with a request. The problem is what to answer that request.

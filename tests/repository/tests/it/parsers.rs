@@ -155,6 +155,11 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ("server-api/src/oauth/form.rs", "parse", By("oauth_form")),
     ("workload/src/http/calls.rs", "parse", By("local_calls")),
     (
+        "workload/src/http/lease/message.rs",
+        "parse",
+        By("local_lease"),
+    ),
+    (
         "workload/src/http/parameters.rs",
         "parse",
         By("local_parameters"),

@@ -115,3 +115,20 @@ fn odd_requests_get_answers_and_disturb_nobody() {
     );
     drop(forgotten);
 }
+
+#[test]
+fn a_report_is_not_taken_before_its_tokens_can_be_verified() {
+    let mut node = Node::start();
+    let ledger = node.service("ledger", LEDGER);
+    node.stop();
+    let endpoint = Endpoint::start(node.path("socket"), None, Some(&ledger));
+    let body = [
+        "-H",
+        "content-type: application/json",
+        "-d",
+        r#"{"tokens": []}"#,
+    ];
+    assert_eq!(endpoint.curl("/calls", &body).status, 503);
+    node.start_again();
+    endpoint.until(|it| it.curl("/calls", &body), |it| it.status == 204);
+}

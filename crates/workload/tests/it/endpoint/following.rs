@@ -89,6 +89,16 @@ fn work_ends_with_its_token_and_not_with_another() {
 
     // Work that began in time goes on after the token has expired, until somebody stops the agent.
     checks.until(|_| is_in_force(&brief), |it| it.status == 401);
+    let ended = |token: &str| {
+        let body = json!({ "token": token, "resource": LEDGER }).to_string();
+        checks
+            .curl(
+                "/ended",
+                &["-H", "content-type: application/json", "-d", &body],
+            )
+            .json()
+    };
+    assert_eq!(ended(&brief), json!({ "ended": null }));
     node.suspend("stopped");
     by_stopped.ends_with("AGENT_REVOKED");
     std::fs::write(node.path("token"), &revoked).unwrap();
@@ -96,8 +106,10 @@ fn work_ends_with_its_token_and_not_with_another() {
     by_revoked.ends_with("TOKEN_REVOKED");
     node.suspend("brief");
     by_brief.ends_with("AGENT_REVOKED");
+    assert_eq!(ended(&brief)["ended"], "AGENT_REVOKED");
 
     // Without a node nothing is known any more.
     node.stop();
     by_other.ends_with("STALE");
+    assert_eq!(ended(&other)["ended"], "STALE");
 }

@@ -11,6 +11,7 @@
 mod bad_days;
 pub mod client;
 mod following;
+mod leases;
 pub mod node;
 mod tokens;
 mod verifying;

@@ -1,0 +1,53 @@
+//! `/lease`: one connection on which a process verifies all its callers' tokens, and gets leases
+//! under which it accepts known tokens from memory. See docs/decisions/0058-verification-leases.md.
+
+mod holds;
+pub(super) mod message;
+mod session;
+
+use std::sync::Arc;
+
+use axum::{
+    Extension,
+    extract::{Request, State},
+    response::{IntoResponse, Response},
+};
+use http::{
+    StatusCode,
+    header::{CONNECTION, UPGRADE},
+};
+use hyper_util::rt::TokioIo;
+
+use super::{answer::Problem, question::wrong, verify::verifier};
+use crate::{identities::Identities, server::ConnectionContext};
+
+const PROTOCOL: &str = "chancery-lease/1";
+
+pub(super) async fn upgrade(
+    State(identities): State<Identities>,
+    Extension(context): Extension<Arc<ConnectionContext>>,
+    request: Request,
+) -> Result<Response, Problem> {
+    if request
+        .headers()
+        .get(UPGRADE)
+        .is_none_or(|it| it != PROTOCOL)
+    {
+        return Err(wrong(format!(
+            "/lease needs HTTP/1.1 and the header `Upgrade: {PROTOCOL}`"
+        )));
+    }
+    if request.uri().query().is_some_and(|it| !it.is_empty()) {
+        return Err(wrong(
+            "/lease does not accept query parameters: send every requirement with its token",
+        ));
+    }
+    let verifier = verifier(&identities)?.clone();
+    tokio::spawn(async move {
+        if let Ok(connection) = hyper::upgrade::on(request).await {
+            session::serve(TokioIo::new(connection), &verifier, &context.stop).await;
+        }
+    });
+    let headers = [(CONNECTION, "upgrade"), (UPGRADE, PROTOCOL)];
+    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+}
