@@ -24,6 +24,11 @@ for line in mcp1 mcp2; do
     printf '%s\n' "$wanted" >"$installed"
 done
 [ "${2:-}" != --install ] || exit 0
+# The service that `make bench PART=packages` measures.
+if [ "${2:-}" = --bench-service ]; then
+    shift 2
+    exec "$tools/mcp1/bin/python" tests/bench_service.py "$@"
+fi
 
 if [ $# -gt 1 ]; then
     for line in mcp1 mcp2; do "$tools/$line/bin/pytest" --quiet -s "tests/$2.py" & done

@@ -31,6 +31,11 @@ if [ "$(node -p '!!process.features.typescript')" != true ]; then
     PATH=$PWD/node_modules/$node/bin:$PATH
 fi
 [ "${2:-}" != --install ] || exit 0
+# The service that `make bench PART=packages` measures.
+if [ "${2:-}" = --bench-service ]; then
+    shift 2
+    exec node test/bench-service.ts "$@"
+fi
 
 if [ $# -gt 1 ]; then
     exec node --test "test/$2.ts"

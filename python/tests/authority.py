@@ -169,7 +169,7 @@ class Endpoint:
             command = [program, str(self.path), *self._profiles]
         else:
             command = [CHANCERY, "workload", *self._profiles, "--socket", str(self.path)]
-        self._process = Process(*command)
+        self.process = Process(*command)
         wait_for(self._answers, f"an endpoint at {self.path}")
 
     def _answers(self) -> bool:
@@ -177,7 +177,7 @@ class Endpoint:
             return probe.connect_ex(str(self.path)) == 0
 
     def end(self) -> None:
-        self._process.end()
+        self.process.end()
 
 
 class Agent:

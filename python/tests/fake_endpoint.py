@@ -50,6 +50,8 @@ class Endpoint:
                 self.reports.append(json.loads(request.partition("\r\n\r\n")[2]))
                 head = f"HTTP/1.1 {self.reports_status} -\r\ncontent-length: 0\r\n\r\n"
                 connection.sendall(head.encode())
+            elif path == "/lease":
+                say(connection, 404, {})  # As an older workload agent does.
             elif path == "/throttle":
                 self.counts.append(json.loads(request.partition("\r\n\r\n")[2])["count"])
                 head = f"HTTP/1.1 {self.throttle_status} -\r\nretry-after: 7\r\n"

@@ -147,13 +147,26 @@ def test_a_batch_is_never_sent_twice(endpoint: Endpoint, status: int, dropped: i
     assert endpoint.reports[-1]["dropped"] == dropped
 
 
+def test_a_batch_waits_for_a_workload_agent_that_is_starting(endpoint: Endpoint) -> None:
+    reporter = Reporter(_endpoint.Endpoint.at(endpoint.path))
+    endpoint.reports_status = 503
+    reporter.add(Call(URL, "a", "PUT"))
+    reporter.flush()
+    endpoint.reports_status = 204
+    reporter.flush()
+    assert len(endpoint.reports) > 1
+    assert endpoint.reports[-1] == endpoint.reports[0]
+
+
 PROGRAM = """
 import math, multiprocessing, sys
 from chancery._endpoint import Endpoint
 from chancery._reporter import Call, reporter_for
 
 def report(method):
-    reporter_for(Endpoint.at(sys.argv[1])).add(Call("https://a.example", "a", method, due=math.inf))
+    call = Call("https://a.example", "a", method)
+    call.due = math.inf
+    reporter_for(Endpoint.at(sys.argv[1])).add(call)
 
 report("PARENT")
 worker = multiprocessing.get_context("fork").Process(target=report, args=["WORKER"])

@@ -37,7 +37,8 @@ const UNREADABLE_CALLS = 100;
 const THROTTLE_PATIENCE_MS = 5000;
 
 /** A second guard for the same service must not redeem a token, or count a call, a second time. */
-const admitted = new WeakMap<IncomingMessage, Admitted>();
+const ADMITTED = Symbol("admitted");
+type Request = IncomingMessage & { [ADMITTED]?: Admitted; auth?: object };
 
 export class Admission {
   readonly #endpoint: Endpoint;
@@ -53,10 +54,10 @@ export class Admission {
   }
 
   /** Attaches the caller to the request, or throws. */
-  async admit(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async admit(request: Request, response: ServerResponse): Promise<void> {
     const { resource, base, maxBodyBytes } = this.#policy;
     const body = new Body(request, response);
-    const earlier = admitted.get(request);
+    const earlier = request[ADMITTED];
     if (earlier?.resource === resource) return this.#admitAgain(request, body, earlier);
 
     const shown = await evidence(request, body, base, maxBodyBytes).catch((error: unknown) => {
@@ -71,12 +72,13 @@ export class Admission {
     try {
       const found = await this.#messages(request, body, caller);
       messages = found ?? [];
-      await this.#throttle(token, (found?.length ?? UNREADABLE_CALLS) - 1);
+      const further = (found?.length ?? UNREADABLE_CALLS) - 1;
+      if (further > 0) await this.#throttle(token, further);
       // A client can delay its body until after a revocation.
-      if (caller.signal.reason?.reason) throw invalidToken("the token is not accepted: get a new token");
+      if (caller.stopReason) throw invalidToken("the token is not accepted: get a new token");
       this.#checkTools(caller, messages);
     } catch (error) {
-      const reason = error instanceof NotAllowed ? error.reason : caller.signal.reason?.reason;
+      const reason = error instanceof NotAllowed ? error.reason : caller.stopReason;
       // The workload agent has recorded the other calls of a throttled batch.
       const isThrottled = error instanceof Refusal && error.status === 429;
       if (isThrottled) report.submit(messages.slice(0, 1), "AGENT_THROTTLED");
@@ -85,15 +87,15 @@ export class Admission {
     }
     report.submit(messages);
     caller.admit(token, report);
-    admitted.set(request, { resource, caller, report });
-    Object.assign(request, { auth: authInfo(caller) });
+    request[ADMITTED] = { resource, caller, report };
+    request.auth = authInfo(caller);
   }
 
   async #admitAgain(request: IncomingMessage, body: Body, { caller, report }: Admitted): Promise<void> {
     const { scopes, require, checkTools } = this.#policy;
     const missing = scopes.split(" ").find((scope) => scope && !caller.scopes.has(scope));
-    if (caller.signal.reason?.reason) {
-      report.refuses(caller.signal.reason.reason);
+    if (caller.stopReason) {
+      report.refuses(caller.stopReason);
       throw invalidToken("the token is not accepted: get a new token");
     }
     if (missing) {
@@ -113,9 +115,8 @@ export class Admission {
 
   async #verify(request: IncomingMessage, response: ServerResponse, shown: Evidence): Promise<Caller> {
     const { resource, scopes, require, log } = this.#policy;
-    const body = { resource, scope: scopes, follow: true, require, ...shown };
-    const following = new Following(this.#endpoint, { method: "POST", path: "/verify", body }, log);
-    const answer = await following.ask("deferred");
+    const following = new Following(this.#endpoint, { resource, scope: scopes, require, ...shown }, log);
+    const answer = following.known() ?? (await following.verify());
     if (answer.status !== 200) {
       following.close();
       throw this.#refusalOf(answer, shown);
@@ -133,7 +134,6 @@ export class Admission {
 
   /** Counts the further calls of a batch. `/verify` has counted the first. */
   async #throttle(token: string, count: number): Promise<void> {
-    if (count < 1) return;
     const body = { resource: this.#policy.resource, token, count };
     const question = { method: "POST", path: "/throttle", body } as const;
     const { status, headers } = await this.#endpoint.ask(question, THROTTLE_PATIENCE_MS);

@@ -7,6 +7,9 @@ export interface Observer {
   refuses(reason: string, tool?: string): void;
 }
 
+/** The reason codes of stops. Reading one from a signal would create the signal, which is slow. */
+const stopReasons = new WeakMap<AbortController, string>();
+
 /** The agent or person whose token came with a request. */
 export class Caller {
   /** All of the token's claims, as verified by the workload agent. */
@@ -70,7 +73,13 @@ export class Caller {
 
   /** @internal */
   stop(why: string, reason = ""): void {
+    if (!this.signal.aborted) stopReasons.set(this.#abort, reason);
     this.#abort.abort(this.#stopped(why, reason));
+  }
+
+  /** @internal */
+  get stopReason(): string | undefined {
+    return stopReasons.get(this.#abort);
   }
 
   /** @internal The response has been sent. */

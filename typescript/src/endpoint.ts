@@ -1,5 +1,5 @@
 // The client for the workload agent's Unix socket. Each request uses its own connection, so a
-// restart of the workload agent needs no special handling.
+// restart of the workload agent needs no special handling. Tokens are usually verified in `lease.ts`.
 
 import { existsSync } from "node:fs";
 import { type IncomingMessage, request } from "node:http";
@@ -8,7 +8,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Unavailable } from "./errors.ts";
 
 const DEFAULT_SOCKET = "/run/chancery/workload.sock";
-const ANSWER_MS = 30_000;
+export const ANSWER_MS = 30_000;
 const MAX_ANSWER = 1 << 20;
 
 export interface Question {

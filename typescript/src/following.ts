@@ -2,7 +2,8 @@ import { setMaxListeners } from "node:events";
 import type { ServerResponse } from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
 import { Caller } from "./caller.ts";
-import type { Answer, Conversation, Endpoint, Question } from "./endpoint.ts";
+import type { Answer, Conversation, Endpoint } from "./endpoint.ts";
+import { LeaseConnection, type Verdict, type VerifyRequest } from "./lease.ts";
 import { isRequestBound } from "./request-binding.ts";
 
 /** How long work goes on while nothing can be known of its caller's token. */
@@ -15,10 +16,15 @@ const leftAlone = new Set<Following>();
 /** Those of them that are request-bound. One client can send thousands, so they are given up first. */
 const leftAloneBound = new Set<Following>();
 
-/** A question about a token, whose connection stays open while work goes on. */
+/**
+ * A question about a token, which is monitored while work goes on. It uses the process's `/lease` connection.
+ * It opens a `/verify` connection of its own with an older workload agent, and after the shared one has closed.
+ */
 export class Following {
   readonly #endpoint: Endpoint;
-  readonly #question: Question;
+  readonly #question: VerifyRequest;
+  readonly #shared: LeaseConnection;
+  #verdict: Verdict | undefined;
   readonly #log: (message: string) => void;
   readonly #abort = new AbortController();
   #conversation: Conversation | undefined;
@@ -31,15 +37,44 @@ export class Following {
   /** Set if work may outlive a complete response. Called when the token is no longer followed. */
   #unshare: (() => void) | undefined;
 
-  constructor(endpoint: Endpoint, question: Question, log: (message: string) => void) {
+  constructor(endpoint: Endpoint, question: VerifyRequest, log: (message: string) => void) {
     this.#endpoint = endpoint;
     this.#question = question;
     this.#log = log;
+    this.#shared = LeaseConnection.to(endpoint.path);
+  }
+
+  /** The answer for a known token, without a round trip. */
+  known(): Answer | undefined {
+    return this.#use(this.#shared.known(this.#question));
+  }
+
+  /** Whether the token is valid. The service reports an accepted call. */
+  async verify(): Promise<Answer> {
+    return this.#use(await this.#shared.ask(this.#question)) ?? this.#ask("deferred");
+  }
+
+  #use(verdict: Verdict | undefined): Answer | undefined {
+    if (!verdict?.answer) return undefined;
+    this.#verdict = verdict;
+    const { status, headers, said } = verdict.answer;
+    // A handler must not change the claims of later requests.
+    return {
+      status,
+      headers,
+      said: said.act || said.tool_calls ? JSON.parse(JSON.stringify(said)) : { ...said },
+    };
   }
 
   /** Whether the token is valid. `report` says if the service will report this as a call. */
-  async ask(report: "deferred" | "none"): Promise<Answer> {
-    const question = { ...this.#question, headers: { "chancery-report": report } };
+  async #ask(report: "deferred" | "none"): Promise<Answer> {
+    const body = { ...this.#question, follow: true };
+    const question = {
+      method: "POST",
+      path: "/verify",
+      body,
+      headers: { "chancery-report": report },
+    } as const;
     this.#conversation = await this.#endpoint.converse(question, UNKNOWN_MS);
     // The service and the work itself keep the process, and not that somebody listens.
     this.#conversation.unref();
@@ -68,16 +103,12 @@ export class Following {
     const caller = new Caller(claims, this.#abort);
     if (!this.#caller) {
       this.#caller = caller;
-      void this.#untilStopped().then((reason) => {
-        if (this.#isOver) return;
-        const why = reason === "STALE" ? STALE : `its token was revoked (${reason})`;
-        this.#log(`work for ${caller.subject} was stopped: ${why}`);
-        this.#stop(why, reason);
-      });
+      if (this.#verdict && this.#verdict.ended === undefined) this.#verdict.listeners.add(this.#onEnded);
+      else this.#onEnded(this.#verdict?.ended ?? "");
     }
     this.#openResponses += 1;
     this.#forget();
-    response.once("close", () => {
+    response.on("close", () => {
       // MCP's SSE transport acknowledges a message with 202, and then runs the tool.
       if (response.writableFinished && !(this.#unshare && response.statusCode === 202)) caller.end();
       this.#openResponses -= 1;
@@ -91,10 +122,24 @@ export class Following {
   close(): void {
     if (this.#isOver) return;
     this.#isOver = true;
+    this.#verdict?.listeners.delete(this.#onEnded);
+    if (this.#verdict) this.#shared.leave(this.#verdict);
     this.#conversation?.close();
     this.#unshare?.();
     this.#forget();
   }
+
+  /** Without a reason, the token is monitored on a connection of its own from here on. */
+  readonly #onEnded = (reason: string): void => {
+    if (this.#isOver) return;
+    if (!reason) {
+      void this.#untilStopped().then(this.#onEnded);
+      return;
+    }
+    const why = reason === "STALE" ? STALE : `its token was revoked (${reason})`;
+    this.#stop(why, reason);
+    this.#log(`work for ${this.#caller?.subject} was stopped: ${why}`);
+  };
 
   #stop(why: string, reason = ""): void {
     this.close();
@@ -102,6 +147,7 @@ export class Following {
   }
 
   #forget(): void {
+    if (!this.#timer) return;
     leftAlone.delete(this);
     leftAloneBound.delete(this);
     clearTimeout(this.#timer);
@@ -130,7 +176,7 @@ export class Following {
     const end = Date.now() + UNKNOWN_MS;
     while (!this.#isOver && Date.now() < end) {
       await pause(100);
-      const answer = await this.ask("none").catch(() => undefined);
+      const answer = await this.#ask("none").catch(() => undefined);
       if (this.#isOver) this.#conversation?.close();
       if (answer?.status !== 503) return answer?.status === 200;
       this.#conversation?.close();

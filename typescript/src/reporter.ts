@@ -87,6 +87,8 @@ export class Reporter {
     const now = performance.now();
     for (let batch = this.#next(now); batch; batch = this.#next(now)) {
       const status = await this.#post(batch);
+      // The workload agent is starting, and has recorded nothing.
+      if (status === 503) this.#unsent = batch;
       if (this.#unsent) return;
       // 404: this workload agent records no calls. Any other failure may have been recorded, so it is
       // not sent again.

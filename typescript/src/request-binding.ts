@@ -20,9 +20,18 @@ export function sha256(bytes: string | Uint8Array): string {
   return createHash("sha256").update(bytes).digest("base64url");
 }
 
+/** A cluster has few different token headers. */
+const boundHeaders = new Map<string, boolean>();
+
 /** Whether the token says that it is bound to a request. This does not verify the token. */
 export function isRequestBound(token: string): boolean {
-  return part(token, 0)?.typ === "transaction+jwt";
+  const header = token.slice(0, Math.max(token.indexOf("."), 0));
+  const known = boundHeaders.get(header);
+  if (known !== undefined) return known;
+  if (boundHeaders.size >= 64) boundHeaders.clear();
+  const isBound = part(header, 0)?.typ === "transaction+jwt";
+  boundHeaders.set(header, isBound);
+  return isBound;
 }
 
 /** Whether a verified token is of the required kind. */

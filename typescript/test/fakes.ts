@@ -24,6 +24,13 @@ type Answer = (request: IncomingMessage, response: ServerResponse) => unknown;
 
 export async function serve(at: string | number, answer: Answer): Promise<Server> {
   const server = createServer((request, response) => void answer(request, response));
+  // As an older workload agent answers `/lease`.
+  server.on("upgrade", (_, socket) =>
+    socket
+      .on("error", () => {})
+      .resume()
+      .end("HTTP/1.1 404 -\r\n\r\n"),
+  );
   servers.push(server);
   await once(typeof at === "string" ? server.listen(at) : server.listen(at, "127.0.0.1"), "listening");
   return server;

@@ -103,6 +103,17 @@ test("a batch is sent again only if no connection was made", async () => {
   assert.deepEqual(summary, ["first:0", ":1", "second:0"]);
 });
 
+test("a batch waits for a workload agent that is starting", async () => {
+  const batches: Batch[] = [];
+  const { socket } = await endpoint(async (request, response) => {
+    batches.push((await json(request)) as Batch);
+    response.writeHead(batches.length === 1 ? 503 : 204).end();
+  });
+  Reporter.of(socket).add(call("a"));
+  await until(() => batches.length === 2, "the second attempt");
+  assert.deepEqual(batches[1], batches[0]);
+});
+
 for (const [how, end, status] of [
   ["runs out of work", "", 0],
   ["calls process.exit", "process.exit(3)", 3],

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 import socket
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar
+from functools import cached_property
 from typing import Any
 
 import anyio
@@ -22,6 +22,8 @@ current: ContextVar[Caller] = ContextVar(KEY)
 UNKNOWN_SECONDS = 5.0
 """How long work goes on while nothing can be known of the caller's token."""
 STALE = "STALE"
+Poll = Callable[[], str | None]
+"""Returns the reason code of a stop that a blocked event loop could not read. Raises `OSError`."""
 
 
 class Caller:
@@ -36,17 +38,23 @@ class Caller:
         """All of the token's claims, as verified by the workload agent."""
         self.subject = str(claims.get("sub", ""))
         """The token's subject: an agent, or the person on whose behalf an agent acts."""
-        self.actors = tuple(str(actor) for actor in claims.get("act", ()))
+        self.actors = tuple(map(str, claims.get("act", ())))
         """The agents that act for the subject, starting with the direct caller."""
         self.scopes = frozenset(str(claims.get("scope", "")).split())
-        self.stopped = anyio.Event()
-        """An event that is set when the token is revoked. Use `is_set()` or `await wait()`."""
         self._why = ""
         self._reason = ""
         self._report = report
         self._refusal: NotAllowed | None = None
+        self._poll: Poll | None = None
         self._line: socket.socket | None = None
         self._silent_since: float | None = None
+
+    @cached_property
+    def stopped(self) -> anyio.Event:
+        """An event that is set when the token is revoked. Use `is_set()` or `await wait()`."""
+        # Two threads may get here at once.
+        event: anyio.Event = vars(self).setdefault("stopped", anyio.Event())
+        return event
 
     def __repr__(self) -> str:
         return f"Caller({self.subject!r}, scopes={sorted(self.scopes)})"
@@ -86,32 +94,23 @@ class Caller:
         self._refusal = error
 
     def _must_stop(self) -> bool:
-        if not self._why and self._line is not None:
-            reason = self._look(self._line)
+        if not self._why and (poll := self._poll):
+            try:
+                reason, self._silent_since = poll(), None
+            except OSError:
+                # The workload agent is unreachable. The event loop, if it runs, asks again.
+                now = time.monotonic()
+                self._silent_since = self._silent_since or now
+                reason = None if now - self._silent_since < UNKNOWN_SECONDS else STALE
             if reason is not None:
                 self._note_stop(reason)
         return bool(self._why)
 
-    def _look(self, line: socket.socket) -> str | None:
-        """The reason code of a stop that a blocked event loop could not read."""
-        try:
-            waiting = line.recv(4096, socket.MSG_PEEK | socket.MSG_DONTWAIT)
-        except BlockingIOError:
-            self._silent_since = None
-            return None
-        except OSError:
-            waiting = b""
-        if b"{" in waiting:
-            reason = re.search(rb'"reason": ?"(\w+)"', waiting)
-            return reason[1].decode() if reason else ""
-        # The endpoint is away. The event loop, if it runs, asks again.
-        now = time.monotonic()
-        self._silent_since = self._silent_since or now
-        return None if now - self._silent_since < UNKNOWN_SECONDS else STALE
-
-    def _follow(self, line: socket.socket) -> None:
-        self._close()
-        self._line = line
+    def _follow(self, poll: Poll | None, line: socket.socket | None = None) -> None:
+        """`line` is the socket that `poll` reads, if it is this caller's to close."""
+        if self._line is not None:
+            self._line.close()
+        self._poll, self._line = poll, line
 
     def _note_stop(self, reason: str, why: str = "") -> None:
         if self._why:
@@ -127,12 +126,7 @@ class Caller:
         self._note_stop("", "its request has ended")
         if self._report is not None:
             self._report.end()
-        self._close()
-
-    def _close(self) -> None:
-        if self._line is not None:
-            self._line.close()
-            self._line = None
+        self._follow(None)
 
 
 def caller() -> Caller:

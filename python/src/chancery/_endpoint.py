@@ -1,7 +1,7 @@
 """The client for the workload agent's Unix socket, for threads and for event loops.
 
-Each request uses its own connection. That is cheap on a Unix socket, and needs no special handling
-for forked workers, several event loops or a restarted workload agent.
+Each request uses its own connection, which needs no special handling for forked workers, several
+event loops or a restarted workload agent. The frequent requests, to verify tokens, are in `_lease`.
 """
 
 from __future__ import annotations
@@ -153,10 +153,10 @@ class Endpoint:
         final = isinstance(error, (PermissionError, TimeoutError))
         pause = None if final else next(pauses, None)
         if pause is None:
-            raise Unavailable(self._explain(error)) from None
+            raise Unavailable(self.explain(error)) from None
         return pause
 
-    def _explain(self, error: OSError) -> str:
+    def explain(self, error: OSError) -> str:
         if isinstance(error, PermissionError):
             return (
                 f"this process's user may not use {self.path}: "

@@ -62,7 +62,8 @@ def _path(scope: Scope) -> str:
 
 
 def _one(scope: Scope, name: str) -> str | None:
-    values: list[bytes] = [value for key, value in scope["headers"] if key == name.encode()]
+    wanted = name.encode()
+    values: list[bytes] = [value for key, value in scope["headers"] if key == wanted]
     if len(values) > 1:
         raise Unreadable(f"the {name} header was sent twice")
     if values and not values[0].isascii():

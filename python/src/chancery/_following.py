@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import json
+import marshal
+import re
+import socket
 from copy import copy
+from functools import partial
 from typing import Any
 
 import anyio
@@ -12,24 +16,52 @@ from ._caller import STALE, UNKNOWN_SECONDS, Caller
 from ._endpoint import Conversation, Endpoint
 from ._errors import Unavailable
 from ._http import Answer, Request
+from ._lease import Verdict, connection_to
+
+DECISIVE = ("token", "resource", "scope", "require", "certificate_sha256")
 
 
 class Following:
-    """A question about a token, whose connection stays open while work goes on."""
+    """A question about a token, which is monitored while work goes on.
+
+    It uses the event loop's `/lease` connection. It opens a `/verify` connection of its own under
+    Trio, with an older workload agent, and after the shared connection has closed.
+    """
+
+    verdict: Verdict | None = None
+    _conversation: Conversation | None = None
 
     def __init__(self, endpoint: Endpoint, question: dict[str, Any]) -> None:
         self._endpoint = endpoint
-        self._question = question | {"follow": True}
-        self._conversation: Conversation | None = None
+        self._question = question
 
-    async def ask(self, report: str = "deferred") -> Answer:
+    async def verify(self) -> dict[str, Any] | Answer:
+        """The token's claims, or the refusal. The caller reports an accepted call."""
+        if connection := connection_to(self._endpoint.path):
+            question = self._question
+            # A question with a URL is about one request. Otherwise, the method decides nothing.
+            key = None if "url" in question else tuple(map(question.get, DECISIVE))
+            try:
+                verdict = (key and connection.known(key)) or await connection.ask(question, key)
+            except TimeoutError as error:
+                raise Unavailable(self._endpoint.explain(error)) from None
+            if (claims := verdict.claims) is not None:
+                self.verdict = verdict
+                return _copy(claims) if "act" in claims or "tool_calls" in claims else claims.copy()
+            if verdict.refusal:
+                return verdict.refusal
+        answer = await self._ask("deferred")
+        return answer.json() if answer.status == 200 else answer
+
+    async def _ask(self, report: str) -> Answer:
         """Whether the token is valid now. The body is the first line.
 
         With `deferred`, the caller of this method reports an accepted call. With `none`, this is no
         call, but another check of running work.
         """
         await self.aclose()
-        request = Request.json("/verify", self._question, ("chancery-report", report))
+        question = self._question | {"follow": True}
+        request = Request.json("/verify", question, ("chancery-report", report))
         self._conversation = await self._endpoint.open(
             request, patience=UNKNOWN_SECONDS, first=True
         )
@@ -41,11 +73,44 @@ class Following:
 
     def show(self, caller: Caller) -> None:
         """Let the caller look at the connection by itself."""
-        if self._conversation is not None:
-            caller._follow(self._conversation.handle())
+        if self.verdict:
+            caller._follow(partial(self._poll, self.verdict))
+        elif self._conversation is not None:
+            line = self._conversation.handle()
+            caller._follow(partial(_peek, line), line)
+
+    def _poll(self, verdict: Verdict) -> str | None:
+        if verdict.connection.is_inherited:
+            return self._ask_blocking()
+        verdict.connection.poll()
+        if verdict.ended is None and verdict.connection.is_closed:
+            raise ConnectionError
+        return verdict.ended
+
+    def _ask_blocking(self) -> str | None:
+        """A forked process must not read from its parent's connection."""
+        question = {name: self._question[name] for name in ("resource", "token")}
+        with self._endpoint.connect(UNKNOWN_SECONDS) as connection:
+            answer = self._endpoint.exchange(connection, Request.json("/ended", question))
+        if answer.status != 200:
+            raise ConnectionError
+        ended: str | None = answer.json().get("ended", STALE)
+        return ended
 
     async def until_stopped(self, caller: Caller) -> str:
         """Wait until the work has to end; return the reason code. A restart is survived."""
+        if verdict := self.verdict:
+            over = anyio.Event()
+            verdict.listeners[over.set] = None
+            try:
+                if not verdict.is_over:
+                    await over.wait()
+            finally:
+                verdict.listeners.pop(over.set, None)
+            if verdict.ended is not None:
+                return verdict.ended
+            if not await self._ask_again():
+                return STALE
         while True:
             if self._conversation is None:
                 return STALE
@@ -64,7 +129,7 @@ class Following:
             while True:
                 await anyio.sleep(0.1)
                 try:
-                    answer = await self.ask("none")
+                    answer = await self._ask("none")
                 except Unavailable:
                     return False
                 if answer.status != 503:
@@ -74,10 +139,31 @@ class Following:
     def hand_over(self) -> Following:
         """The same connection for somebody who outlives this request."""
         successor = copy(self)
-        self._conversation = None
+        self._conversation = self.verdict = None
         return successor
 
     async def aclose(self) -> None:
+        if self.verdict:
+            self.verdict.leave()
+            self.verdict = None
         if self._conversation is not None:
             conversation, self._conversation = self._conversation, None
-            await conversation.aclose()
+            with anyio.CancelScope(shield=True):
+                await conversation.aclose()
+
+
+def _copy(claims: dict[str, Any]) -> dict[str, Any]:
+    """A fast deep copy, so that a handler cannot change the claims of later requests."""
+    copied: dict[str, Any] = marshal.loads(marshal.dumps(claims))
+    return copied
+
+
+def _peek(line: socket.socket) -> str | None:
+    try:
+        waiting = line.recv(4096, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+    except BlockingIOError:
+        return None
+    if b"{" not in waiting:
+        raise ConnectionError
+    reason = re.search(rb'"reason": ?"(\w+)"', waiting)
+    return reason[1].decode() if reason else ""

@@ -183,7 +183,10 @@ class SessionCalls:
 
 def _header(headers: Headers, name: bytes) -> bytes:
     """The first value, which is the one that the SDKs read."""
-    return next((value for key, value in headers if key.lower() == name), b"")
+    for key, value in headers:
+        if key.lower() == name:
+            return value
+    return b""
 
 
 def _is_final(message: dict[str, Any]) -> bool:

@@ -16,8 +16,7 @@ import threading
 import time
 from collections import deque
 from contextlib import suppress
-from dataclasses import dataclass, field
-from typing import Any
+from functools import lru_cache
 
 from ._endpoint import Endpoint
 from ._http import Request
@@ -27,32 +26,30 @@ MAX_WAITING = 20_000
 MAX_MESSAGES = 100
 """Further messages of one request count as dropped, so that no request fills the buffer."""
 MAX_BATCH_BYTES = 60_000
-TICK_SECONDS = 0.1
+TICK_SECONDS = 0.2
 OUTCOME_SECONDS = 0.5
 """How long the report of a running call waits for its handler to name a tool or to refuse."""
 SEND_SECONDS = 5.0
 NOT_ALLOWED = "TOOL_CALL_NOT_ALLOWED"
 
 
-@dataclass(repr=False, eq=False)
 class Call:
     """One call. It may be amended, under the reporter's lock, until it is taken for sending."""
 
-    resource: str
-    token: str
-    method: str
-    tool: str = ""
-    reason: str = ""
-    """Why it was refused; empty if it was accepted."""
-    time_ms: int = field(default_factory=lambda: time.time_ns() // 1_000_000)
-    due: float = field(default_factory=lambda: time.monotonic() + OUTCOME_SECONDS)
-    is_taken: bool = False
+    __slots__ = ("due", "is_taken", "method", "reason", "resource", "time_ms", "token", "tool")
 
-    def entry(self) -> dict[str, Any]:
-        texts = {"method": self.method[:64], "tool": self.tool[:128], "reason": self.reason}
-        entry = {name: re.sub(r"[^!-~]", "?", text) for name, text in texts.items() if text}
-        outcome = "refused" if self.reason else "accepted"
-        return {"time_ms": self.time_ms, "outcome": outcome, **entry}
+    def __init__(
+        self, resource: str, token: str, method: str, tool: str = "", reason: str = ""
+    ) -> None:
+        self.resource = resource
+        self.token = token
+        self.method = method
+        self.tool = tool
+        self.reason = reason
+        """Why it was refused; empty if it was accepted."""
+        self.time_ms = time.time_ns() // 1_000_000
+        self.due = time.monotonic() + OUTCOME_SECONDS
+        self.is_taken = False
 
 
 class Reporter:
@@ -114,25 +111,28 @@ class Reporter:
                     return
 
     def _send_batch(self, calls: deque[Call]) -> bool:
-        """Send the first calls. `/calls` is not idempotent: they stay only if nothing was sent."""
+        """Send the first calls. `/calls` is not idempotent: they stay only if none was taken."""
         try:
             connection = self._endpoint.connect(SEND_SECONDS)
         except OSError as error:
             return self._failed(error)
         with connection:
-            count = len(calls)
-            tokens = _take_batch(calls)
+            taken, tokens = _take_batch(calls)
             with self.lock:
                 dropped, self._dropped = self._dropped, 0
-            request = Request.json("/calls", {"tokens": tokens, "dropped": dropped})
+            body = f'{{"tokens": {tokens}, "dropped": {dropped}}}'.encode()
+            request = Request("POST", "/calls", "application/json", body)
             try:
                 answer = self._endpoint.exchange(connection, request)
+                if answer.status == 503:
+                    calls.extendleft(reversed(taken))
+                    taken = []
                 # An older workload agent has no `/calls`.
                 if answer.status not in (204, 404):
                     why = answer.json().get("error_description", "")
                     raise ConnectionError(f"it returned {answer.status} {why}")
             except OSError as error:
-                self.drop(dropped + count - len(calls))
+                self.drop(dropped + len(taken))
                 return self._failed(error)
         self._is_failing = False
         return True
@@ -144,23 +144,35 @@ class Reporter:
         return False
 
 
-def _take_batch(calls: deque[Call]) -> list[dict[str, Any]]:
-    """Remove as many calls as fit into one request, and group them by token."""
-    groups: dict[tuple[str, str], dict[str, Any]] = {}
+def _take_batch(calls: deque[Call]) -> tuple[list[Call], str]:
+    """Remove as many calls as fit into one request. Returns them, and their JSON by token."""
+    groups: dict[tuple[str, str], tuple[str, list[str]]] = {}
+    taken: list[Call] = []
     size = 0
     while calls:
         call = calls[0]
-        key, entry = (call.resource, call.token), call.entry()
-        size += len(json.dumps(entry)) + 2
+        key = call.resource, call.token
+        members = _members(call.method[:64], call.tool[:128], call.reason)
+        entry = f'{{"time_ms": {call.time_ms}, {members}}}'
+        size += len(entry) + 2
         group = groups.get(key)
         if group is None:
-            group = {"resource": call.resource, "token": call.token, "calls": []}
-            size += len(json.dumps(group)) + 2
+            group = f'"resource": {json.dumps(key[0])}, "token": {json.dumps(key[1])}', []
+            size += len(group[0]) + len('{, "calls": []}, ')
         if groups and size > MAX_BATCH_BYTES:
             break
-        groups.setdefault(key, group)["calls"].append(entry)
-        calls.popleft()
-    return list(groups.values())
+        groups.setdefault(key, group)[1].append(entry)
+        taken.append(calls.popleft())
+    tokens = (f'{{{head}, "calls": [{",".join(entries)}]}}' for head, entries in groups.values())
+    return taken, f"[{','.join(tokens)}]"
+
+
+@lru_cache(maxsize=1024)
+def _members(method: str, tool: str, reason: str) -> str:
+    """The JSON members that many calls share."""
+    texts = {"method": method, "tool": tool, "reason": reason}
+    members = {name: re.sub(r"[^!-~]", "?", text) for name, text in texts.items() if text}
+    return json.dumps({"outcome": "refused" if reason else "accepted", **members})[1:-1]
 
 
 _reporters: dict[Endpoint, Reporter] = {}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
+from functools import lru_cache
 from typing import Any, Literal, get_args
 from urllib.parse import urlsplit
 
@@ -40,7 +41,12 @@ def sha256(data: bytes) -> str:
 
 def is_request_bound(token: str) -> bool:
     """Whether the token claims to be bound to a request. Nothing is verified here."""
-    return _part(token, 0).get("typ") == "transaction+jwt"
+    return _is_transaction(token.partition(".")[0])
+
+
+@lru_cache(maxsize=64)
+def _is_transaction(header: str) -> bool:
+    return _part(header, 0).get("typ") == "transaction+jwt"
 
 
 def satisfies(token: str, required: PerRequest) -> bool:

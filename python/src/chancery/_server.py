@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
@@ -15,13 +14,13 @@ import anyio
 
 from ._asgi import ASGIApp, Message, Receive, Refusal, Scope, Send
 from ._body import Body, Disconnected, TooLong
-from ._caller import Caller
+from ._caller import KEY, STALE, Caller
 from ._cors import cors_of, is_preflight
 from ._endpoint import Endpoint
 from ._errors import Unavailable
 from ._evidence import Unreadable, evidence, is_below, url_of
 from ._following import Following
-from ._http import Answer, Request
+from ._http import Request
 from ._inspection import Inspection
 from ._mcp import with_mcp_user
 from ._nested import ADMITTED, Admitted
@@ -29,7 +28,7 @@ from ._reporter import Report, Reporter, reporter_for
 from ._request_binding import PerRequest, check_kind, is_request_bound, origin_of, sha256
 from ._throttle import Throttle
 from ._tokens import words
-from ._work import Sessions, Work
+from ._work import NO_LONGER_VALID, Sessions, Work
 
 WELL_KNOWN = "/.well-known/oauth-protected-resource"
 BODY_SECONDS = 60.0
@@ -113,9 +112,9 @@ class _Protect:
             return
         # Servers differ in whether `path` includes `root_path`.
         path, root = scope["path"], scope.get("root_path", "").rstrip("/")
-        paths = {path, path[len(root) :] or "/"} if is_below(path, root) else {path}
+        paths = {path, path[len(root) :] or "/"} if root and is_below(path, root) else {path}
         # A proxy that strips a prefix may route nothing else to this app.
-        prefix = quote(root) if is_below(self._path, quote(root)) else ""
+        prefix = quote(root) if root and is_below(self._path, quote(root)) else ""
         metadata_url = f"{self.origin}{prefix}{WELL_KNOWN}{self._path}"
         refuse = Refusal(scope, receive, send, metadata_url, self._cors)
         if WELL_KNOWN + self._path in paths:
@@ -126,8 +125,10 @@ class _Protect:
             # The CORS middleware around the refusal answers in its place.
             await refuse(401, "invalid_token", "the request has no token")
         else:
-            with suppress(Disconnected):
+            try:
                 await self._serve(scope, Body(scope, receive, self.max_body), send, refuse, prefix)
+            except Disconnected:
+                return
 
     async def _lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
         """After SIGTERM, a server may end the process by that signal, with no exit handlers."""
@@ -152,22 +153,31 @@ class _Protect:
             return
         following = Following(self.endpoint, question)
         try:
-            answer = await self._verify(following, question, refuse)
-            if answer is None:
+            claims = await self._verify(following, question, refuse)
+            if claims is None:
                 return
             token = question["token"]
             report = Report(self.reporter, self.url, token, question["method"])
-            caller = Caller(answer.json(), token, report)
+            # The event loop may have been blocked since the token was verified.
+            if following.verdict and (ended := following.verdict.ended):
+                report.refuse(ended)
+                await (
+                    refuse.unknown()
+                    if ended == STALE
+                    else refuse(401, "invalid_token", NO_LONGER_VALID)
+                )
+                return
+            caller = Caller(claims, token, report)
             limits = caller.claims.get("tool_calls", ())
             checked, unchecked = (limits, ()) if self.check_tools else ((), limits)
             admitted = Admitted(self.url, self.endpoint, caller, report, self.sessions, unchecked)
             throttle = Throttle(self.endpoint, self.url, token)
             inspection = Inspection(scope, body, checked, report, throttle)
             work = Work(self.app, self.sessions, following, caller, inspection)
-            await work.run(with_mcp_user({**scope, ADMITTED: admitted}, caller), send, refuse)
+            scope = with_mcp_user({**scope, ADMITTED: admitted, KEY: caller}, caller)
+            await work.run(scope, send, refuse)
         finally:
-            with anyio.CancelScope(shield=True):
-                await following.aclose()
+            await following.aclose()
 
     async def _serve_nested(
         self, outer: Admitted, scope: Scope, body: Body, send: Send, refuse: Refusal
@@ -204,15 +214,15 @@ class _Protect:
 
     async def _verify(
         self, following: Following, question: dict[str, Any], refuse: Refusal
-    ) -> Answer | None:
+    ) -> dict[str, Any] | None:
         """The token's claims; None if the caller has been refused."""
         try:
-            answer = await following.ask()
+            answer = await following.verify()
         except Unavailable as error:
             log.error("a request was refused, since its token cannot be checked: %s", error)
             await refuse.unknown()
             return None
-        if answer.status == 200:
+        if isinstance(answer, dict):
             return answer
         if answer.status == 422 and "body_sha256" in question and not self.require:
             # An older workload agent knows no request-bound tokens. Retrying would not help.

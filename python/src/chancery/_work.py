@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import sys
+from contextvars import copy_context
+from functools import partial
 
 import anyio
 
-from ._asgi import ASGIApp, Message, Refusal, Scope, Send
-from ._caller import KEY, Caller, current
+from ._asgi import ASGIApp, Message, Receive, Refusal, Scope, Send
+from ._caller import Caller, current
 from ._errors import NotAllowed, Stopped, find
 from ._following import Following
 from ._inspection import Inspection
@@ -56,6 +58,8 @@ class Work:
         self._caller = caller
         self._inspection = inspection
         self._work = anyio.CancelScope()
+        self._watcher: asyncio.Task[None] | None = None
+        self._watching: anyio.CancelScope | None = None
         self._has_begun = False
         self._is_replaced = False
         """Whether the app's response was replaced by a refusal."""
@@ -66,7 +70,6 @@ class Work:
 
     async def run(self, scope: Scope, send: Send, refuse: Refusal) -> None:
         """Let the app answer; cancel it when the caller's token is revoked."""
-        scope = {**scope, KEY: self._caller}
         self._may_open_stream = scope.get("method") == "GET"
         query = scope.get("query_string", b"")
         streams = self._sessions.streams
@@ -90,27 +93,34 @@ class Work:
 
         # An app that blocks from its first step on lets no task begin that could do it.
         self._following.show(self._caller)
-        failure: Exception | None = None
         token = current.set(self._caller)
         try:
-            async with anyio.create_task_group() as tasks:
-                tasks.start_soon(self._watch, calls)
+            handling = self._handle(scope, watched_receive, watched_send, refuse, events)
+            if verdict := self._following.verdict:
+                # A task is only started if the token ends.
+                watch = partial(copy_context().run, self._start_watching, calls)
+                verdict.listeners[watch] = None
+                if verdict.is_over:
+                    verdict.notify()
                 try:
-                    with self._work:
-                        if await self._inspection.admit(refuse, events):
-                            await self._app(scope, watched_receive, watched_send)
-                        else:
-                            self._has_begun = True
-                except Deferred as error:
-                    self._withheld = error
-                except Exception as error:
-                    failure = error
-                tasks.cancel_scope.cancel()
+                    failure = await handling
+                finally:
+                    verdict.listeners.pop(watch, None)
+                    if self._watcher:
+                        await self._stop_watching(self._watcher)
+            else:
+                async with anyio.create_task_group() as tasks:
+                    tasks.start_soon(self._watch, calls)
+                    failure = await handling
+                    tasks.cancel_scope.cancel()
             if failure is not None and not await self._refuse_for(failure, refuse):
                 raise failure
         finally:
             current.reset(token)
-            await self._finish(calls)
+            if calls.has_session or self._stream:
+                await self._finish(calls)
+            else:
+                self._caller._end()
         if self._has_begun:
             return
         if isinstance(self._withheld, Deferred):
@@ -121,6 +131,49 @@ class Work:
             await refuse.answer(400, {"jsonrpc": "2.0", "id": None, "error": problem}, [])
         elif self._work.cancelled_caught:
             await refuse(401, "invalid_token", NO_LONGER_VALID)
+
+    async def _handle(
+        self,
+        scope: Scope,
+        receive: Receive,
+        send: Send,
+        refuse: Refusal,
+        events: EventStream | None,
+    ) -> Exception | None:
+        """Returns what the app raised."""
+        try:
+            with self._work:
+                if await self._inspection.admit(refuse, events):
+                    await self._app(scope, receive, send)
+                else:
+                    self._has_begun = True
+        except Deferred as error:
+            self._withheld = error
+        except Exception as error:
+            return error
+        return None
+
+    def _start_watching(self, calls: SessionCalls) -> None:
+        """This runs in a callback of the event loop, where AnyIO cannot create a scope."""
+
+        async def watch() -> None:
+            if self._watcher:
+                with anyio.CancelScope() as self._watching:
+                    try:
+                        await self._watch(calls)
+                    except Exception:
+                        self._work.cancel()
+                        raise
+
+        # Not `create_task`: an eager task factory would run `watch` before the assignment.
+        self._watcher = asyncio.Task(watch())
+
+    async def _stop_watching(self, watcher: asyncio.Task[None]) -> None:
+        self._watcher = None
+        if self._watching:
+            self._watching.cancel()
+        with anyio.CancelScope(shield=True):
+            await watcher
 
     async def _receive(self, send: Send, calls: SessionCalls) -> Message:
         message = await self._inspection.receive(send)

@@ -1,0 +1,281 @@
+// The process's connection to the workload agent's `/lease`, and the tokens that it knows.
+//
+// A known token is accepted from memory while the connection's lease lasts. A lease counts from the moment
+// of its request, and arrives after all earlier revocations. So an event loop that was blocked has either
+// read a revocation, or has no lease.
+
+import { connect, type Socket } from "node:net";
+import { ANSWER_MS, type Answer } from "./endpoint.ts";
+import { Unavailable } from "./errors.ts";
+import type { Evidence } from "./evidence.ts";
+
+const MAX_KNOWN = 20_000;
+const MAX_LINE = 65_536;
+const MAX_UNSENT = 16 << 20;
+const RECONNECT_MS = 1000;
+const UPGRADE =
+  "GET /lease HTTP/1.1\r\nhost: localhost\r\nconnection: upgrade\r\nupgrade: chancery-lease/1\r\n\r\n";
+
+/** The body of `/verify`. */
+export interface VerifyRequest extends Evidence {
+  resource: string;
+  scope: string;
+  require: string | undefined;
+}
+
+/** The workload agent's answer about a token, shared by the requests that rely on it. */
+export class Verdict {
+  readonly id: number;
+  readonly request: VerifyRequest;
+  readonly asked = now();
+  answer: Answer | undefined;
+  reuseUntil = 0;
+  users = 1;
+  /** The reason code once the token is no longer valid, or empty once the connection has closed. */
+  ended: string | undefined;
+  /** Called when `ended` is set. */
+  readonly listeners = new Set<(ended: string) => void>();
+
+  constructor(id: number, request: VerifyRequest) {
+    this.id = id;
+    this.request = request;
+  }
+
+  end(ended: string): void {
+    this.ended = ended;
+    for (const listener of this.listeners) listener(ended);
+    this.listeners.clear();
+  }
+}
+
+interface Line {
+  id: number;
+  status?: number;
+  headers?: Answer["headers"];
+  body: Answer["said"];
+  lease_ms: number;
+  reuse_ms: number;
+  ended?: string;
+  forget?: boolean;
+}
+
+interface Waiting {
+  verdict: Verdict;
+  resolve(verdict: Verdict | undefined): void;
+  reject(error: Error): void;
+}
+
+const connections = new Map<string, LeaseConnection>();
+
+export class LeaseConnection {
+  readonly #path: string;
+  readonly #socket: Socket;
+  readonly #opened = now();
+  /** Keeps the process alive while an answer is outstanding. */
+  readonly #timer = setInterval(() => this.#timeOut(), 1000).unref();
+  /** By the end of their tokens, oldest first. */
+  readonly #known = new Map<string, Verdict>();
+  readonly #held = new Map<number, Verdict>();
+  readonly #waiting = new Map<number, Waiting>();
+  #leasedUntil = 0;
+  #lastId = 0;
+  #isUpgraded = false;
+  #partial = "";
+  #unsent = "";
+  #willSend = false;
+
+  /** The process's connection to a socket. It is closed if the workload agent is down, or has no `/lease`. */
+  static to(path: string): LeaseConnection {
+    const existing = connections.get(path);
+    if (existing && (!existing.#socket.destroyed || now() < existing.#opened + RECONNECT_MS)) return existing;
+    const connection = new LeaseConnection(path);
+    connections.set(path, connection);
+    return connection;
+  }
+
+  private constructor(path: string) {
+    this.#path = path;
+    this.#socket = connect({ path }).setEncoding("utf8").unref();
+    this.#socket.on("data", (text: string) => this.#receive(text));
+    for (const event of ["end", "error", "close"]) this.#socket.on(event, () => this.#close());
+    this.#socket.write(UPGRADE);
+  }
+
+  /** The verdict, if it may be reused now. The caller must `leave` it. */
+  known(request: VerifyRequest): Verdict | undefined {
+    const verdict = this.#known.get(keyOf(request));
+    if (!verdict || !isSame(verdict.request, request)) return undefined;
+    if (now() >= Math.min(this.#leasedUntil, verdict.reuseUntil)) return undefined;
+    verdict.users += 1;
+    return verdict;
+  }
+
+  /** Verifies a token, unless this connection cannot. The caller must `leave` the verdict. */
+  ask(request: VerifyRequest): Promise<Verdict | undefined> | undefined {
+    const verdict = new Verdict(++this.#lastId, request);
+    const line = `verify ${verdict.id} ${JSON.stringify(request)}\n`;
+    const isFull = this.#socket.writableLength + this.#unsent.length > MAX_UNSENT;
+    if (this.#socket.destroyed || isFull || Buffer.byteLength(line) > MAX_LINE) return undefined;
+    return new Promise((resolve, reject) => {
+      this.#waiting.set(verdict.id, { verdict, resolve, reject });
+      this.#timer.ref();
+      this.#unsent += line;
+      if (this.#waiting.size === 1) this.#send();
+      else if (!this.#willSend) {
+        this.#willSend = true;
+        setImmediate(() => this.#send());
+      }
+    });
+  }
+
+  leave(verdict: Verdict): void {
+    verdict.users -= 1;
+    this.#releaseIfUnused(verdict);
+  }
+
+  /** The release is sent with the next line. */
+  #releaseIfUnused({ id, users, reuseUntil }: Verdict): void {
+    if (!users && !reuseUntil && this.#held.delete(id)) this.#unsent += `release ${id}\n`;
+  }
+
+  #send(): void {
+    this.#willSend = false;
+    if (!this.#isUpgraded || !this.#unsent || this.#socket.destroyed) return;
+    this.#socket.write(this.#unsent);
+    this.#unsent = "";
+  }
+
+  #receive(text: string): void {
+    this.#partial += text;
+    try {
+      if (!this.#isUpgraded && !this.#upgrade()) return;
+      const lines = this.#partial.split("\n");
+      this.#partial = lines.pop() ?? "";
+      let mustAcknowledge = false;
+      for (const text of lines) {
+        const line: Line = JSON.parse(text);
+        if (line.status) this.#onAnswer(line, line.status);
+        else if (line.ended) this.#onEnded(line.id, line.ended);
+        else if (line.forget) for (const verdict of this.#known.values()) this.#forget(verdict);
+        mustAcknowledge ||= !line.status;
+      }
+      if (mustAcknowledge) this.#send();
+    } catch {
+      this.#close();
+    }
+  }
+
+  /** Returns whether the response's head is complete. */
+  #upgrade(): boolean {
+    const end = this.#partial.indexOf("\r\n\r\n");
+    if (end < 0) return false;
+    if (!this.#partial.startsWith("HTTP/1.1 101")) throw new Error("the upgrade was refused");
+    this.#partial = this.#partial.slice(end + 4);
+    this.#isUpgraded = true;
+    this.#send();
+    return true;
+  }
+
+  #onAnswer({ id, headers = {}, body, lease_ms, reuse_ms }: Line, status: number): void {
+    const waiting = this.#waiting.get(id);
+    if (!waiting) {
+      this.#unsent += `release ${id}\n`;
+      return;
+    }
+    this.#waiting.delete(id);
+    if (this.#waiting.size === 0) this.#timer.unref();
+    const { verdict } = waiting;
+    verdict.answer = { status, headers, said: body };
+    waiting.resolve(verdict);
+    if (status !== 200) return;
+    this.#held.set(id, verdict);
+    this.#leasedUntil = Math.max(this.#leasedUntil, verdict.asked + lease_ms);
+    if (reuse_ms > 0) this.#remember(verdict, verdict.asked + reuse_ms);
+  }
+
+  #onEnded(id: number, reason: string): void {
+    this.#unsent += `release ${id}\n`;
+    const verdict = this.#held.get(id);
+    if (!verdict) return;
+    this.#held.delete(id);
+    this.#forget(verdict);
+    verdict.end(reason);
+  }
+
+  #remember(verdict: Verdict, until: number): void {
+    const key = keyOf(verdict.request);
+    const previous = this.#known.get(key);
+    if (previous) this.#forget(previous);
+    // Finding a map's first entry is slow after deletions, so many go at once.
+    if (this.#known.size >= MAX_KNOWN) this.#evict(MAX_KNOWN * 0.95);
+    verdict.reuseUntil = until;
+    this.#known.set(key, verdict);
+  }
+
+  #evict(size: number): void {
+    const time = now();
+    for (const oldest of this.#known.values()) {
+      if (this.#known.size <= size && oldest.reuseUntil > time) return;
+      this.#forget(oldest);
+    }
+  }
+
+  #forget(verdict: Verdict): void {
+    if (!verdict.reuseUntil) return;
+    verdict.reuseUntil = 0;
+    this.#known.delete(keyOf(verdict.request));
+    this.#releaseIfUnused(verdict);
+  }
+
+  #timeOut(): void {
+    this.#evict(MAX_KNOWN);
+    this.#send();
+    for (const { verdict, reject } of this.#waiting.values()) {
+      if (now() < verdict.asked + ANSWER_MS) break;
+      this.#waiting.delete(verdict.id);
+      reject(new Unavailable(`the workload agent at ${this.#path} failed: no answer in time`));
+    }
+    if (this.#waiting.size === 0) this.#timer.unref();
+  }
+
+  #close(): void {
+    this.#socket.destroy();
+    clearInterval(this.#timer);
+    this.#known.clear();
+    for (const { resolve } of this.#waiting.values()) resolve(undefined);
+    this.#waiting.clear();
+    for (const verdict of this.#held.values()) verdict.end("");
+    this.#held.clear();
+  }
+}
+
+/** Hashing a whole token takes longer than comparing it. */
+function keyOf({ token = "", scope }: VerifyRequest): string {
+  return token.slice(-24) + scope;
+}
+
+/** A request with a URL has a proof or a body to check. Otherwise, the method decides nothing. */
+function isSame(known: VerifyRequest, asked: VerifyRequest): boolean {
+  return (
+    asked.url === undefined &&
+    known.token === asked.token &&
+    known.resource === asked.resource &&
+    known.scope === asked.scope &&
+    known.require === asked.require &&
+    known.certificate_sha256 === asked.certificate_sha256
+  );
+}
+
+let wallOffset = Date.now() - performance.now();
+let suspendedMs = 0;
+
+/** Monotonic milliseconds. They include the machine's sleep, which only the wall clock shows. */
+function now(): number {
+  const monotonic = performance.now();
+  const step = Date.now() - monotonic - wallOffset;
+  if (Math.abs(step) > 5) {
+    wallOffset += step;
+    suspendedMs += Math.max(step, 0);
+  }
+  return monotonic + suspendedMs;
+}
