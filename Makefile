@@ -146,7 +146,7 @@ powercut: setup ## Simulate power failures on real nodes: ROUNDS=100; FROM=n con
 
 # Benchmarks use a release build. BINARY=… measures another chancery binary, such as a packaged one.
 MEASURED := $(if $(BINARY),CHANCERY_MEASURED="$(abspath $(BINARY))") "$$CARGO_TARGET_DIR/release"
-bench: setup ## Compare each operation with its baseline (20 minutes): PART=calls, https, signatures, verifier, reporting, gateway, budgets, cluster, idle, agents or 'call-log [CALLS]'
+bench: setup $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes): PART=calls, https, signatures, verifier, reporting, packages, restart, connections, gateway, budgets, cluster, idle, agents or 'call-log [CALLS]'
 	@$(CARGO) build --release --workspace --bin chancery --bin bench-report
 	@$(MEASURED)/bench-report "$$CARGO_TARGET_DIR/bench" $(PART)
 

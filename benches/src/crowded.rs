@@ -31,7 +31,14 @@ impl Crowded {
     /// # Panics
     /// When the node does not serve after its restart.
     pub async fn with(agents: u32) -> Self {
-        let mut cluster = Cluster::of(1).await;
+        Self::fill(Cluster::of(1).await, agents).await
+    }
+
+    /// Like [`Self::with`], for an existing cluster of one node.
+    ///
+    /// # Panics
+    /// When the node does not serve after its restart.
+    pub async fn fill(mut cluster: Cluster, agents: u32) -> Self {
         add_owner(&cluster.operator(), OWNER).await;
         let grant = ["--grant", "https://ledger.example/* ledger:*"];
         let put = [&["grant-set", "put", GRANT_SET][..], &grant].concat();

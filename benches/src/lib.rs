@@ -20,6 +20,7 @@ pub mod load;
 pub mod memory_miss;
 pub mod openbao;
 pub mod over_https;
+pub mod packages;
 pub mod plot;
 pub mod ratio;
 pub mod raw;

@@ -31,8 +31,8 @@ const MODES: [(&str, CallReporting); 3] = [
 ];
 
 /// An enforcement point that listens on a Unix socket.
-struct Point {
-    socket: PathBuf,
+pub(crate) struct Point {
+    pub(crate) socket: PathBuf,
     /// The `/proc` directory of its process, or of its only thread.
     proc: PathBuf,
     process: Option<Child>,
@@ -40,22 +40,20 @@ struct Point {
 
 /// Compares `Protect` and the workload agent with and without reporting, in alternating rounds.
 pub async fn by_enforcement_points() -> Vec<Ratio> {
-    let cluster = Cluster::of(1).await;
+    let (cluster, callers) = ledger_with_callers().await;
     let home = cluster.path();
-    let operate = |words: &str| succeed(&home, &words.split(' ').collect::<Vec<_>>());
-    operate("service key ledger --profile profile");
-    operate(&format!(
-        "service add ledger --public-key ledger/identity.pub --audience {AUDIENCE} --profile profile"
-    ));
-    let tokens = tokens(&cluster).await;
-    let get = |token| format!("GET / HTTP/1.1\r\nhost: a\r\nauthorization: Bearer {token}\r\n\r\n");
+    let tokens = tokens(&callers).await;
     let verify = |token| {
         let body = format!(r#"{{"resource":"{AUDIENCE}","token":"{token}","method":"GET"}}"#);
         let head = "POST /verify HTTP/1.1\r\nhost: a\r\ncontent-type: application/json";
         format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
     };
     let protect = MODES.map(|(name, mode)| Point::protect(&home, name, mode));
-    let in_process = rounds(&protect, &tokens.iter().map(get).collect::<Vec<_>>()).await;
+    let in_process = rounds(
+        &protect,
+        &tokens.iter().map(|it| get(it)).collect::<Vec<_>>(),
+    )
+    .await;
     let workload = MODES.map(|(name, _)| Point::workload(&home, name));
     let sidecar = rounds(&workload, &tokens.iter().map(verify).collect::<Vec<_>>()).await;
     let ratio = |name, meaning, rounds: &[[f64; 3]], mode: usize| {
@@ -90,7 +88,18 @@ pub async fn by_enforcement_points() -> Vec<Ratio> {
     ]
 }
 
-async fn tokens(cluster: &Cluster) -> Vec<String> {
+pub(crate) fn get(token: &str) -> String {
+    format!("GET / HTTP/1.1\r\nhost: a\r\nauthorization: Bearer {token}\r\n\r\n")
+}
+
+/// A node with the service `ledger`, and the clients of agents that may call the service.
+pub(crate) async fn ledger_with_callers() -> (Cluster, Vec<Client>) {
+    let cluster = Cluster::of(1).await;
+    let operate = |words: &str| succeed(&cluster.path(), &words.split(' ').collect::<Vec<_>>());
+    operate("service key ledger --profile profile");
+    operate(&format!(
+        "service add ledger --public-key ledger/identity.pub --audience {AUDIENCE} --profile profile"
+    ));
     let agents = (0..TOKENS / 100).map(|number| Agent::unregistered(&format!("a{number}"), "team"));
     let agents: Vec<_> = agents.collect();
     let mut specs: Vec<_> = agents.iter().map(Agent::spec).collect();
@@ -99,8 +108,16 @@ async fn tokens(cluster: &Cluster) -> Vec<String> {
     }
     add_owner(&cluster.operator(), "team").await;
     register_fleet(&cluster.operator(), specs).await.unwrap();
+    let callers = agents
+        .iter()
+        .map(|agent| agent.at(&cluster, &[0]))
+        .collect();
+    (cluster, callers)
+}
+
+pub(crate) async fn tokens(callers: &[Client]) -> Vec<String> {
     let mut tokens = Vec::new();
-    for client in agents.iter().map(|agent| agent.at(cluster, &[0])) {
+    for client in callers {
         for _ in 0..100 {
             let request = v1::MintRequest {
                 bearer: true,
@@ -115,18 +132,14 @@ async fn tokens(cluster: &Cluster) -> Vec<String> {
 /// The microseconds of CPU per call at each point, for each round.
 async fn rounds(points: &[Point; 3], requests: &[String]) -> Vec<[f64; 3]> {
     for point in points {
-        until("it accepted a token", || async {
-            let mut connection = UnixStream::connect(&point.socket).ok()?;
-            is_accepted(&mut connection, &requests[0]).then_some(())
-        })
-        .await;
-        point.call(requests, TOKENS);
+        point.accepts(&requests[0]).await;
+        point.call(requests, TOKENS, 1);
     }
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
         let before = points.each_ref().map(Point::cpu_ns);
         for point in points {
-            point.call(requests, CALLS);
+            point.call(requests, CALLS, 1);
         }
         // The last report is part of the cost.
         tokio::time::sleep(Duration::from_millis(1_200)).await;
@@ -138,8 +151,7 @@ async fn rounds(points: &[Point; 3], requests: &[String]) -> Vec<[f64; 3]> {
     rounds
 }
 
-fn is_accepted(connection: &mut UnixStream, request: &str) -> bool {
-    connection.write_all(request.as_bytes()).unwrap();
+fn is_accepted(connection: &mut UnixStream) -> bool {
     // An answer is written at once.
     let mut answer = [0; 2_048];
     let length = connection.read(&mut answer).unwrap();
@@ -147,11 +159,16 @@ fn is_accepted(connection: &mut UnixStream, request: &str) -> bool {
 }
 
 impl Point {
-    fn workload(home: &Path, mode: &str) -> Self {
+    pub(crate) fn workload(home: &Path, mode: &str) -> Self {
         let socket = home.join(format!("workload-{mode}"));
         let mut command = Command::new(binary());
         command.args(["workload", "ledger", "--report-calls", mode, "--socket"]);
-        let process = command.arg(&socket).current_dir(home).spawn().unwrap();
+        Self::spawn(command.current_dir(home), socket)
+    }
+
+    /// Starts a program whose last argument is its socket.
+    pub(crate) fn spawn(command: &mut Command, socket: PathBuf) -> Self {
+        let process = command.arg(&socket).spawn().unwrap();
         Self {
             socket,
             proc: format!("/proc/{}", process.id()).into(),
@@ -184,14 +201,33 @@ impl Point {
         }
     }
 
-    fn call(&self, requests: &[String], calls: usize) {
-        let mut connection = UnixStream::connect(&self.socket).unwrap();
-        for request in requests.iter().cycle().take(calls) {
-            assert!(is_accepted(&mut connection, request));
-        }
+    /// Waits until it accepts the request.
+    pub(crate) async fn accepts(&self, request: &str) {
+        until("it accepted a token", || async {
+            let mut connection = UnixStream::connect(&self.socket).ok()?;
+            connection.write_all(request.as_bytes()).unwrap();
+            is_accepted(&mut connection).then_some(())
+        })
+        .await;
     }
 
-    fn cpu_ns(&self) -> f64 {
+    /// Makes the calls, with one in flight on each connection.
+    pub(crate) fn call(&self, requests: &[String], calls: usize, connections: usize) {
+        let connect = |_| UnixStream::connect(&self.socket).unwrap();
+        let mut open: Vec<_> = (0..connections).map(connect).collect();
+        for (number, request) in requests.iter().cycle().take(calls).enumerate() {
+            let connection = &mut open[number % connections];
+            assert!(number < connections || is_accepted(connection));
+            connection.write_all(request.as_bytes()).unwrap();
+        }
+        assert!(open.iter_mut().all(is_accepted));
+    }
+
+    pub(crate) fn pid(&self) -> String {
+        self.process.as_ref().unwrap().id().to_string()
+    }
+
+    pub(crate) fn cpu_ns(&self) -> f64 {
         let threads: Vec<PathBuf> = match fs::read_dir(self.proc.join("task")) {
             Ok(threads) => threads.map(|thread| thread.unwrap().path()).collect(),
             Err(_) => vec![self.proc.clone()],

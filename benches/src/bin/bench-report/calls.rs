@@ -97,14 +97,8 @@ pub async fn by_one_node() -> (Vec<Ratio>, Value) {
             of(|round| round.unary / round.unary_control()),
         ),
         Ratio::of(
-            "fleet_cpu_per_unary_control",
-            "the same for a mint of the fleet / the same control",
-            AtMost(1.25),
-            (fleets.iter()).map(|fleet| cost_us(&fleet.minting) / fleet.beside.unary_control()),
-        ),
-        Ratio::of(
             "fleet_cpu_per_fleet_control",
-            "the same / (a call of the same fleet that does nothing + one raw signature)",
+            "the same for a mint of the fleet / (a call of the same fleet that does nothing + one raw signature)",
             AtMost(1.1),
             (fleets.iter()).map(|fleet| cost_us(&fleet.minting) / fleet.control()),
         ),

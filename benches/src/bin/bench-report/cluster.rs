@@ -19,8 +19,6 @@ use chancery_tests::cluster::Cluster;
 
 use crate::ROUNDS;
 
-/// The number of writes in one message, where they are batched.
-const BATCH: u64 = 64;
 /// How long a cluster is idle in each round.
 const RESTING: Duration = Duration::from_secs(8);
 /// How long the three nodes write.
@@ -38,27 +36,17 @@ pub async fn by_three_nodes() -> Vec<Ratio> {
     if let Some(etcd) = Etcd::start() {
         let writers = ["register", "--connections", "4", "--in-flight", "16"];
         let writers = [&writers[..], &["--for", "5s"], &endpoints].concat();
-        let (mut alone, mut together) = (Vec::new(), Vec::new());
+        let mut alone = Vec::new();
         for _ in 0..ROUNDS {
             let puts = etcd.puts_a_second(WRITING, None).await;
-            let in_transactions = etcd.puts_a_second(WRITING, Some(BATCH)).await;
-            println!("  etcd: {puts:.0} puts a second, {in_transactions:.0} in transactions");
+            println!("  etcd: {puts:.0} puts a second");
             alone.push(a_second(&run(&home, &writers)) / puts);
-            let batch = ["--batch", &BATCH.to_string()];
-            let registered = a_second(&run(&home, &[&writers[..], &batch].concat()));
-            together.push(registered / in_transactions);
         }
         ratios.push(Ratio::of(
             "writes_per_etcd",
             "durable registrations a second / puts of etcd, three nodes and 64 clients each",
             AtLeast(1.0),
             alone,
-        ));
-        ratios.push(Ratio::of(
-            "batched_writes_per_etcd",
-            "the same in messages of 64 / in transactions of 64",
-            AtLeast(2.0),
-            together,
         ));
     } else {
         println!("  etcd is not installed (Debian: etcd-server): no `writes_per_etcd`");

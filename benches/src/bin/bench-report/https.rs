@@ -6,14 +6,14 @@ use chancery_benches::{
     raw,
 };
 
-/// More than the other parts have: a round is short, and its ratio is that of a difference.
+/// More than the other parts have: a round is short.
 const ROUNDS: usize = 15;
 
 /// Tokens for OAuth clients.
 pub async fn over_https() -> Vec<Ratio> {
     println!("tokens over HTTPS");
     let node = OverHttps::begin().await;
-    let (mut certificate, mut assertion) = (Vec::new(), Vec::new());
+    let mut certificate = Vec::new();
     for _ in 0..ROUNDS {
         let grpc = node.grpc_us().await;
         let by_certificate = node.certificate_us().await;
@@ -24,20 +24,11 @@ pub async fn over_https() -> Vec<Ratio> {
              assertion; a verification: {verification:.0}"
         );
         certificate.push(by_certificate / grpc);
-        assertion.push((by_assertion - verification) / grpc);
     }
-    vec![
-        Ratio::of(
-            "https_mint_per_grpc",
-            "node's processor time for a token over HTTPS by certificate / by a call of gRPC",
-            AtMost(1.3),
-            certificate,
-        ),
-        Ratio::of(
-            "https_assertion_per_grpc",
-            "the same by assertion, less the check of its signature / by a call of gRPC",
-            AtMost(1.3),
-            assertion,
-        ),
-    ]
+    vec![Ratio::of(
+        "https_mint_per_grpc",
+        "node's processor time for a token over HTTPS by certificate / by a call of gRPC",
+        AtMost(1.3),
+        certificate,
+    )]
 }

@@ -8,14 +8,17 @@ mod budgets;
 mod call_log;
 mod calls;
 mod cluster;
+mod connections;
 mod gateway;
 mod https;
+mod restart;
 mod signatures;
 mod verifier;
 
 use std::{fs, path::Path, process::ExitCode};
 
 use chancery_benches::{
+    packages::by_packages,
     plot,
     ratio::{Ratio, table},
     reporting::by_enforcement_points,
@@ -69,6 +72,12 @@ async fn main() -> ExitCode {
         }
         "verifier" => (in_process().await, Value::Null),
         "reporting" => (by_enforcement_points().await, Value::Null),
+        "packages" => (
+            by_packages(&out.with_file_name("clients")).await,
+            Value::Null,
+        ),
+        "restart" => (Vec::from_iter(restart::restart().await), Value::Null),
+        "connections" => (vec![connections::idle_connections().await], Value::Null),
         "gateway" => (gateway().await, Value::Null),
         "budgets" => (with_budgets().await, Value::Null),
         budgets::UPSTREAM_PART => {
@@ -97,6 +106,10 @@ async fn measure_all(out: &Path) {
     ratios.extend(with_many_instances());
     ratios.extend(in_process().await);
     ratios.extend(by_enforcement_points().await);
+    write(&ratios);
+    ratios.extend(by_packages(&out.with_file_name("clients")).await);
+    ratios.extend(restart::restart().await);
+    ratios.push(connections::idle_connections().await);
     write(&ratios);
     ratios.extend(gateway().await);
     write(&ratios);
