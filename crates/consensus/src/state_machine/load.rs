@@ -3,12 +3,13 @@
 
 use std::io;
 
-use chancery_authority::{State, StateLoader, Table};
+use chancery_authority::{Row, State, StateLoader, Table};
 use chancery_credential::{Lineage, Revision};
-use chancery_storage::{Applied, Rows};
+use chancery_storage::{Applied, Row as StoredRow, Rows};
 
 use crate::{
     codec::{AppliedRecord, Undecodable, decode_applied, decode_row},
+    disk_work::read_ahead,
     history,
     published::Position,
     transparency_log,
@@ -65,17 +66,11 @@ pub(crate) fn load(
     lineage: Lineage,
 ) -> Result<Loaded, LoadError> {
     let mut loader = StateLoader::default();
-    for row in rows {
-        let row = row.map_err(io::Error::from)?;
-        // The last tables are not part of the state.
-        if matches!(row.table, transparency_log::TABLE | history::TABLE) {
-            break;
-        }
-        if !Table::ALL.iter().any(|table| *table as u8 == row.table) {
-            return Err(LoadError::UnknownTable(row.table));
-        }
-        loader.add(decode_row(row.value)?);
-    }
+    // The last tables are not part of the state.
+    let is_state = |row: &StoredRow| !matches!(row.table, transparency_log::TABLE | history::TABLE);
+    let rows = rows.take_while(move |row| row.as_ref().map_or(true, is_state));
+    let rows = rows.map(|row| decode(row.map_err(io::Error::from)?));
+    read_ahead(rows, |row| row.map(|row| loader.add(row)))?;
     let record = applied
         .map(|applied| decode_applied(applied.meta))
         .transpose()?;
@@ -90,6 +85,13 @@ pub(crate) fn load(
         term_began: record.last,
     });
     Ok(Loaded { state, position })
+}
+
+fn decode(row: StoredRow) -> Result<Row, LoadError> {
+    if !Table::ALL.iter().any(|table| *table as u8 == row.table) {
+        return Err(LoadError::UnknownTable(row.table));
+    }
+    Ok(decode_row(row.value)?)
 }
 
 fn check(state: &State, record: Option<&AppliedRecord>, lineage: Lineage) -> Result<(), LoadError> {
