@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -37,6 +37,8 @@ struct State {
     verifier: OnceLock<Verifier>,
     /// Profiles of which nobody has said yet whether they are those of services.
     unknown: AtomicUsize,
+    /// Whether the verifier has reached a node.
+    has_started: AtomicBool,
 }
 
 impl Checking {
@@ -59,6 +61,22 @@ impl Checking {
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         self.0.unknown.load(Ordering::Relaxed) > 0
+    }
+
+    /// Waits until the verifier has reached a node for the first time, if there will be a verifier.
+    pub(crate) async fn started(&self, within: Duration) {
+        if self.0.has_started.load(Ordering::Relaxed) {
+            return;
+        }
+        let starting = async {
+            while self.get().is_none() && self.is_awaited() {
+                tokio::time::sleep(within / 50).await;
+            }
+            self.get()?.ready(within).await.ok()
+        };
+        if let Ok(Some(())) = tokio::time::timeout(within, starting).await {
+            self.0.has_started.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Checks with this verifier from now on, unless there is one.
@@ -199,6 +217,7 @@ pub(crate) async fn who_am_i(client: &Client) -> Result<v1::WhoAmIResponse, Erro
 #[cfg(test)]
 pub(crate) mod tests {
     use chancery_client::{Config, Identity, Refusal, RetryPolicy};
+    use futures::FutureExt as _;
 
     use super::*;
 
@@ -212,6 +231,15 @@ pub(crate) mod tests {
             retry: RetryPolicy::default(),
         };
         Client::new(config).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_request_waits_only_while_a_verifier_may_be_starting() {
+        let checking = Checking::awaited(1);
+        let mut started = std::pin::pin!(checking.started(Duration::from_secs(60)));
+        assert!(started.as_mut().now_or_never().is_none());
+        checking.is_not_for_one();
+        assert!(checking.started(Duration::MAX).now_or_never().is_some());
     }
 
     #[tokio::test]

@@ -29,7 +29,7 @@ pub(super) async fn auth(
     let answer = async {
         let parameters = Parameters::parse(query.as_bytes())?;
         let expected = expected(&parameters)?;
-        let verifier = verifier(&identities)?;
+        let verifier = verifier(&identities).await?;
         // nginx's subrequest is always a GET.
         let method = headers.get("x-original-method");
         let call = IncomingCall {

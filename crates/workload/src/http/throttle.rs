@@ -32,7 +32,10 @@ pub(super) async fn throttle(State(identities): State<Identities>, request: Requ
         })?;
         let audience: Audience = (body.resource.parse())
             .map_err(|why| wrong(format!("the `resource` field is invalid: {why}")))?;
-        let counted = verifier(&identities)?.throttle_token(&audience, &body.token, body.count);
+        let counted =
+            verifier(&identities)
+                .await?
+                .throttle_token(&audience, &body.token, body.count);
         counted.map_err(|rejected| problem(&rejected))?;
         Ok::<_, Problem>(StatusCode::NO_CONTENT)
     };

@@ -10,7 +10,6 @@ use chancery_client::{
     Accepted, Expectations, IncomingCall, Presented, Reason, RecordCall, Rejected, Verifier,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, header::WWW_AUTHENTICATE};
-use tokio::time::Instant;
 
 use super::{
     answer::{Problem, json},
@@ -36,7 +35,7 @@ pub(super) async fn verify(State(identities): State<Identities>, request: Reques
             ));
         }
         let question = VerifyParameters::parse(&body)?;
-        let verifier = verifier(&identities)?;
+        let verifier = verifier(&identities).await?;
         let accepted = judge(
             verifier,
             question.token(),
@@ -65,8 +64,10 @@ fn record_of(headers: &HeaderMap) -> Result<RecordCall, Problem> {
     }
 }
 
-pub(super) fn verifier(identities: &Identities) -> Result<&Verifier, Problem> {
+/// Just after the start, this waits a moment for a node, so that a restart fails no call.
+pub(super) async fn verifier(identities: &Identities) -> Result<&Verifier, Problem> {
     let checking = &identities.verifier;
+    checking.started(AGAIN).await;
     checking.get().ok_or_else(|| {
         if checking.is_awaited() {
             let description = "the workload agent is still waiting for the cluster to say which identity its \
@@ -82,18 +83,12 @@ pub(super) fn verifier(identities: &Identities) -> Result<&Verifier, Problem> {
     })
 }
 
-/// The verifier, once it has reached a node. Just after the start, this waits for a moment.
+/// The verifier, if it has reached a node since the start.
 pub(super) async fn ready_verifier(identities: &Identities) -> Result<&Verifier, Problem> {
-    let (checking, began) = (&identities.verifier, Instant::now());
-    while checking.get().is_none() && checking.is_awaited() && began.elapsed() < AGAIN {
-        tokio::time::sleep(AGAIN / 50).await;
-    }
-    let verifier = verifier(identities)?;
-    let ready = verifier.ready(AGAIN.saturating_sub(began.elapsed())).await;
+    let verifier = verifier(identities).await?;
     let why = "the workload agent has not reached a node yet: try again";
-    ready
-        .map(|()| verifier)
-        .map_err(|_| Problem::unavailable(AGAIN, why))
+    (verifier.ready(Duration::ZERO).await).map_err(|_| Problem::unavailable(AGAIN, why))?;
+    Ok(verifier)
 }
 
 /// Judges the token that came with a request. The problem is what to answer that request.

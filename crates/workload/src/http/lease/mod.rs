@@ -42,7 +42,7 @@ pub(super) async fn upgrade(
             "/lease does not accept query parameters: send every requirement with its token",
         ));
     }
-    let verifier = verifier(&identities)?.clone();
+    let verifier = verifier(&identities).await?.clone();
     tokio::spawn(async move {
         if let Ok(connection) = hyper::upgrade::on(request).await {
             session::serve(TokioIo::new(connection), &verifier, &context.stop).await;
