@@ -13,6 +13,8 @@ use crate::{
 
 const ROUNDS: usize = 5;
 const CALLS: usize = 8_000;
+/// The services take turns within a round, because the speed of a shared machine drifts.
+const TURN: usize = 1_000;
 /// The number of connections, whether each request has a new token, and what the ratio means.
 const LOADS: [(usize, bool, &str); 4] = [
     (
@@ -106,8 +108,10 @@ async fn round(
     let of = |at: usize| cpu_time(&services[at].pid()).as_nanos() as f64;
     let spent = || [of(0), of(1), of(2), workload.cpu_ns()];
     let before = spent();
-    for service in services {
-        service.call(requests, CALLS, connections);
+    for turn in requests.chunks(TURN).cycle().take(CALLS / TURN) {
+        for service in services {
+            service.call(turn, TURN, connections);
+        }
     }
     // The last reports are part of the cost.
     tokio::time::sleep(Duration::from_secs(2)).await;
