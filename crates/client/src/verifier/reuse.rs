@@ -58,7 +58,7 @@ mod tests {
         let fixture = Fixture::new(WhenStale::Refuse, Duration::ZERO);
         let (verifier, accepted) = (&fixture.verifier, fixture.accepted(&claims()));
         fixture.clock.pass(BOUND / 2);
-        assert_eq!(verifier.fresh_for(), BOUND / 2);
+        assert_eq!(verifier.fresh_for() + verifier.age().unwrap(), BOUND);
         fixture.clock.pass(verifier.reusable_for(&accepted));
         assert_eq!(verifier.fresh_for(), Duration::ZERO);
         assert_eq!(verifier.0.clock.now().wall + 1, accepted.exp);

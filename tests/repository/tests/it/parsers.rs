@@ -295,6 +295,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ),
     ("consensus/src/codec/raft.rs", "read_entry", By("entry")),
     ("consensus/src/codec/row.rs", "decode_row", By("row")),
+    ("consensus/src/state_machine/load.rs", "decode", By("row")),
     (
         "consensus/src/history/part.rs",
         "parse",
