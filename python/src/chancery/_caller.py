@@ -7,7 +7,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any
 
 import anyio
@@ -38,9 +38,9 @@ class Caller:
         """All of the token's claims, as verified by the workload agent."""
         self.subject = str(claims.get("sub", ""))
         """The token's subject: an agent, or the person on whose behalf an agent acts."""
-        self.actors = tuple(map(str, claims.get("act", ())))
+        self.actors = tuple(map(str, claims["act"])) if "act" in claims else ()
         """The agents that act for the subject, starting with the direct caller."""
-        self.scopes = frozenset(str(claims.get("scope", "")).split())
+        self.scopes = _scopes(str(claims.get("scope", "")))
         self._why = ""
         self._reason = ""
         self._report = report
@@ -123,10 +123,15 @@ class Caller:
 
     def _end(self) -> None:
         """The request is over, and nobody hears of the token any more."""
-        self._note_stop("", "its request has ended")
+        self._why = self._why or "its request has ended"
         if self._report is not None:
             self._report.end()
         self._follow(None)
+
+
+@lru_cache(maxsize=256)
+def _scopes(text: str) -> frozenset[str]:
+    return frozenset(text.split())
 
 
 def caller() -> Caller:

@@ -22,18 +22,19 @@ class Unreadable(Exception):
 def evidence(scope: Scope, origin: str, prefix: str = "") -> dict[str, Any]:
     """The fields of a request, as the endpoint's `/verify` wants them."""
     found: dict[str, Any] = {"method": scope.get("method", "GET")}
-    scheme, _, token = (_one(scope, "authorization") or "").partition(" ")
-    if scheme.lower() in ("bearer", "dpop"):
-        found["token"] = token.lstrip(" ")
-        if not found["token"] or len(found["token"]) > LONGEST_TOKEN:
+    scheme, _, token = (_one(scope, b"authorization") or "").partition(" ")
+    scheme = scheme.lower()
+    if scheme in ("bearer", "dpop"):
+        found["token"] = token = token.lstrip(" ")
+        if not 0 < len(token) <= LONGEST_TOKEN:
             raise Unreadable("the Authorization header has no token, or one that is too long")
     # With the Bearer scheme a proof is ignored, so a bound token is refused (RFC 9449 §7.2).
-    if scheme.lower() == "dpop":
-        proof = _one(scope, "dpop")
+    if scheme == "dpop":
+        proof = _one(scope, b"dpop")
         if proof is None:
             raise Unreadable("the DPoP scheme needs a proof in the DPoP header")
         found |= {"dpop": proof, "url": url_of(scope, origin, prefix)}
-    if certificate := _certificate(scope):
+    if "extensions" in scope and (certificate := _certificate(scope)):
         found["certificate_sha256"] = sha256(certificate)
     return found
 
@@ -61,17 +62,20 @@ def _path(scope: Scope) -> str:
     return path
 
 
-def _one(scope: Scope, name: str) -> str | None:
-    wanted = name.encode()
-    values: list[bytes] = [value for key, value in scope["headers"] if key == wanted]
-    if len(values) > 1:
-        raise Unreadable(f"the {name} header was sent twice")
-    if values and not values[0].isascii():
-        raise Unreadable(f"the {name} header is not ASCII")
-    return values[0].decode().strip(" \t") if values else None
+def _one(scope: Scope, name: bytes) -> str | None:
+    found: bytes | None = None
+    for key, value in scope["headers"]:
+        if key == name:
+            if found is not None:
+                raise Unreadable(f"the {name.decode()} header was sent twice")
+            found = value
+    try:
+        return None if found is None else found.decode("ascii").strip(" \t")
+    except UnicodeDecodeError:
+        raise Unreadable(f"the {name.decode()} header is not ASCII") from None
 
 
 def _certificate(scope: Scope) -> bytes | None:
     """The client's certificate, where the server shows it (ASGI's `tls` extension)."""
-    chain = scope.get("extensions", {}).get("tls", {}).get("client_cert_chain") or ()
+    chain = scope["extensions"].get("tls", {}).get("client_cert_chain") or ()
     return ssl.PEM_cert_to_DER_cert(next(iter(chain))) if chain else None

@@ -18,8 +18,6 @@ from ._errors import Unavailable
 from ._http import Answer, Request
 from ._lease import Verdict, connection_to
 
-DECISIVE = ("token", "resource", "scope", "require", "certificate_sha256")
-
 
 class Following:
     """A question about a token, which is monitored while work goes on.
@@ -28,26 +26,46 @@ class Following:
     Trio, with an older workload agent, and after the shared connection has closed.
     """
 
-    verdict: Verdict | None = None
-    _conversation: Conversation | None = None
-
     def __init__(self, endpoint: Endpoint, question: dict[str, Any]) -> None:
+        self.verdict: Verdict | None = None
+        self._conversation: Conversation | None = None
         self._endpoint = endpoint
         self._question = question
+        self._connection = connection_to(endpoint.path)
+        # A question with a URL is about one request. Otherwise, the method decides nothing.
+        self._key = (
+            None
+            if "url" in question
+            else (
+                question.get("token"),
+                question["resource"],
+                question["scope"],
+                question.get("require"),
+                question.get("certificate_sha256"),
+            )
+        )
+
+    def known(self) -> dict[str, Any] | None:
+        """The token's claims, if it may be accepted from memory."""
+        if self._connection and self._key and (verdict := self._connection.known(self._key)):
+            return self._accept(verdict)
+        return None
+
+    def _accept(self, verdict: Verdict) -> dict[str, Any] | None:
+        if (claims := verdict.claims) is None:
+            return None
+        self.verdict = verdict
+        return _copy(claims) if "act" in claims or "tool_calls" in claims else claims.copy()
 
     async def verify(self) -> dict[str, Any] | Answer:
         """The token's claims, or the refusal. The caller reports an accepted call."""
-        if connection := connection_to(self._endpoint.path):
-            question = self._question
-            # A question with a URL is about one request. Otherwise, the method decides nothing.
-            key = None if "url" in question else tuple(map(question.get, DECISIVE))
+        if self._connection:
             try:
-                verdict = (key and connection.known(key)) or await connection.ask(question, key)
+                verdict = await self._connection.ask(self._question, self._key)
             except TimeoutError as error:
                 raise Unavailable(self._endpoint.explain(error)) from None
-            if (claims := verdict.claims) is not None:
-                self.verdict = verdict
-                return _copy(claims) if "act" in claims or "tool_calls" in claims else claims.copy()
+            if (claims := self._accept(verdict)) is not None:
+                return claims
             if verdict.refusal:
                 return verdict.refusal
         answer = await self._ask("deferred")
@@ -142,10 +160,15 @@ class Following:
         self._conversation = self.verdict = None
         return successor
 
-    async def aclose(self) -> None:
+    def leave(self) -> bool:
+        """Stop relying on the shared connection. Returns False if `aclose` is needed as well."""
         if self.verdict:
             self.verdict.leave()
             self.verdict = None
+        return self._conversation is None
+
+    async def aclose(self) -> None:
+        self.leave()
         if self._conversation is not None:
             conversation, self._conversation = self._conversation, None
             with anyio.CancelScope(shield=True):

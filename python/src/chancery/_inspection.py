@@ -23,6 +23,15 @@ UNREAD_SECONDS = 5.0
 UNCHECKABLE = "the token has tool limits, and the message cannot be checked against them"
 
 
+def may_carry_messages(scope: Scope) -> bool:
+    """Whether a request needs an inspection even if its token has no tool limits."""
+    return scope["type"] != "http" or _is_json_post(scope)
+
+
+def _is_json_post(scope: Scope) -> bool:
+    return scope.get("method") == "POST" and _messages.is_declared_json(scope["headers"])
+
+
 class Inspection:
     """Without `limits`, it only watches the body as the app reads it.
 
@@ -40,8 +49,7 @@ class Inspection:
         self._frame: Message | None = None
         """The WebSocket message being checked. It is kept if the app's `receive` is cancelled."""
         self._is_http = scope["type"] == "http"
-        is_json = scope.get("method") == "POST" and _messages.is_declared_json(self._headers)
-        self._seen = bytearray() if is_json and throttle else None
+        self._seen = bytearray() if throttle and _is_json_post(scope) else None
         self._checked: list[JsonObject] | None = None
         if self._seen is not None:
             report.await_body(UNREAD_SECONDS)

@@ -93,8 +93,6 @@ class SessionCalls:
 
     def on_send(self, message: Message) -> None:
         """Learn which calls have ended. A stream may be closed before its calls are answered."""
-        if not self.running:
-            return
         if message["type"] == "http.response.start":
             self._note_session(message)
             kind = _header(message.get("headers", ()), b"content-type")

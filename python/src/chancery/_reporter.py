@@ -89,10 +89,11 @@ class Reporter:
         """Send the calls that are due by `until`."""
         with self._sending:
             with self.lock:
-                calls = deque(call for call in self._waiting if call.due <= until)
-                self._waiting = [call for call in self._waiting if call.due > until]
+                # `due` changes without the lock, so it is read only once.
+                calls = deque([it for it in self._waiting if it.is_taken or it.due <= until])
                 for call in calls:
                     call.is_taken = True
+                self._waiting = [call for call in self._waiting if not call.is_taken]
             while calls and self._send_batch(calls):
                 pass
             with self.lock:
@@ -244,9 +245,9 @@ class Report:
 
     def end(self) -> None:
         """The outcome is final."""
-        with self._reporter.lock:
-            for call in (self._first, *self._calls):
-                call.due = 0.0
+        self._first.due = 0.0
+        for call in self._calls:
+            call.due = 0.0
 
     def _call_of(self, tool: str) -> Call:
         return next((call for call in self._calls if call.tool == tool), self._calls[0])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 from urllib.parse import quote, urlsplit
@@ -21,7 +21,7 @@ from ._errors import Unavailable
 from ._evidence import Unreadable, evidence, is_below, url_of
 from ._following import Following
 from ._http import Request
-from ._inspection import Inspection
+from ._inspection import Inspection, may_carry_messages
 from ._mcp import with_mcp_user
 from ._nested import ADMITTED, Admitted
 from ._reporter import Report, Reporter, reporter_for
@@ -80,6 +80,7 @@ def protect(
         public=frozenset(public),
         endpoint=endpoint,
         reporter=reporter_for(endpoint),
+        sessions=Sessions(app),
     )
 
 
@@ -95,7 +96,7 @@ class _Protect:
     public: frozenset[str]
     endpoint: Endpoint
     reporter: Reporter
-    sessions: Sessions = field(default_factory=Sessions)
+    sessions: Sessions
 
     @cached_property
     def _cors(self) -> Callable[[ASGIApp], ASGIApp] | None:
@@ -106,22 +107,28 @@ class _Protect:
         path = urlsplit(self.url).path
         return "" if path == "/" else path
 
+    @cached_property
+    def _metadata_path(self) -> str:
+        return WELL_KNOWN + self._path
+
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] not in ("http", "websocket"):
             await self._lifespan(scope, receive, send)
             return
-        # Servers differ in whether `path` includes `root_path`.
-        path, root = scope["path"], scope.get("root_path", "").rstrip("/")
-        paths = {path, path[len(root) :] or "/"} if root and is_below(path, root) else {path}
-        # A proxy that strips a prefix may route nothing else to this app.
-        prefix = quote(root) if root and is_below(self._path, quote(root)) else ""
-        metadata_url = f"{self.origin}{prefix}{WELL_KNOWN}{self._path}"
-        refuse = Refusal(scope, receive, send, metadata_url, self._cors)
-        if WELL_KNOWN + self._path in paths:
+        path = relative = scope["path"]
+        prefix = ""
+        if (root := scope.get("root_path")) and (root := root.rstrip("/")):
+            # Servers differ in whether `path` includes `root_path`.
+            relative = (path[len(root) :] or "/") if is_below(path, root) else path
+            # A proxy that strips a prefix may route nothing else to this app.
+            prefix = quote(root) if is_below(self._path, quote(root)) else ""
+        metadata, cors = self._metadata_path, self._cors
+        refuse = Refusal(scope, receive, send, self.origin + prefix + metadata, cors)
+        if metadata in (path, relative):
             await self._serve_metadata(refuse)
-        elif paths & self.public:
+        elif path in self.public or relative in self.public:
             await self.app(scope, receive, send)
-        elif self._cors and is_preflight(scope):
+        elif cors and is_preflight(scope):
             # The CORS middleware around the refusal answers in its place.
             await refuse(401, "invalid_token", "the request has no token")
         else:
@@ -153,7 +160,7 @@ class _Protect:
             return
         following = Following(self.endpoint, question)
         try:
-            claims = await self._verify(following, question, refuse)
+            claims = following.known() or await self._verify(following, question, refuse)
             if claims is None:
                 return
             token = question["token"]
@@ -171,13 +178,16 @@ class _Protect:
             limits = caller.claims.get("tool_calls", ())
             checked, unchecked = (limits, ()) if self.check_tools else ((), limits)
             admitted = Admitted(self.url, self.endpoint, caller, report, self.sessions, unchecked)
-            throttle = Throttle(self.endpoint, self.url, token)
-            inspection = Inspection(scope, body, checked, report, throttle)
+            inspection = None
+            if checked or may_carry_messages(scope):
+                throttle = Throttle(self.endpoint, self.url, token)
+                inspection = Inspection(scope, body, checked, report, throttle)
             work = Work(self.app, self.sessions, following, caller, inspection)
             scope = with_mcp_user({**scope, ADMITTED: admitted, KEY: caller}, caller)
-            await work.run(scope, send, refuse)
+            await work.run(scope, body, send, refuse)
         finally:
-            await following.aclose()
+            if not following.leave():
+                await following.aclose()
 
     async def _serve_nested(
         self, outer: Admitted, scope: Scope, body: Body, send: Send, refuse: Refusal
@@ -193,10 +203,11 @@ class _Protect:
         self, scope: Scope, body: Body, refuse: Refusal, prefix: str
     ) -> dict[str, Any] | None:
         """The request to `/verify`; None if the caller has been refused."""
-        question: dict[str, Any] = {"resource": self.url, "scope": self.scopes}
-        question |= {"require": self.require} if self.require else {}
         try:
-            question |= evidence(scope, self.origin, prefix)
+            question = evidence(scope, self.origin, prefix)
+            question["resource"], question["scope"] = self.url, self.scopes
+            if self.require:
+                question["require"] = self.require
             if is_request_bound(question.get("token", "")):
                 question["url"] = url_of(scope, self.origin, prefix, scope.get("query_string", b""))
                 with anyio.fail_after(BODY_SECONDS):

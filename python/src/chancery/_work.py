@@ -6,11 +6,12 @@ import asyncio
 import logging
 import sys
 from contextvars import copy_context
-from functools import partial
+from functools import cache, partial
 
 import anyio
 
 from ._asgi import ASGIApp, Message, Receive, Refusal, Scope, Send
+from ._body import Body
 from ._caller import Caller, current
 from ._errors import NotAllowed, Stopped, find
 from ._following import Following
@@ -32,11 +33,19 @@ NO_LONGER_VALID = "the token is no longer valid"
 _tasks: set[asyncio.Task[None]] = set()
 
 
+@cache
+def _asyncio_scope() -> type[anyio.CancelScope]:
+    """Call it under asyncio. It spares AnyIO the detection of the event loop for each request."""
+    return type(anyio.CancelScope())
+
+
 class Sessions:
     """What all requests to one app share."""
 
-    def __init__(self) -> None:
+    def __init__(self, app: ASGIApp) -> None:
         self.ids = CallIds()
+        self.no_calls = SessionCalls(app, {"headers": ()}, self.ids, None)
+        """For requests without MCP messages. It has no session, so it stays empty."""
         self.left_alone: dict[Work, anyio.CancelScope] = {}
         self.streams: dict[SessionKey | None, EventStream] = {}
 
@@ -50,14 +59,14 @@ class Work:
         sessions: Sessions,
         following: Following,
         caller: Caller,
-        inspection: Inspection,
+        inspection: Inspection | None,
     ) -> None:
         self._app = app
         self._sessions = sessions
         self._following = following
         self._caller = caller
         self._inspection = inspection
-        self._work = anyio.CancelScope()
+        self._work = _asyncio_scope()() if following.verdict else anyio.CancelScope()
         self._watcher: asyncio.Task[None] | None = None
         self._watching: anyio.CancelScope | None = None
         self._has_begun = False
@@ -68,16 +77,20 @@ class Work:
         self._withheld: Ambiguous | Deferred | None = None
         """Why the app did not get the end of the body."""
 
-    async def run(self, scope: Scope, send: Send, refuse: Refusal) -> None:
+    async def run(self, scope: Scope, body: Body, send: Send, refuse: Refusal) -> None:
         """Let the app answer; cancel it when the caller's token is revoked."""
         self._may_open_stream = scope.get("method") == "GET"
-        query = scope.get("query_string", b"")
-        streams = self._sessions.streams
-        events = streams.get(session_key(self._caller, query)) if streams else None
-        calls = SessionCalls(self._app, {**scope}, self._sessions.ids, events)
+        # Only an inspection finds calls.
+        inspection, calls, events = self._inspection, self._sessions.no_calls, None
+        if inspection:
+            if streams := self._sessions.streams:
+                events = streams.get(session_key(self._caller, scope.get("query_string", b"")))
+            calls = SessionCalls(self._app, {**scope}, self._sessions.ids, events)
 
         async def watched_receive() -> Message:
-            message = await self._receive(send, calls)
+            if not inspection:
+                return await body.receive()
+            message = await self._receive(inspection, send, calls)
             refuse.has_handshake = True
             return message
 
@@ -88,7 +101,10 @@ class Work:
                 self._is_replaced = await self._refuse_for(error, refuse)
             if not self._is_replaced:
                 self._has_begun = True
-                self._on_send(message, send, calls)
+                if calls.running:
+                    calls.on_send(message)
+                if part := message.get("body"):
+                    self._on_body(part, send)
                 await send(message)
 
         # An app that blocks from its first step on lets no task begin that could do it.
@@ -143,7 +159,7 @@ class Work:
         """Returns what the app raised."""
         try:
             with self._work:
-                if await self._inspection.admit(refuse, events):
+                if not self._inspection or await self._inspection.admit(refuse, events):
                     await self._app(scope, receive, send)
                 else:
                     self._has_begun = True
@@ -175,10 +191,10 @@ class Work:
         with anyio.CancelScope(shield=True):
             await watcher
 
-    async def _receive(self, send: Send, calls: SessionCalls) -> Message:
-        message = await self._inspection.receive(send)
+    async def _receive(self, inspection: Inspection, send: Send, calls: SessionCalls) -> Message:
+        message = await inspection.receive(send)
         try:
-            await self._inspection.on_receive(message, calls)
+            await inspection.on_receive(message, calls)
         except (Ambiguous, Deferred) as error:
             self._withheld = error
             calls.release()
@@ -187,12 +203,10 @@ class Work:
             return {"type": "http.disconnect"}
         return message
 
-    def _on_send(self, message: Message, send: Send, calls: SessionCalls) -> None:
-        calls.on_send(message)
-        part = message.get("body")
-        if part and self._stream:
+    def _on_body(self, part: bytes, send: Send) -> None:
+        if self._stream:
             self._stream.publish(bytes(part))
-        elif part and self._may_open_stream:
+        elif self._may_open_stream:
             self._may_open_stream = False
             if key := announced_session(self._caller, part):
                 self._stream = EventStream(key, send, self._work.cancel)
