@@ -393,7 +393,10 @@ impl Tables {
 
     /// Publishes an agent for its instances.
     fn publish_instanced(&self, state: &State, id: &SpiffeId) {
-        let has_instances = (state.instances_of(id, InstanceNumber(0))).next().is_some();
+        // The first search is cheap, and spares most agents the second.
+        let first = InstanceNumber(0);
+        let has_instances = state.tables.instances_of(id, first).next().is_some()
+            && state.instances_of(id, first).next().is_some();
         if has_instances {
             put(&self.instanced, id, agent_entry(state, id));
         } else if !self.instanced.is_empty() {

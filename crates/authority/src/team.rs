@@ -71,8 +71,8 @@ impl State {
         let Some(operator) = self.operator_of(actor) else {
             return Ok(());
         };
-        let is_permitted =
-            |role: &Role| operation.rule().who.has(Who::of_roles(Roles::of(&[*role])));
+        let who = operation.rule().who;
+        let is_permitted = |role: &Role| who.has(Who::of_roles(Roles::of(&[*role])));
         let check = |role| {
             let (state, owners) = (self, limit(self, operator, role));
             match owners.is_empty() {
@@ -85,8 +85,9 @@ impl State {
                 .check(command),
             }
         };
-        let outcomes = operator.roles.iter().filter(is_permitted).map(check);
-        outcomes.reduce(Result::or).unwrap_or(Ok(()))
+        let mut roles = operator.roles.iter().filter(is_permitted);
+        let first = roles.next().map_or(Ok(()), check);
+        roles.fold(first, |outcome, role| outcome.or_else(|_| check(role)))
     }
 }
 

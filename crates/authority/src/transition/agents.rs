@@ -20,8 +20,13 @@ impl Transition<'_> {
     /// The id of a removed agent may be registered again. Its watermark keeps the former tokens
     /// revoked, and its suspension, if there is one, still applies.
     pub(super) fn register_agent(&mut self, spec: &AgentSpec) -> Result<Answer, Rejection> {
-        self.check_registration(spec)?;
-        self.put_registration(spec, Box::default());
+        if self.state.agent(&spec.id).is_none() {
+            self.check_agent(spec)?;
+            self.put_new_agent(spec, Box::default());
+        } else {
+            self.check_registration(spec)?;
+            self.put_registration(spec, Box::default());
+        }
         Ok(Answer::Agent(spec.id.clone()))
     }
 
@@ -64,6 +69,10 @@ impl Transition<'_> {
 
     pub(super) fn put_registration(&mut self, spec: &AgentSpec, templates: Box<[SpiffeId]>) {
         self.expire(&Holder::Agent(spec.id.clone()));
+        self.put_new_agent(spec, templates);
+    }
+
+    fn put_new_agent(&mut self, spec: &AgentSpec, templates: Box<[SpiffeId]>) {
         if self.state.is_removed(&spec.id) {
             self.unlink(Subject::Agent(spec.id.clone()), Linked::Removal);
         }
