@@ -9,7 +9,7 @@ use std::{
 use chancery_credential::{Claims, Malformed, UnverifiedToken};
 use foldhash::quality::RandomState;
 use quick_cache::{
-    Equivalent, Weighter,
+    Equivalent, OptionsBuilder, Weighter,
     sync::{Cache, DefaultLifecycle},
 };
 use zeroize::Zeroizing;
@@ -23,6 +23,9 @@ use crate::view::View;
 
 /// About how many bytes a token takes beside its texts.
 const BYTES_PER_TOKEN: u64 = 512;
+/// The share of the cache that is reserved for tokens that were used again. The rest holds new
+/// tokens, which must stay until their first call is reported, or they are verified twice.
+const REUSED_SHARE: f64 = 0.5;
 /// The length of a token's last part: 64 bytes in base64url, by EdDSA as by ES256.
 const SIGNATURE_CHARS: usize = 86;
 
@@ -118,13 +121,22 @@ impl fmt::Debug for SignedTokens {
 
 impl SignedTokens {
     /// An empty cache of about `bytes` at most.
+    ///
+    /// # Panics
+    /// Never.
     #[must_use]
     pub fn with_capacity(bytes: usize) -> Self {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let items = usize::try_from(bytes / (2 * BYTES_PER_TOKEN)).unwrap_or(usize::MAX);
-        let tokens = Cache::with(
-            items,
-            bytes,
+        #[expect(clippy::expect_used, reason = "both capacities are set")]
+        let options = OptionsBuilder::new()
+            .estimated_items_capacity(items)
+            .weight_capacity(bytes)
+            .hot_allocation(REUSED_SHARE)
+            .build()
+            .expect("the options are complete");
+        let tokens = Cache::with_options(
+            options,
             ByWeight,
             RandomState::default(),
             DefaultLifecycle::default(),

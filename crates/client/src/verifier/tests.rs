@@ -48,6 +48,23 @@ async fn a_token_in_force_is_accepted_without_waiting() {
     assert_eq!(fixture.verifier.0.signatures.len(), 1);
 }
 
+#[tokio::test]
+async fn a_full_cache_keeps_new_tokens_until_their_calls_are_reported() {
+    let fixture = Fixture::strict();
+    let tokens = (0..2_000).map(|number| {
+        let scope = format!("ledger:{number}").parse().unwrap();
+        token(&Claims { scope, ..claims() })
+    });
+    let tokens: Vec<_> = tokens.collect();
+    assert!(tokens.iter().all(|token| fixture.now(token).is_ok()));
+    let cache = &fixture.verifier.0.signatures;
+    assert!(cache.len() < tokens.len());
+    let recent = tokens.iter().rev().take(100).map(|it| cache.read(it));
+    let kept = recent.filter(|it| matches!(it, Ok(chancery_revocation::Presented::Signed(_))));
+    // Tokens are spread over the cache's shards at random.
+    assert!(kept.count() > 80);
+}
+
 /// A checked signature proves nothing else about a token.
 #[tokio::test]
 async fn what_was_accepted_before_is_judged_anew_each_time() {
