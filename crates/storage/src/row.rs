@@ -124,6 +124,23 @@ impl Rows {
         self.count.tally()
     }
 
+    /// The same rows, without the cost of hashing them.
+    pub fn without_tally(mut self) -> impl Iterator<Item = Result<Row>> {
+        std::iter::from_fn(move || self.read())
+    }
+
+    fn read(&mut self) -> Option<Result<Row>> {
+        if self.chunk.is_empty()
+            && !self.ended
+            && let Err(error) = self.read_chunk()
+        {
+            self.ended = true;
+            self.chunk.clear();
+            return Some(Err(error));
+        }
+        self.chunk.pop_front().map(Ok)
+    }
+
     fn read_chunk(&mut self) -> Result<()> {
         let database = self.database.clone();
         let mut bytes = 0;
@@ -166,16 +183,6 @@ impl Iterator for Rows {
     type Item = Result<Row>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.chunk.is_empty()
-            && !self.ended
-            && let Err(error) = self.read_chunk()
-        {
-            self.ended = true;
-            self.chunk.clear();
-            return Some(Err(error));
-        }
-        let row = self.chunk.pop_front()?;
-        self.count.add(&row);
-        Some(Ok(row))
+        Some(self.read()?.inspect(|row| self.count.add(row)))
     }
 }

@@ -68,9 +68,12 @@ pub(crate) fn load(
     let mut loader = StateLoader::default();
     // The last tables are not part of the state.
     let is_state = |row: &StoredRow| !matches!(row.table, transparency_log::TABLE | history::TABLE);
-    let rows = rows.take_while(move |row| row.as_ref().map_or(true, is_state));
-    let rows = rows.map(|row| decode(row.map_err(io::Error::from)?));
-    read_ahead(rows, |row| row.map(|row| loader.add(row)))?;
+    let rows = (rows.without_tally()).take_while(move |row| row.as_ref().map_or(true, is_state));
+    read_ahead(
+        rows,
+        |row| decode(row.map_err(io::Error::from)?),
+        |row| row.map(|row| loader.add(row)),
+    )?;
     let record = applied
         .map(|applied| decode_applied(applied.meta))
         .transpose()?;
