@@ -76,6 +76,9 @@ pub(crate) fn database(cache: &Cache) -> Options {
     options.set_max_total_wal_size(WAL);
     options.set_write_buffer_size(MEMTABLE);
     options.set_max_write_buffer_number(MEMTABLES);
+    // Each compaction of level 0 rewrites all of level 1. Memtables are small, so it waits for twice
+    // the usual number of tables.
+    options.set_level_zero_file_num_compaction_trigger(8);
     options.set_max_bytes_for_level_base(4 * MEMTABLE as u64);
     options.set_target_file_size_base(MEMTABLE as u64);
     options.set_max_background_jobs(2);
