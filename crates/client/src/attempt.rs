@@ -89,7 +89,7 @@ where
             missing.insert(limit);
         }
         if let Some(Ok(trace)) = self.trace.as_deref().map(HeaderValue::try_from) {
-            headers.insert(TRACEPARENT, trace);
+            headers.insert(TRACEPARENT, headers::unindexed(trace));
         }
         self.seen.add_to_headers(headers);
         let request = request.map(|body| self.this.delivery.watch(body));

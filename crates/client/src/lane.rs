@@ -8,7 +8,7 @@ use std::sync::{
 
 use chancery_revocation::BootTime;
 use chancery_wire::{
-    headers::TRACEPARENT,
+    headers::{TRACEPARENT, unindexed},
     v1::{MintRequest, MintResponse, token_service_client::TokenServiceClient},
 };
 use parking_lot::Mutex;
@@ -79,7 +79,10 @@ impl Lane {
     ) -> Result<MintResponse, Status> {
         let mut request = Request::new(request);
         if let Some(Ok(trace)) = trace.map(|trace| trace.parse()) {
-            request.metadata_mut().insert(TRACEPARENT, trace);
+            request
+                .metadata_mut()
+                .as_mut()
+                .insert(TRACEPARENT, unindexed(trace));
         }
         let answer = TokenServiceClient::new(self.channel.clone())
             .mint(request)

@@ -105,7 +105,7 @@ impl NewestState {
     /// Asks in a call's headers for an answer from no older state than this.
     pub(crate) fn add_to_headers(&self, headers: &mut HeaderMap) {
         if let Some(Ok(state)) = self.text().map(HeaderValue::try_from) {
-            headers.insert(MIN_REVISION, state);
+            headers.insert(MIN_REVISION, headers::unindexed(state));
         }
     }
 
@@ -199,6 +199,7 @@ mod tests {
         let mut next = HeaderMap::new();
         seen.add_to_headers(&mut next);
         assert_eq!(next.get(MIN_REVISION).unwrap(), &state(1, 7));
+        assert!(next.get(MIN_REVISION).unwrap().is_sensitive());
     }
 
     #[test]

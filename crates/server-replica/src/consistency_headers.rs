@@ -43,7 +43,9 @@ impl Replica {
         // beginning.
         let token = self.consensus.view().consistency_token().to_string();
         if let Ok(token) = HeaderValue::try_from(token) {
-            response.headers_mut().insert(ANSWERED_FROM, token);
+            response
+                .headers_mut()
+                .insert(ANSWERED_FROM, headers::unindexed(token));
         }
         Ok(response)
     }

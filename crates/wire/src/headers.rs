@@ -1,4 +1,6 @@
-//! The names of the headers that clients and nodes send each other.
+//! The headers that clients and nodes send each other.
+
+use tonic::codegen::http::HeaderValue;
 
 /// With an answer: the consistency token of the state that it came from.
 pub const CONSISTENCY_TOKEN: &str = "chancery-consistency-token";
@@ -12,3 +14,11 @@ pub const TIMEOUT: &str = "grpc-timeout";
 pub const TRACEPARENT: &str = "traceparent";
 /// The product in `user-agent` that is followed by the secret of a program's run.
 pub const RUN_PRODUCT: &str = "chancery-run/";
+
+/// Keeps a value that changes between calls out of HTTP/2's header tables (RFC 7541 §6.2.3). It
+/// would displace the shared headers, and full tables cost each end of a connection 17 KB.
+#[must_use]
+pub fn unindexed(mut value: HeaderValue) -> HeaderValue {
+    value.set_sensitive(true);
+    value
+}

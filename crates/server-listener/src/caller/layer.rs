@@ -34,7 +34,7 @@ use super::{
 };
 use super::{oauth_paths, oauth_refusal};
 use crate::spans::{RequestSpan, note_caller};
-use chancery_wire::headers::RUN_PRODUCT;
+use chancery_wire::headers::{RUN_PRODUCT, unindexed};
 
 /// Puts [`CallerService`] around a service.
 #[derive(Clone)]
@@ -113,11 +113,8 @@ where
                     1,
                 );
             }
-            if let Ok(mut id) = HeaderValue::from_str(&id) {
-                // Keeps it out of the connection's table of headers (RFC 7541 §6.2.3), where each
-                // new id would displace the headers that all answers share.
-                id.set_sensitive(true);
-                response.headers_mut().insert(REQUEST_ID, id);
+            if let Ok(id) = HeaderValue::from_str(&id) {
+                response.headers_mut().insert(REQUEST_ID, unindexed(id));
             }
             Ok(response)
         };

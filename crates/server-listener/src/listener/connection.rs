@@ -4,9 +4,10 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use http::{Request, Response};
+use chancery_wire::headers::unindexed;
+use http::{Request, Response, header::DATE};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{HttpService, service_fn};
@@ -233,7 +234,11 @@ where
     let in_flight = activity.begin();
     let mut request = request.map(Body::new);
     request.extensions_mut().insert(connection);
-    let response = inner.oneshot(request).await?;
+    let mut response = inner.oneshot(request).await?;
+    // hyper would add a `date` that is indexed.
+    if let Ok(date) = httpdate::fmt_http_date(SystemTime::now().max(UNIX_EPOCH)).try_into() {
+        response.headers_mut().insert(DATE, unindexed(date));
+    }
     Ok(response.map(|body| in_flight.until_sent(body)))
 }
 

@@ -134,6 +134,17 @@ async fn the_bounds_are_announced() {
 }
 
 #[tokio::test]
+async fn the_date_of_a_response_stays_out_of_the_header_table() {
+    let node = Node::start().await;
+    let mut peer = Peer::connect(&node).await;
+    peer.send(HEADERS, END_HEADERS | END_STREAM, 1, &request(WATCH))
+        .await;
+    let headers = peer.expect(&[HEADERS]).await.payload;
+    // A literal that is never indexed, with the name at index 33.
+    assert!(headers.windows(2).any(|it| it == [0x1f, 33 - 15]));
+}
+
+#[tokio::test]
 async fn one_stream_too_many_is_refused_and_the_others_go_on() {
     let limits = Limits {
         streams: 2,
