@@ -2,24 +2,23 @@
 
 use std::{
     process::{Child, Command, Stdio},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::{Duration, Instant},
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
 };
 
 use chancery_tests::until::until;
 use tempfile::TempDir;
 use tonic::{Status, transport::Channel};
 
-use crate::foreign::call;
+use crate::{
+    closed_loop::{CONNECTIONS, load},
+    foreign::call,
+    sample::Sample,
+};
 
 /// From Debian's package `etcd-server`.
 const PROGRAM: &str = "etcd";
-const CLIENTS: u32 = 64;
-/// The number of connections that the clients share, as many as `chancery bench` opens.
-const CONNECTIONS: u32 = 4;
+const CLIENTS: usize = 64;
 /// About as much as a registration writes.
 const VALUE_BYTES: usize = 400;
 
@@ -96,45 +95,34 @@ impl Etcd {
         Some(started)
     }
 
-    /// Puts per second, each with a key of its own, by 64 clients that wait for their answers.
-    /// `together` is the number of puts in a transaction; `None` sends each by itself.
+    /// Puts of new keys by 64 clients. A `batch` of more than one is a transaction.
     ///
     /// # Panics
     /// When a put fails.
-    pub async fn puts_a_second(&self, span: Duration, together: Option<u64>) -> f64 {
+    pub async fn puts(&self, span: Duration, batch: u32) -> Sample {
         let mut clients = Vec::new();
-        for connection in 0..CONNECTIONS {
-            let member = u8::try_from(connection % 3 + 1).unwrap();
-            let channel = connected(member).await;
-            clients.extend((0..CLIENTS / CONNECTIONS).map(|_| channel.clone()));
+        for member in (1..=3).cycle().take(CONNECTIONS) {
+            clients.push((connected(member).await, batch));
         }
-        let written = Arc::new(AtomicU64::new(0));
-        let began = Instant::now();
-        let writers = clients.into_iter().enumerate().map(|(writer, channel)| {
-            let written = written.clone();
-            tokio::spawn(async move {
-                let mut next = 0_u64;
-                while began.elapsed() < span {
-                    let put = |number| put(&format!("agent/{writer}/{number}"));
-                    let count = together.unwrap_or(1);
-                    let answered = match together {
-                        None => alone(&channel, put(next)).await,
-                        Some(_) => {
-                            let puts = (next..next + count).map(put).collect();
-                            in_transaction(&channel, puts).await
-                        }
-                    };
-                    answered.unwrap();
-                    written.fetch_add(count, Ordering::Relaxed);
-                    next += count;
-                }
-            })
-        });
-        for writer in writers.collect::<Vec<_>>() {
-            writer.await.unwrap();
-        }
-        written.load(Ordering::Relaxed) as f64 / began.elapsed().as_secs_f64()
+        let members: Vec<_> = self.members.iter().map(Child::id).collect();
+        let sample = load(&members, &clients, CLIENTS / CONNECTIONS, span, write).await;
+        sample.batched(batch)
     }
+}
+
+async fn write((channel, batch): (Channel, u32)) {
+    static WRITTEN: AtomicU64 = AtomicU64::new(0);
+    let next = || {
+        put(&format!(
+            "agent/{}",
+            WRITTEN.fetch_add(1, Ordering::Relaxed)
+        ))
+    };
+    let answered = match batch {
+        1 => alone(&channel, next()).await,
+        _ => in_transaction(&channel, (0..batch).map(|_| next()).collect()).await,
+    };
+    answered.unwrap();
 }
 
 async fn connected(member: u8) -> Channel {

@@ -1,23 +1,25 @@
 //! The shared parts of the benchmarks: one issuer, one view that knows it, and claims of the size
 //! that a mint writes. For `make bench`:
 //!
-//! - the controls: `raw` (the cost of signatures), `memory_miss`, `etcd`, `redis`;
+//! - the controls: `raw` (the cost of signatures), `memory_miss`, `nginx`;
 //! - the measurements: `load` (nodes under the load generator), `crowded` (a node with many
 //!   agents), `followed` (the SDK's verifier), `revoked` (judgements among many revocations), `routed`
 //!   (tokens that count once), `over_https` (tokens for OAuth clients);
 //! - `ratio`: a measurement divided by its control; `plot`.
 //!
-//! For `make bench-peers` also `spire` and `openbao`, which have the load of `single_mints`, over the
-//! connections of `foreign`.
+//! For `make bench-peers`: the servers `etcd`, `redis`, `spire` and `openbao`, their connections
+//! (`foreign`), their load (`closed_loop`), and its results (`sample`).
 
 #![allow(clippy::cast_precision_loss)]
 
+pub mod closed_loop;
 pub mod crowded;
 pub mod etcd;
 pub mod followed;
 pub mod foreign;
 pub mod load;
 pub mod memory_miss;
+pub mod nginx;
 pub mod openbao;
 pub mod over_https;
 pub mod packages;
@@ -29,7 +31,7 @@ pub mod reporting;
 pub mod resident;
 pub mod revoked;
 pub mod routed;
-pub mod single_mints;
+pub mod sample;
 pub mod spire;
 
 use std::time::Duration;

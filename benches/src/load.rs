@@ -1,9 +1,11 @@
 //! Runs `chancery bench`, as its users do.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
-use chancery_tests::chancery;
+use chancery_tests::{chancery, cluster::Cluster};
 use serde_json::{Value, json};
+
+use crate::sample::Sample;
 
 const PROFILE: [&str; 2] = ["--profile", "profile"];
 
@@ -16,6 +18,26 @@ pub fn run(home: &Path, load: &[&str]) -> Value {
     let report = outlived(home, load);
     assert_eq!(report["failed"], json!({}), "{load:?}: {report}");
     report
+}
+
+/// Runs a load, given as words with spaces between them, at all nodes of a cluster.
+///
+/// # Panics
+/// When a request was not answered.
+#[must_use]
+pub fn sample(cluster: &Cluster, load: &str, span: Duration) -> Sample {
+    let mut command = format!("{load} --warm-up 500ms --for {}ms", span.as_millis());
+    command.extend((cluster.nodes.iter()).map(|it| format!(" --endpoint {}", it.api())));
+    let report = run(&cluster.path(), &Vec::from_iter(command.split(' ')));
+    let nodes = report["nodes"].as_array().unwrap().iter();
+    let memory = nodes.filter_map(|node| node["resident_bytes"].as_f64());
+    Sample {
+        per_second: a_second(&report),
+        cpu_us: cost_us(&report),
+        p50_ms: delay_us(&report) / 1e3,
+        p99_ms: report["delay_us"]["p99"].as_f64().unwrap() / 1e3,
+        memory_mb: memory.fold(0.0, f64::max) / 1e6,
+    }
 }
 
 /// Like [`run`], for a load that may fail.

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use tonic::{body::Body, transport::Channel};
 use tower::ServiceExt;
 
-use crate::{foreign::connect, single_mints::CONNECTIONS};
+use crate::{closed_loop::CONNECTIONS, foreign::connect};
 
 /// The programs with their names, in the order in which they are looked for.
 const PROGRAMS: [(&str, &str); 2] = [("bao", "OpenBao"), ("vault", "Vault")];

@@ -4,7 +4,10 @@ use std::path::Path;
 
 use plotters::prelude::*;
 
-use crate::ratio::Ratio;
+use crate::{
+    ratio::Ratio,
+    sample::{Comparison, Series},
+};
 
 const WIDTH: u32 = 860;
 const ROW: u32 = 30;
@@ -53,6 +56,45 @@ pub fn bounds(ratios: &[Ratio], path: &Path) {
     let bound = [(1.0, 0.0), (1.0, f64::from(count))];
     let bound = PathElement::new(bound, BLACK.stroke_width(1));
     chart.draw_series([bound]).unwrap();
+    root.present().unwrap();
+}
+
+/// Draws operations per second per core: a group of bars for each load that several systems had,
+/// scaled to the group's longest. The bars of `ours` stand out.
+///
+/// # Panics
+/// When the file cannot be written.
+pub fn comparison(results: &Comparison, ours: &str, path: &Path) {
+    const LINE: i32 = 22;
+    let groups = results.series().chunk_by(|a, b| a.load == b.load);
+    let groups: Vec<_> = groups.filter(|group| group.len() > 1).collect();
+    let lines: usize = groups.iter().map(|group| group.len() + 1).sum();
+    let root = SVGBackend::new(path, (WIDTH, 50 + LINE as u32 * lines as u32)).into_drawing_area();
+    root.fill(&WHITE).unwrap();
+    let write = |text: &str, at, size: i32| {
+        (root.draw(&Text::new(text, at, ("sans-serif", size)))).unwrap();
+    };
+    let title = "Operations per second per core (each load has its own scale)";
+    write(title, (12, 14), 22);
+    let per_core = |series: &Series| 1e6 / series.median(|it| it.cpu_us);
+    let mut top = 54;
+    for group in groups {
+        let longest = group.iter().map(per_core).fold(0.0, f64::max);
+        write(&group[0].load, (12, top + 3), 17);
+        for series in group {
+            let end = 290 + (480.0 * per_core(series) / longest) as i32;
+            let colour = match series.system == ours {
+                true => COLOURS[0],
+                false => RGBColor(160, 160, 160),
+            };
+            let bar = Rectangle::new([(290, top), (end, top + LINE - 5)], colour.filled());
+            root.draw(&bar).unwrap();
+            write(&series.system, (210, top + 3), 17);
+            write(&format!("{:.0}", per_core(series)), (end + 8, top + 3), 17);
+            top += LINE;
+        }
+        top += LINE;
+    }
     root.present().unwrap();
 }
 

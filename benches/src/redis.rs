@@ -4,11 +4,15 @@
 use std::{
     net::TcpStream,
     process::{Child, Command, Stdio},
-    time::Duration,
 };
 
 use chancery_tests::until::until;
 use tempfile::TempDir;
+
+use crate::{
+    resident::{cpu_time, resident_bytes},
+    sample::Sample,
+};
 
 /// Both programs are in Debian's packages `redis-server` and `redis-tools`.
 const SERVER: &str = "redis-server";
@@ -18,7 +22,7 @@ const PORT: &str = "6379";
 /// The number of ids in the database.
 const REVOKED: &str = "1000000";
 /// The number of requests in each measurement, times the number that is pipelined.
-pub const ASKED: u32 = 100_000;
+const ASKED: u32 = 100_000;
 /// The number of ids that are asked for; half of them are not in the database.
 const ASKED_ABOUT: &str = "2000000";
 
@@ -61,27 +65,31 @@ impl Redis {
         Some(started)
     }
 
-    /// `EXISTS` requests per second over 50 connections, with `pipelined` requests at a time on
+    /// `EXISTS` requests over 50 connections, with `pipelined` requests at a time on
     /// each.
     ///
     /// # Panics
     /// When Redis does not answer.
     #[must_use]
-    pub fn exists_a_second(&self, pipelined: u32) -> f64 {
-        let (pipelined, count) = (pipelined.to_string(), (ASKED * pipelined).to_string());
+    pub fn exists(&self, pipelined: u32) -> Sample {
+        let (server, requests) = (self.server.id().to_string(), ASKED * pipelined);
+        let (pipelined, count) = (pipelined.to_string(), requests.to_string());
         let asked = ["-n", &count, "-r", ASKED_ABOUT, "-P", &pipelined];
-        ask(&[&asked[..], &["EXISTS", "revoked:__rand_int__"]].concat()).unwrap()
-    }
-
-    /// The processor time that the server has used.
-    #[must_use]
-    pub fn cpu_time(&self) -> Duration {
-        crate::resident::cpu_time(&self.server.id().to_string())
+        let before = cpu_time(&server);
+        let [per_second, _mean, _min, p50_ms, _p95, p99_ms, _max] =
+            ask(&[&asked[..], &["EXISTS", "revoked:__rand_int__"]].concat()).unwrap();
+        Sample {
+            per_second,
+            cpu_us: (cpu_time(&server) - before).as_secs_f64() * 1e6 / f64::from(requests),
+            p50_ms,
+            p99_ms,
+            memory_mb: resident_bytes(&server) / 1e6,
+        }
     }
 }
 
-/// Runs the load generator. Returns the answers per second, if there were any.
-fn ask(command: &[&str]) -> Option<f64> {
+/// Runs the load generator, and returns the figures of its report.
+fn ask(command: &[&str]) -> Option<[f64; 7]> {
     let asked = Command::new(GENERATOR)
         .args(["-h", ADDRESS, "-p", PORT, "--csv"])
         .args(command)
@@ -90,6 +98,7 @@ fn ask(command: &[&str]) -> Option<f64> {
         .ok()?;
     let table = String::from_utf8(asked.stdout).ok()?;
     // The output is "test","rps",… with the values in the next line, all in quotation marks.
-    let figures = table.lines().nth(1)?;
-    figures.split("\",\"").nth(1)?.parse().ok()
+    let fields = table.lines().nth(1)?.split('"');
+    let figures: Vec<f64> = fields.filter_map(|field| field.parse().ok()).collect();
+    figures.try_into().ok()
 }

@@ -1,6 +1,16 @@
-//! The memory and the processor time of a process.
+//! The memory, the CPU time and the open files of a process.
 
 use std::{fs, hint::black_box, thread, time::Duration};
+
+use rustix::process::{Resource, getrlimit, setrlimit};
+
+/// Lets this process and its children open as many files as the machine allows. Returns the limit.
+pub fn raise_file_limit() -> usize {
+    let mut files = getrlimit(Resource::Nofile);
+    files.current = files.maximum;
+    setrlimit(Resource::Nofile, files).unwrap();
+    files.maximum.map_or(usize::MAX, |limit| limit as usize)
+}
 
 /// The resident memory of a process, bytes; `self` is this process.
 ///

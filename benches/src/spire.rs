@@ -31,8 +31,8 @@ use tonic::{Status, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
 use crate::{
+    closed_loop::CONNECTIONS,
     foreign::{call, connect},
-    single_mints::CONNECTIONS,
 };
 
 const PROGRAM: &str = "spire-server";

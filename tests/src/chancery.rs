@@ -28,7 +28,9 @@ impl Build {
         Self::at(binary())
     }
 
-    pub(crate) const fn at(path: PathBuf) -> Self {
+    /// The build in this file.
+    #[must_use]
+    pub const fn at(path: PathBuf) -> Self {
         Self {
             path,
             environment: Vec::new(),

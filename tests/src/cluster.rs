@@ -102,7 +102,13 @@ impl Cluster {
     /// Creates a cluster of `size` voters. Its rotation lead is short, so that no test waits for a
     /// rotation.
     pub async fn of(size: usize) -> Self {
-        let mut cluster = Self::found(&["--jwks-max-age", "1s"]).await;
+        Self::of_build(Build::this(), size).await
+    }
+
+    /// Like [`Self::of`], with another build.
+    pub async fn of_build(build: Build, size: usize) -> Self {
+        let settings = ["--jwks-max-age", "1s"];
+        let mut cluster = Self::found_with(build, Network::loopback(), &settings, |_| {}).await;
         for _ in 1..size {
             let joined = cluster.join().await;
             cluster.promote(joined).await;

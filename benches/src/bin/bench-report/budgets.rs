@@ -14,7 +14,7 @@ use std::{
 
 use chancery_benches::{
     ratio::{Bound::AtMost, Ratio},
-    resident::cpu_time,
+    resident::{cpu_time, raise_file_limit},
 };
 use chancery_client::v1::{self, budget_key::Subject};
 use chancery_connection::{GatewayStatus, audience};
@@ -27,7 +27,7 @@ use chancery_tests::{
 };
 use futures::{StreamExt, future::join_all, stream};
 
-use crate::gateway::{CONNECTIONS, ROUNDS, raise_file_limit};
+use crate::gateway::{CONNECTIONS, ROUNDS};
 
 /// The part with which this program runs itself as an upstream server.
 pub const UPSTREAM_PART: &str = "upstream-server";

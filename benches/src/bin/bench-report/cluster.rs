@@ -1,4 +1,4 @@
-//! Three nodes: idle, writing, and losing their leader.
+//! Three nodes: idle, and losing their leader.
 
 use std::{
     thread,
@@ -6,12 +6,8 @@ use std::{
 };
 
 use chancery_benches::{
-    etcd::Etcd,
-    load::{a_second, failed, outlived, run},
-    ratio::{
-        Bound::{AtLeast, AtMost},
-        Ratio,
-    },
+    load::{failed, outlived},
+    ratio::{Bound::AtMost, Ratio},
     resident::cpu_time,
     routed::routed_per_local,
 };
@@ -21,8 +17,6 @@ use crate::ROUNDS;
 
 /// How long a cluster is idle in each round.
 const RESTING: Duration = Duration::from_secs(8);
-/// How long the three nodes write.
-const WRITING: Duration = Duration::from_secs(5);
 
 pub async fn by_three_nodes() -> Vec<Ratio> {
     println!("three nodes");
@@ -33,24 +27,6 @@ pub async fn by_three_nodes() -> Vec<Ratio> {
         .collect();
     let endpoints: Vec<&str> = endpoints.iter().map(String::as_str).collect();
     let mut ratios = vec![idle(&cluster).await, routed(&cluster).await];
-    if let Some(etcd) = Etcd::start() {
-        let writers = ["register", "--connections", "4", "--in-flight", "16"];
-        let writers = [&writers[..], &["--for", "5s"], &endpoints].concat();
-        let mut alone = Vec::new();
-        for _ in 0..ROUNDS {
-            let puts = etcd.puts_a_second(WRITING, None).await;
-            println!("  etcd: {puts:.0} puts a second");
-            alone.push(a_second(&run(&home, &writers)) / puts);
-        }
-        ratios.push(Ratio::of(
-            "writes_per_etcd",
-            "durable registrations a second / puts of etcd, three nodes and 64 clients each",
-            AtLeast(1.0),
-            alone,
-        ));
-    } else {
-        println!("  etcd is not installed (Debian: etcd-server): no `writes_per_etcd`");
-    }
     let leader = cluster.leader(&[0, 1, 2]).await;
     let load = [&["mint", "--for", "8s", "--warm-up", "1s"], &endpoints[..]].concat();
     let report = thread::scope(|scope| {

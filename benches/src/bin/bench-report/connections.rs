@@ -2,13 +2,12 @@
 
 use chancery_benches::{
     ratio::{Bound::AtMost, Ratio},
-    resident::resident_bytes,
+    resident::{raise_file_limit, resident_bytes},
 };
 use chancery_tests::{
     agent::{Agent, OWNER, add_owner, mint, register_fleet},
     cluster::Cluster,
 };
-use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// The first connections reuse memory that the node has freed, so they are not counted.
 const WARM_UP: usize = 2_000;
@@ -16,9 +15,7 @@ const COUNTED: usize = 8_000;
 
 /// Each agent connects, mints a token and stays connected.
 pub async fn idle_connections() -> Ratio {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    setrlimit(Resource::Nofile, limit).unwrap();
+    raise_file_limit();
     let cluster = Cluster::of(1).await;
     let node = cluster.nodes[0].pid().unwrap().to_string();
     let agents = (0..WARM_UP + COUNTED).map(|it| Agent::unregistered(&format!("a{it}"), OWNER));

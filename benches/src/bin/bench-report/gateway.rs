@@ -8,24 +8,22 @@
 use std::{
     env, fs,
     net::{Ipv4Addr, SocketAddr},
-    path::Path,
     process::Command,
     time::{Duration, Instant},
 };
 
 use chancery_benches::{
+    nginx,
     ratio::{Bound::AtMost, Ratio, median},
-    resident::{cpu_time, peak_resident_bytes, resident_bytes},
+    resident::{cpu_time, peak_resident_bytes, raise_file_limit, resident_bytes},
 };
 use chancery_testing::free_port;
 use chancery_tests::{
     agent::Agent,
-    chancery::binary,
     gateway::{Answer, Caller, Deployment, Program, Running, SECRET, next_chunk, text_body},
     until::until,
 };
 use futures::future::join_all;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::net::TcpStream;
 
 pub const ROUNDS: usize = 7;
@@ -91,13 +89,6 @@ impl Route {
         );
         Cost { cpu, latency }
     }
-}
-
-/// Lets this process, and those that it starts, open as many sockets as the machine allows.
-pub fn raise_file_limit() {
-    let mut files = getrlimit(Resource::Nofile);
-    files.current = files.maximum;
-    setrlimit(Resource::Nofile, files).unwrap();
 }
 
 /// CPU time, latency and memory of the gateway.
@@ -221,47 +212,22 @@ async fn per_request(deployment: &Deployment, agent: &Agent) -> Vec<Ratio> {
 /// One process that keeps its connections, verifies the upstream, adds a key and logs nothing.
 fn start_nginx(deployment: &Deployment, address: SocketAddr) -> Running {
     let (home, upstream) = (deployment.cluster.path(), &deployment.upstream);
-    fs::write(home.join("nginx.pem"), &upstream.certificate).unwrap();
-    fs::write(home.join("nginx.key"), &upstream.key).unwrap();
-    let (directory, server) = (home.display(), upstream.address);
-    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-    let temporary = temporary.map(|kind| format!("{kind}_temp_path {directory}/nginx-{kind};"));
-    let temporary = temporary.concat();
-    let settings = format!(
-        r#"daemon off; master_process off; pid {directory}/nginx.pid; error_log stderr;
-        events {{}}
-        http {{
-            {temporary} access_log off; keepalive_requests 100000000; keepalive_timeout 1h;
-            upstream api {{
-                server {server}; keepalive 64; keepalive_requests 100000000; keepalive_timeout 1h;
-            }}
-            server {{
-                listen {address} ssl; ssl_protocols TLSv1.3;
-                ssl_certificate nginx.pem; ssl_certificate_key nginx.key;
-                location / {{
-                    proxy_pass https://api; proxy_http_version 1.1; proxy_set_header Connection "";
-                    proxy_set_header Authorization "Bearer {SECRET}";
-                    proxy_ssl_protocols TLSv1.3; proxy_ssl_server_name on; proxy_ssl_name {HTTP1};
-                    proxy_ssl_verify on; proxy_ssl_trusted_certificate upstream-ca.pem;
-                }}
+    let server = upstream.address;
+    let servers = format!(
+        r#"upstream api {{
+            server {server}; keepalive 64; keepalive_requests 100000000; keepalive_timeout 1h;
+        }}
+        server {{
+            listen {address} ssl;
+            location / {{
+                proxy_pass https://api; proxy_http_version 1.1; proxy_set_header Connection "";
+                proxy_set_header Authorization "Bearer {SECRET}";
+                proxy_ssl_protocols TLSv1.3; proxy_ssl_server_name on; proxy_ssl_name {HTTP1};
+                proxy_ssl_verify on; proxy_ssl_trusted_certificate upstream-ca.pem;
             }}
         }}"#
     );
-    fs::write(home.join("nginx.conf"), settings).unwrap();
-    // `make interop-tools` unpacks nginx unless the machine has it.
-    let unpacked = binary().with_file_name("../interop/nginx/usr/sbin/nginx");
-    let mut command = Command::new(match unpacked.exists() {
-        true => &unpacked,
-        false => Path::new("nginx"),
-    });
-    command
-        .args(["-e", "stderr", "-c"])
-        .arg(home.join("nginx.conf"));
-    Running(
-        command
-            .spawn()
-            .expect("nginx is needed: run `make interop-tools`"),
-    )
+    nginx::start(&home, &upstream.certificate, &upstream.key, &servers)
 }
 
 /// Measured in a new process, which has no freed memory to reuse.

@@ -1,0 +1,95 @@
+//! Tokens on a few busy connections, beside SPIRE and Vault or `OpenBao`.
+
+use chancery_benches::{
+    closed_loop::{CONNECTIONS, load},
+    openbao::{self, OpenBao},
+    ratio::{Bound::AtLeast, Ratio},
+    sample::Comparison,
+    spire::{self, Spire},
+};
+use chancery_client::v1::{MintRequest, token_service_client::TokenServiceClient};
+use chancery_tests::{
+    agent::{AUDIENCE, Agent, wanted},
+    chancery::succeed,
+    cluster::Cluster,
+};
+use tonic::transport::Channel;
+
+use crate::{OURS, ROUNDS, SPAN, clusters};
+
+const ES256: &str = "ES256 tokens";
+const ES256_AUDIENCE: &str = "https://ledger.example/es256";
+const IN_FLIGHT: usize = 8;
+
+#[tokio::main]
+pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
+    let (mut spire, mut vault, mut nodes) = (None, None, Vec::new());
+    match Spire::start() {
+        Some(server) => spire = Some((server.connections().await, server)),
+        None => println!("  SPIRE is skipped: `spire-server` is not on the PATH"),
+    }
+    match OpenBao::start() {
+        Some(server) => vault = Some((server.connections().await, server)),
+        None => println!("  Vault is skipped: neither `vault` nor `bao` is on the PATH"),
+    }
+    let clusters = clusters(1).await;
+    for (name, cluster) in &clusters {
+        let process = [cluster.nodes[0].pid().unwrap()];
+        nodes.push((name, process, callers(cluster).await));
+    }
+    for _ in 0..ROUNDS {
+        for (name, node, (eddsa, _)) in &nodes {
+            let sample = load(node, eddsa, IN_FLIGHT, SPAN, mint).await;
+            results.add("EdDSA tokens", name, sample);
+        }
+        for (name, node, (_, es256)) in &nodes {
+            results.add(ES256, name, load(node, es256, IN_FLIGHT, SPAN, mint).await);
+        }
+        if let Some((callers, server)) = &spire {
+            let sample = load(&[server.process()], callers, IN_FLIGHT, SPAN, spire::mint).await;
+            results.add(ES256, "SPIRE", sample);
+        }
+        if let Some((callers, server)) = &vault {
+            let sample = load(&[server.process()], callers, IN_FLIGHT, SPAN, openbao::mint).await;
+            results.add(ES256, server.name(), sample);
+        }
+    }
+    let targets = [
+        ("token_cpu_spire_per_chancery", "SPIRE", 12.0),
+        ("token_cpu_vault_per_chancery", "Vault", 25.0),
+        ("token_cpu_openbao_per_chancery", "OpenBao", 15.0),
+    ];
+    let ratios = targets.into_iter().filter_map(|(name, peer, target)| {
+        let pairs = results.pairs(ES256, [peer, OURS]);
+        let rounds = pairs.iter().map(|(peer, ours)| peer.cpu_us / ours.cpu_us);
+        let meaning = "that server's CPU time for an ES256 token / a node's";
+        (!pairs.is_empty()).then(|| Ratio::of(name, meaning, AtLeast(target), rounds))
+    });
+    ratios.collect()
+}
+
+/// A connection of an agent, and the audience that it asks for.
+type Caller = (Channel, &'static str);
+
+/// One agent's connections, for tokens by either algorithm.
+async fn callers(cluster: &Cluster) -> (Vec<Caller>, Vec<Caller>) {
+    let put = ["audience", "put", ES256_AUDIENCE, "--algorithm", "ES256"];
+    succeed(
+        &cluster.path(),
+        &[&put[..], &["--profile", "profile"]].concat(),
+    );
+    let agent = Agent::register(cluster, "billing").await;
+    let channels = (0..CONNECTIONS).map(|_| agent.at(cluster, &[0]).channel().unwrap());
+    let channels: Vec<Channel> = channels.collect();
+    let for_audience = |audience| channels.iter().map(|it| (it.clone(), audience)).collect();
+    (for_audience(AUDIENCE), for_audience(ES256_AUDIENCE))
+}
+
+async fn mint((connection, audience): Caller) {
+    let request = MintRequest {
+        audience: audience.to_owned(),
+        ..wanted()
+    };
+    let minted = TokenServiceClient::new(connection).mint(request).await;
+    assert!(!minted.unwrap().into_inner().token.is_empty());
+}

@@ -1,0 +1,38 @@
+//! Durable registrations beside etcd's puts, with three nodes and 64 clients each.
+
+use chancery_benches::{
+    etcd::Etcd,
+    load::sample,
+    ratio::{Bound::AtLeast, Ratio},
+    sample::Comparison,
+};
+
+use crate::{OURS, ROUNDS, SPAN, clusters};
+
+const SINGLE: &str = "Durable writes";
+
+#[tokio::main]
+pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
+    let Some(etcd) = Etcd::start() else {
+        println!("  writes are skipped: `etcd` is not on the PATH");
+        return Vec::new();
+    };
+    let clusters = clusters(3).await;
+    let single = "register --connections 4 --in-flight 16";
+    let batched = format!("{single} --batch 64");
+    for (load, command, batch) in [(SINGLE, single, 1), ("Writes, 64 a call", &batched, 64)] {
+        for _ in 0..ROUNDS {
+            for (name, cluster) in &clusters {
+                results.add(load, name, sample(cluster, command, SPAN));
+            }
+            results.add(load, "etcd", etcd.puts(SPAN, batch).await);
+        }
+    }
+    let rounds = results.pairs(SINGLE, [OURS, "etcd"]).into_iter();
+    vec![Ratio::of(
+        "writes_per_etcd",
+        "durable registrations a second / etcd's puts",
+        AtLeast(1.0),
+        rounds.map(|(ours, etcd)| ours.per_second / etcd.per_second),
+    )]
+}
