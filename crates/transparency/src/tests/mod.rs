@@ -1,5 +1,7 @@
 //! Trees of every small size, and what becomes of a proof when somebody changes it.
 
+mod issuers;
+
 use std::convert::Infallible;
 
 use chancery_credential::{IssuerNumber, Lineage, SigningKey, TokenId};

@@ -1,7 +1,8 @@
 //! A node proves its own tokens only.
 
 use chancery_credential::{IssuerNumber, TokenId};
-use chancery_transparency::{Head, MintProof, Note, RecordsTree, TlogProof, TreeHead, leaf_hash};
+
+use crate::{Head, MintProof, Note, RecordsTree, TlogProof, TreeHead, leaf_hash};
 
 /// The issuers of a token's node are in its head. Any node can note a record of a token that another one would have
 /// signed, and that nobody ever did.

@@ -1,5 +1,0 @@
-//! Tests of proofs through the public interface.
-
-#![cfg(test)]
-
-mod issuers;
