@@ -154,9 +154,9 @@ bench-growth: setup ## Measure how the cost of a mint, a check and a write grows
 	@$(CARGO) build --release --workspace --bin chancery --bin bench-growth
 	@$(MEASURED)/bench-growth "$$CARGO_TARGET_DIR/bench"
 
-bench-peers: setup ## Compare Chancery with etcd, Redis, SPIRE and OpenBao, if they are installed
+bench-peers: setup ## Compare Chancery with SPIRE, Vault, nginx, etcd and Redis, if they are installed (8 minutes): PART=tokens, fleet, writes or checks
 	@$(CARGO) build --release --workspace --bin chancery --bin bench-peers
-	@$(MEASURED)/bench-peers "$$CARGO_TARGET_DIR/bench"
+	@$(MEASURED)/bench-peers "$$CARGO_TARGET_DIR/bench" $(PART)
 
 bench-steps: setup ## Benchmark each step of a mint, a check and a write; STEPS=text selects steps by name
 	@$(CARGO) build --release --workspace --bin chancery

@@ -5,11 +5,9 @@ use std::{fs, path::Path, process::Command};
 use chancery_tests::gateway::Running;
 
 /// Starts it in `home`, with `servers` in its `http` block, and a certificate and key in PEM.
-///
-/// # Panics
-/// When it is not installed.
+/// `None` when it is not installed.
 #[must_use]
-pub fn start(home: &Path, certificate: &str, key: &str, servers: &str) -> Running {
+pub fn start(home: &Path, certificate: &str, key: &str, servers: &str) -> Option<Running> {
     fs::write(home.join("nginx.pem"), certificate).unwrap();
     fs::write(home.join("nginx.key"), key).unwrap();
     let directory = home.display();
@@ -36,5 +34,5 @@ pub fn start(home: &Path, certificate: &str, key: &str, servers: &str) -> Runnin
     let started = (command.args(["-e", "stderr", "-c"]))
         .arg(home.join("nginx.conf"))
         .spawn();
-    Running(started.expect("nginx is needed: run `make interop-tools`"))
+    started.ok().map(Running)
 }

@@ -82,14 +82,14 @@ pub fn comparison(results: &Comparison, ours: &str, path: &Path) {
         let longest = group.iter().map(per_core).fold(0.0, f64::max);
         write(&group[0].load, (12, top + 3), 17);
         for series in group {
-            let end = 290 + (480.0 * per_core(series) / longest) as i32;
+            let end = 320 + (450.0 * per_core(series) / longest) as i32;
             let colour = match series.system == ours {
                 true => COLOURS[0],
                 false => RGBColor(160, 160, 160),
             };
-            let bar = Rectangle::new([(290, top), (end, top + LINE - 5)], colour.filled());
+            let bar = Rectangle::new([(320, top), (end, top + LINE - 5)], colour.filled());
             root.draw(&bar).unwrap();
-            write(&series.system, (210, top + 3), 17);
+            write(&series.system, (240, top + 3), 17);
             write(&format!("{:.0}", per_core(series)), (end + 8, top + 3), 17);
             top += LINE;
         }

@@ -2,14 +2,14 @@
 
 use chancery_benches::{load::sample, ratio::Ratio, redis::Redis, sample::Comparison};
 
-use crate::{ROUNDS, SPAN, clusters};
+use crate::{SPAN, clusters, turns};
 
 /// The name of a load, its command, and the number of look-ups that Redis gets at once.
 const LOADS: [(&str, &str, u32); 2] = [
     ("Checks", "check --facts --connections 50 --in-flight 1", 1),
     (
         "Checks, 16 a message",
-        "check --facts --batch 16 --in-flight 8",
+        "check --facts --connections 50 --in-flight 1 --batch 16",
         16,
     ),
 ];
@@ -21,12 +21,12 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
         return Vec::new();
     };
     let clusters = clusters(1).await;
-    for _ in 0..ROUNDS {
-        for (load, command, pipelined) in LOADS {
-            for (name, cluster) in &clusters {
-                results.add(load, name, sample(cluster, command, SPAN));
+    for (load, command, pipelined) in LOADS {
+        for turn in turns(clusters.len() + 1) {
+            match clusters.get(turn) {
+                Some((name, cluster)) => results.add(load, name, sample(cluster, command, SPAN)),
+                None => results.add(load, "Redis", redis.exists(pipelined)),
             }
-            results.add(load, "Redis", redis.exists(pipelined));
         }
     }
     Vec::new()

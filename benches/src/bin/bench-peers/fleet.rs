@@ -28,18 +28,15 @@ use prost::Message as _;
 use rustls::ClientConfig;
 
 use crate::{
-    OURS, ROUNDS, SPAN, clusters,
+    OURS, SPAN, clusters,
     replay::{Connection, Request},
+    turns,
 };
 
 const AGENTS: usize = 10_000;
 const MINT: &str = "/chancery.v1.TokenService/Mint";
-/// The name of a load, and its rate. Without a rate, 64 calls are in flight.
-const LOADS: [(&str, Option<u32>); 3] = [
-    ("Fleet at 3,500 a second", Some(3_500)),
-    ("Fleet at 10,000 a second", Some(10_000)),
-    ("Fleet at full speed", None),
-];
+/// Calls per second. Without a rate, 64 calls are in flight.
+const RATES: [Option<u32>; 3] = [Some(3_500), Some(10_000), None];
 
 /// The load runs on one thread, because hand-offs between threads would double its cost.
 #[tokio::main(flavor = "current_thread")]
@@ -50,32 +47,38 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
     println!("a fleet of {count} agents (the limit on open files is {files})");
     let agents = (0..count).map(|it| Agent::unregistered(&format!("a{it}"), OWNER));
     let agents: Vec<_> = agents.collect();
-    let (_nginx, baseline) = Fleet::of_nginx(&clusters[0].1, count).await;
+    let Some((_nginx, baseline)) = Fleet::of_nginx(&clusters[0].1, count).await else {
+        println!("  the fleet is skipped: `nginx` is not on the PATH");
+        return Vec::new();
+    };
     let mut fleets = Vec::new();
     for (name, cluster) in &clusters {
         fleets.push((name.as_str(), Fleet::of_node(cluster, &agents).await));
-    }
-    fleets.push(("nginx", baseline));
-    for (_, fleet) in &fleets {
-        fleet.run(None).await;
-    }
-    let mut signatures = Vec::new();
-    for _ in 0..ROUNDS {
-        signatures.push(raw::signature_us());
-        for (load, rate) in LOADS {
-            for (name, fleet) in &fleets {
-                results.add(load, name, fleet.run(rate).await);
-            }
+        // A warm-up, which also answers the pings on the earlier fleets' connections.
+        for (_, fleet) in &fleets {
+            fleet.run(None).await;
         }
     }
-    println!("  a signature, µs: {signatures:.1?}");
-    let rounds = results.pairs(LOADS[0].0, [OURS, "nginx"]).into_iter();
+    baseline.run(None).await;
+    fleets.push(("nginx", baseline));
+    let load = |rate| match rate {
+        Some(rate) => format!("{count} agents, {rate} a second"),
+        None => format!("{count} agents, full speed"),
+    };
+    for rate in RATES {
+        for turn in turns(fleets.len()) {
+            let (name, fleet) = &fleets[turn];
+            results.add(&load(rate), name, fleet.run(rate).await);
+        }
+    }
+    let signature = raw::ed25519_signature_us();
+    println!("  a signature takes {signature:.1} µs");
+    let rounds = results.pairs(&load(RATES[0]), [OURS, "nginx"]).into_iter();
     vec![Ratio::of(
         "fleet_cpu_per_nginx",
         "CPU time for a fleet's mint / (nginx's for an empty request + one signature)",
         AtMost(1.5),
-        (rounds.zip(signatures))
-            .map(|((ours, nginx), signature)| ours.cpu_us / (nginx.cpu_us + signature)),
+        rounds.map(|(ours, nginx)| ours.cpu_us / (nginx.cpu_us + signature)),
     )]
 }
 
@@ -100,19 +103,19 @@ impl Fleet {
         Self::connect(node.pid().unwrap(), &node.api(), Some(message), clients).await
     }
 
-    async fn of_nginx(beside: &Cluster, count: usize) -> (Running, Arc<Self>) {
+    async fn of_nginx(beside: &Cluster, count: usize) -> Option<(Running, Arc<Self>)> {
         let address = format!("127.0.0.1:{}", free_port());
         let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let (root, key) = (identity.cert.pem(), identity.signing_key.serialize_pem());
         let server = format!("server {{ listen {address} ssl http2; return 204; }}");
-        let nginx = nginx::start(&beside.path(), &root, &key, &server);
+        let nginx = nginx::start(&beside.path(), &root, &key, &server)?;
         until("nginx listened", || async {
             tokio::net::TcpStream::connect(&address).await.ok()
         })
         .await;
         let clients = std::iter::repeat_n(tls::config(&root, None, &[tls::HTTP2]), count);
         let fleet = Self::connect(nginx.0.id(), &address, None, clients).await;
-        (nginx, fleet)
+        Some((nginx, fleet))
     }
 
     async fn connect(
@@ -166,7 +169,10 @@ impl Fleet {
             }
         };
         let is_over = || Instant::now() >= end;
-        offer(rate, connections, is_over, call, |it| latencies.push(it)).await;
+        let offered = offer(rate, connections, is_over, call, |it| latencies.push(it)).await;
+        if offered.skipped > 0 {
+            println!("  overloaded: {} calls were not sent", offered.skipped);
+        }
         latencies
     }
 }

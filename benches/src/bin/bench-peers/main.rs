@@ -20,7 +20,7 @@ use chancery_tests::{chancery::Build, cluster::Cluster};
 use serde_json::json;
 
 const OURS: &str = "Chancery";
-const ROUNDS: usize = 7;
+const ROUNDS: usize = 9;
 /// Short, because the speed of a shared machine drifts.
 const SPAN: Duration = Duration::from_secs(2);
 
@@ -50,6 +50,14 @@ fn main() -> ExitCode {
     }
     println!("\n{}\nThe results are in {out}.", tables(&results, &ratios));
     ExitCode::SUCCESS
+}
+
+/// The turns of `count` systems in all rounds. Each round reverses the order, so that no system
+/// always runs beside another's background work.
+fn turns(count: usize) -> impl Iterator<Item = usize> {
+    (0..ROUNDS).flat_map(move |round| {
+        (0..count).map(move |at| if round % 2 == 0 { at } else { count - 1 - at })
+    })
 }
 
 /// A cluster of this build, and one of each build that it is compared with.

@@ -15,7 +15,7 @@ use chancery_tests::{
 };
 use tonic::transport::Channel;
 
-use crate::{OURS, ROUNDS, SPAN, clusters};
+use crate::{OURS, SPAN, clusters, turns};
 
 const ES256: &str = "ES256 tokens";
 const ES256_AUDIENCE: &str = "https://ledger.example/es256";
@@ -37,19 +37,18 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
         let process = [cluster.nodes[0].pid().unwrap()];
         nodes.push((name, process, callers(cluster).await));
     }
-    for _ in 0..ROUNDS {
-        for (name, node, (eddsa, _)) in &nodes {
-            let sample = load(node, eddsa, IN_FLIGHT, SPAN, mint).await;
-            results.add("EdDSA tokens", name, sample);
-        }
-        for (name, node, (_, es256)) in &nodes {
+    for turn in turns(nodes.len()) {
+        let (name, node, (eddsa, _)) = &nodes[turn];
+        let sample = load(node, eddsa, IN_FLIGHT, SPAN, mint).await;
+        results.add("EdDSA tokens", name, sample);
+    }
+    for turn in turns(nodes.len() + 2) {
+        if let Some((name, node, (_, es256))) = nodes.get(turn) {
             results.add(ES256, name, load(node, es256, IN_FLIGHT, SPAN, mint).await);
-        }
-        if let Some((callers, server)) = &spire {
+        } else if let (0, Some((callers, server))) = (turn - nodes.len(), &spire) {
             let sample = load(&[server.process()], callers, IN_FLIGHT, SPAN, spire::mint).await;
             results.add(ES256, "SPIRE", sample);
-        }
-        if let Some((callers, server)) = &vault {
+        } else if let (1, Some((callers, server))) = (turn - nodes.len(), &vault) {
             let sample = load(&[server.process()], callers, IN_FLIGHT, SPAN, openbao::mint).await;
             results.add(ES256, server.name(), sample);
         }

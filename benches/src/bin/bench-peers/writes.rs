@@ -7,7 +7,7 @@ use chancery_benches::{
     sample::Comparison,
 };
 
-use crate::{OURS, ROUNDS, SPAN, clusters};
+use crate::{OURS, SPAN, clusters, turns};
 
 const SINGLE: &str = "Durable writes";
 
@@ -21,11 +21,11 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
     let single = "register --connections 4 --in-flight 16";
     let batched = format!("{single} --batch 64");
     for (load, command, batch) in [(SINGLE, single, 1), ("Writes, 64 a call", &batched, 64)] {
-        for _ in 0..ROUNDS {
-            for (name, cluster) in &clusters {
-                results.add(load, name, sample(cluster, command, SPAN));
+        for turn in turns(clusters.len() + 1) {
+            match clusters.get(turn) {
+                Some((name, cluster)) => results.add(load, name, sample(cluster, command, SPAN)),
+                None => results.add(load, "etcd", etcd.puts(SPAN, batch).await),
             }
-            results.add(load, "etcd", etcd.puts(SPAN, batch).await);
         }
     }
     let rounds = results.pairs(SINGLE, [OURS, "etcd"]).into_iter();

@@ -228,6 +228,7 @@ fn start_nginx(deployment: &Deployment, address: SocketAddr) -> Running {
         }}"#
     );
     nginx::start(&home, &upstream.certificate, &upstream.key, &servers)
+        .expect("nginx is needed: run `make interop-tools`")
 }
 
 /// Measured in a new process, which has no freed memory to reuse.
