@@ -65,7 +65,7 @@ impl Redis {
         Some(started)
     }
 
-    /// `EXISTS` requests over 50 connections, with `pipelined` requests at a time on
+    /// `EXISTS` requests over 8 connections, with `pipelined` requests at a time on
     /// each.
     ///
     /// # Panics
@@ -91,7 +91,7 @@ impl Redis {
 /// Runs the load generator, and returns the figures of its report.
 fn ask(command: &[&str]) -> Option<[f64; 7]> {
     let asked = Command::new(GENERATOR)
-        .args(["-h", ADDRESS, "-p", PORT, "--csv"])
+        .args(["-h", ADDRESS, "-p", PORT, "-c", "8", "--csv"])
         .args(command)
         .stderr(Stdio::null())
         .output()

@@ -6,10 +6,10 @@ use crate::{SPAN, clusters, turns};
 
 /// The name of a load, its command, and the number of look-ups that Redis gets at once.
 const LOADS: [(&str, &str, u32); 2] = [
-    ("Checks", "check --facts --connections 50 --in-flight 1", 1),
+    ("Checks", "check --facts --connections 8 --in-flight 1", 1),
     (
         "Checks, 16 a message",
-        "check --facts --connections 50 --in-flight 1 --batch 16",
+        "check --facts --connections 8 --in-flight 1 --batch 16",
         16,
     ),
 ];
