@@ -1,4 +1,4 @@
-//! An HTTP/2 client that repeats one request, for about a third of the CPU time of a gRPC client.
+//! An HTTP/2 client that repeats one request, for much less CPU time than a gRPC client.
 //! That leaves most of a shared machine to the server.
 //!
 //! It sends the headers that tonic sends, and indexes the same ones (RFC 7541), but does not apply
