@@ -40,13 +40,23 @@ fn main() -> ExitCode {
         eprintln!("there is no part `{unknown}`: use {}", names.join(", "));
         return ExitCode::from(2);
     }
+    if let Some(missing) = compared().iter().find(|it| !Path::new(it).is_file()) {
+        eprintln!("`{missing}` is not a file: list `chancery` binaries in CHANCERY_COMPARED");
+        return ExitCode::from(2);
+    }
     let (mut results, mut ratios) = (Comparison::default(), Vec::new());
     for (name, compare) in PARTS {
         if chosen.is_empty() || chosen.iter().any(|it| it == name) {
             println!("{name}");
             ratios.extend(compare(&mut results));
+        }
+        if !results.series().is_empty() {
             write(Path::new(&out), &results, &ratios);
         }
+    }
+    if results.series().is_empty() {
+        eprintln!("nothing was measured: install the servers that were skipped");
+        return ExitCode::FAILURE;
     }
     println!("\n{}\nThe results are in {out}.", tables(&results, &ratios));
     ExitCode::SUCCESS
@@ -60,13 +70,17 @@ fn turns(count: usize) -> impl Iterator<Item = usize> {
     })
 }
 
+fn compared() -> Vec<String> {
+    let paths = env::var("CHANCERY_COMPARED").unwrap_or_default();
+    paths.split_terminator(':').map(str::to_owned).collect()
+}
+
 /// A cluster of this build, and one of each build that it is compared with.
 async fn clusters(size: usize) -> Vec<(String, Cluster)> {
     let mut clusters = vec![(OURS.to_owned(), Cluster::of(size).await)];
-    let compared = env::var("CHANCERY_COMPARED").unwrap_or_default();
-    for path in compared.split_terminator(':') {
-        let build = Build::at(std::path::absolute(path).unwrap());
-        clusters.push((path.to_owned(), Cluster::of_build(build, size).await));
+    for path in compared() {
+        let build = Build::at(std::path::absolute(&path).unwrap());
+        clusters.push((path, Cluster::of_build(build, size).await));
     }
     clusters
 }
