@@ -2,8 +2,10 @@ from __future__ import annotations
 
 import itertools
 import os
+import subprocess
 import sys
 from collections.abc import Iterator
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -13,6 +15,23 @@ from authority import Agent, Authority, Endpoint, Process
 from shop import Shop
 
 numbers = itertools.count()
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Deselects the tests that check.sh runs with the other major version of the MCP SDK."""
+    other = "mcp2" if version("mcp").startswith("1.") else "mcp1"
+    config.hook.pytest_deselected(items=[it for it in items if it.get_closest_marker(other)])
+    items[:] = [it for it in items if not it.get_closest_marker(other)]
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    """Reports skipped tests to `make`. With CI=true they fail the run."""
+    script = Path(__file__).parents[2] / "tests/skip.sh"
+    reporter = session.config.pluginmanager.get_plugin("terminalreporter")
+    for report in reporter.stats.get("skipped", []) if reporter else []:
+        reason = f"python/{report.nodeid}: {report.longrepr[2]}"
+        if subprocess.run([script, reason], check=False).returncode:
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
 @pytest.fixture(scope="session")

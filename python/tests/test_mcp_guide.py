@@ -6,7 +6,6 @@ import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from importlib.util import find_spec
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -52,7 +51,7 @@ def test_the_client_calls_a_service(authority: Authority, tmp_path: Path) -> Non
             program = str(copy("call", tmp_path, url))
             Process(sys.executable, program, env=env, ready="guide-reader has 42").wait()
             assert httpx.get(f"{url}/balance").status_code == 401
-            if find_spec("aiohttp"):
+            if IS_FIRST_LINE:  # Only that environment has aiohttp.
                 clients = Process(sys.executable, str(copy("clients", tmp_path, url)), env=env)
                 clients.wait()
                 wait_for(lambda: "".join(clients.output).count("has 42") == 2, "both answers", 10)
@@ -60,7 +59,7 @@ def test_the_client_calls_a_service(authority: Authority, tmp_path: Path) -> Non
         agent.endpoint.end()
 
 
-@pytest.mark.skipif(not find_spec("fastapi"), reason="the sample needs FastAPI")
+@pytest.mark.mcp1
 def test_a_service_exchanges_its_callers_token(authority: Authority, tmp_path: Path) -> None:
     url, front = f"http://127.0.0.1:{free_port()}/v1", f"http://127.0.0.1:{free_port()}"
     grant = f"{url} ledger:read bearer"
@@ -82,7 +81,7 @@ def test_a_service_exchanges_its_callers_token(authority: Authority, tmp_path: P
         asker.endpoint.end()
 
 
-@pytest.mark.skipif(IS_FIRST_LINE, reason="the sample needs version 2 of the MCP SDK")
+@pytest.mark.mcp2
 def test_the_server_pays_until_its_caller_is_suspended(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
