@@ -6,6 +6,7 @@ use std::{
     fs,
     io::{Read, Write},
     net::TcpStream,
+    process::Command,
 };
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -15,6 +16,7 @@ use chancery_tests::{
     chancery::{json, succeed},
     cluster::Cluster,
     jwks,
+    network::Network,
     until::until,
 };
 
@@ -211,7 +213,14 @@ fn metric(admin: &str, name: &str) -> Option<String> {
 /// Other processes of the same user cannot read the memory of `chancery serve`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_writes_no_core_dump_and_hides_its_memory() {
-    let cluster = Cluster::of(1).await;
+    // With its capabilities, root can read any process.
+    let mut unprivileged = vec!["setpriv".to_owned()];
+    if rustix::process::geteuid().is_root() {
+        unprivileged.extend(["--bounding-set", "--inh-caps"].map(|set| format!("{set}=-all")));
+    }
+    let enter = unprivileged.clone();
+    let cluster =
+        Cluster::found_on(Network::loopback(), &[], |node| node.place().enter = enter).await;
     let pid = cluster.nodes[0].pid().unwrap();
     let limits = fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
     let core = limits
@@ -220,8 +229,15 @@ async fn a_node_writes_no_core_dump_and_hides_its_memory() {
         .unwrap();
     let core: Vec<&str> = core.split_whitespace().take(2).collect();
     assert_eq!(core, ["0", "0"], "{limits}");
-    if !rustix::process::geteuid().is_root() {
-        let memory = fs::File::open(format!("/proc/{pid}/mem"));
-        assert!(memory.is_err(), "its own parent may not read its memory");
-    }
+    let can_read = |file: &str| {
+        let mut reader = Command::new(&unprivileged[0]);
+        reader
+            .args(&unprivileged[1..])
+            .args(["head", "-c0", &format!("/proc/{pid}/{file}")]);
+        reader.output().unwrap().status.success()
+    };
+    assert!(can_read("limits"));
+    assert!(!can_read("mem"));
+    // Yama may protect `mem` whatever the node does, but not `environ`.
+    assert!(!can_read("environ"));
 }
