@@ -28,7 +28,7 @@ fn folder(target: &str) -> PathBuf {
 /// When the input is missing.
 pub fn keep(target: &str, name: &str, bytes: &[u8]) {
     let path = folder(target).join(name);
-    if !path.exists() && std::env::var_os("REWRITE").is_some() {
+    if !path.exists() && std::env::var_os("REWRITE").is_some_and(|value| value == "1") {
         fs::create_dir_all(folder(target)).unwrap();
         fs::write(&path, bytes).unwrap();
     }

@@ -18,7 +18,7 @@ pub fn repository_path(name: &str) -> PathBuf {
 /// Fails unless the file has exactly this text. With `REWRITE=1`, writes the text instead.
 pub fn assert_generated_file(name: &str, text: &str) {
     let path = repository_path(name);
-    if std::env::var_os("REWRITE").is_some() {
+    if std::env::var_os("REWRITE").is_some_and(|value| value == "1") {
         fs::write(&path, text).unwrap();
     }
     let written = fs::read_to_string(path).unwrap_or_default();

@@ -41,7 +41,7 @@ fn check(name: &str) {
         .join(name);
     let story = fs::read_to_string(&path).unwrap();
     let replay = replayed(&story);
-    if std::env::var_os("REWRITE").is_some() {
+    if std::env::var_os("REWRITE").is_some_and(|value| value == "1") {
         fs::write(&path, replay).unwrap();
         return;
     }

@@ -72,7 +72,7 @@ impl Narrator {
     pub fn end(self) {
         let path =
             PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/membership/transcript.txt");
-        if std::env::var_os(REWRITE).is_some() {
+        if std::env::var_os(REWRITE).is_some_and(|value| value == "1") {
             std::fs::write(&path, &self.text).unwrap();
         }
         let written = std::fs::read_to_string(&path).unwrap();
