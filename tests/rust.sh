@@ -20,4 +20,9 @@ default) selection="$filter $(printf -- '--skip %s ' $extended)" ;;
 extended) selection=${filter:-$extended} ;;
 esac
 # shellcheck disable=SC2086
+if [ -n "$filter" ]; then
+    listed=$(deploy/cargo-build.sh test --tests "$@" -- --list $selection)
+    case $listed in *": test"*) ;; *) echo "error: no test's name contains \"$filter\"" >&2 && exit 1 ;; esac
+fi
+# shellcheck disable=SC2086
 exec deploy/cargo-build.sh test --tests --no-fail-fast "$@" -- $selection
