@@ -9,6 +9,11 @@ here=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=tests/interop/suite.sh
 . "$here/../suite.sh"
 need curl:curl git:git npm:npm
+if [ ! -e "$into/conda/installed-$GH-$NODE" ] && command -v micromamba >/dev/null 2>&1; then
+    rm -rf "$into/conda"
+    micromamba create --yes --quiet --prefix "$into/conda" --channel conda-forge "gh=$GH" "nodejs=$NODE"
+    : >"$into/conda/installed-$GH-$NODE"
+fi
 once "$0" "$here/requirements.txt" "$here/package.json"
 
 printf 'interop: installing the clients of the gateway into %s\n' "$into"
@@ -23,13 +28,7 @@ python=$!
     npm install --prefix "$into/javascript" --silent --no-audit --no-fund --no-package-lock
 ) &
 javascript=$!
-(
-    command -v micromamba >/dev/null 2>&1 || exit 0
-    rm -rf "$into/conda"
-    micromamba create --yes --quiet --prefix "$into/conda" --channel conda-forge "gh=$GH" "nodejs=$NODE"
-) &
-conda=$!
-for part in "$python" "$javascript" "$conda"; do
+for part in "$python" "$javascript"; do
     wait "$part" || fail 'not everything could be installed; see above'
 done
 : >"$stamp"
