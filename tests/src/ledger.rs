@@ -70,31 +70,3 @@ impl<T: Serialize + DeserializeOwned> Ledger<T> {
         &self.path
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_log_goes_on_and_a_round_that_is_done_again_counts_once() {
-        let home = tempfile::tempdir().unwrap();
-        let path = home.path().join("log/rounds.jsonl");
-        let counts = |number: u64| BTreeMap::from([("lost".to_owned(), number)]);
-        let mut ledger = Ledger::open(&path, 0);
-        ledger.add(0, counts(1));
-        ledger.add(1, counts(2));
-        let mut again = Ledger::open(&path, 1);
-        again.add(1, counts(3));
-        let all: Vec<_> = Ledger::<BTreeMap<String, u64>>::open(&path, 2)
-            .all()
-            .cloned()
-            .collect();
-        assert_eq!(all, [counts(1), counts(3)]);
-        assert_eq!(
-            Ledger::<BTreeMap<String, u64>>::open(&path, 0)
-                .all()
-                .count(),
-            0
-        );
-    }
-}

@@ -176,19 +176,3 @@ pub fn plan(round: u64, steps: usize) -> Vec<Step> {
         })
         .collect()
 }
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn a_round_is_the_same_each_time_and_as_many_as_there_are_faults_know_each() {
-        assert_eq!(plan(7, 3), plan(7, 3));
-        assert_ne!(plan(7, 3), plan(23, 3));
-        let faults = |round| plan(round, 3).into_iter().map(|step| step.fault);
-        let seen: BTreeSet<Fault> = (100..122).flat_map(faults).collect();
-        assert_eq!(seen, BTreeSet::from(FAULTS));
-    }
-}

@@ -1,10 +1,15 @@
 //! Two rounds of `make nemesis` in every run of the tests: one in network namespaces (or behind
 //! proxies where these are not permitted), and one behind proxies.
 
-use std::path::PathBuf;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 use chancery_tests::{
+    ledger::Ledger,
     nemesis::{
+        fault::{FAULTS, Fault, plan},
         load::Pace,
         round::{Outcomes, Setup, run},
     },
@@ -35,4 +40,36 @@ async fn a_cluster_under_faults_breaks_no_law() {
 
     let tally = round(6, Network::of_proxies()).await.tally;
     assert!(tally.accepted > 0 && tally.acknowledged > 0, "{tally}");
+}
+
+#[test]
+fn a_reopened_ledger_counts_a_repeated_round_once() {
+    let home = tempfile::tempdir().unwrap();
+    let path = home.path().join("log/rounds.jsonl");
+    let counts = |number: u64| BTreeMap::from([("lost".to_owned(), number)]);
+    let mut ledger = Ledger::open(&path, 0);
+    ledger.add(0, counts(1));
+    ledger.add(1, counts(2));
+    let mut again = Ledger::open(&path, 1);
+    again.add(1, counts(3));
+    let all: Vec<_> = Ledger::<BTreeMap<String, u64>>::open(&path, 2)
+        .all()
+        .cloned()
+        .collect();
+    assert_eq!(all, [counts(1), counts(3)]);
+    assert_eq!(
+        Ledger::<BTreeMap<String, u64>>::open(&path, 0)
+            .all()
+            .count(),
+        0
+    );
+}
+
+#[test]
+fn plans_are_deterministic_and_cover_every_fault() {
+    assert_eq!(plan(7, 3), plan(7, 3));
+    assert_ne!(plan(7, 3), plan(23, 3));
+    let faults = |round| plan(round, 3).into_iter().map(|step| step.fault);
+    let seen: BTreeSet<Fault> = (100..122).flat_map(faults).collect();
+    assert_eq!(seen, BTreeSet::from(FAULTS));
 }

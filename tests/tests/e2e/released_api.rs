@@ -97,9 +97,11 @@ fn every_message_field_and_method_is_still_there() {
 #[test]
 fn every_command_still_accepts_its_options() {
     let home = tempfile::tempdir().unwrap();
+    // Most lines are the same in every release.
+    let mut seen = HashSet::new();
     for commit in COMMITS {
         let commands = fs::read_to_string(released::file(commit, "cli.txt")).unwrap();
-        for line in commands.lines() {
+        for line in commands.lines().filter(|it| seen.insert((*it).to_owned())) {
             let (command, options) = line.split_once(':').unwrap();
             let words = command.split(' ').filter(|word| *word != "(top)");
             let words: Vec<&str> = words.collect();

@@ -57,11 +57,7 @@ fn script(shell: Shell) -> Result<String, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        collections::BTreeSet,
-        io::Write,
-        process::{Command, Stdio},
-    };
+    use std::{collections::BTreeSet, io::Write, process::Command};
 
     use super::*;
 
@@ -74,17 +70,10 @@ mod tests {
              _chancery chancery '' \"${{COMP_WORDS[{last}-1]}}\"\n\
              printf '%s\\n' \"${{COMPREPLY[@]}}\""
         );
-        // Through standard input: the script is longer than an argument may be.
-        let mut bash = Command::new("bash")
-            .args(["--norc", "-s"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut input = bash.stdin.take().unwrap();
-        input.write_all(ask.as_bytes()).unwrap();
-        drop(input);
-        let output = bash.wait_with_output().unwrap();
+        // The script is too long for an argument, and bash reads a pipe one byte at a time.
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        file.write_all(ask.as_bytes()).unwrap();
+        let output = Command::new("bash").arg(file.path()).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         let text = String::from_utf8(output.stdout).unwrap();
         text.lines().map(str::to_owned).collect()
