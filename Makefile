@@ -17,6 +17,10 @@ TARGET := $(abspath $(CARGO_TARGET_DIR))
 export CHANCERY_RELEASED ?= $(TARGET)-released
 export CARGO_TOOLS := $(TARGET)-tools
 export PATH := $(PATH):$(CARGO_TOOLS)/bin
+export RUSTC_WRAPPER ?= $(CURDIR)/tests/rustc.sh
+# Python packages are installed without bytecode. Each module is compiled once, when it is first imported.
+export PYTHONPYCACHEPREFIX := $(TARGET)/pycache
+unexport PYTHONDONTWRITEBYTECODE
 
 CARGO := deploy/cargo-build.sh
 BINARIES := --bin chancery --bin demo
@@ -50,12 +54,12 @@ test: setup ## Run the Rust tests, the commands in the docs, and the tests of th
 test-all: setup ## Run `make test`, plus upgrade, interop, conformance, browser, loom and simulation tests
 	@tests/steps.sh beside:$(INSTALL_ALL) $(BOTH_TIERS)
 
-check: setup ## Check formatting, lints, protos, licences and API documentation, without changing files
-	@tests/steps.sh $(QUICK_CHECKS) $(SLOW_CHECKS)
+check: setup ## Check formatting, lints, types, protos, licences and API documentation, without changing files
+	@tests/steps.sh $(QUICK_CHECKS) beside:check-packages $(SLOW_CHECKS)
 
 # .ci/run runs this target, which combines check, test-all and bench-guard.
 ci:
-	@tests/steps.sh setup $(QUICK_CHECKS) beside:$(INSTALL_ALL) rocksdb $(SLOW_CHECKS) $(BOTH_TIERS) bench-guard
+	@tests/steps.sh setup $(QUICK_CHECKS) beside:$(INSTALL_ALL),check-packages rocksdb $(SLOW_CHECKS) $(BOTH_TIERS) bench-guard
 
 # Set TEST on the command line. An environment variable named TEST must not deselect tests.
 TEST =
@@ -76,8 +80,9 @@ test-rust: binary
 test-extended: binary released interop-tools install-console ## Run the Rust tests that need a released binary, a third-party program or Chromium; TEST=text selects tests by name
 	@tests/rust.sh extended "$(TEST)" --workspace
 
+# --doc would also run rustdoc on the crates that have `doctest = false`.
 test-docs:
-	@$(CARGO) test --quiet --doc --workspace
+	@$(CARGO) test --quiet --workspace -- '(line'
 
 build-tests: build
 	@$(CARGO) test --no-run --workspace
@@ -183,7 +188,7 @@ reference: binary ## Regenerate docs/reference from the code
 stubs: ## Regenerate the Go and Python gRPC stubs from proto/
 	@tests/protos/generate.sh "$(TARGET)/protos"
 
-clients: python typescript ## Lint, type-check and test the Python and TypeScript packages
+clients: check-packages python typescript ## Lint, type-check and test the Python and TypeScript packages
 
 python typescript: binary
 	@$(WITH_BINARY) $@/check.sh "$(TARGET)/clients/$@"
@@ -265,6 +270,10 @@ check-protos:
 check-dependencies:
 	@if tests/cargo-tool.sh deny; then cargo deny check licenses bans sources; \
 	else tests/skip.sh "licences, bans and sources: cargo-deny is missing (cargo install --locked cargo-deny)"; fi
+
+check-packages:
+	@python/check.sh "$(TARGET)/clients/python" --lint
+	@typescript/check.sh "$(TARGET)/clients/typescript" --lint
 
 check-clippy:
 	@$(CARGO) clippy --workspace --all-targets -- -D warnings

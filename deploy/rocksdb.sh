@@ -100,7 +100,9 @@ fi
 wanted="$MARK
 [env]
 ROCKSDB_LIB_DIR = \"$library\"
-ROCKSDB_STATIC = \"1\""
+ROCKSDB_STATIC = \"1\"
+# AWS-LC then takes its seed from the kernel. Collecting CPU jitter is most of a short command's time.
+AWS_LC_SYS_NO_JITTER_ENTROPY = \"1\""
 if [ "$(cat "$CONFIG" 2>/dev/null)" != "$wanted" ]; then
     printf '%s\n' "$wanted" >"$CONFIG.new"
     mv "$CONFIG.new" "$CONFIG"

@@ -1,7 +1,8 @@
 #!/bin/sh
-# python/check.sh DIR [TEST | --install]: lint, types and tests of the Python package, or one file of tests
-# in both lines of the MCP SDK. Its tools are installed into DIR, once; --install does only that. The tests
-# start a node: CHANCERY_BIN names the binary, or the workspace's debug build is taken.
+# python/check.sh DIR [TEST | --lint | --install]: runs the tests of the Python package, or one file of them
+# with both major versions of the MCP SDK. --lint runs the linter and the type checker instead. The tools are
+# installed into DIR, once; --install does only that. The tests start a node: CHANCERY_BIN names the binary,
+# by default the workspace's debug build.
 set -eu
 tools=${1:?usage: python/check.sh DIRECTORY-FOR-TOOLS}
 mkdir -p "$tools"
@@ -20,10 +21,18 @@ for line in mcp1 mcp2; do
         continue
     fi
     python3 -m venv --clear "$tools/$line"
-    "$tools/$line/bin/pip" install --quiet --disable-pip-version-check -r "tests/requirements-$line.txt" -e .
+    "$tools/$line/bin/pip" install --quiet --disable-pip-version-check --no-compile -r "tests/requirements-$line.txt" -e .
     printf '%s\n' "$wanted" >"$installed"
 done
 [ "${2:-}" != --install ] || exit 0
+bin=$tools/mcp1/bin
+if [ "${2:-}" = --lint ]; then
+    "$bin/ruff" check . ../examples/python ../examples/python-delegation ../examples/python-grpc ../examples/quickstart
+    "$bin/ruff" format --check . ../examples/python ../examples/python-delegation ../examples/python-grpc ../examples/quickstart
+    "$bin/mypy" --cache-dir "$tools/mypy" src tests ../examples/python
+    "$bin/mypy" --cache-dir "$tools/mypy" src ../examples/python-delegation ../examples/python-grpc ../examples/quickstart
+    exit
+fi
 # The service that `make bench PART=packages` measures.
 if [ "${2:-}" = --bench-service ]; then
     shift 2
@@ -40,10 +49,5 @@ fi
 "$tools/mcp2/bin/pytest" --quiet -p no:cacheprovider tests/test_mcp*.py >"$tools/mcp2.log" 2>&1 &
 mcp2=$!
 trap 'wait; cat "$tools/mcp2.log"' EXIT
-bin=$tools/mcp1/bin
-"$bin/ruff" check . ../examples/python ../examples/python-delegation ../examples/python-grpc ../examples/quickstart
-"$bin/ruff" format --check . ../examples/python ../examples/python-delegation ../examples/python-grpc ../examples/quickstart
-"$bin/mypy" --cache-dir "$tools/mypy" src tests ../examples/python
-"$bin/mypy" --cache-dir "$tools/mypy" src ../examples/python-delegation ../examples/python-grpc ../examples/quickstart
 "$bin/pytest" --quiet
 wait "$mcp2"

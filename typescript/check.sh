@@ -1,7 +1,8 @@
 #!/bin/sh
-# typescript/check.sh DIR [TEST | --install]: lint, types and tests of the TypeScript package, or one file of
-# tests. It works in DIR, where its tools are installed once; --install does only that. The tests start a node:
-# CHANCERY_BIN names the binary, or the workspace's debug build is taken.
+# typescript/check.sh DIR [TEST | --lint | --install]: runs the tests of the TypeScript package, or one file
+# of them. --lint runs the linter and the type checker instead. It works in DIR, where its tools are installed
+# once; --install does only that. The tests start a node: CHANCERY_BIN names the binary, by default the
+# workspace's debug build.
 set -eu
 tools=${1:?usage: typescript/check.sh DIRECTORY-FOR-TOOLS}
 cd "$(dirname "$0")"
@@ -31,6 +32,12 @@ if [ "$(node -p '!!process.features.typescript')" != true ]; then
     PATH=$PWD/node_modules/$node/bin:$PATH
 fi
 [ "${2:-}" != --install ] || exit 0
+if [ "${2:-}" = --lint ]; then
+    node_modules/.bin/biome check .
+    node_modules/.bin/tsc
+    node_modules/.bin/tsc -p tsconfig.build.json
+    exec node_modules/.bin/tsc -p tsconfig.examples.json
+fi
 # The service that `make bench PART=packages` measures.
 if [ "${2:-}" = --bench-service ]; then
     shift 2
@@ -40,8 +47,5 @@ fi
 if [ $# -gt 1 ]; then
     exec node --test "test/$2.ts"
 fi
-node_modules/.bin/biome check .
-node_modules/.bin/tsc
 node_modules/.bin/tsc -p tsconfig.build.json
-node_modules/.bin/tsc -p tsconfig.examples.json
 node --test test/*.test.ts

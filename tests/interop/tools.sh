@@ -30,7 +30,7 @@ once "$0" "$here"/*.mjs "$here"/keycloak-realm.json "$here"/tls-peer/*
 
 printf 'interop: installing grpcurl, grpcio, zlint, pkilint, nginx, TLS peers and two issuers into %s\n' "$into"
 python3 -m venv "$into/python"
-"$into/python/bin/pip" install --quiet --disable-pip-version-check \
+"$into/python/bin/pip" install --quiet --disable-pip-version-check --no-compile \
     "grpcio==$GRPCIO" "grpcio-tools==$GRPCIO" "pkilint==$PKILINT" \
     "openapi-spec-validator==$OPENAPI" "pyjwt[crypto]==$PYJWT"
 install_go

@@ -18,7 +18,7 @@ start_node "$@"
 
 export RESOURCE="http://127.0.0.1:$4/mcp" AGENT=spiffe://dev.internal/client KEYS="$work/keys"
 export CHANCERY_SOCKET="$work/endpoint.sock"
-export PYTHONPATH="$here/../../../python/src" PYTHONDONTWRITEBYTECODE=1
+export PYTHONPATH="$here/../../../python/src"
 
 mkdir "$KEYS"
 make_key rsa -algorithm RSA -pkeyopt rsa_keygen_bits:2048

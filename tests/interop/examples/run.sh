@@ -45,7 +45,7 @@ start spring java -jar "$into/java-spring/target/ledger.jar" --server.port="$5" 
 await spring answers "$ledger"
 agents_call Spring
 
-export KEYS="$work/keys" PYTHONPATH="$here/../clients/python" PYTHONDONTWRITEBYTECODE=1
+export KEYS="$work/keys" PYTHONPATH="$here/../clients/python"
 mkdir -p keys pod/cluster
 make_key platform -algorithm RSA -pkeyopt rsa_keygen_bits:2048
 "$into/python/bin/python" "$here/../clients/python/ci.py" >keys/platform.json
