@@ -252,9 +252,9 @@ impl State {
         over
     }
 
-    /// The last finding that says the same, if this one adds nothing to it. `now_ms`: by the calendar.
+    /// The latest finding that `spec` would only repeat. `now_ms` is the cluster's wall clock.
     #[must_use]
-    pub fn said_before(&self, spec: &FindingSpec, now_ms: u64) -> Option<Revision> {
+    pub fn duplicate_of(&self, spec: &FindingSpec, now_ms: u64) -> Option<Revision> {
         let mut same = self.findings().rev().filter(|known| known.is_of(spec));
         let known = same.next()?;
         let is_quiet = known
@@ -265,7 +265,7 @@ impl State {
 
     /// How many idle agents may be suspended now: one in a hundred a day.
     #[must_use]
-    pub fn holds_left(&self, now_ms: u64) -> usize {
+    pub fn idle_suspensions_left(&self, now_ms: u64) -> usize {
         let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < DAY_MS;
         let held = (self.findings()).filter(|known| known.held_ms.is_some_and(is_recent));
         let most = (self.agent_count() / 100).clamp(FEWEST_HELD_A_DAY, MOST_HELD_A_DAY);

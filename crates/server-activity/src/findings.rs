@@ -62,7 +62,7 @@ impl Detector {
         let waiting = std::mem::take(&mut self.waiting);
         let specs = self.specs(known, waiting, now);
         let is_news = |spec: &FindingSpec| {
-            consensus.read_state(|state| state.said_before(spec, state.calendar_ms()).is_none())
+            consensus.read_state(|state| state.duplicate_of(spec, state.calendar_ms()).is_none())
         };
         let is_within_quota = |spec: &FindingSpec| {
             consensus.read_state(|state| has_room(state.findings().map(|it| &**it), spec))

@@ -39,9 +39,9 @@ impl IdleAgents {
         let mut idle = idle(consensus, known, now, idle_s / 3 * 2);
         consensus.read_state(|state| idle.retain(|it| !state.is_template(&it.agent)));
         let (over, soon): (Vec<_>, Vec<_>) = idle.into_iter().partition(|it| it.idle_s >= idle_s);
-        let most = consensus.read_state(|state| state.holds_left(state.calendar_ms()));
+        let most = consensus.read_state(|state| state.idle_suspensions_left(state.calendar_ms()));
         let is_news = |spec: &FindingSpec| {
-            consensus.read_state(|state| state.said_before(spec, state.calendar_ms()).is_none())
+            consensus.read_state(|state| state.duplicate_of(spec, state.calendar_ms()).is_none())
         };
         for spec in over.iter().map(Idle::held).filter(is_news).take(most) {
             propose(consensus, spec).await;

@@ -19,7 +19,7 @@ impl Transition<'_> {
     pub(super) fn raise_finding(&mut self, spec: &FindingSpec) -> Result<Answer, Rejection> {
         spec.check()?;
         let now_ms = self.now.calendar_ms();
-        if let Some(known) = self.state.said_before(spec, now_ms) {
+        if let Some(known) = self.state.duplicate_of(spec, now_ms) {
             return Err(Rejection::new(Reason::FindingKnown, known));
         }
         let is_holding = self
@@ -29,7 +29,7 @@ impl Transition<'_> {
         let held = spec.agent.as_ref().filter(|_| spec.hold && is_holding);
         let held = held.filter(|agent| !self.state.is_template(agent));
         if let Some(agent) = held {
-            if self.state.holds_left(now_ms) == 0 {
+            if self.state.idle_suspensions_left(now_ms) == 0 {
                 return Err(Rejection::new(Reason::HoldsFull, "too many"));
             }
             self.suspend(&Subject::Agent(agent.clone()))?;

@@ -32,7 +32,7 @@ fn idle(name: &str, hold: bool) -> FindingSpec {
 fn look(world: &mut World, spec: FindingSpec) {
     if world
         .state
-        .said_before(&spec, world.state.calendar_ms())
+        .duplicate_of(&spec, world.state.calendar_ms())
         .is_none()
     {
         // There may have been enough for a day.
