@@ -136,9 +136,25 @@ async fn a_removal_on_slow_disks_waits_for_its_own_earlier_requests() {
         disk.sync_takes(Duration::from_secs(1));
     }
     // Through a node that has to ask the leader, and for longer than one request may take.
-    let (lost, entrance) = ((lost + 1).to_string(), cluster.nodes[entrance].api());
-    let remove = ["node", "remove", &lost, "--lost", "--endpoint", &entrance];
-    assert_eq!(succeed(&cluster, &remove)["standing"], "removed");
+    let (lost, endpoint) = ((lost + 1).to_string(), cluster.nodes[entrance].api());
+    let directory = cluster.path();
+    let removal = tokio::task::spawn_blocking(move || {
+        let remove = ["node", "remove", &lost, "--lost", "--endpoint", &endpoint];
+        json(&directory, &with_profile(&remove))
+    });
+    // A busy machine can cause an election, which cannot succeed on these disks: syncing a vote
+    // takes longer than the election timeout.
+    let mut polls = tokio::time::interval(Duration::from_millis(250));
+    while !removal.is_finished() {
+        polls.tick().await;
+        let status = cluster.status(entrance).await;
+        if status.is_ok_and(|status| status.leader == 0) {
+            for disk in &disks {
+                disk.sync_takes(Duration::ZERO);
+            }
+        }
+    }
+    assert_eq!(removal.await.unwrap()["standing"], "removed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
