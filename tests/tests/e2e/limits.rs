@@ -1,6 +1,12 @@
 //! Limits: `limits.rate` of agents, which each node applies by itself, rejected requests, and slow ones.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use chancery_client::{Identity, MintStream, Refusal, meta, v1};
 use chancery_tests::{
@@ -238,9 +244,19 @@ async fn strangers_who_never_finish_a_form_keep_others_waiting_for_seconds_at_mo
     let key = agent.identity();
     keep_public_key(&cluster.operator(), &key).await;
     let (api, root) = (cluster.nodes[0].api(), cluster.root());
+    let was_full = Arc::new(AtomicBool::new(false));
+    // A stranger tries again until the limit has been seen: the signing client's probe may have had
+    // its slot, and on a busy machine the first may time out before the last has connected.
     let slow = (0..SLOW).map(|_| {
-        let (api, root) = (api.clone(), root.clone());
-        tokio::spawn(async move { https::begin_post(&api, &root, "/oauth/token", 100).await })
+        let (api, root, was_full) = (api.clone(), root.clone(), was_full.clone());
+        tokio::spawn(async move {
+            loop {
+                let answer = https::begin_post(&api, &root, "/oauth/token", 100).await;
+                if answer.status != 429 && was_full.load(Ordering::SeqCst) {
+                    return answer;
+                }
+            }
+        })
     });
     let slow: Vec<_> = slow.collect();
     let ask = async || {
@@ -254,6 +270,7 @@ async fn strangers_who_never_finish_a_form_keep_others_waiting_for_seconds_at_mo
         (ask().await == 429).then_some(())
     })
     .await;
+    was_full.store(true, Ordering::SeqCst);
     // Other requests have places of their own, and so have clients with a registered key.
     let keys = https::get(&api, &root, None, "/.well-known/jwks.json").await;
     assert_eq!(keys.status, 200, "{}", keys.body);
