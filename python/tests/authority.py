@@ -8,25 +8,37 @@ from __future__ import annotations
 
 import json
 import os
+import random
 import signal
 import socket
 import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 ROOT = Path(__file__).parents[2]
 CHANCERY = os.environ.get("CHANCERY_BIN") or str(ROOT / "target/debug/chancery")
+# Below the ports that Linux gives to outgoing connections and to listeners on port 0.
+PORTS = range(20_000, 32_000)
 
 
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+    """A free port that no other test gets while this process runs (tests/testing/src/lease.rs)."""
+    for port in random.SystemRandom().sample(PORTS, 100):
+        with (
+            suppress(OSError),
+            socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as lease,
+            socket.socket() as probe,
+        ):
+            lease.bind(f"\0chancery-tests/port/{port}")
+            probe.bind(("127.0.0.1", port))
+            lease.detach()
+            return port
+    raise AssertionError("no port is free")
 
 
 def wait_for(condition: Callable[[], object], what: str, seconds: float = 180) -> None:

@@ -5,7 +5,8 @@
 
 import assert from "node:assert/strict";
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
-import { generateKeyPairSync, sign } from "node:crypto";
+import { generateKeyPairSync, randomInt, sign } from "node:crypto";
+import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
@@ -14,13 +15,24 @@ import { setTimeout as pause } from "node:timers/promises";
 
 const CHANCERY = process.env.CHANCERY_BIN ?? join(import.meta.dirname, "../../target/debug/chancery");
 
+/**
+ * A free port that no other test gets while this process runs: an abstract socket is its lease.
+ * Node.js cannot bind the datagram sockets of tests/testing/src/lease.rs, so it uses a lower range.
+ */
 export async function freePort(): Promise<number> {
-  const probe = createServer().listen(0, "127.0.0.1");
-  await new Promise((resolve) => probe.once("listening", resolve));
-  const address = probe.address();
-  probe.close();
-  assert(address && typeof address === "object");
-  return address.port;
+  for (let attempt = 0; attempt < 100; attempt++) {
+    const port = randomInt(16_000, 20_000);
+    const [lease, probe] = [createServer().unref(), createServer()];
+    try {
+      await once(lease.listen(`\0chancery-tests/port/${port}`), "listening");
+      await once(probe.listen(port, "127.0.0.1"), "listening");
+      await once(probe.close(), "close");
+      return port;
+    } catch {
+      lease.close();
+    }
+  }
+  assert.fail("no port is free");
 }
 
 export async function until(condition: () => unknown, what: string): Promise<void> {
