@@ -211,7 +211,12 @@ async fn while_no_leader_answers_enforcement_waits_for_every_node() {
     let operator = operator_of(&cluster, asked);
     let committed = suspend(&operator, &agent, Wait::Committed, Duration::from_secs(5)).await;
     for position in [leader, other] {
-        cluster.nodes[position].signal(Signal::STOP);
+        let node = &cluster.nodes[position];
+        node.signal(Signal::STOP);
+        until("the node paused", || async {
+            node.is_paused().then_some(())
+        })
+        .await;
     }
     let token = &committed.consistency_token;
     let waiting = operator.await_enforced(token, Wait::Nodes, Duration::from_secs(1));

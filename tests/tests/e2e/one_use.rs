@@ -1,6 +1,6 @@
 //! Tokens that count once, when the node that minted them is killed or stops.
 
-use chancery_client::Client;
+use chancery_client::{Client, Error};
 use chancery_tests::{
     agent::Agent,
     cluster::{Cluster, impatient},
@@ -35,14 +35,17 @@ impl Scene {
         token_for(&agent, transfer().once()).await
     }
 
-    /// The answer of a node about a token: why it is refused, or that it is accepted.
-    async fn used(&self, service: &Client, token: &str) -> String {
+    /// The verdict of a node on a token: why it is refused, or that it is accepted.
+    async fn verdict(&self, service: &Client, token: &str) -> Result<String, Error> {
         let payer = self.agent.identity().certificate_thumbprint();
-        match redeem(service, redemption(token, Some(transfer()), payer)).await {
-            Ok(None) => "accepted".to_owned(),
-            Ok(Some(why)) => why,
-            Err(error) => error.to_string(),
-        }
+        let refusal = redeem(service, redemption(token, Some(transfer()), payer)).await?;
+        Ok(refusal.unwrap_or_else(|| "accepted".to_owned()))
+    }
+
+    /// The verdict, or the error if there is none.
+    async fn used(&self, service: &Client, token: &str) -> String {
+        let verdict = self.verdict(service, token).await;
+        verdict.unwrap_or_else(|error| error.to_string())
     }
 }
 
@@ -60,12 +63,10 @@ async fn a_token_is_void_once_the_process_that_minted_it_is_gone() {
 
     scene.cluster.start(2);
     let answers = until("the node had returned", || async {
-        let answers = [
-            scene.used(&service, &open).await,
-            scene.used(&service, &used).await,
-        ];
-        let is_known = answers.iter().all(|it| !it.contains(AWAY));
-        is_known.then_some(answers)
+        Some([
+            scene.verdict(&service, &open).await.ok()?,
+            scene.verdict(&service, &used).await.ok()?,
+        ])
     });
     // The new process knows neither, and an issuer that was closed verifies what it signed.
     // On a slow machine both may have expired meanwhile.

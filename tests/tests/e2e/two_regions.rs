@@ -11,7 +11,7 @@ use chancery_client::v1::subject::Subject;
 use chancery_tests::{
     agent::{Agent, OWNER, mint, register},
     chancery::json,
-    cluster::{Cluster, impatient},
+    cluster::{Cluster, impatient, patient},
     network::Network,
     stop::{suspend, suspend_at_any_time},
     until::until,
@@ -78,8 +78,9 @@ async fn refuses(cluster: &Cluster, agent: &Agent, position: usize) -> Duration 
     let client = cluster.client(&[position], Some(agent.identity()), impatient());
     let (begun, last) = (Instant::now(), Cell::new(Duration::ZERO));
     until("the node refused", || async {
+        let asked = begun.elapsed();
         if mint(&client).await.is_ok() {
-            last.set(begun.elapsed());
+            last.set(asked);
             return None;
         }
         Some(())
@@ -117,7 +118,7 @@ async fn a_region_that_is_cut_off_serves_nobody_and_the_others_go_on() {
     for name in ["wild-1", "wild-2", "wild-3"] {
         wild.push(Agent::register(&cluster, name).await);
     }
-    let operator = cluster.operator_at(0);
+    let operator = cluster.client(&[0], Some(cluster.operator_identity()), patient());
     let (mut registrations, mut stops) = (Vec::new(), Vec::new());
     for round in 0..11 {
         let one = Agent::unregistered(&format!("agent-{round}"), OWNER);
