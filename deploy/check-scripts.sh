@@ -4,5 +4,5 @@ set -eu
 cd "$(dirname "$0")/.."
 tests/need.sh shellcheck:shellcheck || exec tests/skip.sh "shell scripts: shellcheck is not installed"
 git ls-files | while IFS= read -r file; do
-    case $(head -c 9 "$file" | tr -cd '#!a-z/') in '#!/bin/sh'*) printf '%s\n' "$file" ;; esac
+    case $file:$(head -c 9 "$file" | tr -cd '#!a-z/') in *.sh:* | *':#!/bin/sh'*) printf '%s\n' "$file" ;; esac
 done | xargs shellcheck --external-sources --severity=warning
