@@ -48,6 +48,9 @@ SCRIPTED := beside:handbook beside:typescript python
 BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
 	oauth-clients examples conformance $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
 
+# Most processes of the tests are short-lived, and would clear huge pages that they hardly use.
+test test-crate: export MIMALLOC_ALLOW_THP ?= 0
+
 test: setup ## Run the Rust tests, the commands in the docs, and the tests of the Python and TypeScript packages
 	@tests/steps.sh binary idle:build-tests install-test-tools $(SCRIPTED) wait test-rust test-docs
 
