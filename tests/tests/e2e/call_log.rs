@@ -171,6 +171,12 @@ async fn reports_are_checked_searched_followed_and_archived() {
         (&json!(BILLING), &json!(person))
     );
 
+    // The node stores the foreign call's gap on a timer. The next report must be the last frame.
+    until("both gaps were stored", async || {
+        let verified = json(&home, &words("records verify --calls --data-dir n1"));
+        (verified["missing_calls"] == 8).then_some(())
+    })
+    .await;
     let follow = words("calls --follow --since 1h --output json --profile profile");
     let mut command = Command::new(binary());
     command
