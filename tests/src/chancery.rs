@@ -84,8 +84,8 @@ impl Build {
             output.status.success(),
             "chancery {} failed: {}{}",
             arguments.join(" "),
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr)
+            String::from_utf8_lossy(&output.stderr),
+            String::from_utf8_lossy(&output.stdout)
         );
         output
     }

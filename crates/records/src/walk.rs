@@ -1,8 +1,9 @@
 //! Walks the chain over all segments of a directory, from its start to its end.
 
-use std::{collections::BTreeSet, fs, io, ops::ControlFlow, path::Path};
+use std::{collections::BTreeSet, fs, io, ops::ControlFlow, path::Path, thread, time::Duration};
 
 use chancery_credential::NodeNumber;
+use chancery_machine::SystemClock;
 
 use super::{
     Cause, Gap,
@@ -400,12 +401,12 @@ impl Walk<'_> {
             )),
             (_, Some(why)) => Err(why),
             (Some(close), None) if close.ending == Ending::Rotated => {
-                if exists(self.directory, reader.header().segment + 1) {
+                if await_segment(self.directory, reader.header().segment + 1, close.at_ms) {
                     return Ok(Standing::Closed);
                 }
                 Err(
                     "the segment was rotated, but the next segment is missing (this is expected \
-                     only while the node is running with a full disk)"
+                     only while the node is running with a full or stalled disk)"
                         .to_owned(),
                 )
             }
@@ -413,6 +414,24 @@ impl Walk<'_> {
         }
     }
 }
+
+/// Whether a segment exists, or appears soon after its predecessor was closed at `closed_ms`. A
+/// running node syncs the closed segment before it creates the next, so a reader can see the
+/// directory between these steps. An older rotation causes no wait.
+fn await_segment(directory: &Path, segment: u64, closed_ms: u64) -> bool {
+    let age_ms = SystemClock::wall_ms().checked_sub(closed_ms);
+    for _ in (age_ms.unwrap_or(ROTATION_MS)..ROTATION_MS).step_by(POLL_MS.into()) {
+        if exists(directory, segment) {
+            return true;
+        }
+        thread::sleep(Duration::from_millis(POLL_MS.into()));
+    }
+    exists(directory, segment)
+}
+
+/// How long a rotation may take before the missing segment is reported as damage.
+const ROTATION_MS: u64 = 5_000;
+const POLL_MS: u8 = 5;
 
 /// Why reading stopped, for a segment that ends within a frame.
 const TORN: &str = "the segment ends in the middle of a frame";
