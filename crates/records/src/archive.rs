@@ -10,10 +10,10 @@ use std::{
 
 use super::{
     files::{self, create, put},
-    format::{sealed_path, segment_path},
-    read::Opening,
+    format::{Ending, sealed_path, segment_path},
+    read::{Opening, SegmentReader, Step},
     sums,
-    walk::{NO_SEGMENTS, segments},
+    walk::{NO_SEGMENTS, await_segment, segments},
 };
 
 /// What was copied.
@@ -24,7 +24,7 @@ pub struct Archived {
     /// How many bytes.
     pub bytes: u64,
     /// The segments that the node deleted before they were copied: after the first, whose end may be missing, too, up to the
-    /// second.
+    /// second. Equal numbers mean that only the end of that segment is missing.
     pub missed: Option<(u64, u64)>,
 }
 
@@ -35,7 +35,9 @@ pub struct Archived {
 /// When a directory or a file cannot be read or written; [`io::ErrorKind::AlreadyExists`] when `to` has records that do not
 /// belong to these.
 pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
-    let present = segments(from)?;
+    // The copy is complete only up to the time at which it begins.
+    let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+    let mut present = segments(from)?;
     if present.is_empty() {
         return Err(io::Error::new(io::ErrorKind::NotFound, NO_SEGMENTS));
     }
@@ -47,25 +49,54 @@ pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
     let mut archived = Archived::default();
     let had = segments(to)?.last().copied().unwrap_or(0);
     check_same(from, to, had, present.last().copied().unwrap_or(0))?;
-    if let Some(first) = present.first().copied().filter(|first| *first > had + 1) {
-        archived.missed = Some((had, first - 1));
-    }
     // The last one that was copied may have been open then.
-    for segment in present.into_iter().filter(|segment| *segment >= had) {
+    present.retain(|segment| *segment >= had);
+    let mut copied = None;
+    while let Some(segment) = present.pop_first() {
         let Some(bytes) = copy_segment(from, to, segment)? else {
             continue;
         };
+        let previous = copied.replace(segment).unwrap_or(had);
+        if segment > previous + 1 || (previous == had && lacks_end(to, had)) {
+            let after = archived.missed.map_or(previous, |(after, _)| after);
+            archived.missed = Some((after, segment - 1));
+        }
         archived.segments += 1;
         archived.bytes += bytes;
+        // A copy that ends with a rotation would verify as damaged without the next segment.
+        if present.is_empty()
+            && let Some(closed_ms) = rotated_at(to, segment)?
+            && await_segment(from, segment + 1, closed_ms)
+        {
+            present.insert(segment + 1);
+        }
     }
     archived.bytes += sums::copy(from, to)?;
-    let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let staged = to.join("copied.tmp");
     let mut marker = create(&staged)?;
     marker.write_all(now.as_bytes())?;
     marker.sync_all()?;
     put(&staged, &to.join(COPIED))?;
     Ok(archived)
+}
+
+/// Whether a segment is shorter than the header of the next one says.
+fn lacks_end(directory: &Path, segment: u64) -> bool {
+    let next = Opening::read(directory, segment + 1);
+    match (files::open(directory, segment), next) {
+        (Ok((_, bytes)), Ok(next)) => bytes < next.header.former.length,
+        _ => false,
+    }
+}
+
+/// The time at which a segment was closed, if another segment follows it.
+fn rotated_at(directory: &Path, segment: u64) -> io::Result<Option<u64>> {
+    let Ok(mut reader) = SegmentReader::open(directory, segment, u64::MAX) else {
+        return Ok(None);
+    };
+    while !matches!(reader.step()?, Step::End | Step::Torn | Step::Damaged(_)) {}
+    let close = reader.closed().filter(|it| it.ending == Ending::Rotated);
+    Ok(close.map(|it| it.at_ms))
 }
 
 /// When a directory was last copied to, if it is an archive: what its node did later is not there.

@@ -85,6 +85,7 @@ pub(super) fn walk(directory: &Path, visitor: &mut dyn Visitor) -> io::Result<Wa
         former: None,
         node: None,
         missing: Vec::new(),
+        vanished: Vec::new(),
     };
     let mut segments = segments(directory)?;
     if segments.is_empty() {
@@ -147,6 +148,8 @@ struct Walk<'a> {
     node: Option<NodeNumber>,
     /// Ranges of segments that are missing: first and last.
     missing: Vec<(u64, u64)>,
+    /// Segments that were listed, but deleted before they were read.
+    vanished: Vec<u64>,
 }
 
 impl Walk<'_> {
@@ -168,6 +171,10 @@ impl Walk<'_> {
 
     /// Reports missing segments as damage, unless the chain says that they were deleted.
     fn report_missing(&mut self) {
+        let vanished = self.vanished.iter().copied();
+        let unexplained = vanished.filter(|segment| *segment > self.walked.deleted_through);
+        self.missing
+            .extend(unexplained.map(|segment| (segment, segment)));
         for (from, to) in std::mem::take(&mut self.missing) {
             // A node deletes the oldest first. A hole behind them is in a copy.
             if from > self.walked.first && to <= self.walked.deleted_through {
@@ -203,17 +210,10 @@ impl Walk<'_> {
     ) -> io::Result<ControlFlow<(), Option<Standing>>> {
         let opening = match Opening::read(self.directory, segment) {
             Ok(opening) => opening,
-            // Deleted since the directory was listed.
-            Err(Unopened::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
-                self.missing.push((segment, segment));
-                self.former = None;
-                return Ok(ControlFlow::Continue(None));
-            }
-            Err(Unopened::Io(error)) => return Err(error),
-            Err(Unopened::Damaged(why)) => {
-                self.damage(segment, 0, why);
-                self.former = None;
-                return Ok(ControlFlow::Continue(None));
+            Err(why) => {
+                return self
+                    .skip(segment, why)
+                    .map(|()| ControlFlow::Continue(None));
             }
         };
         let next = next.and_then(|next| Opening::read(self.directory, next).ok());
@@ -224,6 +224,19 @@ impl Walk<'_> {
             return Ok(ControlFlow::Continue(None));
         }
         self.read(&opening, next.as_ref(), visitor)
+    }
+
+    /// Notes a segment that cannot be opened.
+    fn skip(&mut self, segment: u64, why: Unopened) -> io::Result<()> {
+        self.former = None;
+        match why {
+            Unopened::Io(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.vanished.push(segment);
+            }
+            Unopened::Io(error) => return Err(error),
+            Unopened::Damaged(why) => self.damage(segment, 0, why),
+        }
+        Ok(())
     }
 
     /// Checks the beginning of a segment against the end of the previous one.
@@ -282,10 +295,10 @@ impl Walk<'_> {
         let length = linked.map_or(u64::MAX, |next| next.header.former.length);
         let mut reader = match SegmentReader::open(self.directory, segment, length) {
             Ok(reader) => reader,
-            Err(Unopened::Io(error)) => return Err(error),
-            Err(Unopened::Damaged(why)) => {
-                self.damage(segment, 0, why);
-                return Ok(ControlFlow::Continue(None));
+            Err(why) => {
+                return self
+                    .skip(segment, why)
+                    .map(|()| ControlFlow::Continue(None));
             }
         };
         visitor.passed(&reader);
@@ -418,7 +431,7 @@ impl Walk<'_> {
 /// Whether a segment exists, or appears soon after its predecessor was closed at `closed_ms`. A
 /// running node syncs the closed segment before it creates the next, so a reader can see the
 /// directory between these steps. An older rotation causes no wait.
-fn await_segment(directory: &Path, segment: u64, closed_ms: u64) -> bool {
+pub(super) fn await_segment(directory: &Path, segment: u64, closed_ms: u64) -> bool {
     let age_ms = SystemClock::wall_ms().checked_sub(closed_ms);
     for _ in (age_ms.unwrap_or(ROTATION_MS)..ROTATION_MS).step_by(POLL_MS.into()) {
         if exists(directory, segment) {

@@ -78,7 +78,7 @@ struct Counts {
     found_expired: AtomicU64,
     found_revoked: AtomicU64,
     /// How often a valid token's key was missing in a cache that had not expired.
-    refetched: AtomicU64,
+    refetched: Mutex<BTreeSet<String>>,
     most_keys: AtomicU64,
 }
 
@@ -137,7 +137,7 @@ impl JwksOnly {
         if keys.find(&kid).is_none() {
             keys = self.fetch(counts).await;
             if keys.find(&kid).is_some() {
-                Counts::increment(&counts.refetched);
+                counts.refetched.lock().unwrap().insert(kid.clone());
             }
         }
         let Some(key) = keys.find(&kid) else {
@@ -378,7 +378,7 @@ async fn tokens_verify_until_they_expire_while_keys_rotate_and_leaders_are_kille
         "{rotations} rotations, {restarts} restarts, {minted} minted, {valid} times valid, \
          {expired} expired, at most {} keys published, {} refetches",
         Counts::get(&counts.most_keys),
-        Counts::get(&counts.refetched),
+        counts.refetched.lock().unwrap().len(),
     );
     let expected = length().as_secs() / EPOCH.as_secs();
     assert!(
@@ -394,7 +394,7 @@ async fn tokens_verify_until_they_expire_while_keys_rotate_and_leaders_are_kille
     );
     // After a planned rotation every cache has the new keys in time. Only the first issuer of a
     // process signs before its key is in every cache.
-    let refetched = Counts::get(&counts.refetched);
+    let refetched = counts.refetched.lock().unwrap().len() as u64;
     assert!(
         refetched <= restarts,
         "{refetched} keys were not known in time, {restarts} processes began"

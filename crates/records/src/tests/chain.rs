@@ -108,24 +108,6 @@ fn a_missing_segment_is_found_the_last_one_too() {
     assert!(!node.verify().damage.is_empty());
 }
 
-#[test]
-fn a_rotation_in_progress_is_not_reported_as_damage() {
-    let node = TestNode::with(RecordLimits {
-        segment_bytes: 300,
-        ..RecordLimits::default()
-    });
-    let records = node.start(1, 1);
-    for segment in 1..=30 {
-        mint(records.recorder(), segment, 2);
-        until("another segment was begun", || {
-            let report = node.verify();
-            assert_eq!(report.damage, []);
-            report.segments.last().unwrap().segment > segment
-        });
-    }
-    close(records);
-}
-
 /// A segment of another chain does not fit, although it is valid in itself.
 #[test]
 fn a_segment_of_another_chain_is_found() {

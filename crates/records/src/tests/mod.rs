@@ -13,6 +13,7 @@ mod keeping;
 mod names;
 mod noted;
 mod proving;
+mod running_node;
 
 use std::{
     fs,

@@ -25,9 +25,14 @@ async fn leadership_is_transferred_and_nodes_are_demoted_and_promoted() {
     let leader = cluster.leader(&[0, 1, 2]).await;
     let next = (leader + 1) % 3;
     let number = (next + 1).to_string();
-    let moved = succeed(&cluster, &["node", "transfer", &number]);
-    assert_eq!(moved["leader"], next + 1);
-    assert_eq!(cluster.leader(&[0, 1, 2]).await, next);
+    // A node that stalls for an election timeout loses the leadership to another.
+    for attempt in 1..=2 {
+        let moved = succeed(&cluster, &["node", "transfer", &number]);
+        if moved["leader"] == next + 1 && cluster.leader(&[0, 1, 2]).await == next {
+            break;
+        }
+        assert!(attempt < 2, "{moved}");
+    }
 
     // The leader itself is demoted: it transfers leadership first, and then serves as a learner.
     succeed(&cluster, &["node", "demote", &number]);

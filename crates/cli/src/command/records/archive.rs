@@ -81,13 +81,18 @@ pub fn run(args: &ArchiveArgs, output: Output) -> Result<(), Failure> {
     let Some((after, through)) = archived.missed else {
         return Ok(());
     };
-    Err(Failure {
-        reason: "RECORDS_MISSED".to_owned(),
-        ..Failure::local(format_args!(
+    let missed = if after == through {
+        format!("segment {after} was deleted before its end could be archived")
+    } else {
+        format!(
             "segments {} to {through} were deleted before they could be archived, and the end of \
              segment {after} may also be missing",
             after + 1
-        ))
+        )
+    };
+    Err(Failure {
+        reason: "RECORDS_MISSED".to_owned(),
+        ..Failure::local(missed)
     }
     .next("archive more often, or raise `records.keep_bytes` in the node's `node.toml`"))
 }
