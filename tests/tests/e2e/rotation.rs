@@ -77,7 +77,7 @@ struct Counts {
     found_valid: AtomicU64,
     found_expired: AtomicU64,
     found_revoked: AtomicU64,
-    /// How often a valid token's key was missing in a cache that had not expired.
+    /// The keys of valid tokens that were missing in a cache that had not expired.
     refetched: Mutex<BTreeSet<String>>,
     most_keys: AtomicU64,
 }
