@@ -85,14 +85,11 @@ struct Chancery {
 }
 
 fn main() -> ExitCode {
-    let command = help::with_read_aliases(without_empty_variables(Chancery::command()));
-    let mut command = help::grouped(examples::with_examples(command));
-    let parsed = command
-        .try_get_matches_from_mut(std::env::args_os())
-        .and_then(|matches| Chancery::from_arg_matches(&matches));
-    let chancery = match parsed {
+    // A valid command line shows no help, so the examples are added only after an error.
+    let with_help = |command| help::grouped(examples::with_examples(command));
+    let chancery = match parse(|command| command).or_else(|_| parse(with_help)) {
         Ok(chancery) => chancery,
-        Err(error) => return report_usage(&error.format(&mut command)),
+        Err(error) => return report_usage(&error),
     };
     let output = Output::new(chancery.output);
     match run(&chancery.command, output) {
@@ -106,6 +103,16 @@ fn main() -> ExitCode {
             ExitCode::from(failure.kind.exit_code())
         }
     }
+}
+
+/// Parses the arguments of the process. A request for help is returned as an error.
+fn parse(add_help: fn(clap::Command) -> clap::Command) -> Result<Chancery, clap::Error> {
+    let command = help::with_read_aliases(without_empty_variables(Chancery::command()));
+    let mut command = add_help(command);
+    command
+        .try_get_matches_from_mut(std::env::args_os())
+        .and_then(|matches| Chancery::from_arg_matches(&matches))
+        .map_err(|error| error.format(&mut command))
 }
 
 /// Makes every option ignore its environment variable when that is empty, as Compose files and
