@@ -2,11 +2,15 @@
 
 use std::{future::Future, time::Duration};
 
+use tokio::time::Instant;
+
 /// How long a condition may take on a busy machine before the test gives up.
 const PATIENCE: Duration = Duration::from_secs(60);
-const POLL_EVERY: Duration = Duration::from_millis(20);
+const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
-/// Polls until `condition` returns something.
+/// Polls until `condition` returns something. A slow condition, such as one that runs a command, is
+/// polled less often as the wait grows, so that waiting does not keep a core busy.
 ///
 /// # Panics
 /// When it returns nothing for a minute.
@@ -16,12 +20,14 @@ where
     Fut: Future<Output = Option<T>>,
 {
     let polling = async {
-        let mut interval = tokio::time::interval(POLL_EVERY);
+        let first = Instant::now();
         loop {
-            interval.tick().await;
+            let latest = Instant::now();
             if let Some(found) = condition().await {
                 return found;
             }
+            let pause = (latest.elapsed() * 8).min(first.elapsed() / 5);
+            tokio::time::sleep(pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
         }
     };
     tokio::time::timeout(PATIENCE, polling)

@@ -253,13 +253,14 @@ async fn write(operator: Client, writer: usize) -> Written {
 /// Mints until `stop` is set. Returns the number of tokens.
 async fn mint_until(agent: Client, stop: Arc<AtomicBool>) -> usize {
     let mut minted = 0;
+    let mut pace = tokio::time::interval(Duration::from_millis(10));
     while !stop.load(Ordering::Relaxed) {
+        pace.tick().await;
         agent
             .mint(wanted())
             .await
             .expect("one node of three is lost at a time");
         minted += 1;
-        tokio::task::yield_now().await;
     }
     minted
 }

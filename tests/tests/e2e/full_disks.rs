@@ -14,7 +14,7 @@ use v1::subject::Subject;
 /// The size of each node's disk, an eighth of which is reserved.
 const DISK_MIB: u32 = 256;
 /// The free space before the registrations, a little more than is reserved.
-const LEFT_MIB: u64 = 40;
+const LEFT_MIB: u64 = 35;
 const FLEET: usize = 64;
 
 fn fleet(number: usize) -> Vec<v1::AgentSpec> {

@@ -10,6 +10,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use chancery_client::Client;
@@ -75,14 +76,16 @@ async fn kept(cluster: &Cluster, keepers: usize) {
     .await;
 }
 
-/// Mints without a pause, and returns how many tokens there were, all of which were accepted.
+/// Mints 100 tokens per second, and counts them. `keys` has to accept each one.
 async fn mint_on(
     client: Client,
     keys: Arc<ReadOnce>,
     stop: Arc<AtomicBool>,
     minted: Arc<AtomicU64>,
 ) {
+    let mut pace = tokio::time::interval(Duration::from_millis(10));
     while !stop.load(Ordering::Acquire) {
+        pace.tick().await;
         let token = mint(&client).await.expect("some node mints").token;
         assert_eq!(keys.refuses(&token), None);
         minted.fetch_add(1, Ordering::AcqRel);

@@ -93,7 +93,9 @@ async fn refuses(cluster: &Cluster, agent: &Agent, position: usize) -> Duration 
 async fn stays_calm(cluster: &Cluster, position: usize) {
     let term = cluster.status(position).await.unwrap().term;
     let begun = Instant::now();
+    let mut pace = tokio::time::interval(Duration::from_millis(100));
     while begun.elapsed() < CALM {
+        pace.tick().await;
         assert_eq!(cluster.status(position).await.unwrap().term, term);
     }
 }
