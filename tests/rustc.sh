@@ -8,11 +8,20 @@ case " $* " in
 *" --test "*"/debug/deps "* | *" --crate-name chancery "*"/debug/deps "*) set -- "$@" -C relocation-model=static ;;
 esac
 
-# Test executables and examples compile in less than half the time without optimization. The libraries
-# that they link stay optimized, and packages above opt-level 1 keep their level.
 case " $* " in
 # Its tests check that the optimizer does not remove the wiping of keys.
 *" --crate-name chancery_credential "*) exec "$@" ;;
-*" opt-level=1 "*" --test "* | *" opt-level=1 "*"/debug/examples "*) exec "$@" -C opt-level=0 ;;
+*" --test "* | *"/debug/examples "*) ;;
 *) exec "$@" ;;
 esac
+
+# Test executables and examples compile in less than half the time without optimization and debug
+# information. The libraries that they link keep both, and packages above opt-level 1 keep their level.
+set -- "$@" -C debuginfo=0
+case " $* " in *" opt-level=1 "*) set -- "$@" -C opt-level=0 ;; esac
+
+# Incremental data slows a compilation down, and pays off only if the code is compiled again.
+if [ -n "${CHANCERY_FIRST_TEST_BUILD:-}" ]; then
+    set -- "${@/#incremental=*/codegen-units=4}"
+fi
+exec "$@"
