@@ -110,11 +110,11 @@ fn verified(node: &Node) -> Value {
 /// Flips a bit in the middle of a node's oldest segment, which is compressed by now or soon.
 fn flip_a_bit(node: &Node) {
     let segment = node.directory().join("records/00000000000000000001.seg");
-    let compressed = segment.with_extension("seg.zst");
-    let path = if compressed.exists() {
-        compressed
-    } else {
+    // An interrupted compression leaves both files, and readers take the uncompressed one.
+    let path = if segment.exists() {
         segment
+    } else {
+        segment.with_extension("seg.zst")
     };
     let mut bytes = fs::read(&path).unwrap();
     let middle = bytes.len() / 2;
