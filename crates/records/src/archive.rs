@@ -24,7 +24,7 @@ pub struct Archived {
     /// How many bytes.
     pub bytes: u64,
     /// The segments that the node deleted before they were copied: after the first, whose end may be missing, too, up to the
-    /// second. Equal numbers mean that only the end of that segment is missing.
+    /// second. Equal numbers mean that only the end of that segment is missing. Of several such ranges, this is the first.
     pub missed: Option<(u64, u64)>,
 }
 
@@ -58,11 +58,14 @@ pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
         };
         let previous = copied.replace(segment).unwrap_or(had);
         if segment > previous + 1 || (previous == had && lacks_end(to, had)) {
-            let after = archived.missed.map_or(previous, |(after, _)| after);
-            archived.missed = Some((after, segment - 1));
+            archived.missed.get_or_insert((previous, segment - 1));
         }
         archived.segments += 1;
         archived.bytes += bytes;
+        // A listing can miss a segment that is being compressed.
+        if !present.is_empty() && files::exists(from, segment + 1) {
+            present.insert(segment + 1);
+        }
         // A copy that ends with a rotation would verify as damaged without the next segment.
         if present.is_empty()
             && let Some(closed_ms) = rotated_at(to, segment)?

@@ -171,8 +171,10 @@ impl Walk<'_> {
 
     /// Reports missing segments as damage, unless the chain says that they were deleted.
     fn report_missing(&mut self) {
+        // The node did not delete a segment while an older one is still there.
+        let is_pruned = !exists(self.directory, self.walked.first);
         let vanished = self.vanished.iter().copied();
-        let unexplained = vanished.filter(|segment| *segment > self.walked.deleted_through);
+        let unexplained = vanished.filter(|it| !is_pruned || *it > self.walked.deleted_through);
         self.missing
             .extend(unexplained.map(|segment| (segment, segment)));
         for (from, to) in std::mem::take(&mut self.missing) {

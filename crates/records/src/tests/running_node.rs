@@ -3,7 +3,7 @@
 use super::*;
 use crate::{archive, files};
 
-/// Calls `read` repeatedly during 30 rotations. It returns the last segment that it saw.
+/// Calls `read` repeatedly during 30 rotations. `read` returns the last segment that it saw.
 fn during_rotations(read: impl Fn(&TestNode) -> u64) {
     let node = TestNode::with(RecordLimits {
         segment_bytes: 300,
@@ -64,6 +64,21 @@ fn segments_that_vanish_during_a_search_are_damage_unless_the_node_deleted_them(
         let damaged: Vec<_> = damage.iter().map(|it| it.segment).collect();
         assert_eq!(damaged, if is_by_node { vec![] } else { vec![2] });
     }
+}
+
+#[test]
+fn an_unreachable_segment_of_an_archive_is_damage_although_the_node_deleted_its_own() {
+    let (mut node, to) = (TestNode::new(), TestNode::new());
+    (1..=3).for_each(|process| run(&node, process));
+    archive(node.path(), to.path()).unwrap();
+    node.limits.keep_seconds = 0;
+    run(&node, 4);
+    archive(node.path(), to.path()).unwrap();
+    let report = to.verify();
+    assert_eq!((report.damage.len(), report.deleted_through), (0, 3));
+    fs::remove_file(to.segment(2)).unwrap();
+    std::os::unix::fs::symlink("unmounted", to.segment(2)).unwrap();
+    assert_eq!(to.verify().damage[0].segment, 2);
 }
 
 #[test]
