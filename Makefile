@@ -51,7 +51,7 @@ BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
 # Most processes of the tests are short-lived, and would clear huge pages that they hardly use.
 test test-crate: export MIMALLOC_ALLOW_THP ?= 0
 # See tests/rustc.sh.
-test: export CHANCERY_FIRST_TEST_BUILD := $(if $(wildcard $(TARGET)/debug/deps/e2e-*),,1)
+test: export CHANCERY_FIRST_TEST_BUILD := $(if $(filter-out %.d,$(wildcard $(TARGET)/debug/deps/e2e-*)),,1)
 
 test: setup ## Run the Rust tests, the commands in the docs, and the tests of the Python and TypeScript packages
 	@tests/steps.sh binary idle:build-tests install-test-tools $(SCRIPTED) wait test-rust test-docs

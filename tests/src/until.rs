@@ -14,7 +14,27 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 ///
 /// # Panics
 /// When it returns nothing for a minute.
-pub async fn until<T, F, Fut>(what: &str, mut condition: F) -> T
+pub async fn until<T, F, Fut>(what: &str, condition: F) -> T
+where
+    F: FnMut() -> Fut,
+    Fut: Future<Output = Option<T>>,
+{
+    poll(what, LONGEST_PAUSE, condition).await
+}
+
+/// Like [`until`], for a wait whose duration is measured: the pauses do not grow.
+///
+/// # Panics
+/// When `condition` returns nothing for a minute.
+pub async fn until_promptly<T, F, Fut>(what: &str, condition: F) -> T
+where
+    F: FnMut() -> Fut,
+    Fut: Future<Output = Option<T>>,
+{
+    poll(what, SHORTEST_PAUSE, condition).await
+}
+
+async fn poll<T, F, Fut>(what: &str, longest_pause: Duration, mut condition: F) -> T
 where
     F: FnMut() -> Fut,
     Fut: Future<Output = Option<T>>,
@@ -27,7 +47,7 @@ where
                 return found;
             }
             let pause = (latest.elapsed() * 8).min(first.elapsed() / 5);
-            tokio::time::sleep(pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
+            tokio::time::sleep(pause.clamp(SHORTEST_PAUSE, longest_pause)).await;
         }
     };
     tokio::time::timeout(PATIENCE, polling)

@@ -13,7 +13,7 @@ use chancery_tests::{
     cluster::{Cluster, impatient},
     network::Network,
     released::Release,
-    until::until,
+    until::until_promptly,
 };
 
 use crate::ROUNDS;
@@ -33,7 +33,7 @@ pub async fn restart() -> Option<Ratio> {
         let began = Instant::now();
         cluster.start(0);
         // Short attempts with new clients, so that no backoff is measured.
-        until("it minted", || async {
+        until_promptly("it minted", || async {
             let client = cluster.client(
                 &[0],
                 Some(agent.identity()),
