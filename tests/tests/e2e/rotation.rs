@@ -33,6 +33,8 @@ const LONG: Duration = Duration::from_secs(240);
 const KEPT_EPOCHS: u64 = 14;
 /// How long a verifier caches the published keys.
 const MAX_AGE: Duration = Duration::from_secs(2);
+/// How often a verifier asks for the keys while no node serves them.
+const RETRY_EVERY: Duration = Duration::from_millis(200);
 /// One of this many tokens is revoked.
 const ONE_IN: usize = 10;
 /// How often a revoked token is verified.
@@ -118,7 +120,7 @@ impl JwksOnly {
                 *self.cached.lock().unwrap() = Some((Instant::now(), keys.clone()));
                 return keys;
             }
-            tokio::task::yield_now().await;
+            tokio::time::sleep(RETRY_EVERY).await;
         }
     }
 
