@@ -15,8 +15,8 @@ export CARGO_BUILD_JOBS ?= $(shell awk -v cores="$$(nproc)" '/^MemTotal:/ { \
 TARGET := $(abspath $(CARGO_TARGET_DIR))
 # These directories are beside the target directory, so that `cargo clean` does not delete them.
 export CHANCERY_RELEASED ?= $(TARGET)-released
-export CARGO_TOOLS := $(TARGET)-tools
-export PATH := $(PATH):$(CARGO_TOOLS)/bin
+export CHANCERY_TOOLS := $(TARGET)-tools
+export PATH := $(PATH):$(CHANCERY_TOOLS)/bin
 export RUSTC_WRAPPER ?= $(CURDIR)/tests/rustc.sh
 # Python packages are installed without bytecode. Each module is compiled once, when it is first imported.
 export PYTHONPYCACHEPREFIX := $(TARGET)/pycache
@@ -106,7 +106,7 @@ released:
 
 install-test-tools:
 	@tests/need.sh curl:curl ip:iproute2 openssl:openssl sysctl:procps
-	@tests/cargo-tool.sh nextest || true
+	@tests/tool.sh cargo-nextest || true
 
 install-packages:
 	@python/check.sh "$(TARGET)/clients/python" --install
@@ -273,7 +273,7 @@ check-protos:
 	@tests/protos/check.sh "$(TARGET)/protos"
 
 check-dependencies:
-	@if tests/cargo-tool.sh deny; then cargo deny check licenses bans sources; \
+	@if tests/tool.sh cargo-deny; then cargo deny check licenses bans sources; \
 	else tests/skip.sh "licences, bans and sources: cargo-deny is missing (cargo install --locked cargo-deny)"; fi
 
 check-packages:
@@ -287,7 +287,7 @@ check-docs:
 	@RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps
 
 deny: ## Check dependencies for licences, bans, sources and security advisories (needs the network)
-	@tests/cargo-tool.sh deny || { echo "cargo install --locked cargo-deny" >&2; exit 1; }
+	@tests/tool.sh cargo-deny || { echo "cargo install --locked cargo-deny" >&2; exit 1; }
 	@cargo deny check
 
 mutants: setup ## Run mutation tests on the code that validates tokens and commands: ARGS="-p chancery-revocation"

@@ -17,11 +17,11 @@ for line in mcp1 mcp2; do
     if [ -e "$installed" ] && [ "$(cat "$installed")" = "$wanted" ]; then
         # The editable install may point to another checkout.
         grep -qxsF "$(pwd -P)/src" "$tools/$line"/lib/*/site-packages/*.pth ||
-            "$tools/$line/bin/pip" install --quiet --disable-pip-version-check --no-deps -e .
+            ../tests/venv.sh "$tools/$line" --no-deps -e .
         continue
     fi
-    python3 -m venv --clear "$tools/$line"
-    "$tools/$line/bin/pip" install --quiet --disable-pip-version-check --no-compile -r "tests/requirements-$line.txt" -e .
+    rm -rf "${tools:?}/$line"
+    ../tests/venv.sh "$tools/$line" -r "tests/requirements-$line.txt" -e .
     printf '%s\n' "$wanted" >"$installed"
 done
 [ "${2:-}" != --install ] || exit 0

@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 tier=$1 filter=$2
 shift 2
 
-if tests/cargo-tool.sh nextest; then
+if tests/tool.sh cargo-nextest; then
     exec deploy/cargo-build.sh nextest run --profile "$tier" "$@" ${filter:+"$filter"}
 fi
 echo "cargo-nextest is not installed: using cargo test, which is slower" >&2

@@ -29,9 +29,7 @@ need curl:curl javac:default-jdk-headless jq:jq mvn:maven npm:npm pg_ctlcluster:
 once "$0" "$here"/*.mjs "$here"/keycloak-realm.json "$here"/tls-peer/*
 
 printf 'interop: installing grpcurl, grpcio, zlint, pkilint, nginx, TLS peers and two issuers into %s\n' "$into"
-python3 -m venv "$into/python"
-"$into/python/bin/pip" install --quiet --disable-pip-version-check --no-compile \
-    "grpcio==$GRPCIO" "grpcio-tools==$GRPCIO" "pkilint==$PKILINT" \
+install_python "grpcio==$GRPCIO" "grpcio-tools==$GRPCIO" "pkilint==$PKILINT" \
     "openapi-spec-validator==$OPENAPI" "pyjwt[crypto]==$PYJWT"
 install_go
 export GOBIN="$into" GOTOOLCHAIN=local

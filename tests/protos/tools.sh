@@ -14,8 +14,8 @@ install_tools() {
     [ ! -e "$stamp" ] || return 0
     rm -f "$into"/installed-*
     tests/need.sh venv:python3-venv &&
-        python3 -m venv --clear "$into/python" &&
-        "$bin/pip" install --quiet --disable-pip-version-check --no-compile -r "$here/requirements.txt" &&
+        rm -rf "$into/python" &&
+        install_python -r "$here/requirements.txt" &&
         install_go &&
         GOBIN=$bin go install google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12 &&
         GOBIN=$bin go install google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2 &&

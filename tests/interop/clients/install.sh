@@ -14,8 +14,7 @@ once $sources "$here/../suite.sh" "$examples"/python-authlib/requirements.txt "$
 
 # Each waits for its registry most of the time, so all do so together.
 (
-    python3 -m venv "$into/python"
-    "$into/python/bin/pip" install --quiet --disable-pip-version-check --no-compile -r "$here/python/requirements.txt"
+    install_python -r "$here/python/requirements.txt"
     install_go
     mkdir -p "$into/programs"
     cd "$here/go" && go build -o "$into/programs/" ./...

@@ -9,7 +9,7 @@ install_go
 examples=$(cd "$here/../../../examples" && pwd)
 
 bin="$into/python/bin"
-"$bin/pip" install --quiet --disable-pip-version-check --no-compile -r "$here/python/linters.txt"
+install_python -r "$here/python/linters.txt"
 cd "$here/python"
 set -- . ../../conformance ../../examples ../../../handbook ../../../released "$examples/python-authlib" \
     "$examples/python-verifier"

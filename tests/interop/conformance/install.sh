@@ -8,8 +8,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 
 need curl:curl npm:npm openssl:openssl
 once "$0" "$here/../suite.sh" "$here/package.json" "$here/requirements.txt"
-python3 -m venv "$into/python"
-"$into/python/bin/pip" install --quiet --disable-pip-version-check --no-compile -r "$here/requirements.txt"
+install_python -r "$here/requirements.txt"
 cp "$here/package.json" "$into/"
 (cd "$into" && npm install --silent --no-audit --no-fund --no-package-lock)
 install_node

@@ -18,8 +18,7 @@ once "$0" "$here/requirements.txt" "$here/package.json"
 
 printf 'interop: installing the clients of the gateway into %s\n' "$into"
 (
-    python3 -m venv "$into/python"
-    "$into/python/bin/pip" install --quiet --disable-pip-version-check --no-compile -r "$here/requirements.txt"
+    install_python -r "$here/requirements.txt"
 ) &
 python=$!
 (

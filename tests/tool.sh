@@ -1,0 +1,26 @@
+#!/bin/sh
+# Succeeds if a development tool is available: tool.sh cargo-nextest|cargo-deny|uv
+#
+# One that is not on the PATH is installed from conda-forge, where micromamba is available. It goes beside
+# the target directory, into a directory that the Makefile names and adds to the PATH.
+set -eu
+tool=$1
+case $tool in
+cargo-nextest) version=0.9.132 ;;
+cargo-deny) version=0.19.0 ;;
+uv) version=0.12.21 ;;
+esac
+tools=${CHANCERY_TOOLS:-}
+
+! command -v "$tool" >/dev/null 2>&1 || exit 0
+[ -n "$tools" ] && command -v micromamba >/dev/null 2>&1 || exit 1
+
+# Steps that run in parallel may ask for the same tool.
+mkdir -p "$tools/bin"
+exec 9>"$tools/$tool.lock"
+flock 9
+[ ! -x "$tools/bin/$tool" ] || exit 0
+echo "installing $tool $version into $tools"
+rm -rf "${tools:?}/$tool"
+micromamba create --yes --quiet --prefix "$tools/$tool" --channel conda-forge "$tool=$version" >&2
+ln -sf "../$tool/bin/$tool" "$tools/bin/"
