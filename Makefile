@@ -283,8 +283,11 @@ check-packages:
 check-clippy:
 	@$(CARGO) clippy --workspace --all-targets -- -D warnings
 
+# Rustdoc needs the metadata of each crate. With the variables that `cargo clippy` sets, Cargo reuses Clippy's.
 check-docs:
-	@RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps
+	@RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" \
+		CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__ \
+		RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps
 
 deny: ## Check dependencies for licences, bans, sources and security advisories (needs the network)
 	@tests/tool.sh cargo-deny || { echo "cargo install --locked cargo-deny" >&2; exit 1; }
