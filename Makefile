@@ -284,6 +284,7 @@ check-clippy:
 	@$(CARGO) clippy --workspace --all-targets -- -D warnings
 
 # Rustdoc needs the metadata of each crate. With the variables that `cargo clippy` sets, Cargo reuses Clippy's.
+# Hence this step also fails on a lint in a library.
 check-docs:
 	@RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" \
 		CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__ \

@@ -8,10 +8,15 @@ set -eu
 venv=$1
 shift
 
+pip_configuration() {
+    echo "${XDG_CONFIG_DIRS:-/etc/xdg}:${XDG_CONFIG_HOME:-${HOME:-}/.config}" | tr : '\n' |
+        while read -r directory; do cat "$directory/pip/pip.conf" || true; done
+    cat /etc/pip.conf "${HOME:-}/.pip/pip.conf" "${PIP_CONFIG_FILE:-/dev/null}"
+}
+
 pip_has_own_index() {
     [ -n "${PIP_INDEX_URL:-}${PIP_EXTRA_INDEX_URL:-}${PIP_NO_INDEX:-}" ] ||
-        grep -qs index "${PIP_CONFIG_FILE:-/dev/null}" /etc/pip.conf /etc/xdg/pip/pip.conf \
-            "$HOME/.pip/pip.conf" "${XDG_CONFIG_HOME:-$HOME/.config}/pip/pip.conf"
+        pip_configuration 2>/dev/null | grep -q '^[a-z_-]*index'
 }
 
 if ! pip_has_own_index && "$(dirname "$0")/tool.sh" uv; then
@@ -19,5 +24,5 @@ if ! pip_has_own_index && "$(dirname "$0")/tool.sh" uv; then
     ! uv pip install --quiet --python "$venv/bin/python" "$@" || exit 0
     echo "uv failed: trying pip" >&2
 fi
-[ -x "$venv/bin/pip" ] || python3 -m venv "$venv"
-exec "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@"
+"$venv/bin/python" -m pip --version >/dev/null 2>&1 || python3 -m venv "$venv"
+exec "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile "$@"
