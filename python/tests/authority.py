@@ -78,9 +78,12 @@ class Process:
             stderr=subprocess.STDOUT,
             text=True,
         )
-        threading.Thread(target=self._read, daemon=True).start()
+        self._reader = threading.Thread(target=self._read, daemon=True)
+        self._reader.start()
         if ready:
             wait_for(lambda: self.printed(ready) or self._process.poll() is not None, ready)
+            if not self.printed(ready):
+                self.wait()
             assert self.printed(ready), "".join(self.output)
 
     def _read(self) -> None:
@@ -99,7 +102,10 @@ class Process:
             self._process.send_signal(signal.SIGCONT)
 
     def wait(self) -> None:
+        """Waits until the process has ended and its output has been read."""
         wait_for(lambda: self._process.poll() is not None, "the end of a process")
+        # A child of the process may keep the pipe open.
+        self._reader.join(timeout=10)
 
     def terminate(self) -> None:
         """Asks it to end, as a supervisor does: it ends its own child processes first."""

@@ -58,7 +58,6 @@ def test_the_delegation_story_prints_what_its_readme_shows(tmp_path: Path) -> No
         stack.callback(story.end)
         authority.run("stop", "orchestrator")
         story.wait()
-        wait_for(lambda: story.printed("stopped: ") or story.printed("Error"), "the last line")
     shown = (example / "README.md").read_text().split("story.py ./story\n")[1].split("```")[0]
     printed = "".join(story.output)
     assert re.search(".+".join(map(re.escape, shown.split("..."))), printed), printed

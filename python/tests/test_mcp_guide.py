@@ -54,7 +54,7 @@ def test_the_client_calls_a_service(authority: Authority, tmp_path: Path) -> Non
             if IS_FIRST_LINE:  # Only that environment has aiohttp.
                 clients = Process(sys.executable, str(copy("clients", tmp_path, url)), env=env)
                 clients.wait()
-                wait_for(lambda: "".join(clients.output).count("has 42") == 2, "both answers", 10)
+                assert "".join(clients.output).count("has 42") == 2, clients.output
     finally:
         agent.endpoint.end()
 

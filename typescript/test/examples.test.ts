@@ -66,10 +66,14 @@ test("Ann's task passes through three agents until the first is suspended", asyn
   }
   const ann = authority.signIn(`${url} shop:buy`, "orchestrator");
   const printed = start("delegate.ts", port, "", ann, ...sockets, await authority.service(url, "shop"));
-  const hasEnded = () => programs.at(-1)?.exitCode !== null;
-  await until(() => printed().includes("working until") || hasEnded(), "the transfers");
+  // Unlike "exit", this event comes after the last output.
+  let hasEnded = false;
+  programs.at(-1)?.once("close", () => {
+    hasEnded = true;
+  });
+  await until(() => printed().includes("working until") || hasEnded, "the transfers");
   authority.suspend("orchestrator");
-  await until(() => printed().includes("stopped: ") || hasEnded(), "the stop");
+  await until(() => printed().includes("stopped: ") || hasEnded, "the stop");
   const lines = printed().replaceAll("spiffe://dev.internal/", "").split("\n");
   const story = [
     "people/ann through tool, researcher, orchestrator",
