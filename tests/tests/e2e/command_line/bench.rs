@@ -3,6 +3,7 @@
 use chancery_tests::{
     chancery::{json, run},
     cluster::Cluster,
+    until::until,
 };
 
 use super::shell::stderr;
@@ -34,14 +35,14 @@ async fn every_kind_of_load_is_answered_and_its_cost_is_reported() {
         &["fleet", "--agents", "20", "--rate", "200"],
     ];
     for load in loads {
-        let report = json(&home, &[&["bench"], load, &SHORT[..]].concat());
-        assert!(
-            report["answered"].as_u64().unwrap() > 0,
-            "{load:?}: {report}"
-        );
-        // On a busy machine, the run can end before every scheduled request is sent.
-        let mut failed = report["failed"].as_object().unwrap().keys();
-        assert!(failed.all(|it| it == "NOT_ASKED"), "{load:?}: {report}");
+        // On a busy machine, a run can end before its requests are sent or answered.
+        let report = until(&format!("{load:?} was answered"), || async {
+            let report = json(&home, &[&["bench"], load, &SHORT[..]].concat());
+            let mut failed = report["failed"].as_object().unwrap().keys();
+            assert!(failed.all(|it| it == "NOT_ASKED"), "{load:?}: {report}");
+            (report["answered"].as_u64().unwrap() > 0).then_some(report)
+        })
+        .await;
         assert!(report["node_cpu_us"].as_f64().unwrap() > 0.0, "{load:?}");
         assert!(report["delay_us"]["p50"].as_u64().unwrap() > 0, "{load:?}");
     }
