@@ -145,7 +145,9 @@ async fn a_node_with_few_open_files_keeps_serving_registered_clients() {
     cluster.serving(0).await;
 
     let idle = connect_idle(&cluster, IDLE).await;
-    let unknown = connect_unknown(&cluster, FILES).await;
+    // The node keeps a silent HTTP/2 connection for 30 seconds or more. It closes an HTTP/1.1 one
+    // after five, which on a loaded machine is too soon for these connections to fill their part.
+    let unknown = connect_unknown(&cluster, FILES, "h2").await;
     for number in 0..20 {
         mint(&agent.at(&cluster, &[0])).await.unwrap();
         let other = Agent::unregistered(&format!("other/{number}"), OWNER);
@@ -160,17 +162,23 @@ async fn a_node_with_few_open_files_keeps_serving_registered_clients() {
     drop((idle, unknown));
 }
 
-/// Opens TLS connections without a client certificate, and sends no request on them.
-async fn connect_unknown(cluster: &Cluster, count: usize) -> Vec<Option<TlsStream<TcpStream>>> {
+/// Opens TLS connections for the ALPN `protocol`, without a client certificate, and sends no
+/// request on them.
+async fn connect_unknown(
+    cluster: &Cluster,
+    count: usize,
+    protocol: &str,
+) -> Vec<Option<TlsStream<TcpStream>>> {
     let mut roots = RootCertStore::empty();
     let root = CertificateDer::from_pem_slice(cluster.root().as_bytes()).unwrap();
     roots.add(root).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
+    let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots)
         .with_no_client_auth();
+    config.alpn_protocols = vec![protocol.into()];
     let connector = TlsConnector::from(Arc::new(config));
     let name = ServerName::from(IpAddr::from(cluster.nodes[0].address));
     let mut connections = Vec::new();
@@ -196,7 +204,7 @@ async fn ten_thousand_unfinished_forms_cost_a_bounded_part_and_keep_nobody_else_
          content-type: application/x-www-form-urlencoded\r\n\r\ngrant_type=",
         cluster.nodes[0].api()
     );
-    let connected = connect_unknown(&cluster, CLIENTS).await;
+    let connected = connect_unknown(&cluster, CLIENTS, "http/1.1").await;
     let mut slow: Vec<TlsStream<TcpStream>> = connected.into_iter().flatten().collect();
     assert!(slow.len() > CLIENTS / 2, "{} of them came in", slow.len());
     for client in &mut slow {
