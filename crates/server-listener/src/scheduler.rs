@@ -41,6 +41,9 @@ struct Queues {
     /// after all others that came meanwhile have been read: one at a time, the node would do little else
     /// than read.
     together: usize,
+    /// The number of waiters in all queues, and how many of them are single requests.
+    waiters: u32,
+    singles: u32,
 }
 
 struct Waiter {
@@ -114,6 +117,8 @@ impl FairScheduler {
             rotation: VecDeque::new(),
             waiting: HashMap::new(),
             together: 1,
+            waiters: 0,
+            singles: 0,
         })))
     }
 
@@ -136,7 +141,8 @@ impl FairScheduler {
             Ok(permit) => self.after_others(permit).await,
             Err(waiter) => self.granted(waiter.await),
         };
-        shedding.waited_for_permit(SystemClock::boot().since(came).unwrap_or_default());
+        let waited = SystemClock::boot().since(came).unwrap_or_default();
+        shedding.waited_for_permit(self.0.lock().caused_by_singles(waited));
         permit
     }
 
@@ -247,14 +253,27 @@ impl Queues {
         is_free
     }
 
+    /// The part of a wait that shedding can remove. Streams are not shed, so a queue of their
+    /// requests is no reason to refuse the few single requests among them.
+    fn caused_by_singles(&self, waited: Duration) -> Duration {
+        waited.saturating_mul(self.singles + 1) / (self.waiters + 1)
+    }
+
     fn push(&mut self, holder: QuotaKey, waiter: Waiter) {
+        self.waiters += 1;
+        self.singles += u32::from(waiter.is_single);
         let queue = self.waiting.entry(holder.clone()).or_default();
         if queue.is_empty() {
             self.rotation.push_back(holder);
         }
         // Cancelled requests are dropped before the queue would grow for them.
         if queue.len() == queue.capacity() {
-            queue.retain(|waiter| !waiter.sender.is_closed());
+            queue.retain(|waiter| {
+                let is_cancelled = waiter.sender.is_closed();
+                self.waiters -= u32::from(is_cancelled);
+                self.singles -= u32::from(is_cancelled && waiter.is_single);
+                !is_cancelled
+            });
         }
         queue.push_back(waiter);
     }
@@ -278,7 +297,9 @@ impl Queues {
             } else {
                 self.rotation.push_back(holder);
             }
-            if first.is_some() {
+            if let Some(waiter) = &first {
+                self.waiters -= 1;
+                self.singles -= u32::from(waiter.is_single);
                 return first;
             }
         }
@@ -467,5 +488,26 @@ mod tests {
         let longest = scheduler.0.lock().waiting.values().map(VecDeque::len).max();
         assert!(longest.unwrap() <= 8, "{longest:?}");
         drop(held);
+    }
+
+    #[test]
+    fn a_queue_of_stream_requests_does_not_get_single_requests_shed() {
+        let scheduler = FairScheduler::new(1);
+        let join = |is_single| scheduler.take_or_wait(QuotaKey::UnknownKeys, is_single);
+        let reported_ms = || {
+            scheduler
+                .0
+                .lock()
+                .caused_by_singles(Duration::from_secs(1))
+                .as_millis()
+        };
+        let permit = join(false);
+        let streams: Vec<_> = (0..99).map(|_| join(false)).collect();
+        assert_eq!(reported_ms(), 10);
+        drop(streams);
+        let singles: Vec<_> = (0..200).map(|_| join(true)).collect();
+        assert_eq!(reported_ms(), 1_000);
+        drop((singles, permit));
+        assert_eq!(scheduler.0.lock().waiters, 0);
     }
 }

@@ -143,12 +143,16 @@ where
     };
     // A caller of HTTP/1.1 waits for each answer before it asks again on that connection.
     if request.version() == Version::HTTP_2
-        && let Err(refusal) = shared.shedding.check(route, || {
+        && let Err(overloaded) = shared.shedding.check(route, || {
             let connection = request.extensions().get::<Connection>();
             connection.is_some_and(|connection| shared.has_few_requests(connection))
         })
     {
-        return answer(route.shape, refusal);
+        if route.shape.is_http() {
+            return answer(route.shape, overloaded.refusal.clone());
+        }
+        record(&overloaded.refusal);
+        return overloaded.grpc.clone().map(|()| Body::empty());
     }
     let request = oauth_paths::rooted(route, request);
     let connection = request.extensions().get::<Connection>().cloned();

@@ -6,14 +6,17 @@
 //! requests is adjusted to that signal.
 
 use std::{
-    sync::atomic::{AtomicU32, AtomicU64, Ordering},
+    sync::{
+        LazyLock,
+        atomic::{AtomicU32, AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
 use chancery_machine::SystemClock;
 use chancery_revocation::BootTime;
 use chancery_wire::reasons;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::{refusal::Refusal, route::Route};
 
@@ -27,8 +30,32 @@ const FORGOTTEN_US: u64 = 1_000_000;
 /// The share that stands for all requests, and the smallest.
 const ALL: u32 = 1_024;
 const LEAST: u32 = 16;
-const SHORTEST_PAUSE: Duration = Duration::from_millis(250);
-const LONGEST_PAUSE: Duration = Duration::from_secs(4);
+
+/// The refusals, encoded once. The retry delay doubles each time the accepted share halves.
+static OVERLOADED: LazyLock<[Overloaded; 5]> =
+    LazyLock::new(|| [250, 500, 1_000, 2_000, 4_000].map(Overloaded::new));
+
+/// The refusal of a request that is shed.
+pub(super) struct Overloaded {
+    pub(super) refusal: Refusal,
+    /// The whole response to a gRPC request, which has no body.
+    pub(super) grpc: http::Response<()>,
+}
+
+impl Overloaded {
+    fn new(retry_after_ms: u64) -> Self {
+        let refusal = Refusal::new(
+            Code::Unavailable,
+            reasons::OVERLOADED,
+            "this node is overloaded",
+            "retry later; if the overload persists, add a node or give the nodes more CPU cores",
+        )
+        .retry_after(Duration::from_millis(retry_after_ms));
+        let mut grpc = Status::from(refusal.clone()).into_http::<()>();
+        grpc.extensions_mut().clear();
+        Self { refusal, grpc }
+    }
+}
 
 /// How much of the load this node takes.
 #[derive(Debug)]
@@ -58,7 +85,11 @@ impl Default for Shedding {
 impl Shedding {
     /// Refuses a request if it is one too many, unless its caller `has_few` beside others: a flood is no
     /// reason to refuse those who are not part of it.
-    pub fn check(&self, route: &Route, has_few: impl FnOnce() -> bool) -> Result<(), Refusal> {
+    pub(super) fn check(
+        &self,
+        route: &Route,
+        has_few: impl FnOnce() -> bool,
+    ) -> Result<(), &'static Overloaded> {
         let passed = SystemClock::boot().since(self.began).unwrap_or_default();
         let share = self.share_at(in_micros(passed));
         if share == ALL || !route.can_be_shed() {
@@ -70,14 +101,9 @@ impl Shedding {
             return Ok(());
         }
         metrics::counter!("chancery_requests_shed_total").increment(1);
-        let pause = (SHORTEST_PAUSE * ALL / share.max(1)).min(LONGEST_PAUSE);
-        Err(Refusal::new(
-            Code::Unavailable,
-            reasons::OVERLOADED,
-            "this node is overloaded",
-            "retry later; if the overload persists, add a node or give the nodes more CPU cores",
-        )
-        .retry_after(pause))
+        let [shorter @ .., longest] = &*OVERLOADED;
+        let halvings = (ALL / share.max(1)).max(1).ilog2();
+        Err(shorter.get(halvings as usize).unwrap_or(longest))
     }
 
     /// A request had to wait so long for its turn.
