@@ -300,7 +300,7 @@ impl Cluster {
         self.client(&[position], Some(self.operator_identity()), impatient())
     }
 
-    /// A client of the nodes at `positions`, in that order.
+    /// A client of only the nodes at `positions`, in that order.
     #[must_use]
     pub fn client(
         &self,
@@ -319,6 +319,7 @@ impl Cluster {
             retry,
         })
         .unwrap()
+        .with_fixed_endpoints()
     }
 
     /// The first operator's key and certificate.

@@ -129,10 +129,14 @@ impl ClusterArgs {
         self.timeout.unwrap_or(TIMEOUT)
     }
 
-    /// A client for the whole cluster.
+    /// A client for the whole cluster. It follows the membership, unless `--endpoint` names the nodes.
     pub fn client(&self) -> Result<Client, Failure> {
-        let profile = self.effective()?;
-        self.client_of(&profile, profile.endpoints.clone(), self.timeout())
+        let profile = self.configured()?;
+        let client = self.client_of(&profile, profile.endpoints.clone(), self.timeout())?;
+        Ok(match self.profile_of_endpoints() {
+            Some(directory) => client.following_membership(Some(&directory)),
+            None => client,
+        })
     }
 
     /// A client for the whole cluster that prefers the node at position `first`, modulo the
@@ -249,7 +253,16 @@ impl ClusterArgs {
         self.effective().map(Some)
     }
 
+    /// The configuration, with the known members in place of the profile's removed nodes.
     fn effective(&self) -> Result<Profile, Failure> {
+        let mut profile = self.configured()?;
+        if let Some(directory) = self.profile_of_endpoints() {
+            profile.endpoints = profile.current_endpoints(&directory);
+        }
+        Ok(profile)
+    }
+
+    fn configured(&self) -> Result<Profile, Failure> {
         let profile = self.profile().as_deref().map(profile::load).transpose()?;
         let mut profile = match (profile, &self.root) {
             (Some(profile), _) => profile,
@@ -312,6 +325,7 @@ impl ClusterArgs {
         let client = Client::new(config).map_err(|error| {
             Failure::usage(error).next("check --endpoint, --root and --identity, or the profile")
         })?;
+        let client = client.with_fixed_endpoints();
         Ok(match self.pin()? {
             Some(pin) => client.pinned_to(pin.cluster_id),
             None => client,

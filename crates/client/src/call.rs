@@ -2,7 +2,10 @@
 
 use std::{
     future::Future,
-    sync::atomic::{AtomicBool, AtomicU32, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU32, Ordering},
+    },
     time::Duration,
 };
 
@@ -39,22 +42,22 @@ pub(crate) struct Try {
 }
 
 /// Tries `call` on the preferred node, then on the others, until an answer is final or the deadline
-/// has passed. Each try gets the node's position and the node. Returns the answer with the position
-/// of the node that gave it.
+/// has passed. Returns the answer with the node that gave it.
 pub(crate) async fn call<T, F, Fut>(
-    endpoints: &Endpoints,
+    endpoints: &Arc<Endpoints>,
     policy: RetryPolicy,
     idempotence: Idempotence,
     call: F,
-) -> Result<(usize, T), Error>
+) -> Result<(Arc<Node>, T), Error>
 where
-    F: Fn(usize, &Node, Try) -> Fut,
+    F: Fn(Arc<Node>, Try) -> Fut,
     Fut: Future<Output = Result<Response<T>, Status>>,
 {
     let tries = Tries {
         unknown: AtomicBool::new(idempotence == Idempotence::Repeated),
         ..Tries::default()
     };
+    endpoints.track_membership();
     endpoints.counters.call_began();
     let outcome = tokio::time::timeout(
         policy.deadline,
@@ -88,9 +91,9 @@ impl Tries {
         policy: RetryPolicy,
         idempotence: Idempotence,
         call: F,
-    ) -> Result<(usize, T), Error>
+    ) -> Result<(Arc<Node>, T), Error>
     where
-        F: Fn(usize, &Node, Try) -> Fut,
+        F: Fn(Arc<Node>, Try) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let began = SystemClock::boot();
@@ -101,7 +104,7 @@ impl Tries {
         'rounds: loop {
             let mut other_cluster = None;
             for _ in 0..endpoints.len() {
-                let Some((position, node)) = endpoints.preferred() else {
+                let Some(node) = endpoints.preferred() else {
                     break;
                 };
                 let number = self.begun.fetch_add(1, Ordering::Relaxed);
@@ -112,10 +115,10 @@ impl Tries {
                     previous: before + number,
                     delivery: delivery.clone(),
                 };
-                let outcome = within(policy.try_timeout, call(position, node, this)).await;
+                let outcome = within(policy.try_timeout, call(node.clone(), this)).await;
                 *self.in_flight.lock() = None;
                 let status = match outcome {
-                    Ok(response) => return Ok((position, response.into_inner())),
+                    Ok(response) => return Ok((node, response.into_inner())),
                     Err(status) => status,
                 };
                 let failure = failure_of(&status, &delivery);
@@ -125,7 +128,9 @@ impl Tries {
                 endpoints.counters.try_failed(number);
                 self.record(&node.address, &status, failure);
                 match reason_of(&status).as_deref() {
-                    Some(OTHER_CLUSTER) => other_cluster = Some((&node.address, status.clone())),
+                    Some(OTHER_CLUSTER) => {
+                        other_cluster = Some((node.address.clone(), status.clone()))
+                    }
                     reason => is_reached |= reason.is_some(),
                 }
                 if failure == Failure::RateLimited {
@@ -141,7 +146,7 @@ impl Tries {
                     // not turn to another.
                     continue 'rounds;
                 }
-                endpoints.avoid(position, SystemClock::boot());
+                endpoints.avoid(&node, SystemClock::boot());
                 if failure == Failure::Unknown && idempotence == Idempotence::Once {
                     return Err(self.deadline_error());
                 }

@@ -22,7 +22,8 @@ use crate::{
 /// The configuration of a [`Client`].
 #[derive(Debug)]
 pub struct Config {
-    /// The nodes, as `host:port`, in the order of preference.
+    /// The nodes to call first, as `host:port`. With several endpoints, the client
+    /// [follows the membership](Client::following_membership). With one, it calls only that node.
     pub endpoints: Vec<String>,
     /// The cluster's root certificate, PEM.
     pub root: String,
@@ -139,22 +140,29 @@ impl Client {
     /// succeeds, fails, is retried or is cancelled independently. A response never reflects an
     /// older state than this client has already seen.
     ///
+    /// While the cluster is overloaded, the client sends fewer mints at a time. The others wait,
+    /// and fail with [`Error::Unavailable`] if they cannot be sent before their deadline.
+    ///
     /// # Errors
     /// [`Error::Refused`] is final. A mint changes nothing in the cluster, so other failures are
     /// retried at every node until the deadline.
     pub async fn mint(&self, request: v1::MintRequest) -> Result<Minted, Error> {
         let trace = self.trace.current();
-        let mint = |position, _: &Node, _| {
-            let (endpoints, request) = (self.endpoints.clone(), request.clone());
-            let trace = trace.clone();
+        let (endpoints, mut retry) = (&self.endpoints, self.retry);
+        let slot = endpoints.mint_limit.acquire(&mut retry).await;
+        let _slot = slot.inspect_err(|_| {
+            endpoints.counters.call_began();
+            endpoints.counters.gave_up();
+        })?;
+        let mint = |node: Arc<Node>, _| {
+            let (request, trace) = (request.clone(), trace.clone());
             async move {
-                let answer = endpoints.mint_at(position, request, trace).await;
-                answer.map(Response::new)
+                let answer = endpoints.mint_at(&node, request, trace, retry.try_timeout);
+                answer.await.map(Response::new)
             }
         };
-        let (position, response) =
-            call(&self.endpoints, self.retry, Idempotence::Repeatable, mint).await?;
-        self.endpoints.minted(position, &response);
+        let (node, response) = call(endpoints, retry, Idempotence::Repeatable, mint).await?;
+        endpoints.minted(&node, &response);
         Ok(Minted::from(response))
     }
 
@@ -211,7 +219,7 @@ impl Client {
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let trace = self.trace.current();
-        let attempt = |_, node: &Node, this: Try| {
+        let attempt = |node: Arc<Node>, this: Try| {
             let (attempt, endpoints, trace) = (&attempt, &self.endpoints, &trace);
             let channel = node.channel.clone();
             let limit = self.retry.try_timeout.min(self.retry.deadline);
@@ -318,9 +326,7 @@ impl Client {
     /// over it neither send nor update the client's newest consistency token.
     #[must_use]
     pub fn channel(&self) -> Option<Channel> {
-        self.endpoints
-            .preferred()
-            .map(|(_, node)| node.channel.clone())
+        self.endpoints.preferred().map(|node| node.channel.clone())
     }
 }
 

@@ -1,11 +1,18 @@
 //! The nodes that a client can call, and which one it prefers.
 
-use std::sync::Arc;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use chancery_files::pem_lines;
 use chancery_revocation::BootTime;
 use chancery_wire::{reasons, v1};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
+use rustls::ClientConfig;
 use thiserror::Error;
 use tonic::{Status, transport::Channel};
 
@@ -16,6 +23,8 @@ use crate::{
     error::{Refusal, reason_of},
     identity::SharedIdentity,
     lane::Lane,
+    membership::Membership,
+    mint_limit::MintLimit,
     preference::{Preference, Problem},
     seen::NewestState,
     statistics::Counters,
@@ -45,13 +54,41 @@ pub(crate) struct Node {
     pub(crate) address: String,
     pub(crate) channel: Channel,
     pub(crate) lane: Lane,
+    /// Whether the channel may have a connection.
+    is_used: AtomicBool,
+}
+
+impl Node {
+    fn new(address: &str, channel: Channel) -> Arc<Self> {
+        Arc::new(Self {
+            address: address.to_owned(),
+            lane: Lane::over(channel.clone()),
+            channel,
+            is_used: AtomicBool::new(false),
+        })
+    }
+}
+
+/// The nodes that calls may use; at least one.
+struct Nodes {
+    list: Vec<Arc<Node>>,
+    preference: Preference,
+}
+
+impl Nodes {
+    fn position(&self, address: &str) -> Option<usize> {
+        self.list.iter().position(|node| node.address == address)
+    }
 }
 
 /// All nodes of a client. After a failure every later call goes to another node, so that a lost
 /// node costs the client one failed try, and not one for each call.
 pub(crate) struct Endpoints {
-    nodes: Vec<Node>,
-    preference: Preference,
+    nodes: RwLock<Nodes>,
+    /// `None` in tests and simulations, which make their own connections.
+    tls: Option<Arc<ClientConfig>>,
+    pub(crate) membership: Membership,
+    pub(crate) mint_limit: MintLimit,
     pub(crate) identity: SharedIdentity,
     pub(crate) seen: Arc<NewestState>,
     pub(crate) counters: Counters,
@@ -68,44 +105,39 @@ impl Endpoints {
             return Err(InvalidEndpoint::None);
         }
         let tls = connection::tls(&pem_lines(roots), identity)?;
-        let nodes: Vec<_> = addresses
-            .iter()
-            .map(|address| {
-                let address = host_and_port(address)?;
-                let channel = connection::channel(address, tls.clone(), identity)?;
-                Ok(Node {
-                    address: address.to_owned(),
-                    lane: Lane::over(channel.clone()),
-                    channel,
-                })
+        let seeds = normalized(addresses)?;
+        let nodes = (seeds.iter())
+            .map(|it| {
+                Ok(Node::new(
+                    it,
+                    connection::channel(it, tls.clone(), identity)?,
+                ))
             })
             .collect::<Result<_, InvalidEndpoint>>()?;
         Ok(Self {
-            preference: Preference::over(nodes.len()),
-            seen: Arc::default(),
-            nodes,
+            tls: Some(tls),
+            membership: Membership::new(seeds),
             identity: identity.clone(),
-            counters: Counters::default(),
-            nonce: Mutex::default(),
+            ..Self::fixed(nodes)
         })
     }
 
     /// Over connections that a test made, or a simulation.
     #[cfg(any(test, simulation))]
     pub(crate) fn over(channels: Vec<Channel>) -> Self {
-        let nodes: Vec<_> = channels
-            .into_iter()
-            .map(|channel| Node {
-                address: "not told".to_owned(),
-                lane: Lane::over(channel.clone()),
-                channel,
-            })
-            .collect();
+        let node = |(position, channel)| Node::new(&format!("endpoint {position}"), channel);
+        Self::fixed(channels.into_iter().enumerate().map(node).collect())
+    }
+
+    fn fixed(list: Vec<Arc<Node>>) -> Self {
+        let preference = Preference::over(list.len());
         Self {
-            preference: Preference::over(nodes.len()),
-            seen: Arc::default(),
-            nodes,
+            nodes: RwLock::new(Nodes { list, preference }),
+            tls: None,
+            membership: Membership::new(Vec::new()),
+            mint_limit: MintLimit::default(),
             identity: None,
+            seen: Arc::default(),
             counters: Counters::default(),
             nonce: Mutex::default(),
         }
@@ -113,50 +145,122 @@ impl Endpoints {
 
     /// How many there are; at least one.
     pub(crate) fn len(&self) -> usize {
-        self.nodes.len()
+        self.nodes.read().list.len()
     }
 
-    /// The node to call now, with its position for [`Self::avoid`].
-    pub(crate) fn preferred(&self) -> Option<(usize, &Node)> {
-        let position = self.preference.position();
-        self.nodes.get(position).map(|node| (position, node))
+    /// The node to call now.
+    pub(crate) fn preferred(&self) -> Option<Arc<Node>> {
+        let nodes = self.nodes.read();
+        let node = nodes.list.get(nodes.preference.position())?;
+        node.is_used.store(true, Ordering::Relaxed);
+        Some(node.clone())
     }
 
     /// Prefers another node than this one, which failed.
-    pub(crate) fn avoid(&self, position: usize, now: BootTime) {
-        self.preference.avoid(position, Problem::Failed, now);
+    pub(crate) fn avoid(&self, node: &Node, now: BootTime) {
+        self.record_problem(node, Problem::Failed, now);
     }
 
-    /// One try of a mint at the node at `position`. It is answered from no older state than the
-    /// newest one that was seen.
+    fn record_problem(&self, node: &Node, problem: Problem, now: BootTime) {
+        let mut nodes = self.nodes.write();
+        let before = nodes.preference.position();
+        if let Some(position) = nodes.position(&node.address) {
+            nodes.preference.avoid(position, problem, now);
+        }
+        if problem == Problem::Failed || nodes.preference.position() != before {
+            self.membership.refresh();
+        }
+    }
+
+    pub(crate) fn has_problem(&self, address: &str) -> bool {
+        let nodes = self.nodes.read();
+        let problem = |position| nodes.preference.problem(position, SystemClock::boot());
+        nodes.position(address).and_then(problem).is_some()
+    }
+
+    /// A node with a new connection, which opens at its first call. `None` for an invalid address.
+    pub(crate) fn connect(&self, address: &str) -> Option<Arc<Node>> {
+        let channel = connection::channel(address, self.tls.clone()?, &self.identity).ok()?;
+        Some(Node::new(address, channel))
+    }
+
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        let nodes = self.nodes.read();
+        nodes.list.iter().map(|it| it.address.clone()).collect()
+    }
+
+    /// Replaces the list of nodes, unless that would leave none. Calls in flight continue.
+    pub(crate) fn set_addresses(&self, addresses: &[String]) {
+        let mut nodes = self.nodes.write();
+        let entry = |address: &String| match nodes.position(address) {
+            Some(position) => Some((nodes.list.get(position)?.clone(), Some(position))),
+            None => Some((self.connect(address)?, None)),
+        };
+        let (list, previous): (Vec<_>, Vec<_>) = addresses.iter().filter_map(entry).unzip();
+        if !list.is_empty() {
+            nodes.list = list;
+            nodes.preference.rearrange(&previous, SystemClock::boot());
+        }
+    }
+
+    /// Sends later calls over the connection of `node`, if its address is in the list.
+    pub(crate) fn prefer(&self, node: Arc<Node>) {
+        let mut nodes = self.nodes.write();
+        if let Some(position) = nodes.position(&node.address)
+            && let Some(entry) = nodes.list.get_mut(position)
+        {
+            node.is_used.store(true, Ordering::Relaxed);
+            *entry = node;
+            nodes.preference.prefer(position);
+        }
+    }
+
+    /// Closes the connections to nodes that are no longer preferred, once their calls have ended.
+    pub(crate) fn disconnect_unused(&self) {
+        let mut nodes = self.nodes.write();
+        let preferred = nodes.preference.position();
+        for (position, node) in nodes.list.iter_mut().enumerate() {
+            if position != preferred
+                && node.is_used.load(Ordering::Relaxed)
+                && let Some(unconnected) = self.connect(&node.address)
+            {
+                *node = unconnected;
+            }
+        }
+    }
+
+    /// One try of a mint at `node`. It is answered from no older state than the newest one that was
+    /// seen.
     pub(crate) async fn mint_at(
         &self,
-        position: usize,
+        node: &Node,
         request: v1::MintRequest,
         trace: Traceparent,
+        try_timeout: Duration,
     ) -> Result<v1::MintResponse, Status> {
-        let node = self.nodes.get(position);
-        let lane = &node.ok_or_else(|| Status::internal("no such node"))?.lane;
         if !request.min_revision.is_empty() {
-            return lane.mint_alone(request, trace).await;
+            return node.lane.mint_alone(request, trace).await;
         }
+        // A mint on a stream costs an overloaded node less than a unary call.
+        let needs_stream = self.mint_limit.is_lowered();
+        let mint = |request| {
+            let attempt = node.lane.mint(request, trace.clone(), needs_stream);
+            self.mint_limit.observe(try_timeout, attempt)
+        };
         let (with_state, is_added) = self.seen.add_to_mint(request.clone());
-        match lane.mint(with_state, trace.clone()).await {
+        match mint(with_state).await {
             // The SDK named the state, not the caller, who must not be refused because of it.
-            Err(status) if is_added && self.forget_other_lineage(&status) => {
-                lane.mint(request, trace).await
-            }
+            Err(status) if is_added && self.forget_other_lineage(&status) => mint(request).await,
             answer => answer,
         }
     }
 
-    /// Records the state of a mint's answer, and prefers another node than the one at `position` if
-    /// that says that its issuer is settling.
-    pub(crate) fn minted(&self, position: usize, response: &v1::MintResponse) {
+    /// Records the state of a mint's answer, and prefers another node if this one says that its
+    /// issuer is settling.
+    pub(crate) fn minted(&self, node: &Node, response: &v1::MintResponse) {
         self.seen.record(&response.consistency_token);
         if response.settling {
-            self.preference
-                .avoid(position, Problem::Settling, SystemClock::boot());
+            self.record_problem(node, Problem::Settling, SystemClock::boot());
         }
     }
 
@@ -176,6 +280,18 @@ impl Endpoints {
         let other = reason_of(status).is_some_and(|reason| is_other_lineage(&reason));
         other && self.seen.forget()
     }
+}
+
+/// The distinct `host:port` of these addresses, in their order.
+pub(crate) fn normalized(addresses: &[String]) -> Result<Vec<String>, InvalidEndpoint> {
+    let mut distinct = Vec::new();
+    for address in addresses {
+        let address = host_and_port(address)?.to_owned();
+        if !distinct.contains(&address) {
+            distinct.push(address);
+        }
+    }
+    Ok(distinct)
 }
 
 /// The `host:port` of an address that is given as such, or as the URL of a node.

@@ -111,6 +111,7 @@ impl Enrolment {
             identity: Some(identity),
             retry: RetryPolicy::default(),
         })
+        .map(|client| client.following_membership(None))
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The most streams to one node. A node signs the requests of one stream one after the other.
-const STREAMS: usize = 4;
+pub(crate) const STREAMS: usize = 4;
 
 /// Sends mints to one node. Each has the same outcome as if it had been sent alone: when a stream
 /// fails for a reason that is not about the mint, the mint is sent alone.
@@ -48,14 +48,16 @@ impl Lane {
         }
     }
 
-    /// Mints once at this node.
+    /// Mints once at this node. With `needs_stream`, even a single mint uses a stream.
     pub(crate) async fn mint(
         &self,
         request: MintRequest,
         trace: Traceparent,
+        needs_stream: bool,
     ) -> Result<MintResponse, Status> {
         let in_flight = InFlight::begin(&self.in_flight);
-        while let Some(stream) = self.stream(in_flight.is_alone, SystemClock::boot()) {
+        let is_alone = in_flight.is_alone && !needs_stream;
+        while let Some(stream) = self.stream(is_alone, SystemClock::boot()) {
             match stream.mint(request.clone(), trace.clone()).await {
                 Answer::Received(answer) => return answer,
                 Answer::Lost(status) if is_loss(&status) => return Err(status),

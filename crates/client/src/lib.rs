@@ -9,6 +9,7 @@
 //!
 //! ```text
 //! Client ─► Endpoints ─► Connection (TLS 1.3, root pinned, mutual TLS)
+//!    │          ├ Membership: learns the cluster's nodes, and spreads clients over them
 //!    │          └ Preference: one node, the others after a failure or while its signing key is new
 //!    ├ Retry: what may be sent again, how often, until when
 //!    ├ Lane, SharedStream: mints of many tasks over a few streams
@@ -62,7 +63,9 @@ mod exchange;
 pub mod fuzz_targets;
 mod identity;
 mod lane;
+mod membership;
 mod metrics;
+mod mint_limit;
 mod mint_stream;
 mod pin;
 mod platform;
@@ -93,6 +96,7 @@ pub use endpoints::InvalidEndpoint;
 pub use enrolment::{Enrolment, Instance};
 pub use error::{Error, Refusal};
 pub use identity::{Identity, InvalidIdentity, RUN_VARIABLE};
+pub use membership::MEMBERS_FILE;
 pub use mint_stream::MintStream;
 pub use pin::{ClusterId, ClusterPin, InvalidClusterId, OTHER_CLUSTER, PIN_FILE};
 pub use platform::PlatformAccess;

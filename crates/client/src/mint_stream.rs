@@ -27,7 +27,7 @@ const WINDOW: usize = 128;
 /// marked [`settling`](Minted::settling), you can open a new stream to reach another node.
 pub struct MintStream {
     endpoints: Arc<Endpoints>,
-    position: usize,
+    node: Arc<Node>,
     requests: mpsc::Sender<MintStreamRequest>,
     answers: Streaming<MintStreamResponse>,
     next: u64,
@@ -44,7 +44,7 @@ impl MintStream {
             endpoints,
             retry,
             Idempotence::Repeatable,
-            |_, node: &Node, _| {
+            |node: Arc<Node>, _| {
                 let channel = node.channel.clone();
                 async move {
                     let (requests, receiver) = mpsc::channel(WINDOW);
@@ -57,10 +57,10 @@ impl MintStream {
             },
         )
         .await?;
-        let (position, (requests, answers)) = opened;
+        let (node, (requests, answers)) = opened;
         Ok(Self {
             endpoints: endpoints.clone(),
-            position,
+            node,
             requests,
             answers,
             next: 0,
@@ -111,7 +111,7 @@ impl MintStream {
             .ok_or_else(|| Error::StreamEnded("the node closed the stream".to_owned()))?;
         let outcome = match answer.outcome {
             Some(Outcome::Response(response)) => {
-                self.endpoints.minted(self.position, &response);
+                self.endpoints.minted(&self.node, &response);
                 Ok(Minted::from(response))
             }
             Some(Outcome::Refusal(refusal)) => Err(self.endpoints.check_refusal(Refusal {

@@ -84,6 +84,7 @@ impl PlatformAccess {
             identity: Some(identity),
             retry: RetryPolicy::default(),
         })
+        .map(|client| client.following_membership(None))
     }
 }
 

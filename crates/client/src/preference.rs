@@ -1,12 +1,8 @@
 //! Which of several nodes a client prefers.
 
-use std::{
-    sync::atomic::{AtomicUsize, Ordering},
-    time::Duration,
-};
+use std::time::Duration;
 
 use chancery_revocation::BootTime;
-use parking_lot::Mutex;
 
 /// How long a node's problem is remembered.
 pub(crate) const PROBLEM_LIFETIME: Duration = Duration::from_secs(30);
@@ -24,42 +20,57 @@ pub(crate) enum Problem {
 /// preferred, in the order given. So one node is preferred at any time, even when all have
 /// problems.
 pub(crate) struct Preference {
-    preferred: AtomicUsize,
+    preferred: usize,
     /// By position: the newest problem, and when it was found.
-    problems: Mutex<Vec<Option<(Problem, BootTime)>>>,
+    problems: Vec<Option<(Problem, BootTime)>>,
 }
 
 impl Preference {
     /// Over `count` nodes, the first preferred.
     pub(crate) fn over(count: usize) -> Self {
         Self {
-            preferred: AtomicUsize::new(0),
-            problems: Mutex::new(vec![None; count]),
+            preferred: 0,
+            problems: vec![None; count],
         }
     }
 
     /// The position of the preferred node.
-    pub(crate) fn position(&self) -> usize {
-        self.preferred.load(Ordering::Relaxed)
+    pub(crate) const fn position(&self) -> usize {
+        self.preferred
+    }
+
+    pub(crate) const fn prefer(&mut self, position: usize) {
+        self.preferred = position;
+    }
+
+    /// Adapts to a new list of nodes. `previous` has the previous position of each, unless it is
+    /// new. If the preferred node is gone, the first one with the smallest problem is preferred.
+    pub(crate) fn rearrange(&mut self, previous: &[Option<usize>], now: BootTime) {
+        let problem = |position: &Option<usize>| *self.problems.get((*position)?)?;
+        self.problems = previous.iter().map(problem).collect();
+        let kept = previous.iter().position(|it| *it == Some(self.preferred));
+        let best = || (0..previous.len()).min_by_key(|it| self.problem(*it, now));
+        self.preferred = kept.or_else(best).unwrap_or_default();
+    }
+
+    /// The recent problem of the node at `position`.
+    pub(crate) fn problem(&self, position: usize, now: BootTime) -> Option<Problem> {
+        let (problem, since) = (*self.problems.get(position)?)?;
+        let ago = now.since(since).unwrap_or_default();
+        (ago < PROBLEM_LIFETIME).then_some(problem)
     }
 
     /// Prefers another node than the one at `position`, unless another call already did. A node
     /// that settles is left only for one without a problem, so that calls neither alternate between
     /// nodes that settle nor try a lost node again and again.
-    pub(crate) fn avoid(&self, position: usize, problem: Problem, now: BootTime) {
-        let mut problems = self.problems.lock();
-        if let Some(newest) = problems.get_mut(position) {
+    pub(crate) fn avoid(&mut self, position: usize, problem: Problem, now: BootTime) {
+        if let Some(newest) = self.problems.get_mut(position) {
             *newest = Some((problem, now));
         }
         if self.position() != position {
             return;
         }
-        let count = problems.len();
-        let problem_of = |candidate: &usize| {
-            let (problem, since) = problems.get(*candidate).copied().flatten()?;
-            let ago = now.since(since).unwrap_or_default();
-            (ago < PROBLEM_LIFETIME).then_some(problem)
-        };
+        let count = self.problems.len();
         // Among equals the first is taken: a node that settles comes first and so is kept, a node
         // that failed comes last.
         let first = match problem {
@@ -68,9 +79,9 @@ impl Preference {
         };
         let next = (first..first + count)
             .map(|step| (position + step) % count)
-            .min_by_key(problem_of);
+            .min_by_key(|it| self.problem(*it, now));
         if let Some(next) = next {
-            self.preferred.store(next, Ordering::Relaxed);
+            self.preferred = next;
         }
     }
 }
@@ -82,7 +93,7 @@ mod tests {
 
     /// Which node is preferred after each of these answers, one a second.
     fn walk(count: usize, answers: &[Problem]) -> Vec<usize> {
-        let preference = Preference::over(count);
+        let mut preference = Preference::over(count);
         let start = BootTime(7);
         let step = |(second, problem): (u64, &Problem)| {
             let now = start.plus(Duration::from_secs(second));
@@ -129,7 +140,7 @@ mod tests {
 
     #[test]
     fn what_speaks_against_a_node_is_forgotten() {
-        let preference = Preference::over(2);
+        let mut preference = Preference::over(2);
         let start = BootTime(7);
         preference.avoid(0, Settling, start);
         preference.avoid(1, Settling, start.plus(PROBLEM_LIFETIME / 2));
@@ -139,8 +150,18 @@ mod tests {
     }
 
     #[test]
+    fn a_new_list_of_nodes_keeps_the_preference_and_the_problems() {
+        let (mut preference, now) = (Preference::over(3), BootTime(7));
+        preference.avoid(0, Failed, now);
+        preference.rearrange(&[Some(0), None, Some(1)], now);
+        assert_eq!(preference.position(), 2);
+        preference.rearrange(&[Some(0), Some(1)], now);
+        assert_eq!(preference.position(), 1, "not the node that failed");
+    }
+
+    #[test]
     fn many_answers_of_one_node_turn_once() {
-        let preference = Preference::over(3);
+        let mut preference = Preference::over(3);
         for _ in 0..3 {
             preference.avoid(0, Settling, BootTime(7));
         }

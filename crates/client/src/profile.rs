@@ -4,6 +4,7 @@
 //! ```text
 //! client.toml    endpoints, root, identity
 //! pin.toml       the cluster ID, in an operator's profile
+//! members.toml   the nodes that clients have learned, if they differ from the endpoints
 //! root.pem       the cluster's root certificate
 //! identity.key   the private key, 0600
 //! identity.pem   the certificate that presents it; tokens are bound to it
@@ -63,7 +64,7 @@ pub enum InvalidProfile {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Profile {
-    /// The nodes, `host:port`, in the order of preference.
+    /// The nodes to call first, `host:port`. Clients learn the other members from them.
     pub endpoints: Vec<String>,
     /// The root certificate, PEM; relative to this file.
     pub root: PathBuf,
@@ -118,7 +119,8 @@ impl Profile {
 impl Client {
     /// Creates a client from a profile directory, which provides the endpoints, the root
     /// certificate and the key. If the profile has a cluster ID, the client is
-    /// [pinned](Self::pinned_to) to it.
+    /// [pinned](Self::pinned_to) to it. The client
+    /// [follows the membership](Self::following_membership), and saves it in the directory.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -162,6 +164,7 @@ impl Client {
             path: directory.join(CLIENT_FILE),
             why,
         })?;
+        let client = client.following_membership(Some(directory));
         Ok(match ClusterPin::read(directory)? {
             Some(pin) => client.pinned_to(pin.cluster_id),
             None => client,

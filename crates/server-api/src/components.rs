@@ -8,7 +8,7 @@ use chancery_server_federation::{
     identity_providers::{ProviderKeys, TokenReviewer},
     suspensions::FederatedClusters,
 };
-use chancery_server_listener::{caller::Shedding, scheduler::FairScheduler};
+use chancery_server_listener::{caller::Callers, scheduler::FairScheduler};
 use chancery_server_minting::{
     certificates::Certificates, checkpoint_key::CheckpointKey, log_heads::LogHeads, tokens::Minter,
 };
@@ -26,7 +26,7 @@ pub struct Components {
     pub minter: Arc<Minter<SystemClock>>,
     /// Shares the time for signing, verifying and building large answers fairly between callers.
     pub scheduler: FairScheduler,
-    pub shedding: Arc<Shedding>,
+    pub callers: Callers,
     pub status: NodeStatus,
     pub recent: Arc<Recent>,
     pub subscriptions: Arc<Subscriptions>,

@@ -14,7 +14,8 @@ use chancery_wire::v1::{
     cluster_service_server::ClusterServiceServer, finding_service_server::FindingServiceServer,
     gateway_service_server::GatewayServiceServer, grant_set_service_server::GrantSetServiceServer,
     history_service_server::HistoryServiceServer, instance_service_server::InstanceServiceServer,
-    key_service_server::KeyServiceServer, platform_service_server::PlatformServiceServer,
+    key_service_server::KeyServiceServer, membership_service_server::MembershipServiceServer,
+    platform_service_server::PlatformServiceServer,
     principal_service_server::PrincipalServiceServer, proof_service_server::ProofServiceServer,
     revocation_service_server::RevocationServiceServer,
     settings_service_server::SettingsServiceServer, token_service_server::TokenServiceServer,
@@ -29,7 +30,7 @@ use crate::{
     audit::{activity::Activities, findings::Findings, history::Histories, proofs::Proofs},
     budgets::{Budgets, LEASE_REQUEST_BYTES},
     cluster::{
-        Clusters, backups::Backups, jwks, keys::Keys, membership::Membership,
+        Clusters, backups::Backups, clients::Members, jwks, keys::Keys, membership::Membership,
         settings::SettingsHandler, this_node::ThisNode,
     },
     dispatch::{Dispatcher, GrpcServices},
@@ -122,7 +123,7 @@ fn add_credentials(
         replica,
         scheduler,
         minter,
-        shedding,
+        callers,
         ..
     } = node;
     let checker = Arc::new(Checker {
@@ -142,7 +143,7 @@ fn add_credentials(
         checker: checker.clone(),
         provider_tokens: provider_tokens.clone(),
         scheduler: scheduler.clone(),
-        shedding: shedding.clone(),
+        shedding: callers.shedding(),
         status: node.status.clone(),
     }));
     let revocations = Revocations {
@@ -174,7 +175,7 @@ fn add_credentials(
         provider_tokens: provider_tokens.clone(),
         minter: minter.clone(),
         scheduler: scheduler.clone(),
-        shedding: shedding.clone(),
+        shedding: callers.shedding(),
         recent: node.recent.clone(),
         assertions: Assertions::new(node.assertions_for_endpoints),
         federated_clusters: node.federated_clusters.clone(),
@@ -257,6 +258,7 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components, admin: Router) {
     let this_node = Arc::new(ThisNode {
         replica: replica.clone(),
         status: node.status.clone(),
+        callers: node.callers.clone(),
         directory: node.directory.clone(),
         platforms: Platforms {
             replica: replica.clone(),
@@ -267,6 +269,7 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components, admin: Router) {
     node.forwarded.serve(&this_node, node.runtime.clone());
     add_services!(
         grpc,
+        MembershipServiceServer(Members(this_node.clone())),
         ClusterServiceServer(Clusters {
             replica: replica.clone(),
             membership: Membership {

@@ -293,7 +293,8 @@ pub fn client(chancery: &Chancery, endpoints: &[String], profile: &str) -> Outco
         root: read("root.pem")?,
         identity: Some(identity),
         retry: RetryPolicy::default(),
-    })?)
+    })?
+    .with_fixed_endpoints())
 }
 
 /// Free loopback ports. Each stays occupied until all are found, so that none is returned twice.

@@ -46,6 +46,9 @@ pub struct Gateway {
     pub health: SocketAddr,
     /// The environment of its next processes. They inherit no variable from the test.
     pub environment: Vec<(&'static str, OsString)>,
+    /// The `--endpoint` flags that keep its next processes from bypassing the relays. Without
+    /// them, it follows the membership.
+    pub endpoint_flags: Vec<String>,
     pub(super) identity: Identity,
     build: Build,
     home: PathBuf,
@@ -65,6 +68,10 @@ impl Gateway {
             init += &format!(" --endpoint {relay}");
             routes.push((relay, node.api().parse().unwrap()));
         }
+        let endpoint_flags = (routes
+            .iter()
+            .map(|(relay, _)| format!("--endpoint={relay}")))
+        .collect();
         let relays = BACKGROUND.spawn(async {
             let mut relays = Proxies::default();
             for (relay, node) in routes {
@@ -88,6 +95,7 @@ impl Gateway {
             address,
             health,
             environment: Vec::new(),
+            endpoint_flags,
             identity: Identity::from_file(&home.join(name).join("identity.key")).unwrap(),
             build,
             home,
@@ -106,6 +114,7 @@ impl Gateway {
             .args(["gateway", "run", &self.name])
             .arg(format!("--listen={}", self.address))
             .arg(format!("--health-listen={}", self.health))
+            .args(&self.endpoint_flags)
             .args(flags.iter().map(AsRef::as_ref))
             .current_dir(&self.home)
             .env_clear()

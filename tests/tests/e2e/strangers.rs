@@ -75,6 +75,7 @@ async fn every_method_refuses_unauthorized_callers() {
         "RevocationService/AwaitEnforced",
         "RevocationService/Revoke",
         "KeyService/List",
+        "MembershipService/ListMembers",
         "PrincipalService/ListSignIns",
         "PrincipalService/WhoAmI",
         "TrustDomainService/Bundles",

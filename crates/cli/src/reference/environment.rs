@@ -43,6 +43,10 @@ const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
             ),
             ("HOME", "The directory that contains the default profile."),
             (
+                "STATE_DIRECTORY",
+                "Set by systemd. A client saves the cluster's members there if it cannot write to its profile.",
+            ),
+            (
                 "XDG_RUNTIME_DIR",
                 "Where `chancery agent run` creates the directory for a program's key, tokens and socket. Ignored if it belongs to another user or is not writable.",
             ),

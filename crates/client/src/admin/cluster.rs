@@ -5,6 +5,14 @@ methods! {
     /// node, use a client with only that endpoint.
     fn status(StatusRequest) -> Call<StatusResponse> = "ClusterService/Status";
 
+    /// Lists the clients that are connected to a member, and may not find another one.
+    fn list_dependent_clients(ListDependentClientsRequest) -> Call<ListDependentClientsResponse>
+        = "MembershipService/ListDependentClients";
+
+    /// Lists the members' addresses. The node then assumes that this client follows the membership.
+    fn list_members(ListMembersRequest) -> Call<ListMembersResponse>
+        = "MembershipService/ListMembers";
+
     /// Admits a node as a learner.
     fn add_node(AddNodeRequest) -> Command<AddNodeResponse> = "ClusterService/AddNode";
 

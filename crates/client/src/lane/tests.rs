@@ -166,7 +166,7 @@ fn request_for(audience: &str) -> MintRequest {
 
 /// What came of a mint: the audience that the token is for, or the refusal.
 async fn mint(lane: &Lane, audience: &str) -> Result<String, Status> {
-    let answer = lane.mint(request_for(audience), None).await;
+    let answer = lane.mint(request_for(audience), None, false).await;
     answer.map(|response| response.token_id)
 }
 

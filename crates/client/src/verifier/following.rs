@@ -140,14 +140,15 @@ pub(super) async fn follow(
 ) {
     let mut follower = Follower::new(max_age_ms);
     let mut rounds = 0;
+    endpoints.node_chosen().await;
     loop {
-        let Some((position, node)) = endpoints.preferred() else {
+        let Some(node) = endpoints.preferred() else {
             return;
         };
         let before = *shared.answered.borrow();
         let why = tokio::select! {
             biased;
-            why = stream(&shared, &mut follower, node, retry, &clock) => why,
+            why = stream(&shared, &mut follower, &node, retry, &clock) => why,
             never = shared.calls.follow_policy(&node.channel) => match never {},
         };
         follower.end();
@@ -157,7 +158,7 @@ pub(super) async fn follow(
             tracing::info!(node = node.address, %why, "the revocation stream ended; switching to another node");
         }
         *shared.last_error.lock() = format!("{}: {why}", node.address);
-        endpoints.avoid(position, clock.now().boot);
+        endpoints.avoid(&node, clock.now().boot);
         if *shared.answered.borrow() == before {
             rounds += 1;
         } else {

@@ -47,6 +47,7 @@ impl PeerHandler<ForwardRequest> for ForwardedRequests {
         let answering = runtime.spawn(async move {
             match call {
                 Call::Inspect(_) => node.inspect().await.map(|it| it.encode_to_vec()),
+                Call::ListDependentClients(_) => Ok(node.dependent_clients().encode_to_vec()),
                 Call::RenewCertificate(chain) => {
                     let renewed = node.renew_certificate(chain).await;
                     renewed.map(|it| it.encode_to_vec())
@@ -67,6 +68,17 @@ impl ThisNode {
         match self.other_member(number) {
             Some(node) => self.forward(node, Call::Inspect(true)).await,
             None => self.inspect().await,
+        }
+    }
+
+    /// `ListDependentClients`.
+    pub(super) async fn dependent_clients_of(
+        &self,
+        number: u64,
+    ) -> Result<v1::ListDependentClientsResponse, Status> {
+        match self.other_member(number) {
+            Some(node) => self.forward(node, Call::ListDependentClients(true)).await,
+            None => Ok(self.dependent_clients()),
         }
     }
 

@@ -1,6 +1,7 @@
 //! `ClusterService`: the nodes of the cluster, their state and their membership.
 
 pub(crate) mod backups;
+pub(crate) mod clients;
 pub(crate) mod forwarding;
 mod join_relay;
 pub(crate) mod jwks;

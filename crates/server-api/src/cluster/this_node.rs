@@ -14,7 +14,7 @@ use chancery_admission::{Admission, AdmissionError, NodeKeys};
 use chancery_authority::NodeRecord;
 use chancery_consensus::SnapshotProgress;
 use chancery_machine::{cpu_time, resident_bytes};
-use chancery_server_listener::caller::{refuse, route::METRICS_PATH};
+use chancery_server_listener::caller::{Callers, refuse, route::METRICS_PATH};
 use chancery_server_replica::Replica;
 use chancery_wire::v1::{self, platform_service_server::PlatformService as _};
 use tonic::{Code, Request, Status};
@@ -29,6 +29,7 @@ const METRICS_BYTES: usize = 1 << 20;
 pub(crate) struct ThisNode {
     pub(crate) replica: Replica,
     pub(crate) status: NodeStatus,
+    pub(crate) callers: Callers,
     /// The node's directory, with its keys and its admission.
     pub(crate) directory: PathBuf,
     pub(crate) platforms: Platforms,

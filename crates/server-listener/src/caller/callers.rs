@@ -16,6 +16,7 @@ use tonic::Code;
 use super::{
     Connection,
     bounds::{Bounds, QuotaExceeded, QuotaKey, QuotaSlots, Tally},
+    connected::ConnectedClients,
     identity::Identity,
     layer::CallerLayer,
     refusal::Refusal,
@@ -35,7 +36,7 @@ const URGENT_ONLY: usize = 256;
 /// The registry, the quotas, and the signal for open streams to check their authorization
 /// again. Cheap to clone; all clones share one state.
 #[derive(Clone)]
-pub struct Callers(Arc<Shared>);
+pub struct Callers(pub(super) Arc<Shared>);
 
 pub(super) struct Shared {
     pub registry: Arc<dyn Registry>,
@@ -43,6 +44,7 @@ pub(super) struct Shared {
     clock: Arc<dyn Clock + Send + Sync>,
     bounds: Bounds,
     connections: Arc<Tally>,
+    pub(super) connected: ConnectedClients,
     urgent_connections: Arc<EvictingSlots<QuotaKey>>,
     requests: Arc<Tally>,
     urgent: Arc<Tally>,
@@ -106,6 +108,7 @@ impl Callers {
             clock,
             bounds,
             connections: Tally::new(),
+            connected: ConnectedClients::default(),
             urgent_connections: EvictingSlots::within(URGENT_ONLY, URGENT_ONLY_OF_ONE),
             requests: Tally::new(),
             urgent: Tally::new(),

@@ -24,6 +24,7 @@ mod body;
 mod bounds;
 mod callers;
 mod certified;
+mod connected;
 mod deadline;
 mod durations;
 #[cfg(any(test, fuzzing))]
@@ -60,6 +61,7 @@ pub use bounds::{Bounds, QuotaExceeded, QuotaSlot, Share};
 pub use bounds::{QuotaKey, Tally};
 pub use callers::{Admitted, Callers};
 pub use certified::CertifiedCaller;
+pub use connected::{ConnectedClient, MembershipReport};
 pub use durations::record_duration;
 pub use http_refusal::http_refusal;
 pub(crate) use http_refusal::http_status;

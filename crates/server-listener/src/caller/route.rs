@@ -378,6 +378,17 @@ pub const ROUTES: &[Route] = &[
         &[RotateKeys, RevokeKeys],
         Unary,
     ),
+    route(
+        "/chancery.v1.MembershipService/ListDependentClients",
+        &[ReadRegistry],
+        Pages,
+    ),
+    // Suspended agents follow the membership too. The service lists members only for registered keys.
+    route(
+        "/chancery.v1.MembershipService/ListMembers",
+        &[Probe],
+        Unary,
+    ),
     // `suspend person` asks for it first.
     route("/chancery.v1.PlatformService/List", &[ReadRegistry], Urgent),
     route(

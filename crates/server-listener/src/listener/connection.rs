@@ -200,7 +200,13 @@ async fn serve_http<S>(
     let service = {
         let activity = activity.clone();
         let connection = connection.clone();
-        move |request| answer(inner.clone(), activity.clone(), connection.clone(), request)
+        let listed = context.callers.list(&connection);
+        move |request: Request<Incoming>| {
+            if let Some(listed) = &listed {
+                listed.client.note_request(request.uri());
+            }
+            answer(inner.clone(), activity.clone(), connection.clone(), request)
+        }
     };
     let serving: Pin<Box<dyn Closable + Send>> = if is_h2 {
         let io = TokioIo::new(CoalescedWrites::new(tls));

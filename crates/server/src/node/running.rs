@@ -179,7 +179,7 @@ impl Running {
                 clock: SystemClock,
             }),
             scheduler,
-            shedding: callers.shedding(),
+            callers: callers.clone(),
             status: status.clone(),
             recent: recent.clone(),
             subscriptions: subscriptions.clone(),

@@ -183,6 +183,7 @@ impl Load {
             },
         })
         .unwrap()
+        .with_fixed_endpoints()
     }
 
     fn operator(&self) -> Identity {

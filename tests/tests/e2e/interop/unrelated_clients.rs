@@ -208,7 +208,7 @@ async fn grpcio_can_call_the_api_with_a_certificate_and_little_without() {
     let every = anonymous["every"].as_object().unwrap();
     assert!(every.len() > 20, "the protocol files list the API");
     for (method, refusal) in every {
-        if method.ends_with(".ListSignIns") {
+        if method.ends_with(".ListSignIns") || method.ends_with(".ListMembers") {
             assert!(refusal["answer"].is_object(), "{method}: {refusal}");
             continue;
         }

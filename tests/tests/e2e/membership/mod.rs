@@ -1,6 +1,7 @@
 //! Operators add, replace and remove nodes of clusters of real processes.
 
 mod admissions;
+mod clients;
 mod copies;
 mod departures;
 mod growth;

@@ -258,6 +258,7 @@ pub fn client_in(directory: &Path, endpoints: &[String], root: &str) -> Result<C
         identity: Some(identity),
         retry: RetryPolicy::default(),
     })
+    .map(|client| client.following_membership(Some(directory)))
     .map_err(Failure::local)
 }
 

@@ -220,6 +220,18 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
         "run `chancery workload-root renew`",
         21.0,
     );
+    ends(
+        "chancery_root_ca_remaining_seconds",
+        "the root CA certificate",
+        "run `chancery root replace`",
+        180.0,
+    );
+    ends(
+        "chancery_workload_root_remaining_seconds",
+        "the workload root certificate",
+        "run `chancery workload-root renew --replace` with a new --ca directory",
+        180.0,
+    );
     let disk = metrics
         .get("chancery_disk_bytes")
         .filter(|total| *total > 0.0);

@@ -1,6 +1,7 @@
 //! `chancery doctor`: finds current and imminent problems in a cluster, and suggests remedies.
 
 mod budgets;
+mod clients;
 mod discovery;
 mod examination;
 mod finding;
@@ -38,6 +39,7 @@ others. Requires an operator's profile, with any role. After a restore or a reco
 also checks the addresses of the previous cluster's nodes. It asks each gateway whether it is ready
 and can open every connection's secret, and reports exhausted budgets. If a connection uses workload
 identity federation, it compares the documents at the issuer URL with the current signing keys.
+It also names the clients that would not find another node if theirs were removed.
 
 For monitoring: the exit code is 0 if there are no problems, 6 if a problem needs attention, and
 4 if no node is reachable. With --output json, `severity` is `warning` for problems that can wait
@@ -83,6 +85,7 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     let mut findings = members::complete(&mut nodes, &clients, output).await;
     if let Some((_, client)) = serving {
         findings.extend(gateways::check(client, args.published.as_ref()).await);
+        findings.extend(clients::check(client, &nodes, output).await);
     }
     findings.extend(examine(&nodes));
     findings.extend(others.iter().map(of_other_cluster));

@@ -4,6 +4,7 @@ pub mod add;
 pub mod admission;
 pub mod deadline;
 mod demote;
+pub mod dependents;
 pub mod invitation;
 mod invite;
 mod list;

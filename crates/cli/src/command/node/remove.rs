@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::{
     add::{is_member, status},
     deadline::{Deadline, RETRY_PAUSE, WaitArgs},
+    dependents,
 };
 use crate::{
     cluster::ClusterArgs,
@@ -38,7 +39,7 @@ pub struct RemoveArgs {
     cluster: ClusterArgs,
 }
 
-/// The options for a node that does not leave gracefully.
+/// The options that say how a node leaves.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct RemovalModeArgs {
     /// Remove the node even though it is unreachable. Use this only if the node will never return
@@ -48,9 +49,28 @@ pub struct RemovalModeArgs {
     /// may control the node
     #[arg(long)]
     compromised: bool,
+    /// Remove the node even if some of its clients may not find another node
+    #[arg(long)]
+    force: bool,
 }
 
 impl RemovalModeArgs {
+    /// Checks that a graceful removal strands no client. Nothing delays the other kinds.
+    pub(super) async fn check_clients(
+        self,
+        client: &Client,
+        node: u64,
+        deadline: &mut Deadline,
+        output: Output,
+    ) -> Result<(), Failure> {
+        match self.departure() {
+            Departure::Graceful => {
+                dependents::check(client, (node, self.force), deadline, output).await
+            }
+            Departure::Lost | Departure::Compromised => Ok(()),
+        }
+    }
+
     pub(super) const fn departure(self) -> Departure {
         match self {
             Self {
@@ -83,6 +103,10 @@ pub async fn run(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     } else {
         args.wait.begin_stop(output)
     };
+    (args
+        .how
+        .check_clients(&client, args.node, &mut deadline, output))
+    .await?;
     let until_done = !deadline.is_bounded();
     let which = (args.node, args.how.departure());
     let begin = || args.order.stop(until_done, output);

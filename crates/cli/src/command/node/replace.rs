@@ -84,6 +84,10 @@ pub async fn run(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
         "node {number} is ready; removing node {}",
         args.old
     ));
+    (args
+        .how
+        .check_clients(&client, args.old, &mut deadline, output))
+    .await?;
     let which = (args.old, args.how.departure());
     let begin = || args.order.stop(false, output);
     let committed = remove(&client, begin, which, &mut deadline).await?;

@@ -174,6 +174,7 @@ impl Instance {
             }),
             retry: RetryPolicy::default(),
         })
+        .map(|client| client.following_membership(Some(&self.home)))
         .map_err(Failure::local)
     }
 

@@ -1,0 +1,32 @@
+//! Finds the clients that depend on a single node.
+
+use chancery_client::{Client, v1};
+use futures::future::join_all;
+
+use super::{examination::NodeReport, finding::Finding};
+use crate::{
+    command::node::dependents::{Dependents, REMEDY},
+    output::Output,
+};
+
+pub(super) async fn check(client: &Client, nodes: &[NodeReport], output: Output) -> Vec<Finding> {
+    let answered = nodes.iter().filter_map(|node| {
+        let status: &v1::StatusResponse = node.status.as_ref()?;
+        Some((status.node, node.name()))
+    });
+    let answered: std::collections::BTreeMap<_, _> = answered.collect();
+    let lists = join_all(answered.keys().map(|node| Dependents::of(client, *node))).await;
+    let mut findings = Vec::new();
+    for ((node, name), dependents) in answered.into_iter().zip(lists) {
+        // Other checks report unreachable nodes, and nodes of older releases.
+        let Ok(dependents) = dependents else { continue };
+        if let Some(stranded) = dependents.stranded() {
+            let what = format!("losing or removing this node would strand {stranded}");
+            findings.push(Finding::warning(Some(name), what, REMEDY));
+        }
+        if let Some(note) = dependents.note(node) {
+            output.note(&note);
+        }
+    }
+    findings
+}

@@ -1,0 +1,132 @@
+//! Follows the cluster's membership, so that a client outlives the nodes that it was configured with.
+//!
+//! The configured endpoints are seeds. A background task ([`tracker`]) asks the preferred node for
+//! the members, and lets calls use each member that it can reach. [`list`] keeps the members across
+//! restarts.
+
+mod list;
+mod tracker;
+
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, watch},
+    task::AbortHandle,
+};
+
+pub use self::list::MEMBERS_FILE;
+use self::{list::MemberList, tracker::Tracker};
+use crate::{client::Client, endpoints::Endpoints, profile::Profile};
+
+/// How long a new verifier waits for the choice of a node. After that, it subscribes at a seed.
+const CHOICE_TIMEOUT: Duration = Duration::from_millis(300);
+
+#[derive(Clone)]
+enum Mode {
+    Fixed,
+    /// With the directory in which the members are saved.
+    Following(Option<PathBuf>),
+}
+
+/// Starts and signals a client's tracker.
+pub(crate) struct Membership {
+    seeds: Vec<String>,
+    mode: Mutex<Mode>,
+    /// Set by the first call; `None` for fixed endpoints.
+    tracker: OnceLock<Option<AbortHandle>>,
+    refresh: Arc<Notify>,
+    has_chosen: watch::Sender<bool>,
+}
+
+impl Membership {
+    /// A client with a single endpoint calls exactly that node by default.
+    pub(crate) fn new(seeds: Vec<String>) -> Self {
+        Self {
+            mode: Mutex::new(match seeds.len() {
+                0 | 1 => Mode::Fixed,
+                _ => Mode::Following(None),
+            }),
+            seeds,
+            tracker: OnceLock::new(),
+            refresh: Arc::default(),
+            has_chosen: watch::Sender::new(false),
+        }
+    }
+
+    /// Makes the tracker look for members before its next regular poll.
+    pub(crate) fn refresh(&self) {
+        self.refresh.notify_one();
+    }
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        if let Some(Some(tracker)) = self.tracker.get() {
+            tracker.abort();
+        }
+    }
+}
+
+impl Endpoints {
+    /// Starts the tracker, once. Returns whether the client follows the membership.
+    pub(crate) fn track_membership(self: &Arc<Self>) -> bool {
+        let membership = &self.membership;
+        let tracker = membership.tracker.get_or_init(|| {
+            let Mode::Following(directory) = membership.mode.lock().clone() else {
+                return None;
+            };
+            let tracker = Tracker::new(self, directory);
+            let running = tracker.run(Arc::downgrade(self), membership.refresh.clone());
+            Some(tokio::spawn(running).abort_handle())
+        });
+        tracker.is_some()
+    }
+
+    /// Waits briefly until the tracker has chosen a node. A subscription stays at its node, so
+    /// without this wait all verifiers would use the first seed.
+    pub(crate) async fn node_chosen(self: &Arc<Self>) {
+        if self.track_membership() {
+            self.membership.refresh();
+            let mut has_chosen = self.membership.has_chosen.subscribe();
+            let _ = tokio::time::timeout(CHOICE_TIMEOUT, has_chosen.wait_for(|it| *it)).await;
+        }
+    }
+}
+
+impl Client {
+    /// Treats the endpoints as seeds: the client learns the cluster's members, and moves to a
+    /// nearby one that it chooses at random. With a `directory`, it saves the members there for its
+    /// next start, or in `$STATE_DIRECTORY` if it cannot write to the directory.
+    ///
+    /// All clients follow the membership by default, except those that [`Self::new`] creates with a
+    /// single endpoint. The setting applies to all clones, and cannot change after the first call.
+    #[must_use]
+    pub fn following_membership(self, directory: Option<&Path>) -> Self {
+        *self.endpoints().membership.mode.lock() = Mode::Following(directory.map(Path::to_owned));
+        self
+    }
+
+    /// Calls only the configured endpoints, in their order. The setting applies to all clones, and
+    /// cannot change after the first call.
+    #[must_use]
+    pub fn with_fixed_endpoints(self) -> Self {
+        *self.endpoints().membership.mode.lock() = Mode::Fixed;
+        self
+    }
+}
+
+impl Profile {
+    /// The profile's endpoints. If clients of the profile in `directory` have learned that some of
+    /// these nodes were removed, the members take their place.
+    #[must_use]
+    pub fn current_endpoints(&self, directory: &Path) -> Vec<String> {
+        let seeds = crate::endpoints::normalized(&self.endpoints).ok();
+        let saved = seeds.and_then(|seeds| MemberList::load(directory, &seeds));
+        saved.map_or_else(|| self.endpoints.clone(), |it| it.endpoints())
+    }
+}

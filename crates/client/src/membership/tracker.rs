@@ -1,0 +1,379 @@
+//! The task that learns the members, probes them, and chooses the node that a client prefers.
+
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, RandomState},
+    path::PathBuf,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use chancery_wire::v1::{self, membership_service_client::MembershipServiceClient};
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
+
+use super::list::{Member, MemberList};
+use crate::{
+    call::jitter,
+    endpoints::{Endpoints, Node},
+    error::reason_of,
+};
+
+/// The longest and the shortest pause between two polls.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Short-lived programs exit before the first probes, which cost a TLS handshake each.
+const PROBE_DELAY: Duration = Duration::from_secs(2);
+/// How long a successful probe is valid.
+const PROBE_LIFETIME: Duration = Duration::from_secs(600);
+/// Members whose round-trip time is within this much of the shortest one share the clients.
+const LATENCY_WINDOW: Duration = Duration::from_millis(15);
+
+/// The outcome of `ListMembers` at one node.
+enum Reply {
+    /// With the round-trip time.
+    Members(v1::ListMembersResponse, Duration),
+    OlderRelease,
+    /// The node is busy or its link is down, which only a call or a new connection can tell apart.
+    TimedOut,
+    Failed,
+}
+
+/// What is known about an address.
+#[derive(Clone, Copy)]
+enum Contact {
+    /// Nodes of older releases have no round-trip time, and are used only for failover.
+    Reachable(Option<Duration>),
+    Unreachable,
+}
+
+#[derive(Default)]
+pub(super) struct Tracker {
+    seeds: Vec<String>,
+    directory: Option<PathBuf>,
+    list: Option<MemberList>,
+    saved: Option<MemberList>,
+    contacts: BTreeMap<String, (Contact, Instant)>,
+    /// Orders the members differently for each client (rendezvous hashing), so that a change of
+    /// the membership moves few clients.
+    rank: RandomState,
+}
+
+impl Tracker {
+    /// Loads the saved members, so that the first call skips seeds that were removed.
+    pub(super) fn new(endpoints: &Endpoints, directory: Option<PathBuf>) -> Self {
+        let seeds = endpoints.membership.seeds.clone();
+        let saved = (directory.as_ref()).and_then(|it| MemberList::load(it, &seeds));
+        let saved = saved.filter(|list| endpoints.seen.allows(list.cluster_id));
+        if let Some(saved) = &saved {
+            endpoints.set_addresses(&saved.endpoints());
+        }
+        Self {
+            seeds,
+            directory,
+            list: saved.clone(),
+            saved,
+            ..Self::default()
+        }
+    }
+
+    pub(super) async fn run(mut self, endpoints: Weak<Endpoints>, refresh: Arc<Notify>) {
+        let mut pause = Duration::ZERO;
+        if let Some(endpoints) = endpoints.upgrade()
+            && self.poll(&endpoints).await.is_some()
+        {
+            pause = PROBE_DELAY;
+        }
+        loop {
+            let _ = timeout(pause, refresh.notified()).await;
+            let Some(endpoints) = endpoints.upgrade() else {
+                return;
+            };
+            self.update(&endpoints).await;
+            endpoints.membership.has_chosen.send_replace(true);
+            drop(endpoints);
+            sleep(MIN_INTERVAL).await;
+            pause = (POLL_INTERVAL - MIN_INTERVAL) * (768 + u32::from(jitter())) / 1024;
+        }
+    }
+
+    async fn update(&mut self, endpoints: &Endpoints) {
+        let reported = self.report();
+        let current = self.poll(endpoints).await;
+        self.probe_members(endpoints, current.is_none()).await;
+        // The node that the client may leave, and then its successor, get the new report.
+        if current.is_some() && self.report() != reported {
+            self.poll(endpoints).await;
+        }
+        self.choose(endpoints, current.as_deref()).await;
+        endpoints.disconnect_unused();
+    }
+
+    /// Asks the preferred node for the members. Returns its address if it serves.
+    async fn poll(&mut self, endpoints: &Endpoints) -> Option<String> {
+        let node = endpoints.preferred()?;
+        let reply = ask(&node, self.report()).await;
+        // Probes would add handshakes to an overloaded node.
+        if !matches!(reply, Reply::TimedOut) {
+            self.record(endpoints, &node.address, reply);
+        }
+        (self.is_reachable(&node.address)).then(|| node.address.clone())
+    }
+
+    /// Probes the members that are not known to be reachable, and `with_seeds` the seeds too.
+    async fn probe_members(&mut self, endpoints: &Endpoints, with_seeds: bool) {
+        let mut due: Vec<_> = self.members().map(|it| it.address.clone()).collect();
+        if with_seeds && self.list.is_some() {
+            due.extend(self.seeds.iter().cloned());
+        }
+        due.sort();
+        due.dedup();
+        due.retain(|address| match self.contacts.get(address) {
+            Some((Contact::Reachable(_), at)) => at.elapsed() >= PROBE_LIFETIME,
+            _ => true,
+        });
+        let mut probes = FuturesUnordered::new();
+        for address in due {
+            let (node, report) = (endpoints.connect(&address), self.report());
+            probes.push(async move { (address, probe(node, report).await) });
+        }
+        while let Some((address, reply)) = probes.next().await {
+            self.record(endpoints, &address, reply);
+        }
+    }
+
+    /// Moves the client to the first candidate that is ready, unless it is at a better one.
+    async fn choose(&mut self, endpoints: &Endpoints, current: Option<&str>) {
+        for address in self.candidates() {
+            if current == Some(&address) {
+                return;
+            }
+            let node = endpoints.connect(&address);
+            let Some(node) = node.filter(|_| !endpoints.has_problem(&address)) else {
+                continue;
+            };
+            let reply = probe(Some(node.clone()), self.report()).await;
+            let is_ready = matches!(&reply, Reply::Members(response, _) if response.ready);
+            self.record(endpoints, &address, reply);
+            if is_ready && self.is_reachable(&address) {
+                return endpoints.prefer(node);
+            }
+        }
+    }
+
+    /// The addresses to prefer, best first. Leading seeds that are not voters were chosen on
+    /// purpose: they are load balancers, tunnels or read replicas.
+    fn candidates(&self) -> Vec<String> {
+        let Some(list) = &self.list else {
+            return Vec::new();
+        };
+        let is_voter = |seed: &String| self.members().any(|it| it.voter && it.address == *seed);
+        let seeds = self.seeds.iter().filter(|it| !list.removed.contains(it));
+        let dedicated = seeds.take_while(|seed| !is_voter(seed));
+        let minting = self.members().filter(|member| !member.check_only);
+        let mut near: Vec<_> = minting
+            .filter_map(|member| Some((self.round_trip(&member.address)?, &member.address)))
+            .collect();
+        let shortest = near.iter().map(|(time, _)| *time).min().unwrap_or_default();
+        near.retain(|(time, _)| *time <= shortest + LATENCY_WINDOW);
+        near.sort_by_key(|(_, address)| self.rank.hash_one(address));
+        let near = near.into_iter().map(|(_, address)| address);
+        dedicated.chain(near).cloned().collect()
+    }
+
+    /// Takes in a reply, and updates the addresses that calls may use.
+    fn record(&mut self, endpoints: &Endpoints, address: &str, reply: Reply) {
+        let contact = match reply {
+            Reply::Members(response, time) => {
+                let is_serving = response.serving;
+                let list = MemberList::new(&self.seeds, response);
+                let list = list.filter(|list| endpoints.seen.allows(list.cluster_id));
+                let time = self.round_trip(address).map_or(time, |it| it.min(time));
+                match list.is_some_and(|list| self.learn(list, is_serving)) && is_serving {
+                    true => Contact::Reachable(Some(time)),
+                    false => Contact::Unreachable,
+                }
+            }
+            Reply::OlderRelease => Contact::Reachable(None),
+            Reply::TimedOut | Reply::Failed => Contact::Unreachable,
+        };
+        (self.contacts).insert(address.to_owned(), (contact, Instant::now()));
+        endpoints.set_addresses(&self.usable(&endpoints.addresses()));
+        self.save();
+    }
+
+    /// Keeps `list` if it is newer than the known one. Returns whether it is of the client's cluster.
+    fn learn(&mut self, list: MemberList, is_serving: bool) -> bool {
+        match &self.list {
+            Some(known) if known.cluster_id != list.cluster_id => {
+                // A restored cluster replaces the known one only when that no longer serves.
+                if !is_serving || self.contacts.keys().any(|it| self.is_confirmed(it)) {
+                    return false;
+                }
+                self.contacts.clear();
+            }
+            Some(known) if known.revision > list.revision => return true,
+            _ => {}
+        }
+        // A key that is not registered gets no members.
+        if !list.members.is_empty() {
+            let is_member = |address: &String| list.members.iter().any(|it| it.address == *address);
+            let is_seed = |it: &String| self.seeds.contains(it) && !list.removed.contains(it);
+            (self.contacts).retain(|address, _| is_member(address) || is_seed(address));
+            self.list = Some(list);
+        }
+        true
+    }
+
+    /// The addresses that calls may use: the seeds, and each member that was reachable once. A
+    /// client behind a tunnel thus never waits for a member's own address.
+    fn usable(&self, in_use: &[String]) -> Vec<String> {
+        let is_removed = |seed: &String| self.list.iter().any(|it| it.removed.contains(seed));
+        let seeds = self.seeds.iter();
+        let seeds = seeds.filter(|seed| !is_removed(seed) || self.is_reachable(seed));
+        let learned = self.members().map(|member| &member.address).filter(|it| {
+            !self.seeds.contains(it) && (self.is_reachable(it) || in_use.contains(it))
+        });
+        seeds.chain(learned).cloned().collect()
+    }
+
+    fn save(&mut self) {
+        if let (Some(directory), Some(list)) = (&self.directory, &self.list)
+            && list.differs_from(self.saved.as_ref())
+            && list.save(directory)
+        {
+            self.saved = Some(list.clone());
+        }
+    }
+
+    fn report(&self) -> v1::ListMembersRequest {
+        let addresses = self.contacts.keys().cloned();
+        let (reachable, unreachable) = addresses.partition(|it| self.is_reachable(it));
+        v1::ListMembersRequest {
+            reachable,
+            unreachable,
+        }
+    }
+
+    fn members(&self) -> impl Iterator<Item = &Member> {
+        self.list.iter().flat_map(|list| &list.members)
+    }
+
+    fn is_reachable(&self, address: &str) -> bool {
+        matches!(self.contacts.get(address), Some((Contact::Reachable(_), _)))
+    }
+
+    /// Whether the node at `address` was serving at the latest poll or since.
+    fn is_confirmed(&self, address: &str) -> bool {
+        let contact = self.contacts.get(address);
+        matches!(contact, Some((Contact::Reachable(_), at)) if at.elapsed() < POLL_INTERVAL)
+    }
+
+    fn round_trip(&self, address: &str) -> Option<Duration> {
+        match self.contacts.get(address)? {
+            (Contact::Reachable(time), _) => *time,
+            (Contact::Unreachable, _) => None,
+        }
+    }
+}
+
+/// Asks twice, because the first round-trip time includes the handshake.
+async fn probe(node: Option<Arc<Node>>, report: v1::ListMembersRequest) -> Reply {
+    let Some(node) = node else {
+        return Reply::Failed;
+    };
+    match ask(&node, report.clone()).await {
+        Reply::Members(..) => ask(&node, report).await,
+        other => other,
+    }
+}
+
+async fn ask(node: &Node, report: v1::ListMembersRequest) -> Reply {
+    let mut service = MembershipServiceClient::new(node.channel.clone());
+    let began = Instant::now();
+    match timeout(POLL_TIMEOUT, service.list_members(report)).await {
+        Ok(Ok(response)) => Reply::Members(response.into_inner(), began.elapsed()),
+        Ok(Err(status)) if reason_of(&status).as_deref() == Some("METHOD_NOT_IN_TABLE") => {
+            Reply::OlderRelease
+        }
+        Ok(Err(_)) => Reply::Failed,
+        Err(_) => Reply::TimedOut,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::{
+        super::list::tests::{list, words},
+        *,
+    };
+
+    /// A tracker that has reached some members, with their round-trip times in milliseconds.
+    fn tracker(seeds: &str, members: &str, reached: &[(&str, u64)]) -> Tracker {
+        let contacts = reached.iter().map(|(address, time)| {
+            let contact = Contact::Reachable(Some(Duration::from_millis(*time)));
+            ((*address).to_owned(), (contact, Instant::now()))
+        });
+        Tracker {
+            seeds: words(seeds),
+            list: Some(list(seeds, members, "n0")),
+            contacts: contacts.collect(),
+            ..Tracker::default()
+        }
+    }
+
+    #[test]
+    fn clients_spread_over_the_nearby_members_that_mint() {
+        let reached = [
+            ("n1", 1),
+            ("n2", 3),
+            ("n3", 80),
+            ("replica", 2),
+            ("checker", 1),
+        ];
+        let choose = |_| tracker("n0 n1", "n1 n2 n3 n4 replica checker", &reached).candidates();
+        let chosen: BTreeSet<_> = (0..200).map(choose).map(|it| it[0].clone()).collect();
+        assert_eq!(Vec::from_iter(chosen), ["n1", "n2", "replica"]);
+    }
+
+    #[test]
+    fn a_configured_load_balancer_or_replica_stays_preferred() {
+        for seed in ["balancer", "checker"] {
+            let tracker = tracker(seed, "n1 checker", &[("n1", 1), ("checker", 1)]);
+            assert_eq!(tracker.candidates(), [seed, "n1"]);
+        }
+    }
+
+    #[test]
+    fn calls_skip_removed_seeds_and_members_that_were_never_reachable() {
+        let tracker = tracker("n0 tunnel", "n1 n2 n3", &[("n2", 1)]);
+        assert_eq!(tracker.usable(&[]), ["tunnel", "n2"]);
+        assert_eq!(tracker.usable(&words("n3 n9")), ["tunnel", "n2", "n3"]);
+    }
+
+    #[test]
+    fn a_lagging_node_does_not_undo_a_membership_change() {
+        let mut tracker = tracker("n1", "n1 n2", &[]);
+        let mut older = list("n1", "n1", "");
+        older.revision -= 1;
+        assert!(tracker.learn(older, true));
+        assert_eq!(tracker.members().count(), 2);
+    }
+
+    #[test]
+    fn a_restored_cluster_is_followed_only_when_the_previous_one_is_down() {
+        let mut restored = list("n1", "n7", "");
+        restored.cluster_id = "2-0000000000000002".parse().unwrap();
+        assert!(!tracker("n1", "n1 n2", &[("n1", 1)]).learn(restored.clone(), true));
+        let mut tracker = tracker("n1", "n1 n2", &[]);
+        assert!(!tracker.learn(restored.clone(), false));
+        assert!(tracker.learn(restored.clone(), true));
+        assert_eq!(tracker.list, Some(restored));
+    }
+}

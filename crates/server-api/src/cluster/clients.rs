@@ -1,0 +1,205 @@
+//! `MembershipService`: the members' addresses for clients, and the clients that depend on a node.
+
+use std::{cmp::Reverse, sync::Arc, time::Duration};
+
+use chancery_authority::{NodeRecord, State};
+use chancery_credential::{NodeNumber, Revision};
+use chancery_machine::SystemClock;
+use chancery_server_listener::caller::{Connection, Identity, MembershipReport};
+use chancery_wire::v1::{
+    self, dependent_client::Cause, membership_service_server::MembershipService,
+};
+use tonic::{Request, Response, Status};
+
+use super::this_node::ThisNode;
+
+const MAX_REMOVED: usize = 64;
+const MAX_CLIENTS: usize = 1_000;
+/// A client that has not asked for the members for this long asks another node.
+const REPORT_LIFETIME: Duration = Duration::from_secs(20);
+
+/// The `MembershipService` of a node.
+pub(crate) struct Members(pub Arc<ThisNode>);
+
+#[tonic::async_trait]
+impl MembershipService for Members {
+    async fn list_members(
+        &self,
+        request: Request<v1::ListMembersRequest>,
+    ) -> Result<Response<v1::ListMembersResponse>, Status> {
+        let node = &self.0;
+        let read = |state: &State| (state.revision(), Vec::from_iter(state.nodes().cloned()));
+        let (revision, nodes) = node.replica.consensus.read_state(read);
+        let members = || nodes.iter().filter(|it| takes_clients(it));
+        let numbers = |addresses: &[String]| {
+            let named = members().filter(|it| addresses.contains(&it.api_address));
+            named.map(|it| it.number).collect()
+        };
+        let report = MembershipReport {
+            at: SystemClock::boot(),
+            reachable: numbers(&request.get_ref().reachable),
+            unreachable: numbers(&request.get_ref().unreachable),
+        };
+        let health = node.status.health();
+        let mut response = v1::ListMembersResponse {
+            consistency_token: node.replica.token_for(revision),
+            serving: health.serving(),
+            ready: health.ready(),
+            ..v1::ListMembersResponse::default()
+        };
+        let connection = request.extensions().get::<Connection>();
+        if connection.is_some_and(|it| node.callers.store_report(it, report)) {
+            response
+                .members
+                .extend(members().map(|it| v1::MemberEndpoint {
+                    address: it.api_address.clone(),
+                    voter: it.votes,
+                    check_only: it.check_only,
+                }));
+            let removed = nodes.iter().rev().filter(|it| it.removed_at.is_some());
+            let removed = removed.map(|it| &it.api_address);
+            let unused = removed.filter(|address| members().all(|it| it.api_address != **address));
+            response.removed.extend(unused.take(MAX_REMOVED).cloned());
+        }
+        Ok(Response::new(response))
+    }
+
+    async fn list_dependent_clients(
+        &self,
+        request: Request<v1::ListDependentClientsRequest>,
+    ) -> Result<Response<v1::ListDependentClientsResponse>, Status> {
+        let number = request.into_inner().number;
+        self.0.dependent_clients_of(number).await.map(Response::new)
+    }
+}
+
+const fn takes_clients(node: &NodeRecord) -> bool {
+    !node.barred && !node.retiring && node.removed_at.is_none()
+}
+
+impl ThisNode {
+    pub(super) fn dependent_clients(&self) -> v1::ListDependentClientsResponse {
+        let consensus = &self.replica.consensus;
+        let Some(others) = consensus.read_state(|it| OtherMembers::of(it, consensus.node())) else {
+            return v1::ListDependentClientsResponse::default();
+        };
+        let connected = self.callers.connected().into_iter();
+        let dependent = connected.filter_map(|(identity, address, client)| {
+            let (principal, registered) = consensus.read_state(|it| describe(it, &identity))?;
+            let report = client.report.lock().clone();
+            // Any other address may be that of a load balancer, which finds the other members.
+            let is_direct = (client.authority.get()?).eq_ignore_ascii_case(&others.own_address);
+            let cause = others.cause(report, registered).filter(|_| is_direct)?;
+            Some(v1::DependentClient {
+                principal,
+                address: address.to_string(),
+                cause: cause.into(),
+            })
+        });
+        let mut clients: Vec<_> = dependent.collect();
+        clients
+            .sort_by_cached_key(|it| (Reverse(it.cause), it.principal.clone(), it.address.clone()));
+        clients.dedup();
+        let omitted = clients.len().saturating_sub(MAX_CLIENTS) as u64;
+        clients.truncate(MAX_CLIENTS);
+        v1::ListDependentClientsResponse { clients, omitted }
+    }
+}
+
+/// A principal's name, and the revision at which it was registered. `None` for operators, whose
+/// commands do not stay connected.
+fn describe(state: &State, identity: &Identity) -> Option<(String, Revision)> {
+    match identity {
+        Identity::Anyone | Identity::Operator { .. } => None,
+        Identity::Service { name } => Some(match state.gateway(name) {
+            Some(gateway) => (format!("gateway:{name}"), gateway.added_at),
+            None => (identity.to_string(), state.service(name)?.added_at),
+        }),
+        Identity::Agent { id, instance } => {
+            // An instance's number is the revision of its enrolment.
+            let enrolled = instance.map(|number| Revision(number.0));
+            let registered = enrolled.or_else(|| Some(state.agent(id)?.registered_at))?;
+            Some((identity.to_string(), registered))
+        }
+    }
+}
+
+/// The members that could take over this node's clients.
+struct OtherMembers {
+    own_address: String,
+    numbers: Vec<NodeNumber>,
+    /// The earliest revision at which the cluster had one of their addresses.
+    since: Revision,
+}
+
+impl OtherMembers {
+    /// `None` if there are none.
+    fn of(state: &State, own: NodeNumber) -> Option<Self> {
+        let can_take_over =
+            |it: &NodeRecord| it.number != own && takes_clients(it) && !it.check_only;
+        let others: Vec<_> = state.nodes().filter(|it| can_take_over(it)).collect();
+        let at_their_addresses = (state.nodes())
+            .filter(|node| others.iter().any(|it| it.api_address == node.api_address));
+        Some(Self {
+            own_address: state.node(own)?.api_address.clone(),
+            since: at_their_addresses.map(|it| it.admitted_at).min()?,
+            numbers: others.iter().map(|it| it.number).collect(),
+        })
+    }
+
+    /// Why a client depends on this node, if it does.
+    fn cause(&self, report: Option<MembershipReport>, registered: Revision) -> Option<Cause> {
+        let Some(report) = report else {
+            return Some(match registered < self.since {
+                true => Cause::OutdatedEndpoints,
+                false => Cause::FixedEndpoints,
+            });
+        };
+        let age = SystemClock::boot().since(report.at).unwrap_or_default();
+        if age > REPORT_LIFETIME || self.numbers.iter().any(|it| report.reachable.contains(it)) {
+            None
+        } else if self
+            .numbers
+            .iter()
+            .all(|it| report.unreachable.contains(it))
+        {
+            Some(Cause::OthersUnreachable)
+        } else {
+            Some(Cause::Learning)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_depends_on_a_node_until_it_has_reached_another_member() {
+        let numbers = |numbers: &[u64]| numbers.iter().copied().map(NodeNumber).collect();
+        let others = OtherMembers {
+            own_address: String::new(),
+            numbers: numbers(&[4, 5]),
+            since: Revision(50),
+        };
+        let following = |reachable: &[u64], unreachable: &[u64]| {
+            let report = MembershipReport {
+                at: SystemClock::boot(),
+                reachable: numbers(reachable),
+                unreachable: numbers(unreachable),
+            };
+            others.cause(Some(report), Revision(1))
+        };
+        assert_eq!(following(&[3, 5], &[4]), None);
+        assert_eq!(following(&[2, 3], &[4]), Some(Cause::Learning));
+        assert_eq!(following(&[3], &[4, 5]), Some(Cause::OthersUnreachable));
+        assert_eq!(
+            others.cause(None, Revision(49)),
+            Some(Cause::OutdatedEndpoints)
+        );
+        assert_eq!(
+            others.cause(None, Revision(51)),
+            Some(Cause::FixedEndpoints)
+        );
+    }
+}
