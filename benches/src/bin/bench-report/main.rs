@@ -11,6 +11,7 @@ mod cluster;
 mod connections;
 mod gateway;
 mod https;
+mod overload;
 mod restart;
 mod signatures;
 mod verifier;
@@ -78,6 +79,7 @@ async fn main() -> ExitCode {
         ),
         "restart" => (Vec::from_iter(restart::restart().await), Value::Null),
         "connections" => (vec![connections::idle_connections().await], Value::Null),
+        "overload" => (overload::at_twice_the_capacity().await, Value::Null),
         "gateway" => (gateway().await, Value::Null),
         "budgets" => (with_budgets().await, Value::Null),
         budgets::UPSTREAM_PART => {
@@ -110,6 +112,7 @@ async fn measure_all(out: &Path) {
     ratios.extend(by_packages(&out.with_file_name("clients")).await);
     ratios.extend(restart::restart().await);
     ratios.push(connections::idle_connections().await);
+    ratios.extend(overload::at_twice_the_capacity().await);
     write(&ratios);
     ratios.extend(gateway().await);
     write(&ratios);
