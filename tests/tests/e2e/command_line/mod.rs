@@ -10,6 +10,7 @@ mod exit_codes;
 mod file_readers;
 mod health;
 mod hostile_text;
+mod kubernetes;
 mod logging;
 mod mistakes;
 mod newcomer;

@@ -5,7 +5,11 @@ use std::{
     time::Duration,
 };
 
-use reqwest::{Certificate, Client, Method, StatusCode, header::CONTENT_TYPE, redirect::Policy};
+use reqwest::{
+    Certificate, Client, Method, RequestBuilder, Response, StatusCode,
+    header::{CONTENT_TYPE, RETRY_AFTER},
+    redirect::Policy,
+};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -14,6 +18,8 @@ use crate::failure::{Failure, Kind};
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// How often a throttled request is sent again.
+const RETRIES: usize = 10;
 
 /// The API of one namespace.
 pub struct Api {
@@ -44,7 +50,7 @@ impl Api {
             let directory = private_directory()?;
             let socket = directory.path().join("api");
             let option = format!("--unix-socket={}", socket.display());
-            let tunnel = Tunnel::open(&["proxy", &option]).await?;
+            let tunnel = Tunnel::open(&["proxy", "--append-server-path", &option]).await?;
             let builder = builder.tls_certs_only([]).unix_socket(socket);
             let server = "http://localhost".to_owned();
             (builder, server, Some((tunnel, directory)))
@@ -94,6 +100,24 @@ impl Api {
         body: Option<&Value>,
         expected: StatusCode,
     ) -> Result<Option<Value>, Failure> {
+        let mut outcome = self.request(method, path, body, expected).await;
+        // The proxy reports a failed credential plugin or connection only on standard error.
+        if let (Err(failure), Some((tunnel, _))) = (&mut outcome, &self.proxy) {
+            let printed = tunnel.take_errors().await;
+            if !printed.is_empty() {
+                failure.message = format!("{}; kubectl: {printed}", failure.message);
+            }
+        }
+        outcome
+    }
+
+    async fn request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+        expected: StatusCode,
+    ) -> Result<Option<Value>, Failure> {
         let group = match path.starts_with("statefulsets") {
             true => "apis/apps/v1",
             false => "api/v1",
@@ -116,7 +140,7 @@ impl Api {
             request = request.header(CONTENT_TYPE, content_type);
             request = request.body(body.to_string());
         }
-        let response = request.send().await.map_err(|error| outage(&error))?;
+        let response = send(request).await.map_err(|error| outage(&error))?;
         let status = response.status();
         let body = response.bytes().await.map_err(|error| outage(&error))?;
         if status == expected {
@@ -131,11 +155,29 @@ impl Api {
         let why = why.unwrap_or("no reason was given");
         let mut failure =
             Failure::refused(format_args!("Kubernetes: {method} {path}: {status}: {why}"));
+        if status == StatusCode::TOO_MANY_REQUESTS {
+            failure.kind = Kind::Outage;
+            return Err(failure.next("the API server is overloaded; run the command again later"));
+        }
         if !status.is_client_error() {
             failure.kind = Kind::Outage;
         }
         Err(failure.next("check your Kubernetes credentials and permissions, and --namespace"))
     }
+}
+
+/// Sends a request, and repeats it after a 429, which means that it was not processed.
+async fn send(request: RequestBuilder) -> reqwest::Result<Response> {
+    for attempt in (0..RETRIES).filter_map(|_| request.try_clone()) {
+        let response = attempt.send().await?;
+        if response.status() != StatusCode::TOO_MANY_REQUESTS {
+            return Ok(response);
+        }
+        let header = response.headers().get(RETRY_AFTER);
+        let seconds = header.and_then(|it| it.to_str().ok()?.parse().ok());
+        tokio::time::sleep(TIMEOUT.min(Duration::from_secs(seconds.unwrap_or(1)))).await;
+    }
+    request.send().await
 }
 
 /// The API server's URL, in a pod that has a service account and no kubeconfig.

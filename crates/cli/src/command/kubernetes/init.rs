@@ -220,12 +220,34 @@ async fn empty_volumes(api: &Api, output: Output) -> Result<Result<Request, PodN
     loop {
         let replicas = stateful_set::replicas(api).await?;
         match volumes(replicas, &stateful_set::pods(api).await?) {
-            Volumes::Empty(request) => return Ok(Ok(request)),
+            Volumes::Empty(request) => {
+                check_no_other_volumes(api, replicas).await?;
+                return Ok(Ok(request));
+            }
             Volumes::Used(pod) => return Ok(Err(pod)),
             Volumes::Unknown(pod) => problems.set(vec![format!("waiting for {pod} to start")]),
         }
         sleep(POLL).await;
     }
+}
+
+/// No pod reports on the volumes above the number of replicas, which may hold an earlier cluster.
+async fn check_no_other_volumes(api: &Api, replicas: u32) -> Result<(), Failure> {
+    let mut others = stateful_set::claims(api).await?;
+    others.retain(|pod| pod.0 >= replicas);
+    let Some(last) = others.iter().max() else {
+        return Ok(());
+    };
+    let names = Vec::from_iter(others.iter().map(|pod| format!("data-{pod}")));
+    Err(Failure::refused(format_args!(
+        "a cluster may already exist: these PersistentVolumeClaims may have a node's data: {}",
+        names.join(", ")
+    ))
+    .next(format!(
+        "scale the StatefulSet to {} replicas, so that its pods check those volumes; or delete \
+         the claims if you no longer need their data",
+        u64::from(last.0) + 1
+    )))
 }
 
 /// Creates the root CA, the first operator's profile and the first join bundle at these paths.

@@ -5,6 +5,7 @@ use std::process::Stdio;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader, copy, sink},
     process::{Child, Command},
+    sync::watch,
     time::{Duration, timeout},
 };
 
@@ -12,10 +13,15 @@ use crate::failure::Failure;
 
 /// Long enough for a credential plugin that asks the user to sign in.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How much of kubectl's standard error is kept.
+const STDERR_BYTES: usize = 2_048;
+/// kubectl has printed its error when it responds, but the pipe may not have been read yet.
+const STDERR_DELAY: Duration = Duration::from_millis(200);
 
 /// A `kubectl proxy` or `kubectl port-forward`, which is stopped when this is dropped.
 pub struct Tunnel {
     child: Child,
+    stderr: watch::Sender<Vec<u8>>,
     /// The first line that kubectl printed, which names the address that it listens on.
     pub announcement: String,
 }
@@ -47,11 +53,31 @@ impl Tunnel {
         }
         // kubectl prints a line for each connection, and would block on a full pipe.
         tokio::spawn(async move { copy(&mut stdout, &mut sink()).await });
-        tokio::spawn(async move { copy(&mut stderr, &mut sink()).await });
+        let kept = watch::Sender::new(Vec::new());
+        let sender = kept.clone();
+        tokio::spawn(async move {
+            let mut chunk = Vec::with_capacity(STDERR_BYTES);
+            while let Ok(1..) = stderr.read_buf(&mut chunk).await {
+                sender.send_modify(|kept| {
+                    kept.append(&mut chunk);
+                    kept.drain(..kept.len().saturating_sub(STDERR_BYTES));
+                });
+            }
+        });
         Ok(Self {
+            stderr: kept,
             child,
             announcement,
         })
+    }
+
+    /// What kubectl and its credential plugin have printed to standard error since the last call.
+    pub async fn take_errors(&self) -> String {
+        let _ = timeout(STDERR_DELAY, self.stderr.subscribe().changed()).await;
+        let printed = self.stderr.send_replace(Vec::new());
+        let printed = String::from_utf8_lossy(&printed);
+        let lines = printed.split(char::is_control).map(str::trim);
+        Vec::from_iter(lines.filter(|line| !line.is_empty())).join("; ")
     }
 
     pub fn is_open(&mut self) -> bool {

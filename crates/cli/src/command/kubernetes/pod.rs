@@ -31,8 +31,10 @@ use crate::{
 
 /// The time for clients to learn that a pod is terminating.
 const ENDPOINT_DELAY: Duration = Duration::from_secs(5);
-/// With the node's `drain_seconds`, this must fit into the pod's termination grace period.
+/// The time for `admit` to begin the removal of a surplus pod's node.
 const REMOVAL_DELAY: Duration = Duration::from_secs(40);
+/// The node's readiness, at the `admin_listen` of the chart.
+const READY_URL: &str = "http://127.0.0.1:7413/readyz";
 /// The start of the names of the directories that keep removed nodes' files.
 const ARCHIVE: &str = "removed-";
 
@@ -171,6 +173,24 @@ pub async fn leave(args: &PodArgs) -> Result<(), Failure> {
     let (is_surplus, ()) = tokio::join!(timeout(ENDPOINT_DELAY, is_surplus), sleep(ENDPOINT_DELAY));
     if matches!(is_surplus, Ok(Ok(true))) {
         sleep(REMOVAL_DELAY).await;
+        // Large logs take longer to hand over. The termination grace period limits this wait.
+        while is_being_removed()
+            .await
+            .unwrap_or_else(|it| it.is_timeout())
+        {
+            sleep(POLL).await;
+        }
     }
     Ok(())
+}
+
+async fn is_being_removed() -> reqwest::Result<bool> {
+    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
+    let request = client.timeout(ENDPOINT_DELAY).build()?.get(READY_URL);
+    Ok(request
+        .send()
+        .await?
+        .text()
+        .await?
+        .contains("being removed"))
 }

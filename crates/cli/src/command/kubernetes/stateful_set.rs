@@ -175,3 +175,14 @@ pub async fn pods(api: &Api) -> Result<Vec<Pod>, Failure> {
     pods.sort_by_key(|pod| pod.name);
     Ok(pods)
 }
+
+/// The pods that have a volume, whether or not they exist. A volume outlives its pod.
+pub async fn claims(api: &Api) -> Result<Vec<PodName>, Failure> {
+    let list = api.get("persistentvolumeclaims").await?.unwrap_or_default();
+    let items = list.get("items").and_then(Value::as_array).into_iter();
+    let pod = |claim: &Value| {
+        let name = claim.pointer("/metadata/name")?.as_str()?;
+        PodName::of(name.strip_prefix("data-")?).ok()
+    };
+    Ok(items.flatten().filter_map(pod).collect())
+}
