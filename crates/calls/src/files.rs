@@ -10,7 +10,9 @@ use std::{
 /// Several times the size of the largest file that a node writes.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
-pub(crate) fn segment_path(directory: &Path, segment: u64) -> PathBuf {
+/// The path of a segment's file.
+#[must_use]
+pub fn segment_path(directory: &Path, segment: u64) -> PathBuf {
     directory.join(format!("{segment:012}.calls"))
 }
 
@@ -19,7 +21,10 @@ pub(crate) fn index_path(directory: &Path, segment: u64) -> PathBuf {
 }
 
 /// The numbers of the segments in `directory`, in ascending order.
-pub(crate) fn segments(directory: &Path) -> io::Result<Vec<u64>> {
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn segments(directory: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name();

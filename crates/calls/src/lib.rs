@@ -2,6 +2,7 @@
 //!
 //! - [`Batch`]: what is stored, and copied between nodes.
 //! - [`CallLog`]: appends batches on a thread of its own, and searches them.
+//! - [`LogCopy`]: searches a copy of another node's log.
 //! - [`Query`], [`merge`]: pages of results, which are deduplicated across nodes.
 //! - [`verify()`], [`archive()`]: work on the files, with or without a running node.
 //!
@@ -12,6 +13,7 @@
 
 mod archive;
 mod batch;
+mod copy;
 mod files;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
@@ -37,13 +39,15 @@ mod writer;
 
 pub use archive::{Archived, archive};
 pub use batch::{Batch, Gap};
-pub use files::has_segments;
+pub use copy::LogCopy;
+pub use files::{has_segments, segment_path, segments};
 pub use limits::CallLimits;
 pub use log::{AppendError, CallLog};
 pub use page::{MAX_GAPS, merge};
 pub use query::{InvalidQuery, Query};
 pub use search::Found;
 pub use verify::{Damage, Verified, verify};
+pub use writer::{quota, spare_bytes};
 
 /// The call log's directory within a node's directory.
 pub const CALLS_DIRECTORY: &str = "calls";

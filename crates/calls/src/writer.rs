@@ -125,21 +125,7 @@ impl Writer {
     fn load(&mut self) -> io::Result<()> {
         self.open = None;
         files::create_directory(&self.directory)?;
-        let summary = |number| {
-            let summary = self.summary_of(number).unwrap_or_else(|error| {
-                warn!(%error, segment = number, "cannot index a segment of the call log");
-                let file = fs::metadata(segment_path(&self.directory, number)).ok();
-                let modified = file.as_ref().map_or(0, |it| it.mtime().unsigned_abs());
-                let (time_ms, bytes) = (
-                    modified.saturating_mul(1_000),
-                    file.map_or(0, |it| it.len()),
-                );
-                let mut summary = Summary::new(time_ms, bytes, Hash::default());
-                summary.is_damaged = true;
-                summary
-            });
-            (number, summary)
-        };
+        let summary = |number| (number, summary_of(&self.directory, number));
         let numbers = files::segments(&self.directory)?;
         let closed = numbers.into_iter().map(summary).collect();
         *self.catalog.write() = Catalog {
@@ -148,26 +134,6 @@ impl Writer {
             open: None,
         };
         self.measure_disk().map(drop)
-    }
-
-    fn summary_of(&self, number: u64) -> io::Result<Summary> {
-        let path = segment_path(&self.directory, number);
-        let index_path = index_path(&self.directory, number);
-        let bytes = fs::metadata(&path)?.len();
-        let saved = File::open(&index_path).and_then(|index| Summary::read(&index));
-        if let Some(summary) = saved.ok().filter(|summary| summary.bytes == bytes) {
-            return Ok(summary);
-        }
-        File::open(&path)?.sync_all()?;
-        let (index, scan) = Index::build(&files::read(&path)?.unwrap_or_default(), |_| {})?;
-        if let Some((offset, what)) = scan.damage {
-            warn!(
-                segment = number,
-                offset, what, "the call log is damaged; run `chancery records verify --calls`"
-            );
-        }
-        files::write(&index_path, &index.encode())?;
-        Ok(index.summary)
     }
 
     fn measure_disk(&mut self) -> io::Result<Disk> {
@@ -317,16 +283,62 @@ impl Writer {
     }
 }
 
-/// The log's maximum size on `disk`, and whether the log may grow now.
-fn allowance(disk: Disk, keep_bytes: u64) -> (u64, bool) {
+/// The summary of a closed segment, whose index is rebuilt if necessary.
+pub(crate) fn summary_of(directory: &Path, number: u64) -> Summary {
+    load_index(directory, number).unwrap_or_else(|error| {
+        warn!(%error, segment = number, "cannot index a segment of the call log");
+        let file = fs::metadata(segment_path(directory, number)).ok();
+        let modified = file.as_ref().map_or(0, |it| it.mtime().unsigned_abs());
+        let (time_ms, bytes) = (
+            modified.saturating_mul(1_000),
+            file.map_or(0, |it| it.len()),
+        );
+        let mut summary = Summary::new(time_ms, bytes, Hash::default());
+        summary.is_damaged = true;
+        summary
+    })
+}
+
+fn load_index(directory: &Path, number: u64) -> io::Result<Summary> {
+    let path = segment_path(directory, number);
+    let index_path = index_path(directory, number);
+    let bytes = fs::metadata(&path)?.len();
+    let saved = File::open(&index_path).and_then(|index| Summary::read(&index));
+    if let Some(summary) = saved.ok().filter(|summary| summary.bytes == bytes) {
+        return Ok(summary);
+    }
+    File::open(&path)?.sync_all()?;
+    let (index, scan) = Index::build(&files::read(&path)?.unwrap_or_default(), |_| {})?;
+    if let Some((offset, what)) = scan.damage {
+        warn!(
+            segment = number,
+            offset, what, "the call log is damaged; run `chancery records verify --calls`"
+        );
+    }
+    files::write(&index_path, &index.encode())?;
+    Ok(index.summary)
+}
+
+/// The log's maximum size on `disk`.
+#[must_use]
+pub fn quota(disk: Disk, keep_bytes: u64) -> u64 {
     match disk.total / 4 {
         // An in-memory file system without a limit.
-        0 => (keep_bytes, true),
-        quarter => (
-            keep_bytes.min(quarter),
-            disk.free > SPARE_BYTES.min(disk.total / 2),
-        ),
+        0 => keep_bytes,
+        quarter => keep_bytes.min(quarter),
     }
+}
+
+/// The free space on `disk` at which the log stops growing.
+#[must_use]
+pub fn spare_bytes(disk: Disk) -> u64 {
+    SPARE_BYTES.min(disk.total / 2)
+}
+
+/// The log's maximum size on `disk`, and whether the log may grow now.
+fn allowance(disk: Disk, keep_bytes: u64) -> (u64, bool) {
+    let has_space = disk.total == 0 || disk.free > spare_bytes(disk);
+    (quota(disk, keep_bytes), has_space)
 }
 
 #[cfg(test)]

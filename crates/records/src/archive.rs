@@ -11,6 +11,7 @@ use std::{
 use super::{
     files::{self, create, put},
     format::{Ending, sealed_path, segment_path},
+    inherited::{LogFile, expired_through},
     read::{Opening, SegmentReader, Step},
     sums,
     walk::{NO_SEGMENTS, await_segment, segments},
@@ -75,6 +76,9 @@ pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
         }
     }
     archived.bytes += sums::copy(from, to)?;
+    if let Some(expired) = expired_through(from)? {
+        create(&LogFile::Expired(expired).path(to))?;
+    }
     let staged = to.join("copied.tmp");
     let mut marker = create(&staged)?;
     marker.write_all(now.as_bytes())?;
@@ -134,7 +138,11 @@ fn check_same(from: &Path, to: &Path, had: u64, last: u64) -> io::Result<()> {
 
 /// Whether a segment begins with what was copied of it.
 fn is_continued(from: &Path, to: &Path, segment: u64) -> io::Result<bool> {
-    let ((mut now, _), (mut before, _)) = (files::open(from, segment)?, files::open(to, segment)?);
+    // If retention has just deleted it, the copying reports what was missed.
+    let Some((mut now, _)) = files::if_present(files::open(from, segment))? else {
+        return Ok(true);
+    };
+    let (mut before, _) = files::open(to, segment)?;
     let (mut one, mut other) = (vec![0; CHUNK], vec![0; CHUNK]);
     loop {
         let read = before.read(&mut one)?;

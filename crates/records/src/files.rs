@@ -148,8 +148,16 @@ pub(super) fn remove(directory: &Path, segment: u64) -> io::Result<()> {
 
 /// Deletes a file. A missing one is not an error.
 pub(super) fn remove_one(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
+    if_present(fs::remove_file(path)).map(drop)
+}
+
+/// `None` if the file does not exist, for example because retention has just deleted it.
+///
+/// # Errors
+/// Any other error.
+pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
     }
 }

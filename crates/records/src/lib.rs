@@ -15,6 +15,7 @@
 //!   missing;
 //! - [`verify()`], [`find()`]: for auditors, from the files alone; [`verify_noted()`] also checks
 //!   them against the heads that the node recorded in the Raft log;
+//! - [`InheritedLog`]: the copy of a removed node's log;
 //! - [`next_head()`], [`prove()`]: the Merkle tree over the records of each head, and the inclusion
 //!   proof for a mint.
 
@@ -38,6 +39,7 @@ mod format;
 )]
 #[doc(hidden)]
 pub mod fuzz_targets;
+mod inherited;
 mod issued;
 mod kept;
 mod lanes;
@@ -66,8 +68,10 @@ mod writer;
 pub use archive::{Archived, archive, copied_at};
 pub use boot::BootId;
 pub use chancery_authority::{RecordsHead, SumsHead};
+pub use files::if_present;
 pub use find::{Filter, Found, find, is_agent};
 pub use format::{Cause, Gap};
+pub use inherited::{InheritedLog, LogFile, Receipt, inherited_directory, inherited_nodes};
 pub use issued::{GrantUsed, Issued};
 pub use limits::{Bound, RecordLimits};
 pub use network::Network;
@@ -77,7 +81,7 @@ pub use recorder::{Recorder, Unrecorded};
 pub use refusals::Refused;
 pub use start::RecordsError;
 pub use start::{Author, Records, start};
-pub use sums::{HourSum, sums};
+pub use sums::{HourSum, ROLLUPS_KEEP_MS, sums};
 pub use verify::{Report, SegmentReport, node_of, verify, verify_noted};
 pub use walk::{Damage, Standing};
 

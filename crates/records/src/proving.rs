@@ -230,11 +230,17 @@ pub fn prove(
             continue;
         };
         let head = heads.get(place).unwrap_or(last);
-        let proof = MintProof {
-            head: text(place)?,
-            ..proof_in(directory, head, number, is_wanted)?
-        };
-        return Ok(Some((place, proof)));
+        let text = text(place)?;
+        let proof = proof_in(directory, head, number, is_wanted)?;
+        return Ok(proof.map(|proof| {
+            (
+                place,
+                MintProof {
+                    head: text,
+                    ..proof
+                },
+            )
+        }));
     }
     changed.map_or(Ok(None), |segment| Err(changed_since(segment)))
 }
@@ -259,13 +265,13 @@ fn end(head: &Head) -> RecordsHead {
     }
 }
 
-/// The proof that a head has the record with this number.
+/// The proof that a head has the record with this number; `None` if retention has just deleted it.
 fn proof_in(
     directory: &Path,
     head: &Head,
     number: u64,
     is_wanted: &dyn Fn() -> bool,
-) -> io::Result<MintProof> {
+) -> io::Result<Option<MintProof>> {
     let first = head.tree.map_or(0, |tree| tree.first);
     let mut frontier = Frontier::default();
     let mut subtrees: Vec<Vec<Hash>> = Vec::new();
@@ -290,6 +296,9 @@ fn proof_in(
             ControlFlow::Continue(())
         },
     )?;
+    if read == Read::Gone {
+        return Ok(None);
+    }
     let is_same = head
         .mints()
         .is_some_and(|noted| noted.size == frontier.size() && noted.root == frontier.root());
@@ -303,10 +312,10 @@ fn proof_in(
         let root = roots.and_then(|roots| roots.get(index));
         root.copied().ok_or(io::ErrorKind::InvalidData)
     })?;
-    Ok(MintProof {
+    Ok(Some(MintProof {
         mint,
         index,
         path,
         head: String::new(),
-    })
+    }))
 }

@@ -9,6 +9,7 @@ use super::{
     Cause, Gap,
     files::exists,
     format::{Ending, SegmentEnd, SegmentHeader, segment_number, segment_path},
+    inherited::{expired_through, is_partial},
     read::{Opening, SegmentReader, Step, Unopened},
 };
 
@@ -86,13 +87,16 @@ pub(super) fn walk(directory: &Path, visitor: &mut dyn Visitor) -> io::Result<Wa
         node: None,
         missing: Vec::new(),
         vanished: Vec::new(),
+        is_partial: is_partial(directory)?,
     };
     let mut segments = segments(directory)?;
     if segments.is_empty() {
         return Err(io::Error::new(io::ErrorKind::NotFound, NO_SEGMENTS));
     }
     walk.walked.first = segments.first().copied().unwrap_or_default();
-    walk.note_missing(1, walk.walked.first);
+    if !walk.is_partial {
+        walk.note_missing(1, walk.walked.first);
+    }
     let mut before: Option<u64> = None;
     while let Some(segment) = segments.pop_first() {
         if let Some(before) = before {
@@ -113,6 +117,8 @@ pub(super) fn walk(directory: &Path, visitor: &mut dyn Visitor) -> io::Result<Wa
             ControlFlow::Continue(_) => {}
         }
     }
+    let expired = expired_through(directory)?.unwrap_or(0);
+    walk.walked.deleted_through = walk.walked.deleted_through.max(expired);
     walk.report_missing();
     Ok(walk.walked)
 }
@@ -150,6 +156,8 @@ struct Walk<'a> {
     missing: Vec<(u64, u64)>,
     /// Segments that were listed, but deleted before they were read.
     vanished: Vec<u64>,
+    /// The log lacks its later segments, including their records of deletions.
+    is_partial: bool,
 }
 
 impl Walk<'_> {
@@ -415,7 +423,7 @@ impl Walk<'_> {
                  missing part as a gap or reports it as damage"
             )),
             (_, Some(why)) => Err(why),
-            (Some(close), None) if close.ending == Ending::Rotated => {
+            (Some(close), None) if close.ending == Ending::Rotated && !self.is_partial => {
                 if await_segment(self.directory, reader.header().segment + 1, close.at_ms) {
                     return Ok(Standing::Closed);
                 }

@@ -8,6 +8,7 @@
 //! | `registry` | agents, instances, grant sets, audiences, principals, approvals |
 //! | `federation` | identity providers, sign-in, trust domains, the SPIFFE bundle |
 //! | `cluster` | membership, settings, signing keys and the JWKS, backups |
+//! | `handover` | copies the logs of removed nodes between members |
 //! | `audit` | the audit log, proofs, activity, findings |
 //! | `calls` | `CallService` |
 //! | `gateways` | `GatewayService` |
@@ -39,6 +40,7 @@ mod federation;
 )]
 pub mod fuzz_targets;
 mod gateways;
+mod handover;
 pub mod health;
 mod oauth;
 mod openapi;
@@ -57,6 +59,7 @@ pub use cluster::forwarding::ForwardedRequests;
 pub use components::Components;
 pub use dispatch::Dispatcher;
 pub use federation::bundle::routes as bundle_routes;
+pub use handover::{Handover, HandoverRequests, LogStore};
 pub use revocation::check_metrics::{IN_FORCE, REFUSED};
 pub use router::{ReflectionError, router};
 

@@ -273,7 +273,8 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components, admin: Router) {
         ClusterServiceServer(Clusters {
             replica: replica.clone(),
             membership: Membership {
-                replica: replica.clone()
+                replica: replica.clone(),
+                handover: node.handover.clone()
             },
             this_node
         }),

@@ -180,7 +180,7 @@ async fn find(
                     message: "no node has a record of this token".to_owned(),
                     ..failure.next(
                         "check the token ID; nodes delete records when the issuance log reaches \
-                         its age or size limit",
+                         its age or size limit, and a lost node's records are gone with it",
                     )
                 });
             }

@@ -52,6 +52,9 @@ peer_messages! {
     find_calls(FindCallsRequest) -> FindCallsResponse;
     find_status_list(FindStatusListRequest) -> FindStatusListResponse;
     forward(ForwardRequest) -> ForwardResponse;
+    get_handovers(GetHandoversRequest) -> GetHandoversResponse;
+    list_log_files(ListLogFilesRequest) -> ListLogFilesResponse;
+    read_log_file(ReadLogFileRequest) -> ReadLogFileResponse;
     redeem(RedeemRequest) -> RedeemResponse;
     share_activity(ShareActivityRequest) -> ShareActivityResponse;
     store_calls(StoreCallsRequest) -> StoreCallsResponse;

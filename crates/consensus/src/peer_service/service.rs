@@ -480,6 +480,27 @@ impl PeerService for Peers {
         self.dispatch(request).await
     }
 
+    async fn get_handovers(
+        &self,
+        request: Request<pb::GetHandoversRequest>,
+    ) -> Result<Response<pb::GetHandoversResponse>, Status> {
+        self.dispatch(request).await
+    }
+
+    async fn list_log_files(
+        &self,
+        request: Request<pb::ListLogFilesRequest>,
+    ) -> Result<Response<pb::ListLogFilesResponse>, Status> {
+        self.dispatch(request).await
+    }
+
+    async fn read_log_file(
+        &self,
+        request: Request<pb::ReadLogFileRequest>,
+    ) -> Result<Response<pb::ReadLogFileResponse>, Status> {
+        self.dispatch(request).await
+    }
+
     async fn find_calls(
         &self,
         request: Request<pb::FindCallsRequest>,

@@ -158,6 +158,18 @@ async fn every_call(client: &mut PeerClient, from: u64) -> Vec<(&'static str, St
             refusal::<pb::FindCallsRequest>(client, from).await,
         ),
         (
+            "GetHandovers",
+            refusal::<pb::GetHandoversRequest>(client, from).await,
+        ),
+        (
+            "ListLogFiles",
+            refusal::<pb::ListLogFilesRequest>(client, from).await,
+        ),
+        (
+            "ReadLogFile",
+            refusal::<pb::ReadLogFileRequest>(client, from).await,
+        ),
+        (
             "ExchangeSealingKeys",
             refusal::<pb::ExchangeSealingKeysRequest>(client, from).await,
         ),

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     Damage, NotedHead, archive,
-    files::{compress, put},
+    files::{compress, if_present, put},
     format::{Chain, Hash, Kind, NameKind, NameTable, Names, Piece, SumRow, SumsHeader},
 };
 
@@ -30,7 +30,7 @@ const MAX_BYTES: u64 = 256 << 20;
 /// The bytes of rows in one frame.
 const FRAME_BYTES: usize = 4 << 20;
 
-fn path(directory: &Path, number: u64) -> PathBuf {
+pub(crate) fn path(directory: &Path, number: u64) -> PathBuf {
     let name = format!("{number:0DIGITS$}{SUFFIX}");
     directory.join(SUMS_DIRECTORY).join(name)
 }
@@ -39,7 +39,7 @@ fn path(directory: &Path, number: u64) -> PathBuf {
 ///
 /// # Errors
 /// When their directory cannot be read. None is no error.
-pub(super) fn numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
+pub(crate) fn numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
     let entries = match fs::read_dir(directory.join(SUMS_DIRECTORY)) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
@@ -221,7 +221,7 @@ pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<u64> {
     for number in numbers {
         let (source, target) = (path(from, number), path(to, number));
         if !archive::is_copied(&source, &target) {
-            bytes += archive::copy(&source, &target)?;
+            bytes += if_present(archive::copy(&source, &target))?.unwrap_or(0);
         }
     }
     Ok(bytes)
@@ -259,7 +259,12 @@ pub(crate) fn check(directory: &Path, heads: &[NotedHead]) -> io::Result<Vec<Dam
         .map(|sums| (sums.file, sums.hash))
         .collect();
     for number in numbers(directory)? {
-        let file = match SumsFile::read(directory, number)? {
+        let Some(read) = if_present(SumsFile::read(directory, number))? else {
+            // Retention has deleted it, and all earlier files.
+            former = None;
+            continue;
+        };
+        let file = match read {
             Ok(file) => file,
             Err(what) => {
                 damage.push(damaged(number, &what));

@@ -5,17 +5,23 @@ mod count;
 mod file;
 mod summing;
 
-use std::{collections::BTreeMap, io, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+};
 
 #[cfg(test)]
 pub(crate) use self::file::encode as encode_sums;
+pub use self::summing::ROLLUPS_KEEP_MS;
 use self::{count::count, file::SumsFile};
 pub(super) use self::{
-    file::{check, copy},
+    file::{check, copy, numbers, path},
     summing::Summing,
 };
 use super::{
     Damage,
+    files::{exists, if_present},
     walk::{NO_SEGMENTS, segments},
 };
 
@@ -73,23 +79,53 @@ pub(crate) fn is_understood(frames: &[u8]) -> bool {
 /// # Errors
 /// When the directory or a file cannot be read.
 pub fn sums(directory: &Path, each: &mut dyn FnMut(&HourSum, u64)) -> io::Result<Vec<Damage>> {
-    let mut through = 0;
+    let (mut through, mut last_file) = (0, None);
     let mut damage = Vec::new();
-    for number in file::numbers(directory)? {
-        match SumsFile::read(directory, number)? {
-            Ok(file) => {
-                through = through.max(file.header.through);
-                file.rows().for_each(|(sum, requests)| each(&sum, requests));
+    loop {
+        // A node writes a segment's rollups before it deletes the segment. In this order, every
+        // segment is therefore listed, or is in a file.
+        let listed = segments(directory)?;
+        for number in numbers(directory)? {
+            if Some(number) <= last_file {
+                continue;
             }
-            Err(what) => damage.push(file::damaged(number, &what)),
+            last_file = Some(number);
+            match if_present(SumsFile::read(directory, number))? {
+                Some(Ok(file)) => {
+                    through = through.max(file.header.through);
+                    file.rows().for_each(|(sum, requests)| each(&sum, requests));
+                }
+                Some(Err(what)) => damage.push(file::damaged(number, &what)),
+                None => {}
+            }
         }
+        if listed.is_empty() && through == 0 && damage.is_empty() {
+            return Err(io::Error::new(io::ErrorKind::NotFound, NO_SEGMENTS));
+        }
+        let (sums, unreadable) = count_after(directory, listed, through)?;
+        // The file that replaces a deleted segment may also cover segments that were just counted.
+        let is_deleted = unreadable.iter().any(|it| !exists(directory, it.segment));
+        if is_deleted && numbers(directory)?.last().copied() > last_file {
+            continue;
+        }
+        (sums.iter()).for_each(|(sum, requests)| each(sum, *requests));
+        damage.extend(unreadable);
+        return Ok(damage);
     }
-    let later = segments(directory)?;
-    if later.is_empty() && through == 0 && damage.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::NotFound, NO_SEGMENTS));
-    }
-    for segment in later.into_iter().filter(|segment| *segment > through) {
-        let mut sums = Sums::new();
+}
+
+/// Counts the segments after `through`.
+fn count_after(
+    directory: &Path,
+    listed: BTreeSet<u64>,
+    through: u64,
+) -> io::Result<(Sums, Vec<Damage>)> {
+    // A listing can miss a segment that is being compressed.
+    let previous = listed.iter().map(|segment| segment.saturating_sub(1));
+    let mut all = BTreeSet::from_iter(previous.filter(|segment| exists(directory, *segment)));
+    all.extend(listed);
+    let (mut sums, mut damage) = (Sums::new(), Vec::new());
+    for segment in all.into_iter().filter(|segment| *segment > through) {
         let span = count(directory, segment, &mut sums)?;
         if let Some(offset) = span.map_or(Some(0), |span| span.damaged_at) {
             damage.push(Damage {
@@ -100,7 +136,6 @@ pub fn sums(directory: &Path, each: &mut dyn FnMut(&HourSum, u64)) -> io::Result
                     .to_owned(),
             });
         }
-        (sums.iter()).for_each(|(sum, requests)| each(sum, *requests));
     }
-    Ok(damage)
+    Ok((sums, damage))
 }

@@ -17,7 +17,7 @@ use super::{
 use crate::format::SumsHeader;
 
 /// How long sums are kept, by the time in which the node ran.
-const KEEP_MS: u64 = 400 * 86_400_000;
+pub const ROLLUPS_KEEP_MS: u64 = 400 * 86_400_000;
 /// The most bytes of all files. The oldest are deleted beyond it.
 const KEEP_BYTES: u64 = 4 << 30;
 /// A file is written when its segments took that long.
@@ -152,7 +152,7 @@ impl Summing {
     fn delete_old(&mut self, now_ms: u64) -> io::Result<()> {
         let mut bytes: u64 = self.kept.iter().map(|(_, _, bytes)| bytes).sum();
         while let Some((number, kept_ms, size)) = self.kept.first().copied() {
-            if bytes <= KEEP_BYTES && now_ms.saturating_sub(kept_ms) < KEEP_MS {
+            if bytes <= KEEP_BYTES && now_ms.saturating_sub(kept_ms) < ROLLUPS_KEEP_MS {
                 break;
             }
             file::remove(&self.directory, number)?;

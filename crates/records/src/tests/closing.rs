@@ -152,3 +152,69 @@ fn an_archive_gets_what_is_new_and_says_what_it_missed() {
         Some((0, 1))
     );
 }
+
+#[test]
+fn sums_are_exact_while_retention_deletes_segments() {
+    for rolled_up_before in [false, true] {
+        let (node, _) = sealed();
+        let mut summing = Summing::after_files(node.path(), NodeNumber(3)).unwrap();
+        if rolled_up_before {
+            summing.add_all_now(1).unwrap();
+        }
+        let mut total = 0;
+        let mut add = |_: &crate::HourSum, requests: u64| {
+            if total == 0 {
+                summing.add_all_now(3).unwrap();
+                (1..=2).for_each(|segment| crate::files::remove(node.path(), segment).unwrap());
+            }
+            total += requests;
+        };
+        assert_eq!(sums(node.path(), &mut add).unwrap(), []);
+        assert_eq!(total, 3_000);
+    }
+}
+
+#[test]
+fn an_inherited_log_expires_without_damage_and_keeps_its_sums() {
+    let (node, _) = sealed();
+    let expected = summed(&node);
+    let log = crate::InheritedLog {
+        node: NodeNumber(3),
+        directory: node.path().to_owned(),
+    };
+    for through in [1, 2] {
+        log.expire(through).unwrap();
+        let to = TestNode::new();
+        archive(node.path(), to.path()).unwrap();
+        for report in [node.verify(), to.verify()] {
+            assert_eq!((report.damage, report.deleted_through), (vec![], through));
+        }
+    }
+    crate::files::remove(node.path(), 3).unwrap();
+    assert_eq!(node.verify().damage[0].segment, 3);
+    log.expire(100).unwrap();
+    assert!(!log.has_segments().unwrap());
+    assert_eq!(summed(&node), expected);
+}
+
+#[test]
+fn missing_segments_of_an_inherited_log_are_damage_only_after_a_complete_handover() {
+    let (node, _) = sealed();
+    let heir = TestNode::new();
+    let log = crate::InheritedLog::of(heir.path(), NodeNumber(3));
+    for complete in [false, true] {
+        let receipt = crate::Receipt {
+            complete,
+            time_ms: 1,
+            peer_key: String::new(),
+        };
+        log.write_receipt(&receipt).unwrap();
+        let file = crate::LogFile::Compressed(2);
+        fs::copy(file.path(node.path()), file.path(&log.directory)).unwrap();
+        let (found, damage) = search(&log.directory, &Filter::default());
+        assert!(
+            !found.is_empty() && damage.is_empty() != complete,
+            "{damage:?}"
+        );
+    }
+}

@@ -167,3 +167,14 @@ fn a_reading_that_nobody_waits_for_ends() {
     let ended = next_head(node.path(), None, &noted_end(&heads), &|| false);
     assert_eq!(ended.unwrap_err().kind(), std::io::ErrorKind::Interrupted);
 }
+
+#[test]
+fn a_segment_that_is_deleted_during_a_proof_is_not_reported_as_changed() {
+    let (node, tokens, heads) = minted(plain());
+    let text = |head: usize| {
+        crate::files::remove(node.path(), heads[head].segment)?;
+        Ok(heads[head].leaf())
+    };
+    let proved = prove(node.path(), &heads, &text, tokens[0], WANTED);
+    assert!(proved.unwrap().is_none());
+}

@@ -1,10 +1,10 @@
 //! `ProofService`: signed checkpoints of the issuance logs, and proofs that a token was minted.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
 use chancery_authority::{RECORDS_HEADS_SINCE, State};
 use chancery_credential::TokenId;
-use chancery_records::Recorder;
+use chancery_records::{InheritedLog, Recorder};
 use chancery_server_listener::caller::{Refusal, refuse};
 use chancery_server_minting::{
     checkpoint_key::CheckpointKey,
@@ -162,22 +162,36 @@ impl ProofService for Proofs {
             .replica
             .consensus
             .transparency_log(move |tree, is_wanted| {
-                let issuer = token.issuer().0;
-                let (mut places, mut heads) = (Vec::new(), Vec::new());
-                tree.heads_of(node, |place, head| {
-                    let issuers = head.tree.map(|tree| tree.issuers);
-                    if issuers.is_some_and(|(lowest, highest)| (lowest..=highest).contains(&issuer))
-                    {
-                        places.push(place);
-                        heads.push(head);
+                let prove_in = |node, directory: &Path| {
+                    let issuer = token.issuer().0;
+                    let (mut places, mut heads) = (Vec::new(), Vec::new());
+                    tree.heads_of(node, |place, head| {
+                        let issuers = head.tree.map(|tree| tree.issuers);
+                        if issuers.is_some_and(|(low, high)| (low..=high).contains(&issuer)) {
+                            places.push(place);
+                            heads.push(head);
+                        }
+                        is_wanted()
+                    })?;
+                    let place =
+                        |head: usize| places.get(head).copied().ok_or(io::ErrorKind::NotFound);
+                    let text = |head| tree.text(place(head)?);
+                    let proved =
+                        chancery_records::prove(directory, &heads, &text, token, is_wanted)?;
+                    let proved = proved.map(|(head, proof)| io::Result::Ok((place(head)?, proof)));
+                    proved.transpose()
+                };
+                let mut outcome = prove_in(node, &directory);
+                for (log, _) in InheritedLog::list(&directory)? {
+                    if !matches!(outcome, Ok(Some(_))) && log.has_segments()? {
+                        // Damage in one log is reported only if no other log has the token.
+                        match prove_in(log.node, &log.directory) {
+                            Ok(None) => {}
+                            other => outcome = other,
+                        }
                     }
-                    is_wanted()
-                })?;
-                let place = |head: usize| places.get(head).copied().ok_or(io::ErrorKind::NotFound);
-                let text = |head| tree.text(place(head)?);
-                let proved = chancery_records::prove(&directory, &heads, &text, token, is_wanted)?;
-                let proved = proved.map(|(head, proof)| Ok::<_, io::Error>((place(head)?, proof)));
-                proved.transpose()
+                }
+                outcome
             });
         let proved = read.await.map_err(|error| unreadable(&error))?;
         let (head, proof) = proved.ok_or_else(|| {

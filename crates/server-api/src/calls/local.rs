@@ -3,7 +3,10 @@
 use std::{
     io,
     path::Path,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use axum::body::Bytes;
@@ -22,6 +25,7 @@ use super::{
     gaps::{Cause, PendingGaps},
     intake::{Admission, Intake},
 };
+use crate::LogStore;
 
 /// The number of searches that may occupy blocking threads at a time.
 const SEARCHES: usize = 2;
@@ -29,15 +33,18 @@ const SEARCHES: usize = 2;
 /// This node's call log, with what the node remembers about recent reports. It exists before the log
 /// is opened, because peer handlers are registered before the node has locked its directory.
 pub struct LocalCalls {
-    opened: OnceLock<Opened>,
+    opened: OnceLock<Arc<Opened>>,
     searches: Arc<Semaphore>,
+    /// Set while the node is being removed: later batches would miss the handover.
+    pub(crate) is_leaving: AtomicBool,
     pub(super) activity: Arc<AgentsActivity>,
     pub(super) intake: Mutex<Intake>,
     pub(super) gaps: Mutex<PendingGaps>,
 }
 
 struct Opened {
-    log: Arc<CallLog>,
+    log: CallLog,
+    copies: Arc<LogStore>,
     node: NodeNumber,
     name: String,
     reporter_bytes_per_second: u64,
@@ -51,6 +58,7 @@ impl LocalCalls {
         Self {
             opened: OnceLock::new(),
             searches: Arc::new(Semaphore::new(SEARCHES)),
+            is_leaving: AtomicBool::new(false),
             activity,
             intake: Mutex::default(),
             gaps: Mutex::new(PendingGaps::new(process)),
@@ -67,15 +75,19 @@ impl LocalCalls {
         directory: &Path,
         limits: &CallLimits,
         (node, name): (NodeNumber, String),
+        copies: Arc<LogStore>,
         runtime: Handle,
     ) -> io::Result<()> {
-        let log = Arc::new(CallLog::open(directory, limits, node.0)?);
-        self.opened.get_or_init(|| Opened {
-            log,
-            node,
-            name,
-            reporter_bytes_per_second: limits.reporter_bytes_per_second,
-            runtime,
+        let log = CallLog::open(directory, limits, node.0)?;
+        self.opened.get_or_init(|| {
+            Arc::new(Opened {
+                log,
+                copies,
+                node,
+                name,
+                reporter_bytes_per_second: limits.reporter_bytes_per_second,
+                runtime,
+            })
         });
         Ok(())
     }
@@ -96,7 +108,13 @@ impl LocalCalls {
 
     pub(super) async fn append(&self, batch: Bytes) -> Result<(), AppendError> {
         let opened = self.opened.get().ok_or(AppendError::Busy)?;
-        opened.log.append(batch, SystemClock::wall_ms()).await
+        let check = || match self.is_leaving.load(Ordering::SeqCst) {
+            true => Err(AppendError::Busy),
+            false => Ok(()),
+        };
+        check()?;
+        opened.log.append(batch, SystemClock::wall_ms()).await?;
+        check()
     }
 
     /// Decodes a peer's batch for the activity table, away from Raft's threads.
@@ -131,28 +149,49 @@ impl LocalCalls {
         // They are read before the log, because they move there.
         let mut pending = self.gaps.lock().listed();
         pending.retain(|gap| query.lists_gap_at(gap.time_ms));
-        let is_first_page = query.request().page_token.is_empty();
-        let log = opened.log.clone();
+        let logs = opened.clone();
         let search = opened.runtime.spawn_blocking(move || {
             let _permit = permit;
-            log.find(&query)
+            logs.find(&query)
         });
-        let Found {
-            mut page,
-            is_damaged,
-            deleted_before_ms,
-        } = search.await??;
+        let mut page = search.await??;
         page.gaps.extend(pending);
-        if let Some(time_ms) = deleted_before_ms.filter(|_| is_first_page) {
-            page.gaps.push(v1::CallGap {
-                id: format!("deleted-{}", opened.node.0),
-                time_ms,
-                cause: format!("node {} has deleted its older calls", opened.name),
-                ..v1::CallGap::default()
-            });
+        Ok(page)
+    }
+}
+
+impl Opened {
+    /// Searches this node's log, and its copies of other nodes' logs.
+    fn find(&self, query: &Query) -> io::Result<v1::ListCallsResponse> {
+        let request = query.request();
+        let is_first_page = request.page_token.is_empty();
+        let page_of = |found: Found, writer: NodeNumber| {
+            let mut page = found.page;
+            if let Some(time_ms) = found.deleted_before_ms.filter(|_| is_first_page) {
+                page.gaps.push(v1::CallGap {
+                    id: format!("deleted-{}", writer.0),
+                    time_ms,
+                    cause: format!("node {} has deleted its older calls", self.name),
+                    ..v1::CallGap::default()
+                });
+            }
+            (page.unanswered_nodes).extend(found.is_damaged.then(|| self.name.clone()));
+            page
+        };
+        let mut page = page_of(self.log.find(query)?, self.node);
+        for (node, copy) in self.copies.call_logs() {
+            page = chancery_calls::merge(query, vec![page, page_of(copy.find(query)?, node)]);
         }
-        if is_damaged {
-            page.unanswered_nodes.push(opened.name.clone());
+        let from_ms = request.since_ms.max(request.received_since_ms);
+        for (node, receipt) in self.copies.receipts() {
+            if is_first_page && !receipt.complete && receipt.time_ms >= from_ms {
+                page.gaps.push(v1::CallGap {
+                    id: format!("removed-{}", node.0),
+                    time_ms: receipt.time_ms,
+                    cause: format!("node {node} was removed without handing over all of its logs"),
+                    ..v1::CallGap::default()
+                });
+            }
         }
         Ok(page)
     }

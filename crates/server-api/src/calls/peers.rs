@@ -50,6 +50,10 @@ impl Peers {
         self.consensus.read_state(|state| {
             let is_revoked = |number| state.nodes().any(|it| it.number == number && it.barred);
             members.retain(|it| it.number == own || !is_revoked(it.number));
+            // A node that is being removed stores no more calls.
+            for member in &mut members {
+                member.voter &= !state.node(member.number).is_some_and(|it| it.retiring);
+            }
         });
         let members = members.into_iter().map(|member| Member {
             number: member.number,

@@ -2,7 +2,7 @@
 //! changes are recorded; then it is recorded; then it is made. It can be requested again after any
 //! of these steps.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{Command, NodeRecord, Reason, Rejection, Seat};
 use chancery_consensus::{ChangeError, Departure, MembershipChange, Progress};
@@ -11,6 +11,8 @@ use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::{Replica, command::rejected};
 use chancery_wire::{reasons, v1};
 use tonic::{Code, Status};
+
+use crate::handover::{self, Handover};
 
 /// How long to wait for a membership change.
 const MEMBERSHIP_WAIT: Duration = Duration::from_secs(10);
@@ -26,6 +28,7 @@ pub(super) struct MembershipRequest<'a> {
 /// Changes the cluster's membership.
 pub(crate) struct Membership {
     pub replica: Replica,
+    pub handover: Arc<Handover>,
 }
 
 impl Membership {
@@ -82,7 +85,7 @@ impl Membership {
     /// Whether the record already agrees with this seat. If not, it still has an earlier command
     /// that was never carried out, and a new command has to replace that.
     fn is_recorded(&self, node: NodeNumber, seat: Seat) -> bool {
-        let votes = |record: &std::sync::Arc<NodeRecord>| record.votes == (seat != Seat::Learner);
+        let votes = |record: &Arc<NodeRecord>| record.votes == (seat != Seat::Learner);
         (self.replica.consensus).read_state(|state| state.node(node).is_some_and(votes))
     }
 
@@ -143,8 +146,18 @@ impl Membership {
                     .await?;
             }
         }
+        if how == Departure::Graceful {
+            let may_leave = self.handover.may_leave(&record).await;
+            if may_leave != Ok(true) {
+                // The node may have stopped during its handover.
+                self.may_change(change, not_done).await?;
+                may_leave.map_err(|why| handover_failed(node, &why))?;
+                return Ok(Progress::Waits(handover::POLL));
+            }
+        }
         match self.change(change, not_done).await? {
             Progress::Done => {
+                self.handover.note_departure(&record).await;
                 let key = record.peer_key.thumbprint();
                 let command = Command::RemoveNode { node, key };
                 self.replica.command(caller, next_meta(), command).await?;
@@ -165,10 +178,7 @@ impl Membership {
     }
 
     /// The record of a node.
-    pub(super) async fn node_record(
-        &self,
-        node: NodeNumber,
-    ) -> Result<std::sync::Arc<NodeRecord>, Status> {
+    pub(super) async fn node_record(&self, node: NodeNumber) -> Result<Arc<NodeRecord>, Status> {
         let find = || (self.replica.consensus).read_state(|state| state.node(node).cloned());
         let record = self.replica.find(find).await?;
         record.ok_or_else(|| rejected(&Rejection::new(Reason::NodeUnknown, node)))
@@ -268,6 +278,19 @@ fn use_another_node(node: NodeNumber) -> Status {
         "ASK_ANOTHER_NODE",
         format!("node {node} cannot complete its own removal"),
         "send the request to another node",
+    )
+}
+
+fn handover_failed(node: NodeNumber, why: &str) -> Status {
+    refuse(
+        Code::FailedPrecondition,
+        "MEMBERSHIP_REFUSED",
+        format!(
+            "node {node} has stopped serving, but too few voters can copy its issuance log and \
+             call log: {why}"
+        ),
+        "fix the problem, then send the same request again; or save the logs with `chancery \
+         records archive`, stop the node, and remove it with --lost",
     )
 }
 

@@ -137,6 +137,7 @@ async fn run(
         single_use: Arc::new(SingleUse::new(SystemClock)),
         escrow: Arc::new(Escrow::new(SystemClock)),
         forwarded: Arc::default(),
+        handover_requests: Arc::default(),
     };
     let starting = start::consensus(config, &installed, process, &threads.raft, &followers);
     let consensus = starting.await?;

@@ -11,7 +11,7 @@ use chancery_machine::SystemClock;
 use chancery_records::{Author, BootId, RECORDS_DIRECTORY, Recorder, Records, RecordsError};
 use chancery_server_activity::AgentsActivity;
 use chancery_server_api::{
-    Calls, Components, bundle_routes,
+    Calls, Components, Handover, LogStore, bundle_routes,
     health::{self, Draining, EstablishedIssuers, NodeStatus},
     router,
 };
@@ -95,7 +95,8 @@ impl Running {
             activity,
             escrow,
             forwarded,
-            calls,
+            calls: local_calls,
+            handover_requests,
         }: Followers,
         Threads { raft, api, reports }: &Threads,
     ) -> Result<Self, ServeError> {
@@ -109,7 +110,13 @@ impl Running {
         let name = &installed.admission().name;
         let directory = config.data_dir.join(CALLS_DIRECTORY);
         let node = (consensus.node(), name.to_string());
-        let opened = calls.open(&directory, &config.calls, node, reports.handle().clone());
+        let logs = LogStore::open(&config.data_dir, node.0, &config.records, &config.calls);
+        let logs = Arc::new(logs.map_err(|source| ServeError::System {
+            what: "access to `records/inherited` and `calls/inherited`",
+            source,
+        })?);
+        let searches = reports.handle().clone();
+        let opened = local_calls.open(&directory, &config.calls, node, logs.clone(), searches);
         opened.map_err(|source| ServeError::System {
             what: "threads",
             source,
@@ -119,7 +126,14 @@ impl Running {
             consensus: consensus.clone(),
         };
         let report_threads = reports.metrics().num_workers();
-        let calls = Calls::new(replica.clone(), scheduler.clone(), report_threads, calls);
+        let calls = Calls::new(
+            replica.clone(),
+            scheduler.clone(),
+            report_threads,
+            local_calls.clone(),
+        );
+        let handover = Arc::new(Handover::new(replica.clone(), logs, api.handle().clone()));
+        handover_requests.serve(&handover);
         let running = Self {
             draining: Draining::default(),
             stop_listener: CancellationToken::new(),
@@ -191,6 +205,7 @@ impl Running {
             directory: config.data_dir.clone(),
             activity,
             calls: running.calls.clone(),
+            handover: handover.clone(),
             records_heads: running.records_heads.clone(),
             checkpoint_key: CheckpointKey::load(&config.data_dir)?,
             forwarded,
@@ -247,6 +262,8 @@ impl Running {
         running.spawn(api, running.records_heads.clone().run());
         running.spawn(api, running.calls.clone().run());
         let recorder = running.records.recorder().clone();
+        let heads = running.records_heads.clone();
+        running.spawn(api, handover.run(recorder.clone(), heads, local_calls));
         running.spawn(api, follow_cluster_version(consensus.clone(), recorder));
         let following = running.activity.clone().run(
             consensus.clone(),

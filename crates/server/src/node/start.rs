@@ -11,12 +11,15 @@ use chancery_consensus::{
 };
 use chancery_machine::SystemClock;
 use chancery_server_activity::AgentsActivity;
-use chancery_server_api::{ForwardedRequests, LocalCalls};
+use chancery_server_api::{ForwardedRequests, HandoverRequests, LocalCalls};
 use chancery_server_minting::{
     persistent_keys::Escrow, signing_keys::DrawSeed, status_lists::StatusLists, tokens::SingleUse,
 };
 use chancery_server_replica::feed::{recent::Recent, subscriptions::Subscriptions};
-use chancery_wire::peer::{FindCallsRequest, StoreCallsRequest};
+use chancery_wire::peer::{
+    FindCallsRequest, GetHandoversRequest, ListLogFilesRequest, ReadLogFileRequest,
+    StoreCallsRequest,
+};
 use tokio::runtime::Runtime;
 use tracing::{error, info, warn};
 
@@ -68,6 +71,7 @@ pub(crate) struct Followers {
     pub(crate) escrow: Arc<Escrow<SystemClock>>,
     pub(crate) forwarded: Arc<ForwardedRequests>,
     pub(crate) calls: Arc<LocalCalls>,
+    pub(crate) handover_requests: Arc<HandoverRequests>,
 }
 
 /// Opens the node's databases and takes part in the cluster, on Raft's own
@@ -148,6 +152,9 @@ async fn options(
             .with(followers.forwarded.clone())
             .with::<StoreCallsRequest>(followers.calls.clone())
             .with::<FindCallsRequest>(followers.calls.clone())
+            .with::<GetHandoversRequest>(followers.handover_requests.clone())
+            .with::<ListLogFilesRequest>(followers.handover_requests.clone())
+            .with::<ReadLogFileRequest>(followers.handover_requests.clone())
             .with(followers.activity.clone()),
         consumers: vec![followers.recent.clone(), followers.subscriptions.clone()],
         timing: Timing::default(),

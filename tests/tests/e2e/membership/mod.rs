@@ -5,6 +5,7 @@ mod clients;
 mod copies;
 mod departures;
 mod growth;
+mod handover;
 mod join_tokens;
 mod narrator;
 mod seats;

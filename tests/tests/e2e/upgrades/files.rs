@@ -47,6 +47,17 @@ pub const KINDS: [(&str, FirstRelease); 24] = [
     ("calls/#.index", Ignores),
 ];
 
+/// The kinds in the logs of removed nodes. `handover` rolls back a node with such logs.
+const INHERITED: [(&str, FirstRelease); 7] = [
+    ("records/inherited/#/handover.json", Ignores),
+    ("records/inherited/#/#.seg", Ignores),
+    ("records/inherited/#/#.seg.zst", Ignores),
+    ("records/inherited/#/#.expired", Ignores),
+    ("records/inherited/#/sums/#.sum.zst", Ignores),
+    ("calls/inherited/#/#.calls", Ignores),
+    ("calls/inherited/#/#.index", Ignores),
+];
+
 /// The files of a RocksDB database.
 const ROCKSDB: [&str; 9] = [
     "#.log",
@@ -72,7 +83,10 @@ pub fn of_node(directory: &Path) -> BTreeMap<PathBuf, (&'static str, FirstReleas
             continue;
         }
         let kind = kind_of(path.strip_prefix(directory).unwrap().to_str().unwrap());
-        let known = KINDS.into_iter().find(|(known, _)| *known == kind);
+        let known = KINDS
+            .into_iter()
+            .chain(INHERITED)
+            .find(|(known, _)| *known == kind);
         let known = known.unwrap_or_else(|| panic!("no test rolls back a node with `{kind}`"));
         found.insert(path, known);
     }

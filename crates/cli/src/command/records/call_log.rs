@@ -5,7 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_calls::CALLS_DIRECTORY;
+use chancery_calls::{CALLS_DIRECTORY, Verified};
+use chancery_records::{inherited_directory, inherited_nodes};
 use serde::Serialize;
 
 use super::FilesArgs;
@@ -62,13 +63,19 @@ const ARCHIVED_COLUMNS: [Column; 3] = [
 pub fn verify(files: &FilesArgs, output: Output) -> Result<(), Failure> {
     let directory = directory(files)?;
     let log = chancery_calls::verify(&directory).map_err(|it| unreadable(&directory, &it))?;
+    let mut intact = check(&directory, &log);
+    for node in inherited_nodes(&directory).map_err(|it| unreadable(&directory, &it))? {
+        let copy = inherited_directory(&directory, node);
+        let log = chancery_calls::verify(&copy).map_err(|it| unreadable(&copy, &it))?;
+        intact = intact.and(check(&copy, &log));
+    }
     let damage = log.damage.iter().map(|damage| DamageView {
         segment: damage.segment,
         byte: damage.offset,
         what: damage.what,
     });
     let view = VerifiedView {
-        intact: log.damage.is_empty(),
+        intact: intact.is_ok(),
         node: log.node,
         first_segment: log.segments.map(|(first, _)| first),
         last_segment: log.segments.map(|(_, last)| last),
@@ -80,6 +87,10 @@ pub fn verify(files: &FilesArgs, output: Output) -> Result<(), Failure> {
         damage: damage.collect(),
     };
     output.record(&view, &VERIFIED_COLUMNS)?;
+    intact
+}
+
+fn check(directory: &Path, log: &Verified) -> Result<(), Failure> {
     let Some(first) = log.damage.first() else {
         return Ok(());
     };

@@ -7,7 +7,7 @@ use chancery_records::{Filter, Found};
 use clap::Args;
 use serde::Serialize;
 
-use super::{FilesArgs, damaged, sought_agent, unreadable};
+use super::{FilesArgs, damaged, sought_agent, unreadable, with_inherited};
 use crate::{
     failure::Failure,
     output::{Column, Output},
@@ -23,7 +23,10 @@ line is a JSON object.
 
 Each node logs only the tokens that it minted, so search the issuance logs of all nodes. The
 search also verifies the log's hash chain. To list gaps in the log, use `chancery records
-verify`.")]
+verify`.
+
+Every voter also keeps the logs of removed nodes. Their records are shown first, so the same
+record can appear in the results of several nodes.")]
 pub struct FindArgs {
     #[command(flatten)]
     files: FilesArgs,
@@ -81,25 +84,28 @@ const COLUMNS: [Column; 7] = [
 ];
 
 pub fn run(args: &FindArgs, output: Output) -> Result<(), Failure> {
-    let directory = args.files.directory();
-    let mut shown = Ok(());
-    let mut any = false;
-    let mut show = |found: Found| {
-        any = true;
-        shown = output.event(&RecordView::of(&found), &COLUMNS);
-        if shown.is_ok() {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
-        }
-    };
-    let damage = chancery_records::find(&directory, &args.filter(SystemTime::now()), &mut show)
-        .map_err(|error| unreadable(&directory, &error))?;
-    shown?;
+    let filter = args.filter(SystemTime::now());
+    let (mut any, mut intact) = (false, Ok(()));
+    for directory in with_inherited(&args.files.directory(), output)? {
+        let mut shown = Ok(());
+        let mut show = |found: Found| {
+            any = true;
+            shown = output.event(&RecordView::of(&found), &COLUMNS);
+            if shown.is_ok() {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        };
+        let damage = chancery_records::find(&directory, &filter, &mut show)
+            .map_err(|error| unreadable(&directory, &error))?;
+        shown?;
+        intact = intact.and(damaged(&directory, &damage));
+    }
     if !any {
         output.note("no records match; each node logs only the tokens that it minted");
     }
-    damaged(&directory, &damage)
+    intact
 }
 
 impl FindArgs {

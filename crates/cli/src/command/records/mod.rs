@@ -13,10 +13,10 @@ use std::{
 };
 
 use chancery_credential::{SpiffeId, SpiffeIdError};
-use chancery_records::{Damage, RECORDS_DIRECTORY};
+use chancery_records::{Damage, InheritedLog, RECORDS_DIRECTORY};
 use clap::{Args, Subcommand};
 
-use crate::{failure::Failure, output::Output};
+use crate::{failure::Failure, output::Output, span::Moment};
 
 /// Records of minted tokens.
 #[derive(Debug, Subcommand)]
@@ -79,6 +79,36 @@ pub fn unreadable(directory: &Path, error: &io::Error) -> Failure {
         "give a node's `records` directory or a copy of it, or set --data-dir to the `data_dir` \
          in the node's configuration; only the user that runs the node can read these files",
     )
+}
+
+/// `directory`, after the logs of removed nodes in it that have records. Reports those with a gap.
+pub fn with_inherited(directory: &Path, output: Output) -> Result<Vec<PathBuf>, Failure> {
+    let mut directories = Vec::new();
+    for (log, _) in inherited(directory, output)? {
+        let has_segments = log
+            .has_segments()
+            .map_err(|it| unreadable(&log.directory, &it))?;
+        directories.extend(has_segments.then_some(log.directory));
+    }
+    directories.push(directory.to_owned());
+    Ok(directories)
+}
+
+/// The logs of removed nodes in `directory`, and whether each is complete. Reports those that are not.
+fn inherited(directory: &Path, output: Output) -> Result<Vec<(InheritedLog, bool)>, Failure> {
+    let logs = InheritedLog::list(directory).map_err(|it| unreadable(directory, &it))?;
+    for (log, receipt) in logs.iter().filter(|(_, receipt)| !receipt.complete) {
+        output.note_always(&format!(
+            "gap: tokens that node {} minted before {} may be missing: it was removed without \
+             handing over all of its logs",
+            log.node,
+            Moment::format(receipt.time_ms)
+        ));
+    }
+    Ok(logs
+        .into_iter()
+        .map(|(log, it)| (log, it.complete))
+        .collect())
 }
 
 /// The failure for damaged records. It names the first damage; the output shows all.

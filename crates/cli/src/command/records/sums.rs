@@ -1,12 +1,12 @@
 //! `chancery records sums`: counts minted tokens and refused requests, from hourly rollups.
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::{collections::BTreeMap, path::PathBuf, time::SystemTime};
 
-use chancery_records::{HourSum, is_agent};
+use chancery_records::{HourSum, LogFile, is_agent};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use super::{FilesArgs, damaged, sought_agent, unreadable};
+use super::{FilesArgs, damaged, inherited, sought_agent, unreadable};
 use crate::{
     failure::Failure,
     output::{Column, Output},
@@ -20,10 +20,13 @@ const DAY_S: u64 = 86_400;
 #[command(after_help = "\
 Each node keeps hourly rollups of its issuance log for 400 days, long after the individual
 records are deleted. A node counts only the requests that it handled, so add up the results of
-all nodes.")]
+all nodes. Every voter also keeps the rollups of removed nodes: pass --inherited for one voter.")]
 pub struct SumsArgs {
     #[command(flatten)]
     files: FilesArgs,
+    /// Also count the requests that removed nodes handled
+    #[arg(long)]
+    inherited: bool,
     /// Field to group the counts by
     #[arg(long, value_enum, default_value_t = By::Agent)]
     by: By,
@@ -82,15 +85,18 @@ const COLUMNS: [Column; 5] = [
 ];
 
 pub fn run(args: &SumsArgs, output: Output) -> Result<(), Failure> {
-    let directory = args.files.directory();
     let now = SystemTime::now();
     let seconds = |moment: Option<Moment>| moment.map(|it| it.milliseconds(now) / 1_000);
     let (since, until) = (seconds(args.since), seconds(args.until));
     let mut all = Vec::new();
-    let damage = chancery_records::sums(&directory, &mut |sum, requests| {
-        all.push((sum.clone(), requests));
-    })
-    .map_err(|error| unreadable(&directory, &error))?;
+    let mut intact = Ok(());
+    for directory in args.directories(output)? {
+        let damage = chancery_records::sums(&directory, &mut |sum, requests| {
+            all.push((sum.clone(), requests));
+        })
+        .map_err(|error| unreadable(&directory, &error))?;
+        intact = intact.and(damaged(&directory, &damage));
+    }
     add_owners(&mut all);
     let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
     for (sum, requests) in &all {
@@ -114,7 +120,7 @@ pub fn run(args: &SumsArgs, output: Output) -> Result<(), Failure> {
         views.sort_by_key(|view| std::cmp::Reverse(view.minted + view.refused));
     }
     output.list(&views, &COLUMNS)?;
-    damaged(&directory, &damage)
+    intact
 }
 
 /// The files do not say whose agents were refused. Their tokens do.
@@ -129,6 +135,24 @@ fn add_owners(sums: &mut [(HourSum, u64)]) {
 }
 
 impl SumsArgs {
+    /// The logs to count. Inherited logs are optional, so that the nodes' results can be added up.
+    fn directories(&self, output: Output) -> Result<Vec<PathBuf>, Failure> {
+        let (own, mut directories) = (self.files.directory(), Vec::new());
+        for (log, _) in inherited(&own, output)? {
+            let files =
+                LogFile::list(&log.directory).map_err(|it| unreadable(&log.directory, &it))?;
+            if files.iter().any(|it| !matches!(it, LogFile::Expired(_))) {
+                directories.push(log.directory);
+            }
+        }
+        if !self.inherited && !directories.is_empty() {
+            output.note_always("removed nodes are not counted: add --inherited for one voter");
+            directories.clear();
+        }
+        directories.push(own);
+        Ok(directories)
+    }
+
     fn wants(&self, sum: &HourSum) -> bool {
         let agent = |sought: &String| is_agent(&sum.agent, sought);
         let owner = |owner| sum.owners.contains(owner);

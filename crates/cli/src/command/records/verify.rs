@@ -1,6 +1,9 @@
 //! `chancery records verify`: verifies the hash chain of a node's issuance log.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::{
+    path::Path,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use chancery_records::{
     Damage, Gap, Report, SegmentReport, Standing, copied_at, node_of, verify_noted,
@@ -8,7 +11,7 @@ use chancery_records::{
 use clap::Args;
 use serde::Serialize;
 
-use super::{FilesArgs, damaged, heads::noted_heads, unreadable};
+use super::{FilesArgs, damaged, heads::noted_heads, inherited, unreadable};
 use crate::{
     cluster::ClusterArgs,
     failure::Failure,
@@ -21,7 +24,8 @@ use crate::{
 #[command(after_help = "\
 Each node logs the tokens that it mints in hash-chained segment files. This command reads all the
 segments and verifies the chain. If a byte was changed, or a segment is truncated or missing, the
-command reports the location and exits with code 1.
+command reports the location and exits with code 1. It also verifies the logs that the node has
+inherited from removed nodes.
 
 A gap is not damage. A node logs a gap itself after a crash, after a loss of power or of its
 volume, when it drops records, or when it finds its records missing (`absent`). Each gap lists
@@ -69,6 +73,20 @@ struct ReportView {
     segments: Vec<SegmentView>,
     gaps: Vec<GapView>,
     damage: Vec<DamageView>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    inherited: Vec<InheritedView>,
+}
+
+/// The log of a removed node.
+#[derive(Serialize)]
+struct InheritedView {
+    node: u64,
+    /// Whether the node handed over all of it.
+    complete: bool,
+    directory: String,
+    gap_count: usize,
+    #[serde(flatten)]
+    report: ReportView,
 }
 
 #[derive(Serialize)]
@@ -128,6 +146,14 @@ const DAMAGE_COLUMNS: [Column; 3] = [
     ("byte", "/byte"),
     ("what", "/what"),
 ];
+const INHERITED_COLUMNS: [Column; 6] = [
+    ("removed node", "/node"),
+    ("handed over", "/complete"),
+    ("intact", "/intact"),
+    ("records", "/records"),
+    ("gaps", "/gap_count"),
+    ("directory", "/directory"),
+];
 const TOTAL_COLUMNS: [Column; 5] = [
     ("intact", "/intact"),
     ("hashes matched in the log", "/heads_found"),
@@ -141,28 +167,44 @@ pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
         return super::call_log::verify(&args.files, output);
     }
     let directory = args.files.directory();
-    let is_unreadable = |error| unreadable(&directory, &error);
-    let mut heads = Vec::new();
-    if args.log
-        && let Some(node) = node_of(&directory).map_err(is_unreadable)?
-    {
-        let given = args
-            .until
-            .map(|until| until.milliseconds(SystemTime::now()));
-        let copied = copied_at(&directory).and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-        let copied = copied.and_then(|at| u64::try_from(at.as_millis()).ok());
-        let until_ms = given.or(copied);
-        heads = noted_heads(&args.cluster, node, until_ms).await?;
-    }
-    let report = verify_noted(&directory, &heads).map_err(is_unreadable)?;
-    let view = ReportView {
+    let view_of = |report: &Report| ReportView {
         heads_found: args.log.then_some(report.heads_found),
-        ..ReportView::of(&report)
+        ..ReportView::of(report)
     };
+    let (report, has_heads) = verify(args, &directory, args.log).await?;
+    let (mut view, mut intact) = (view_of(&report), damaged(&directory, &report.damage));
+    for (log, complete) in inherited(&directory, output)? {
+        let directory = &log.directory;
+        let report = match log
+            .has_segments()
+            .map_err(|it| unreadable(directory, &it))?
+        {
+            // An incomplete copy is known not to reach the last head.
+            true => verify(args, directory, args.log && complete).await?.0,
+            false if complete && !log.has_expired(1).unwrap_or(false) => Report {
+                damage: vec![Damage {
+                    segment: 1,
+                    offset: 0,
+                    what: "all segments are missing".to_owned(),
+                }],
+                ..Report::default()
+            },
+            false => Report::default(),
+        };
+        intact = intact.and(damaged(directory, &report.damage));
+        view.inherited.push(InheritedView {
+            node: log.node.0,
+            complete,
+            directory: directory.display().to_string(),
+            gap_count: report.gaps.len(),
+            report: view_of(&report),
+        });
+    }
+    view.intact = intact.is_ok();
     show(&view, output)?;
-    damaged(&directory, &report.damage)?;
+    intact?;
     match args.log {
-        true if heads.is_empty() => output.note_always(
+        true if !has_heads => output.note_always(
             "the files were not compared with the cluster's Raft log, because it has no hashes of \
              these records; from cluster version 9, each node commits a hash every minute, which \
              is kept for `history_days`",
@@ -172,6 +214,27 @@ pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
             .note("add --log to also compare the files with the hashes in the cluster's Raft log"),
     }
     Ok(())
+}
+
+/// Verifies one node's log. Also returns whether the Raft log had heads to compare it with.
+async fn verify(
+    args: &VerifyArgs,
+    directory: &Path,
+    with_heads: bool,
+) -> Result<(Report, bool), Failure> {
+    let is_unreadable = |error| unreadable(directory, &error);
+    let mut heads = Vec::new();
+    if with_heads && let Some(node) = node_of(directory).map_err(is_unreadable)? {
+        let given = args
+            .until
+            .map(|until| until.milliseconds(SystemTime::now()));
+        let copied = copied_at(directory).and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+        let copied = copied.and_then(|at| u64::try_from(at.as_millis()).ok());
+        let until_ms = given.or(copied);
+        heads = noted_heads(&args.cluster, node, until_ms).await?;
+    }
+    let report = verify_noted(directory, &heads).map_err(is_unreadable)?;
+    Ok((report, !heads.is_empty()))
 }
 
 /// Shows one JSON object, or a table each for segments, gaps and damage.
@@ -185,6 +248,9 @@ fn show(view: &ReportView, output: Output) -> Result<(), Failure> {
     }
     if !view.damage.is_empty() {
         output.list(&view.damage, &DAMAGE_COLUMNS)?;
+    }
+    if !view.inherited.is_empty() {
+        output.list(&view.inherited, &INHERITED_COLUMNS)?;
     }
     output.record(view, &TOTAL_COLUMNS)
 }
@@ -200,6 +266,7 @@ impl ReportView {
             segments: report.segments.iter().map(SegmentView::of).collect(),
             gaps: report.gaps.iter().map(GapView::of).collect(),
             damage: report.damage.iter().map(DamageView::of).collect(),
+            inherited: Vec::new(),
         }
     }
 }

@@ -8,7 +8,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::{
-    command::records::{damaged, unreadable},
+    command::records::{damaged, unreadable, with_inherited},
     failure::Failure,
     output::{Column, Output},
     span::instant,
@@ -70,13 +70,19 @@ type Chain = BTreeMap<Vec<TokenId>, Option<Found>>;
 
 pub fn run(args: &TreeArgs, output: Output) -> Result<(), Failure> {
     let id = args.token_id;
+    let mut logs = Vec::new();
+    for directory in &args.directories {
+        let inside = directory.join(RECORDS_DIRECTORY);
+        let directory = if inside.is_dir() { &inside } else { directory };
+        logs.extend(with_inherited(directory, output)?);
+    }
     let mut broken = Ok(());
     let derived = Filter {
         derived_from: Some(id),
         ..Filter::default()
     };
     let mut chain = Chain::new();
-    search(args, &derived, &mut broken, |found| {
+    search(&logs, &derived, &mut broken, |found| {
         chain.insert(place(&found), Some(found));
     })?;
     let Some(to_it) = (chain.keys().next())
@@ -100,7 +106,7 @@ pub fn run(args: &TreeArgs, output: Output) -> Result<(), Failure> {
             token: Some(*ancestor),
             ..Filter::default()
         };
-        search(args, &itself, &mut broken, |found| {
+        search(&logs, &itself, &mut broken, |found| {
             chain.insert(place(&found), Some(found));
         })?;
     }
@@ -118,26 +124,20 @@ pub fn run(args: &TreeArgs, output: Output) -> Result<(), Failure> {
 
 /// Passes what the filter finds in all directories, and keeps the first damage.
 fn search(
-    args: &TreeArgs,
+    logs: &[PathBuf],
     filter: &Filter,
     broken: &mut Result<(), Failure>,
     mut found: impl FnMut(Found),
 ) -> Result<(), Failure> {
-    for directory in &args.directories {
-        let inside = directory.join(RECORDS_DIRECTORY);
-        let directory = if inside.is_dir() {
-            inside
-        } else {
-            directory.clone()
-        };
+    for directory in logs {
         let mut each = |record| {
             found(record);
             ControlFlow::Continue(())
         };
-        let damage: Vec<Damage> = chancery_records::find(&directory, filter, &mut each)
-            .map_err(|error| unreadable(&directory, &error))?;
+        let damage: Vec<Damage> = chancery_records::find(directory, filter, &mut each)
+            .map_err(|error| unreadable(directory, &error))?;
         if broken.is_ok() {
-            *broken = damaged(&directory, &damage);
+            *broken = damaged(directory, &damage);
         }
     }
     Ok(())

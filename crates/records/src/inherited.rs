@@ -1,0 +1,212 @@
+//! The issuance logs of removed nodes. Each is an unchanged copy in `inherited/NODE`, within the
+//! directory of the log of the node that keeps it.
+
+use std::{
+    fs::{self, DirBuilder},
+    io::{self, Write as _},
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+};
+
+use chancery_credential::NodeNumber;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    files,
+    format::{sealed_path, segment_path},
+    sums::{self, Summing},
+    walk::segments,
+};
+
+const INHERITED: &str = "inherited";
+const RECEIPT: &str = "handover.json";
+const EXPIRED: &str = ".expired";
+
+/// How the handover of a removed node's logs ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    /// Whether the copy has everything that the node had. Otherwise the receipt records a gap.
+    pub complete: bool,
+    /// The node logged nothing after this time, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// The thumbprint of the node's peer key. A readmitted node has another, and logs more.
+    pub peer_key: String,
+}
+
+/// A file of an issuance log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogFile {
+    /// An uncompressed segment.
+    Segment(u64),
+    /// A compressed segment.
+    Compressed(u64),
+    /// Hourly rollups.
+    Rollup(u64),
+    /// An empty file that says that retention has deleted an inherited log's segments up to this
+    /// one. A removed node can no longer record that in its hash chain.
+    Expired(u64),
+}
+
+impl LogFile {
+    /// The files of the log in `directory`. Segments are in ascending order.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn list(directory: &Path) -> io::Result<Vec<Self>> {
+        let segment = |number| match files::is_plain(directory, number) {
+            true => Self::Segment(number),
+            false => Self::Compressed(number),
+        };
+        // A segment is deleted only after the other two kinds account for it.
+        let mut all = Vec::from_iter(segments(directory)?.into_iter().map(segment));
+        all.extend(sums::numbers(directory)?.into_iter().map(Self::Rollup));
+        all.extend(expired_through(directory)?.map(Self::Expired));
+        Ok(all)
+    }
+
+    /// The file's path, for the log in `directory`.
+    #[must_use]
+    pub fn path(self, directory: &Path) -> PathBuf {
+        match self {
+            Self::Segment(number) => segment_path(directory, number),
+            Self::Compressed(number) => sealed_path(directory, number),
+            Self::Rollup(number) => sums::path(directory, number),
+            Self::Expired(number) => directory.join(format!("{number:020}{EXPIRED}")),
+        }
+    }
+}
+
+/// The directory for a removed node's log, within the directory of this node's log.
+#[must_use]
+pub fn inherited_directory(log: &Path, node: NodeNumber) -> PathBuf {
+    log.join(INHERITED).join(node.0.to_string())
+}
+
+/// The nodes that have an [`inherited_directory`], in ascending order.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn inherited_nodes(log: &Path) -> io::Result<Vec<NodeNumber>> {
+    let numbers = numbered(&log.join(INHERITED), "")?;
+    Ok(numbers.into_iter().map(NodeNumber).collect())
+}
+
+/// The issuance log of a removed node. It has no segments if the node was lost, or after they
+/// have expired.
+#[derive(Debug, Clone)]
+pub struct InheritedLog {
+    /// The node that wrote it.
+    pub node: NodeNumber,
+    /// Where its files are.
+    pub directory: PathBuf,
+}
+
+impl InheritedLog {
+    /// The log of `node` within `log`. It may not exist.
+    #[must_use]
+    pub fn of(log: &Path, node: NodeNumber) -> Self {
+        let directory = inherited_directory(log, node);
+        Self { node, directory }
+    }
+
+    /// The logs within `log` whose handover has ended, completely or with a gap.
+    ///
+    /// # Errors
+    /// A directory or a receipt cannot be read.
+    pub fn list(log: &Path) -> io::Result<Vec<(Self, Receipt)>> {
+        let mut all = Vec::new();
+        for node in inherited_nodes(log)? {
+            let inherited = Self::of(log, node);
+            all.extend(receipt(&inherited.directory)?.map(|receipt| (inherited, receipt)));
+        }
+        Ok(all)
+    }
+
+    /// Writes the receipt, atomically and durably.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn write_receipt(&self, receipt: &Receipt) -> io::Result<()> {
+        (DirBuilder::new().recursive(true).mode(0o700)).create(&self.directory)?;
+        let staged = self.directory.join("handover.tmp");
+        let mut file = files::create(&staged)?;
+        file.write_all(&serde_json::to_vec(receipt)?)?;
+        file.sync_all()?;
+        files::put(&staged, &self.directory.join(RECEIPT))
+    }
+
+    /// Whether it has records to search.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn has_segments(&self) -> io::Result<bool> {
+        Ok(!segments(&self.directory)?.is_empty())
+    }
+
+    /// Whether retention has deleted this segment.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn has_expired(&self, segment: u64) -> io::Result<bool> {
+        Ok(expired_through(&self.directory)? >= Some(segment))
+    }
+
+    /// Deletes the segments up to `through`, and keeps their hourly rollups.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn expire(&self, through: u64) -> io::Result<()> {
+        let directory = &self.directory;
+        let present = segments(directory)?;
+        // All segments are rolled up at once, so that every copy gets the same rollup files.
+        let mut summing = Summing::after_files(directory, self.node)?;
+        for segment in &present {
+            summing.add(*segment)?;
+        }
+        summing.secure(present.last().copied().unwrap_or(0))?;
+        let previous = expired_through(directory)?.unwrap_or(0);
+        let marker = |segment| LogFile::Expired(segment).path(directory);
+        files::create(&marker(previous))?;
+        files::put(&marker(previous), &marker(through.max(previous)))?;
+        (present.range(..=through)).try_for_each(|segment| files::remove(directory, *segment))
+    }
+}
+
+/// The number of the log's [`LogFile::Expired`].
+pub(crate) fn expired_through(directory: &Path) -> io::Result<Option<u64>> {
+    Ok(numbered(directory, EXPIRED)?.pop())
+}
+
+/// The numbers of the entries that are named by a number and `suffix`, in ascending order.
+fn numbered(directory: &Path, suffix: &str) -> io::Result<Vec<u64>> {
+    let mut numbers = Vec::new();
+    for entry in files::if_present(fs::read_dir(directory))?
+        .into_iter()
+        .flatten()
+    {
+        let name = entry?.file_name();
+        let digits = name.to_str().and_then(|name| name.strip_suffix(suffix));
+        let number = digits.and_then(|digits| digits.parse::<u64>().ok());
+        numbers.extend(number.filter(|number| *number < u64::MAX));
+    }
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
+/// A damaged receipt is read as a gap, until the node copies an intact one.
+fn receipt(directory: &Path) -> io::Result<Option<Receipt>> {
+    let bytes = files::if_present(fs::read(directory.join(RECEIPT)))?;
+    Ok(bytes.map(|bytes| {
+        serde_json::from_slice(&bytes).unwrap_or(Receipt {
+            complete: false,
+            time_ms: 0,
+            peer_key: String::new(),
+        })
+    }))
+}
+
+/// Whether `directory` is an inherited log whose handover was interrupted. That is a gap, not damage.
+pub(crate) fn is_partial(directory: &Path) -> io::Result<bool> {
+    let is_inherited = directory.parent().is_some_and(|it| it.ends_with(INHERITED));
+    Ok(is_inherited && receipt(directory)?.is_some_and(|it| !it.complete))
+}

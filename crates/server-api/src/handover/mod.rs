@@ -1,0 +1,151 @@
+//! Keeps the issuance logs and call logs of removed nodes (decision 0062).
+//!
+//! A node that is being removed finishes its logs, and issues a [`Receipt`]. Every voter copies the
+//! files, and then the receipt. The removal continues when the voters have their receipts.
+//!
+//! - `store`: the files on this node;
+//! - `serve`: answers other members;
+//! - `pull`: copies what this node lacks;
+//! - `removal`: what `RemoveNode` waits for;
+//! - `retention`: deletes old copies.
+
+mod pull;
+mod removal;
+mod retention;
+mod serve;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use chancery_authority::NodeRecord;
+use chancery_machine::SystemClock;
+use chancery_records::{Receipt, Recorder};
+use chancery_server_minting::log_heads::{LogHeads, Urgency};
+use chancery_server_replica::Replica;
+use parking_lot::Mutex;
+use tokio::{
+    runtime::Handle,
+    time::{Instant, sleep},
+};
+use tracing::warn;
+
+pub use self::{serve::HandoverRequests, store::LogStore};
+use crate::LocalCalls;
+
+/// How often a node checks whether the membership has changed, and a handover is polled.
+pub(crate) const POLL: Duration = Duration::from_millis(250);
+/// How long a step may keep failing before the failure is reported.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// This node's part in handovers. It needs [`run`](Self::run) to be running.
+pub struct Handover {
+    replica: Replica,
+    store: Arc<LogStore>,
+    /// Runs the work that blocks on the disk.
+    runtime: Handle,
+    /// Set when this node is being removed, and its logs are finished.
+    own_receipt: Mutex<Option<Receipt>>,
+    /// Since when, and why, this node cannot copy the logs of a node that is being removed.
+    failure: Mutex<Option<(Instant, io::Error)>>,
+}
+
+impl Handover {
+    /// Files are read and written on the blocking threads of `runtime`.
+    #[must_use]
+    pub fn new(replica: Replica, store: Arc<LogStore>, runtime: Handle) -> Self {
+        Self {
+            replica,
+            store,
+            runtime,
+            own_receipt: Mutex::default(),
+            failure: Mutex::default(),
+        }
+    }
+
+    /// Does the background work. Never returns.
+    pub async fn run(
+        self: Arc<Self>,
+        recorder: Arc<Recorder>,
+        heads: Arc<LogHeads>,
+        calls: Arc<LocalCalls>,
+    ) {
+        tokio::join!(
+            self.finish_own_logs(&recorder, &heads, &calls),
+            self.keep_copies()
+        );
+    }
+
+    /// Issues this node's receipt once it is being removed and can log nothing more.
+    async fn finish_own_logs(&self, recorder: &Recorder, heads: &LogHeads, calls: &LocalCalls) {
+        let consensus = &self.replica.consensus;
+        let mut began = None;
+        loop {
+            sleep(POLL).await;
+            let record = consensus.read_state(|state| state.node(consensus.node()).cloned());
+            let record = record.filter(|record| record.retiring && !record.barred);
+            calls.is_leaving.store(record.is_some(), Ordering::SeqCst);
+            let Some(record) = record else {
+                (began, *self.own_receipt.lock()) = (None, None);
+                continue;
+            };
+            // A mint that is in progress can succeed until the last read lease has expired.
+            if self.own_receipt.lock().is_some() || self.replica.read(|| ()).is_ok() {
+                continue;
+            }
+            let began = *began.get_or_insert_with(Instant::now);
+            let synced = recorder.synced().await.map_err(|error| error.to_string());
+            // Only the mints under a committed head can be proved.
+            let finished = synced.and(heads.note(Urgency::Awaited).await);
+            match &finished {
+                Ok(()) => {}
+                Err(_) if began.elapsed() < FAILURE_TIMEOUT => continue,
+                Err(why) => warn!(why, "the issuance log is handed over without its end"),
+            }
+            *self.own_receipt.lock() = Some(receipt_for(&record, finished.is_ok()));
+        }
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&LogStore) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let store = self.store.clone();
+        self.runtime.spawn_blocking(move || work(&store)).await?
+    }
+
+    /// Records a gap for a node that has left, unless this node has its receipt.
+    pub(crate) async fn record_gap(&self, record: &NodeRecord) {
+        let has_served = record.newest_issuer.is_some() || record.check_only;
+        if !has_served || self.receipt_of(record).is_some() {
+            return;
+        }
+        let (node, receipt) = (record.number, receipt_for(record, false));
+        match self.on_disk(move |it| it.add_receipt(node, receipt)).await {
+            Ok(()) => warn!(%node, "a node was removed without handing over its logs"),
+            Err(error) => warn!(%node, %error, "cannot record that a node's logs are missing"),
+        }
+    }
+
+    fn receipt_of(&self, record: &NodeRecord) -> Option<Receipt> {
+        let receipt = self.store.receipts().remove(&record.number);
+        receipt.filter(|receipt| receipt.peer_key == key_of(record))
+    }
+}
+
+fn receipt_for(record: &NodeRecord, complete: bool) -> Receipt {
+    Receipt {
+        complete,
+        time_ms: SystemClock::wall_ms(),
+        peer_key: key_of(record),
+    }
+}
+
+fn key_of(record: &NodeRecord) -> String {
+    record.peer_key.thumbprint().to_string()
+}

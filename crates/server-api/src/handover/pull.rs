@@ -1,0 +1,322 @@
+//! Copies the logs that this node lacks. A pass compares files, and so resumes after any failure.
+
+use std::{
+    io::{self, Write as _},
+    sync::Arc,
+    time::Duration,
+};
+
+use chancery_authority::{NodeRecord, State};
+use chancery_consensus::{PeerMessage, SendError};
+use chancery_credential::NodeNumber;
+use chancery_machine::Disk;
+use chancery_records::Receipt;
+use chancery_wire::peer::{self, LogFile, log_file::Kind};
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+use tracing::{debug, info, warn};
+
+use super::{Handover, POLL, key_of};
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+/// The pause after a pass that has finished, and after one that has failed.
+const PASS_EVERY: Duration = Duration::from_secs(60);
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// A download is synced in steps, so that no sync of the Raft log waits for a whole segment.
+const SYNC_BYTES: u64 = 16 << 20;
+
+/// The nodes that a pass deals with.
+#[derive(Default)]
+pub(super) struct Nodes {
+    /// The members that are not revoked.
+    pub members: Vec<Arc<NodeRecord>>,
+    /// The voters that stay.
+    pub voters: Vec<NodeNumber>,
+    removed: Vec<Arc<NodeRecord>>,
+}
+
+impl Nodes {
+    fn leaving(&self) -> impl Iterator<Item = &Arc<NodeRecord>> {
+        self.members.iter().filter(|member| member.retiring)
+    }
+}
+
+impl Handover {
+    pub(super) fn nodes(&self) -> Nodes {
+        let members = self.replica.consensus.status().members;
+        let mut nodes = Nodes::default();
+        self.replica.consensus.read_state(|state| {
+            for record in state.nodes() {
+                let member = members.iter().find(|it| it.number == record.number);
+                if record.removed_at.is_some() {
+                    nodes.removed.push(record.clone());
+                } else if let Some(member) = member.filter(|_| !record.barred) {
+                    nodes.members.push(record.clone());
+                    (nodes.voters)
+                        .extend((member.voter && !record.retiring).then_some(record.number));
+                }
+            }
+        });
+        nodes
+    }
+
+    /// Makes a pass whenever the membership changes, and at intervals. Never returns.
+    pub(super) async fn keep_copies(&self) {
+        let (mut previous, mut due) = (Nodes::default(), Instant::now());
+        loop {
+            sleep(POLL).await;
+            let nodes = self.nodes();
+            let is_voter = nodes.voters.contains(&self.store.own);
+            let leaving = nodes
+                .leaving()
+                .filter(|it| is_voter && self.receipt_of(it).is_none());
+            let leaving = Vec::from_iter(leaving.map(|it| it.number));
+            self.copy_from_leaving(&leaving).await;
+            let is_same = nodes.voters == previous.voters && nodes.removed == previous.removed;
+            if is_same && Instant::now() < due {
+                continue;
+            }
+            let is_done = !is_voter || self.copy_from_members(&nodes).await;
+            if let Err(error) = self.delete_old(&nodes).await {
+                warn!(%error, "cannot apply retention to the logs of removed nodes");
+            }
+            due = Instant::now() + if is_done { PASS_EVERY } else { RETRY_AFTER };
+            previous = nodes;
+        }
+    }
+
+    async fn delete_old(&self, nodes: &Nodes) -> io::Result<()> {
+        // The state must be current, or a node that has left could be taken for a readmitted one.
+        let is_current = self.replica.read(|| ()).is_ok();
+        let receipts = self.store.receipts();
+        for member in &nodes.members {
+            let node = member.number;
+            let is_outdated = receipts
+                .get(&node)
+                .is_some_and(|it| it.peer_key != key_of(member));
+            if is_current && is_outdated && !member.retiring {
+                self.on_disk(move |store| store.discard(node)).await?;
+            }
+        }
+        let now_ms = self.now_ms();
+        self.on_disk(move |store| store.apply_retention(now_ms, Disk::of(&store.records)?))
+            .await
+    }
+
+    /// The cluster's wall clock: one node's wrong clock must not make copies expire.
+    fn now_ms(&self) -> u64 {
+        self.replica.consensus.read_state(State::calendar_ms)
+    }
+
+    async fn copy_from_leaving(&self, leaving: &[NodeNumber]) {
+        let mut failed = None;
+        for node in leaving {
+            failed = failed.or(self.copy_from(*node).await.err());
+        }
+        let mut failure = self.failure.lock();
+        let since = failure.take().map_or_else(Instant::now, |(since, _)| since);
+        *failure = failed.map(|error| (since, error));
+    }
+
+    /// Copies the logs of removed nodes from all other members. Returns whether all answered.
+    async fn copy_from_members(&self, nodes: &Nodes) -> bool {
+        let mut others = nodes.members.clone();
+        others.retain(|it| it.number != self.store.own && !nodes.removed.is_empty());
+        let mut answered = Vec::new();
+        for member in &others {
+            match self.copy_from(member.number).await {
+                Ok(true) => answered.push(Some(member)),
+                Ok(false) => answered.push(None),
+                Err(error) => log_failure(member, &error),
+            }
+        }
+        let mut is_done = answered.len() == others.len();
+        if is_done {
+            for removed in &nodes.removed {
+                self.record_gap(removed).await;
+            }
+        }
+        for member in answered.into_iter().flatten() {
+            if let Err(error) = self.restore_call_copies(member, nodes).await {
+                log_failure(member, &error);
+                is_done = false;
+            }
+        }
+        is_done
+    }
+
+    /// Copies the logs that `source` has receipts for. Returns `false` for an older release.
+    async fn copy_from(&self, source: NodeNumber) -> io::Result<bool> {
+        let Some(mut status) = self.status_of(source).await? else {
+            return Ok(false);
+        };
+        // Its own receipt comes last, since that allows it to leave with the logs that it inherited.
+        status.receipts.sort_by_key(|it| it.node == source.0);
+        for offered in status.receipts {
+            let node = NodeNumber(offered.node);
+            if !self.needs(source, &offered) {
+                continue;
+            }
+            // A listing can miss a segment that is being compressed or created.
+            for _ in 0..2 {
+                self.copy_files(source, node, self.files_of(source, node).await?)
+                    .await?;
+            }
+            let receipt = Receipt {
+                complete: offered.complete,
+                time_ms: offered.time_ms,
+                peer_key: offered.peer_key,
+            };
+            self.on_disk(move |it| it.add_receipt(node, receipt))
+                .await?;
+            if offered.complete {
+                info!(%node, %source, "copied the logs of a removed node");
+            }
+        }
+        Ok(true)
+    }
+
+    fn needs(&self, source: NodeNumber, offered: &peer::HandoverReceipt) -> bool {
+        let node = NodeNumber(offered.node);
+        let has_left = self
+            .replica
+            .consensus
+            .read_state(|state| match state.node(node) {
+                Some(record) => {
+                    key_of(record) == offered.peer_key
+                        && (record.removed_at.is_some() || (record.retiring && node == source))
+                }
+                // A restore drops the records of some nodes.
+                None => node.0 < state.next_node(),
+            });
+        let own = self.store.receipts().remove(&node);
+        let is_complete = own.is_some_and(|it| it.complete && it.peer_key == offered.peer_key);
+        has_left && !is_complete && node != self.store.own
+    }
+
+    /// Copies a member's own call log up to the last loss of a node, since the member may have the
+    /// only remaining copy of those calls.
+    async fn restore_call_copies(&self, member: &NodeRecord, nodes: &Nodes) -> io::Result<()> {
+        let keep_ms = self.store.call_limits.keep_seconds * 1_000;
+        let lost_ms = (nodes.removed.iter())
+            .filter(|removed| removed.removed_at > Some(member.admitted_at))
+            .filter_map(|removed| self.receipt_of(removed).filter(|it| !it.complete))
+            .map(|gap| gap.time_ms)
+            .max();
+        let Some(lost_ms) = lost_ms.filter(|it| self.now_ms().saturating_sub(*it) < keep_ms) else {
+            return Ok(());
+        };
+        let node = member.number;
+        let is_later = |file: &LogFile| file.kind() == Kind::Calls && file.modified_ms > lost_ms;
+        if self
+            .on_disk(move |it| it.list(node))
+            .await?
+            .iter()
+            .any(is_later)
+        {
+            return Ok(());
+        }
+        let mut files = self.files_of(node, node).await?;
+        files.retain(|file| file.kind() == Kind::Calls);
+        if let Some(open_at_the_loss) = files.iter().position(is_later) {
+            files.truncate(open_at_the_loss + 1);
+        }
+        self.copy_files(node, node, files).await
+    }
+
+    async fn copy_files(
+        &self,
+        source: NodeNumber,
+        node: NodeNumber,
+        files: Vec<LogFile>,
+    ) -> io::Result<()> {
+        let now_ms = self.now_ms();
+        for file in self
+            .on_disk(move |it| it.missing(node, files, now_ms))
+            .await?
+        {
+            if let Err(error) = self.download(source, node, file).await {
+                let _ = self.on_disk(move |it| it.abandon(node, &file)).await;
+                return Err(error);
+            }
+            *self.failure.lock() = None;
+        }
+        Ok(())
+    }
+
+    async fn download(
+        &self,
+        source: NodeNumber,
+        node: NodeNumber,
+        file: LogFile,
+    ) -> io::Result<()> {
+        let mut staged = self.on_disk(move |it| it.stage(node, &file)).await?;
+        let mut offset = 0;
+        while offset < file.bytes {
+            let request = peer::ReadLogFileRequest {
+                from: 0,
+                node: node.0,
+                file: Some(file),
+                offset,
+            };
+            let chunk = self.ask(source, request).await?.chunk;
+            if chunk.is_empty() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            offset += chunk.len() as u64;
+            let writing = self.on_disk(move |_| {
+                staged.write_all(&chunk)?;
+                if offset.is_multiple_of(SYNC_BYTES) {
+                    staged.sync_data()?;
+                }
+                Ok(staged)
+            });
+            staged = writing.await?;
+        }
+        self.on_disk(move |it| it.install(node, &file, &staged))
+            .await
+    }
+
+    async fn files_of(&self, source: NodeNumber, node: NodeNumber) -> io::Result<Vec<LogFile>> {
+        let request = peer::ListLogFilesRequest {
+            from: 0,
+            node: node.0,
+        };
+        Ok(self.ask(source, request).await?.files)
+    }
+
+    async fn ask<M: PeerMessage>(&self, peer: NodeNumber, message: M) -> io::Result<M::Response> {
+        let sending = self.replica.consensus.send(peer, message, READ_TIMEOUT);
+        sending.await.map_err(io::Error::other)
+    }
+
+    /// A member's receipts; `None` if its release has no handover.
+    pub(super) async fn status_of(
+        &self,
+        member: NodeNumber,
+    ) -> io::Result<Option<peer::GetHandoversResponse>> {
+        if member == self.store.own {
+            return Ok(Some(self.status()));
+        }
+        let request = peer::GetHandoversRequest { from: 0 };
+        match self
+            .replica
+            .consensus
+            .send(member, request, STATUS_TIMEOUT)
+            .await
+        {
+            Err(SendError::Status(status)) if status.code() == Code::Unimplemented => Ok(None),
+            status => status.map(Some).map_err(io::Error::other),
+        }
+    }
+}
+
+fn log_failure(source: &NodeRecord, error: &io::Error) {
+    let source = source.number;
+    match error.kind() {
+        // Raft already reports members that are unreachable.
+        io::ErrorKind::Other => debug!(%source, %error, "a member did not send its logs"),
+        _ => warn!(%source, %error, "this node cannot store the logs of removed nodes"),
+    }
+}

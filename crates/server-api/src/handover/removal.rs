@@ -1,0 +1,74 @@
+//! Decides whether a node that is being removed may leave the membership.
+
+use chancery_authority::NodeRecord;
+use futures::future::join_all;
+
+use super::{Handover, key_of};
+
+/// How far a voter is with its copy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Voter {
+    Done,
+    Copying,
+    Unreachable,
+    Failed(String),
+    OlderRelease,
+}
+
+impl Handover {
+    /// Whether the node's logs have been copied, or the releases involved cannot copy them.
+    ///
+    /// # Errors
+    /// Why too few voters can store a copy.
+    pub(crate) async fn may_leave(&self, record: &NodeRecord) -> Result<bool, String> {
+        let nodes = self.nodes();
+        // The files of a revoked node are not trusted.
+        let is_source = nodes.members.iter().any(|it| it.number == record.number);
+        if !is_source || matches!(self.status_of(record.number).await, Ok(None)) {
+            return Ok(true);
+        }
+        let key = key_of(record);
+        let asking = Vec::from_iter(nodes.voters.iter().map(|voter| self.status_of(*voter)));
+        let statuses = join_all(asking).await.into_iter().zip(&nodes.voters);
+        let voters = statuses.map(|(status, voter)| match status {
+            Ok(Some(it)) if it.receipts.iter().any(|it| it.peer_key == key) => Voter::Done,
+            Ok(Some(it)) if it.failure.is_empty() => Voter::Copying,
+            Ok(Some(it)) => Voter::Failed(format!("node {voter}: {}", it.failure)),
+            Ok(None) => Voter::OlderRelease,
+            Err(_) => Voter::Unreachable,
+        });
+        has_enough_copies(&Vec::from_iter(voters))
+    }
+
+    /// Records the gap of a node that has left the membership, so that the next search shows it.
+    /// If a voter has a receipt, the node did hand over its logs.
+    pub(crate) async fn note_departure(&self, record: &NodeRecord) {
+        if self.receipt_of(record).is_some() {
+            return;
+        }
+        let (key, voters) = (key_of(record), self.nodes().voters);
+        let asking = Vec::from_iter(voters.iter().map(|voter| self.status_of(*voter)));
+        let statuses = join_all(asking).await;
+        let has_receipt = (statuses.iter().flatten().flatten())
+            .any(|status| status.receipts.iter().any(|it| it.peer_key == key));
+        if !has_receipt {
+            self.record_gap(record).await;
+        }
+    }
+}
+
+/// Every voter that is making progress has to finish, and at least a majority of the voters. If
+/// fewer than that run this release, all of those have to finish.
+pub(super) fn has_enough_copies(voters: &[Voter]) -> Result<bool, String> {
+    let count = |state: Voter| voters.iter().filter(|it| **it == state).count();
+    let capable = voters.len() - count(Voter::OlderRelease);
+    let needed = capable.min(voters.len() / 2 + 1);
+    let failures = Vec::from_iter(voters.iter().filter_map(|voter| match voter {
+        Voter::Failed(why) => Some(why.as_str()),
+        _ => None,
+    }));
+    match (count(Voter::Copying), count(Voter::Done) >= needed) {
+        (0, false) if !failures.is_empty() => Err(failures.join("; ")),
+        (copying, is_enough) => Ok(copying == 0 && is_enough),
+    }
+}

@@ -1,0 +1,257 @@
+//! The files of this node's logs, and of its copies of other nodes' logs. Methods that return an
+//! [`io::Result`] block on the disk.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, DirBuilder, File},
+    io::{self, Read as _, Seek as _, SeekFrom},
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use chancery_calls::{CALLS_DIRECTORY, CallLimits, LogCopy};
+use chancery_credential::NodeNumber;
+use chancery_records::{
+    InheritedLog, LogFile, RECORDS_DIRECTORY, Receipt, RecordLimits, if_present,
+    inherited_directory, inherited_nodes,
+};
+use chancery_wire::peer::{self, log_file::Kind};
+use parking_lot::Mutex;
+
+/// Small enough not to delay the other messages on a peer connection.
+const CHUNK_BYTES: u64 = 256 << 10;
+
+/// The logs in a node's directory.
+pub struct LogStore {
+    pub(super) own: NodeNumber,
+    pub(super) records: PathBuf,
+    calls: PathBuf,
+    pub(super) record_limits: RecordLimits,
+    pub(super) call_limits: CallLimits,
+    receipts: Mutex<BTreeMap<NodeNumber, Receipt>>,
+    /// Held while a receipt is written, so that readers of `receipts` never wait for the disk.
+    writing: Mutex<()>,
+    call_logs: Mutex<BTreeMap<NodeNumber, Arc<LogCopy>>>,
+}
+
+impl LogStore {
+    /// Opens the copies in the directory of the node `own`.
+    ///
+    /// # Errors
+    /// A directory cannot be read.
+    pub fn open(
+        directory: &Path,
+        own: NodeNumber,
+        record_limits: &RecordLimits,
+        call_limits: &CallLimits,
+    ) -> io::Result<Self> {
+        let records = directory.join(RECORDS_DIRECTORY);
+        let receipts = InheritedLog::list(&records)?.into_iter();
+        let store = Self {
+            own,
+            records,
+            calls: directory.join(CALLS_DIRECTORY),
+            record_limits: record_limits.clone(),
+            call_limits: call_limits.clone(),
+            receipts: Mutex::new(receipts.map(|(log, it)| (log.node, it)).collect()),
+            writing: Mutex::default(),
+            call_logs: Mutex::default(),
+        };
+        // An unreadable call log does not stop a node. Its own searches report it.
+        for node in inherited_nodes(&store.calls).unwrap_or_default() {
+            store.call_log(node)?;
+        }
+        Ok(store)
+    }
+
+    pub(crate) fn receipts(&self) -> BTreeMap<NodeNumber, Receipt> {
+        self.receipts.lock().clone()
+    }
+
+    pub(crate) fn call_logs(&self) -> BTreeMap<NodeNumber, Arc<LogCopy>> {
+        self.call_logs.lock().clone()
+    }
+
+    pub(super) fn call_log(&self, node: NodeNumber) -> io::Result<Arc<LogCopy>> {
+        if let Some(log) = self.call_logs.lock().get(&node) {
+            return Ok(log.clone());
+        }
+        let log = Arc::new(LogCopy::open(&self.directory(&self.calls, node))?);
+        self.call_logs.lock().insert(node, log.clone());
+        Ok(log)
+    }
+
+    /// Stores a receipt. A gap does not replace an earlier receipt for the same removal.
+    pub(super) fn add_receipt(&self, node: NodeNumber, receipt: Receipt) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        let earlier = self.receipts().remove(&node);
+        if receipt.complete || earlier.is_none_or(|it| it.peer_key != receipt.peer_key) {
+            let log = InheritedLog::of(&self.records, node);
+            create_directory(&log.directory)?;
+            log.write_receipt(&receipt)?;
+            self.receipts.lock().insert(node, receipt);
+        }
+        Ok(())
+    }
+
+    /// Deletes the copy of the issuance log of a node that was readmitted, and continues that log.
+    pub(super) fn discard(&self, node: NodeNumber) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        if_present(fs::remove_dir_all(inherited_directory(&self.records, node)))?;
+        self.receipts.lock().remove(&node);
+        Ok(())
+    }
+
+    fn directory(&self, log: &Path, node: NodeNumber) -> PathBuf {
+        match node == self.own {
+            true => log.to_owned(),
+            false => inherited_directory(log, node),
+        }
+    }
+
+    pub(super) fn path(&self, node: NodeNumber, file: &peer::LogFile) -> io::Result<PathBuf> {
+        let kind = match file.kind() {
+            Kind::Segment => LogFile::Segment,
+            Kind::Compressed => LogFile::Compressed,
+            Kind::Rollup => LogFile::Rollup,
+            Kind::Expired => LogFile::Expired,
+            Kind::Calls => {
+                let directory = self.directory(&self.calls, node);
+                return Ok(chancery_calls::segment_path(&directory, file.number));
+            }
+            Kind::Unspecified => return Err(io::Error::other("unknown kind of log file")),
+        };
+        Ok(kind(file.number).path(&self.directory(&self.records, node)))
+    }
+
+    /// The files that `node` wrote, with the segments of each log in ascending order.
+    pub(super) fn list(&self, node: NodeNumber) -> io::Result<Vec<peer::LogFile>> {
+        let records = if_present(LogFile::list(&self.directory(&self.records, node)))?;
+        let records = records.into_iter().flatten().map(|file| match file {
+            LogFile::Segment(number) => (Kind::Segment, number),
+            LogFile::Compressed(number) => (Kind::Compressed, number),
+            LogFile::Rollup(number) => (Kind::Rollup, number),
+            LogFile::Expired(number) => (Kind::Expired, number),
+        });
+        let calls = if_present(chancery_calls::segments(&self.directory(&self.calls, node)))?;
+        let calls = calls.into_iter().flatten().map(|it| (Kind::Calls, it));
+        let describe = |(kind, number): (Kind, u64)| {
+            let mut file = peer::LogFile {
+                kind: kind.into(),
+                number,
+                ..peer::LogFile::default()
+            };
+            // This fails if the file was just compressed or deleted, and the caller tries again.
+            let metadata = fs::metadata(self.path(node, &file)?)?;
+            let modified = metadata.modified()?.duration_since(UNIX_EPOCH);
+            file.modified_ms = modified.unwrap_or_default().as_millis() as u64;
+            file.bytes = metadata.len();
+            Ok(file)
+        };
+        records.chain(calls).map(describe).collect()
+    }
+
+    /// The next chunk of a file, within the size that it was listed with.
+    pub(super) fn read(
+        &self,
+        node: NodeNumber,
+        file: &peer::LogFile,
+        offset: u64,
+    ) -> io::Result<Vec<u8>> {
+        let length = CHUNK_BYTES.min(file.bytes.saturating_sub(offset));
+        let mut input = File::open(self.path(node, file)?)?;
+        input.seek(SeekFrom::Start(offset))?;
+        let mut chunk = vec![0; length as usize];
+        input.read_exact(&mut chunk)?;
+        Ok(chunk)
+    }
+
+    /// Those of `offered` that this node needs. Files only grow, so their sizes are compared.
+    pub(super) fn missing(
+        &self,
+        node: NodeNumber,
+        offered: Vec<peer::LogFile>,
+        now_ms: u64,
+    ) -> io::Result<Vec<peer::LogFile>> {
+        let log = InheritedLog::of(&self.records, node);
+        let mut missing = Vec::new();
+        for file in offered {
+            let present = if_present(fs::metadata(self.path(node, &file)?))?;
+            if present.is_some_and(|it| it.len() >= file.bytes) {
+                continue;
+            }
+            let is_obsolete = match file.kind() {
+                Kind::Calls | Kind::Rollup => self.is_too_old(&file, now_ms),
+                Kind::Segment
+                    if LogFile::Compressed(file.number)
+                        .path(&log.directory)
+                        .exists() =>
+                {
+                    true
+                }
+                _ => log.has_expired(file.number)?,
+            };
+            missing.extend((!is_obsolete).then_some(file));
+        }
+        Ok(missing)
+    }
+
+    /// Creates the temporary file for a download. There is one download at a time.
+    pub(super) fn stage(&self, node: NodeNumber, file: &peer::LogFile) -> io::Result<File> {
+        let staged = staged_path(&self.path(node, file)?);
+        create_directory(parent(&staged)?)?;
+        super::retention::check_space(parent(&staged)?, file.bytes)?;
+        let mut options = File::options();
+        (options.write(true).create(true).truncate(true).mode(0o600)).open(staged)
+    }
+
+    /// Makes a finished download durable, and visible to readers.
+    pub(super) fn install(
+        &self,
+        node: NodeNumber,
+        file: &peer::LogFile,
+        staged: &File,
+    ) -> io::Result<()> {
+        let path = self.path(node, file)?;
+        // Retention goes by this time, so a handover does not extend it.
+        staged.set_modified(UNIX_EPOCH + Duration::from_millis(file.modified_ms))?;
+        staged.sync_all()?;
+        fs::rename(staged_path(&path), &path)?;
+        if file.kind() == Kind::Compressed {
+            // Readers would prefer an earlier uncompressed copy, which may lack the end.
+            if_present(fs::remove_file(
+                LogFile::Segment(file.number).path(parent(&path)?),
+            ))?;
+        }
+        File::open(parent(&path)?)?.sync_all()?;
+        if file.kind() == Kind::Calls {
+            self.call_log(node)?.add(file.number);
+        }
+        Ok(())
+    }
+
+    /// Deletes what a failed download has left.
+    pub(super) fn abandon(&self, node: NodeNumber, file: &peer::LogFile) -> io::Result<()> {
+        fs::remove_file(staged_path(&self.path(node, file)?))
+    }
+}
+
+fn staged_path(path: &Path) -> PathBuf {
+    path.with_file_name("download.tmp")
+}
+
+fn parent(path: &Path) -> io::Result<&Path> {
+    Ok(path.parent().ok_or(io::ErrorKind::NotFound)?)
+}
+
+/// Creates a private directory and its parents, durably.
+fn create_directory(directory: &Path) -> io::Result<()> {
+    if directory.exists() {
+        return Ok(());
+    }
+    create_directory(parent(directory)?)?;
+    (DirBuilder::new().recursive(true).mode(0o700)).create(directory)?;
+    File::open(parent(directory)?)?.sync_all()
+}

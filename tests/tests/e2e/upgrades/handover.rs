@@ -1,0 +1,55 @@
+//! Nodes are removed from a cluster of mixed releases, which is then rolled back.
+
+use chancery_tests::{
+    agent::{Agent, mint},
+    calls::{batch, entry, list, report},
+    chancery::Build,
+    cluster::{Cluster, patient},
+    released::Release,
+};
+
+use super::files;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn inherited_logs_survive_a_rollback_and_a_released_node_leaves_a_gap() {
+    for release in [Release::FIRST, Release::LATEST] {
+        if let Some(released) = release.build() {
+            remove_and_roll_back(&released).await;
+        }
+    }
+}
+
+async fn remove_and_roll_back(released: &Build) {
+    let this = Build::this();
+    let mut cluster = Cluster::of_build(released.clone(), 2).await;
+    let agent = Agent::register(&cluster, "billing").await;
+    for _ in 0..2 {
+        cluster.join_as(|node| node.build = this.clone()).await;
+    }
+    cluster.promote(2).await;
+    let token = mint(&agent.at(&cluster, &[3])).await.unwrap().token_id;
+    let call = batch(1, vec![entry(&agent.id, &token, "pay.send")]);
+    let reporter = cluster.client(&[3], Some(cluster.operator_identity()), patient());
+    report(&reporter, &call).await.unwrap();
+
+    let (home, heir) = (cluster.path(), cluster.nodes[2].api());
+    for (node, is_released) in [("4", false), ("2", true)] {
+        let remove = ["node", "remove", node, "--profile=profile", "--endpoint", &heir];
+        let notes = String::from_utf8(this.succeed(&home, &remove).stderr).unwrap();
+        assert_eq!(notes.contains("did not hand over"), is_released, "{notes}");
+    }
+    for build in [released, &this] {
+        assert_eq!(cluster.nodes[2].stop(), Some(0));
+        files::of_node(&cluster.nodes[2].directory());
+        build.succeed(&home, &["records", "verify", "--data-dir", "n3"]);
+        cluster.nodes[2].build = build.clone();
+        cluster.start(2);
+        cluster.serving(2).await;
+    }
+    let found = this.succeed(&home, &["records", "find", "--data-dir", "n3"]);
+    assert!(String::from_utf8(found.stdout).unwrap().contains(&token));
+    let operator = cluster.client(&[2], Some(cluster.operator_identity()), patient());
+    let calls = list(&operator, Default::default()).await;
+    assert_eq!(calls.records.len(), 1);
+    assert_eq!(Vec::from_iter(calls.gaps.iter().map(|it| &it.id)), ["removed-2"]);
+}
