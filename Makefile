@@ -62,9 +62,15 @@ test-all: setup ## Run `make test`, plus upgrade, interop, conformance, browser,
 check: setup ## Check formatting, lints, types, protos, licences and API documentation, without changing files
 	@tests/steps.sh $(QUICK_CHECKS) beside:check-packages $(SLOW_CHECKS)
 
-# .ci/run runs this target, which combines check, test-all and bench-guard.
+# .ci/run runs this target, which combines check, test-all, package-quick, deploy-files and bench-guard.
 ci:
-	@tests/steps.sh setup $(QUICK_CHECKS) beside:$(INSTALL_ALL),check-packages rocksdb $(SLOW_CHECKS) $(BOTH_TIERS) bench-guard
+	@tests/steps.sh setup $(QUICK_CHECKS) beside:$(INSTALL_ALL),check-packages,install-deploy rocksdb $(SLOW_CHECKS) \
+		$(BOTH_TIERS) beside:package-quick deploy-files wait bench-guard
+
+# The drills have deadlines, so they run one at a time. With CI=true, a skipped check is a failure.
+release-check: setup ## Test the packages, the deployment files and Kubernetes, then run the attacks, short fault runs and the drills (needs root)
+	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" tests/steps.sh beside:install-test-tools,install-deploy binary released wait \
+		package-quick package-test deploy-check attacks nemesis powercut drill-expiry drill-replace kubernetes
 
 # Set TEST on the command line. An environment variable named TEST must not deselect tests.
 TEST =
@@ -102,7 +108,7 @@ rocksdb:
 	@deploy/rocksdb.sh
 
 released:
-	@tests/released/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724
+	@tests/released/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724 b7da7d17
 
 install-test-tools:
 	@tests/need.sh curl:curl ip:iproute2 openssl:openssl sysctl:procps
@@ -125,16 +131,39 @@ package: setup ## Build a .deb, a tarball, a container image and an apt reposito
 	@binary=$$(deploy/package/binary.sh) && deploy/package/build.sh "$$binary" "$$CARGO_TARGET_DIR/package"
 	@deploy/package/clients.sh "$$CARGO_TARGET_DIR/package/clients"
 
-package-test: ## Install and test each package in a fresh Debian without a compiler (needs root)
-	@deploy/package/test.sh "$$CARGO_TARGET_DIR/package"
+# The binary that the deployment checks test: the development build, or CHANCERY_BIN.
+DEPLOYED := $(abspath $(or $(CHANCERY_BIN),$(TARGET)/debug/chancery))
+BUILD_DEPLOYED := $(if $(CHANCERY_BIN),,binary)
+QUICK_PACKAGES := $(TARGET)/package-quick
 
-deploy-check: ## Validate the deployment and monitoring files, and test them on real nodes (as root, also on three hosts)
-	@$(CARGO) build --workspace --bin chancery
-	@deploy/check/tools.sh "$$CARGO_TARGET_DIR/deploy"
-	@deploy/check/check.sh "$$CARGO_TARGET_DIR/deploy" "$$CARGO_TARGET_DIR/debug/chancery"
+package-quick: $(BUILD_DEPLOYED) ## Build the same packages from the development binary, for tests, in target/package-quick
+	@rm -rf "$(QUICK_PACKAGES)"
+	@deploy/package/build.sh "$(DEPLOYED)" "$(QUICK_PACKAGES)" --fast
+	@deploy/package/clients.sh "$(QUICK_PACKAGES)/clients"
 
-kubernetes: $(if $(CHANCERY_BIN),,binary) released ## Run the Kubernetes docs in a real one-machine cluster (needs root); CHANCERY_BIN=… tests another binary
-	@CHANCERY_BIN="$(or $(CHANCERY_BIN),$(TARGET)/debug/chancery)" tests/kubernetes/run.sh "$(TARGET)-kubernetes"
+package-test: ## Install and test each package in a fresh Debian without a compiler (needs root): PACKAGES=target/package
+	@deploy/package/test.sh "$(or $(PACKAGES),$(TARGET)/package)"
+
+install-deploy:
+	@deploy/check/tools.sh "$(TARGET)/deploy"
+
+deploy-files: $(BUILD_DEPLOYED) install-deploy ## Validate the deployment and monitoring files, and test them on real nodes
+	@deploy/check/check.sh "$(TARGET)/deploy" "$(DEPLOYED)"
+
+deploy-check: deploy-files ## Run `make deploy-files`, then test faults, alerts and overload on three hosts (needs root)
+	@deploy/check/three-hosts.sh "$(DEPLOYED)"
+	@deploy/check/night.sh "$(DEPLOYED)" "$(TARGET)/deploy"
+	@deploy/check/overload.sh "$(DEPLOYED)"
+
+kubernetes: $(BUILD_DEPLOYED) released ## Run the Kubernetes docs in a real one-machine cluster (needs root); CHANCERY_BIN=… tests another binary
+	@CHANCERY_BIN="$(DEPLOYED)" tests/kubernetes/run.sh "$(TARGET)-kubernetes"
+
+drill-expiry: $(BUILD_DEPLOYED) install-test-tools ## Step the clocks past day 400 with only the packaged renewal, and check that agents still work (needs root)
+	@deploy/check/expiry.sh "$(DEPLOYED)"
+
+drill-replace: setup ## Replace every node, restart every gateway and rotate all keys and certificates under load
+	@$(CARGO) build --workspace --bin chancery --bin drill-replace
+	@"$$CARGO_TARGET_DIR/debug/drill-replace"
 
 attacks: setup ## Run known attacks against a local three-node cluster, and check that each one fails
 	@$(CARGO) build --workspace --bin chancery --bin attacks
@@ -156,7 +185,7 @@ powercut: setup ## Simulate power failures on real nodes: ROUNDS=100; FROM=n con
 
 # Benchmarks use a release build. BINARY=… measures another chancery binary, such as a packaged one.
 MEASURED := $(if $(BINARY),CHANCERY_MEASURED="$(abspath $(BINARY))") "$$CARGO_TARGET_DIR/release"
-bench: setup $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes): PART=calls, https, signatures, verifier, reporting, packages, restart, connections, gateway, budgets, cluster, idle, agents or 'call-log [CALLS]'
+bench: setup $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes): PART=calls, https, signatures, verifier, reporting, packages, restart, connections, gateway, budgets, cluster, overload, idle, agents or 'call-log [CALLS]'
 	@$(CARGO) build --release --workspace --bin chancery --bin bench-report
 	@$(MEASURED)/bench-report "$$CARGO_TARGET_DIR/bench" $(PART)
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# `make deploy-check`: validates every deployment file with the tools that will read it, and on real nodes.
+# `make deploy-files`: validates every deployment file with the tools that will read it, and on real nodes.
 #
 #   deploy/check/check.sh TOOLS CHANCERY
 set -eu
@@ -38,22 +38,16 @@ if command -v systemd-analyze >/dev/null 2>&1; then
         tail -n 1 "$tools/exposure.txt"
     done
     # systemd only warns about a misspelt setting, so any output is a failure.
-    sed "s|/usr/local/bin/chancery|$chancery|" ../systemd/chancery-gateway.service >"$tools/chancery-gateway.service"
-    if systemd-analyze verify "$tools/chancery-gateway.service" 2>&1 | grep .; then exit 1; fi
-    ok "systemd accepts the gateway's unit"
+    rm -rf "$tools/units"
+    cp -R ../systemd "$tools/units"
+    sed -i "s|/usr/local/bin/chancery|$chancery|" "$tools"/units/*
+    if systemd-analyze verify "$tools"/units/* 2>&1 | grep .; then exit 1; fi
+    ok "systemd accepts the units"
 else
     ../../tests/skip.sh "systemd units: systemd-analyze is not installed"
 fi
 
 # The nodes of the tests have a loopback of their own, and so their usual ports.
-go test -c -o "$tools/check.test" .
+go test -vet=off -c -o "$tools/check.test" .
 DEPLOY_TOOLS=$tools PROMETHEUS_BIN=$tools/prometheus CHANCERY_BIN=$chancery \
     unshare --map-root-user --net sh -c 'ip link set lo up && exec "$0" -test.v' "$tools/check.test"
-
-if [ "$(id -u)" -eq 0 ]; then
-    ./three-hosts.sh "$chancery"
-    ./night.sh "$chancery" "$tools"
-    ./overload.sh "$chancery"
-else
-    ../../tests/skip.sh "three hosts: network namespaces need root"
-fi

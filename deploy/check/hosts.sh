@@ -5,6 +5,7 @@
 # All of it is in namespaces that end with the script, however it ends: this part starts the script anew in them.
 set -eu
 if [ -z "${CHANCERY_HOSTS:-}" ]; then
+    [ "$(id -u)" -eq 0 ] || exec "$(dirname "$0")/../../tests/skip.sh" "${0##*/}: network namespaces need root"
     chancery=$(command -v "${1:?give the chancery binary}")
     shift
     directory=$(mktemp -d)
@@ -66,6 +67,17 @@ eventually() {
     done
 }
 ok() { printf 'ok: %s\n' "$1"; }
+# set_ns FILE MILLISECONDS: the libraries in tests/preload read a number of 8 bytes.
+set_ns() {
+    left=$(($2 * 1000000))
+    bytes=
+    for _ in 1 2 3 4 5 6 7 8; do
+        bytes="$bytes\\$(printf %03o $((left & 255)))"
+        left=$((left >> 8))
+    done
+    # shellcheck disable=SC2059 # the bytes are the format
+    printf "$bytes" 1<>"$1"
+}
 
 for n in 1 2 3; do host "node-$n" "10.11.0.$n"; done
 host operator 10.11.0.100

@@ -45,7 +45,7 @@ func TestTheValuesReachTheObjects(t *testing.T) {
 		"--set", "cluster.trustDomain=example.org,backup.publicKey=age1,backup.s3=s3://backups/,backup.envSecret=bucket")
 	text := contains(t, made,
 		"image: registry.example/chancery:2", "replicas: 5", "storageClassName: fast", "type: LoadBalancer",
-		"priorityClassName: system-cluster-critical", "snapshot_every = 100000", "namespace: identity",
+		"priorityClassName: system-cluster-critical", "  snapshot_every = 100000", "namespace: identity",
 		"name: identity-token-review", "value: identity.example", "--san=identity.example",
 		"--issuer-url=https://chancery.identity.svc:7411", "s3://backups/", "name: bucket")
 	if strings.Contains(text, "namespace: chancery") {

@@ -166,8 +166,8 @@ func startPrometheus(t *testing.T, cluster *cluster) *prometheus {
 	p := &prometheus{address: "http://127.0.0.1:9090"}
 	p.waitFor(t, `count(chancery_ready) == 3`)
 	p.waitFor(t, `chancery_gateway_ready == 1`)
-	p.waitFor(t, `chancery_budget_limit`)
 	cluster.callsOfEveryKind()
+	p.waitFor(t, `chancery_budget_limit`)
 	// A rate needs two scrapes, and calls between them.
 	p.waitFor(t, `sum(rate(chancery_mints_total[2m])) and sum(rate(chancery_mint_refusals_total[2m]))`)
 	p.waitFor(t, `chancery_issuing_ca_remaining_seconds`)

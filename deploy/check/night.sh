@@ -13,17 +13,6 @@ tools=$2
 for fault in clock sync; do
     cc -shared -fPIC -O2 -o $fault.so "$checks/../../tests/preload/$fault.c" -ldl
 done
-# set_ns FILE MILLISECONDS: the libraries read a number of 8 bytes.
-set_ns() {
-    left=$(($2 * 1000000))
-    bytes=
-    for _ in 1 2 3 4 5 6 7 8; do
-        bytes="$bytes\\$(printf %03o $((left & 255)))"
-        left=$((left >> 8))
-    done
-    # shellcheck disable=SC2059 # the bytes are the format
-    printf "$bytes" 1<>"$1"
-}
 surroundings() {
     echo "LD_PRELOAD=$PWD/clock.so:$PWD/sync.so" \
         "CHANCERY_TEST_CLOCK=$PWD/$1.clock" "CHANCERY_TEST_SYNC=$PWD/$1.sync"
@@ -41,7 +30,8 @@ quietly on operator service key prometheus
 quietly on operator service add prometheus --audience https://prometheus.example.org \
     --public-key prometheus/identity.pub
 cp chancery-profile/root.pem prometheus
-sed "s|/etc/prometheus/chancery|$PWD/prometheus|" "$checks/../monitoring/prometheus.yaml" >prometheus.yaml
+# This cluster has no gateways.
+sed "s|/etc/prometheus/chancery|$PWD/prometheus|; /job_name: gateway/,\$d" "$checks/../monitoring/prometheus.yaml" >prometheus.yaml
 echo 'global: { scrape_interval: 1s, evaluation_interval: 1s }' >>prometheus.yaml
 sed '/^ *for: /d' "$checks/../monitoring/alerts.yaml" >alerts.yaml
 ip netns exec operator "$tools/prometheus" --config.file=prometheus.yaml --storage.tsdb.path=series \

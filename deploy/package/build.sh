@@ -9,22 +9,17 @@
 #   OUT/apt/                            the .deb as a repository: static files for any web server
 #
 # The repository is signed if CHANCERY_SIGNING_KEY names a GPG key. apt accepts an unsigned repository
-# only if it is marked as trusted.
+# only if it is marked as trusted. With a third argument, --fast, the packages are barely compressed.
 set -eu
 umask 022
 cd "$(dirname "$0")/../.."
 here=deploy/package
 binary=$1 out=$2
+gzip_level=9 deb_compression=xz deb_level=6
+[ "${3:-}" != --fast ] || gzip_level=1 deb_compression=zstd deb_level=1
 
 say() { printf 'package: %s\n' "$1" >&2; }
-need() {
-    command -v "$1" >/dev/null 2>&1 && return 0
-    say "$1 is missing: apt-get install $2"
-    exit 1
-}
-need dpkg-deb dpkg
-need apt-ftparchive apt-utils
-need strip binutils
+tests/need.sh dpkg-deb:dpkg apt-ftparchive:apt-utils strip:binutils
 
 version=$("$binary" --version | sed 's/^chancery //')
 debian=$(dpkg --print-architecture)
@@ -53,8 +48,9 @@ trap 'rm -rf "$work"' EXIT
 
 # ── The files, as they stand on a Debian machine ─────────────────────────────
 root=$work/root
-install -D "$binary" "$root/usr/bin/chancery"
-strip "$root/usr/bin/chancery"
+mkdir -p "$root/usr/bin"
+strip -o "$root/usr/bin/chancery" "$binary"
+chmod 0755 "$root/usr/bin/chancery"
 chancery=$root/usr/bin/chancery
 install -D -m 0755 $here/chancery-found "$root/usr/sbin/chancery-found"
 mkdir -p "$root/usr/lib/systemd/system"
@@ -84,7 +80,7 @@ cp -R "$root/usr/." "$work/$name"
 cp LICENSE "$work/$name/"
 cp deploy/systemd/* "$work/$name/lib/systemd/system/"
 rm -r "$work/$name/sbin" "$work/$name/share/man/man8"
-pack -C "$work" -c "$name" | gzip -9n >"$out/$name.tar.gz"
+pack -C "$work" -c "$name" | gzip -n -$gzip_level >"$out/$name.tar.gz"
 
 # ── Debian ───────────────────────────────────────────────────────────────────
 mkdir "$root/DEBIAN"
@@ -99,7 +95,6 @@ Maintainer: The Chancery project <maintainers@chancery.invalid>
 Installed-Size: $installed
 Depends: libc6 (>= $libc), libgcc-s1, libstdc++6, passwd
 Recommends: ca-certificates
-Recommends: ca-certificates
 Section: net
 Priority: optional
 Description: replicated credential authority for AI agents
@@ -110,7 +105,7 @@ Description: replicated credential authority for AI agents
  After installation, chancery-found(8) creates a cluster on this machine.
 CONTROL
 for script in preinst postinst prerm postrm; do install -m 0755 "$here/$script" "$root/DEBIAN/$script"; done
-dpkg-deb --root-owner-group -Zxz --build "$root" "$out/chancery_${release}_$debian.deb" >/dev/null
+dpkg-deb --root-owner-group -Z$deb_compression -z$deb_level --build "$root" "$out/chancery_${release}_$debian.deb" >/dev/null
 
 # ── OCI image (image-spec 1.1), with what docker load wants beside it ────────
 $here/image.sh "$chancery" "$work/image" "$architecture" "$version" \

@@ -4,7 +4,7 @@
 set -eu
 packages=$(cd "$1" && pwd)
 [ "$(id -u)" -eq 0 ] || { echo "package-test: this test creates a chroot: run it as root" >&2; exit 1; }
-command -v debootstrap >/dev/null 2>&1 || { echo "package-test: apt-get install debootstrap" >&2; exit 1; }
+"$(dirname "$0")/../../tests/need.sh" debootstrap:debootstrap ip:iproute2 skopeo:skopeo
 cache=${CHANCERY_TEST_ROOT:-$packages/../debian.tar}
 suite=$(. /etc/os-release && echo "$VERSION_CODENAME")
 work=$(mktemp -d)
@@ -149,12 +149,8 @@ ok "the tarball, and chancery dev"
 image=$work/image
 mkdir -p "$image/layout" "$image/root"
 tar -C "$image/layout" -xf "$packages"/chancery-*-image.tar
-if command -v skopeo >/dev/null 2>&1; then
-    skopeo inspect "oci-archive:$(ls "$packages"/chancery-*-image.tar)" >/dev/null
-    ok "skopeo reads the image"
-else
-    "$(dirname "$0")/../../tests/skip.sh" "image format: skopeo is not installed"
-fi
+skopeo inspect "oci-archive:$(ls "$packages"/chancery-*-image.tar)" >/dev/null
+ok "skopeo reads the image"
 grep -o '"blobs/sha256/[0-9a-f]*"' "$image/layout/manifest.json" | tr -d '"' | tail -n +2 |
     while read -r layer; do tar -C "$image/root" -xf "$image/layout/$layer"; done
 mkdir -p "$image/root/dev" "$image/root/proc"

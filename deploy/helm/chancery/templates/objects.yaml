@@ -3,7 +3,8 @@
 {{- $namespace := .Release.Namespace }}
 {{- range $file, $_ := .Files.Glob (ternary "{admit,objects}/*.yaml" "objects/*.yaml" (eq (include "chancery.admits" .) "true")) }}
 {{- range $text := splitList "\n---\n" ($.Files.Get $file) }}
-{{- $object := fromYaml $text }}
+{{- /* Splitting removes the last newline, which belongs to a block scalar such as node.toml. */}}
+{{- $object := fromYaml (print $text "\n") }}
 {{- if not (has $object.kind (list "Component" "Kustomization")) }}
 {{- if eq $object.kind "ClusterRoleBinding" }}
   {{- /* Its name must be unique in the whole Kubernetes cluster. */}}
