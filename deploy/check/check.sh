@@ -25,6 +25,7 @@ conforms() {
 "$tools/kustomize" build ../kubernetes | conforms
 "$tools/helm" lint --quiet --kube-version 1.30.0 ../helm/chancery
 "$tools/helm" template chancery ../helm/chancery --kube-version 1.30.0 --namespace chancery \
+    --set discovery.s3=s3://issuer,discovery.envSecret=bucket \
     --set cluster.trustDomain=example.org,backup.publicKey=age1,backup.s3=s3://backups/,backup.envSecret=bucket | conforms
 "$tools/helm" lint --quiet --kube-version 1.30.0 ../helm/chancery --set gateway.enabled=true
 "$tools/helm" template chancery ../helm/chancery --kube-version 1.30.0 --namespace chancery \

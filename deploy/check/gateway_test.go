@@ -34,6 +34,20 @@ func TestTheValuesReachTheGateway(t *testing.T) {
 	isRestricted(t, "the gateway", pod)
 }
 
+func TestAStoppingGatewayCanFinishATenMinuteAnswer(t *testing.T) {
+	const drain, lastReports = 660, 15
+	contains(t, chartWithGateways(t), fmt.Sprintf("--drain-timeout=%ds", drain))
+	unit, err := os.ReadFile("../systemd/chancery-gateway.service")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, value, _ := strings.Cut(string(unit), "\nTimeoutStopSec=")
+	var timeout int
+	if _, err := fmt.Sscan(value, &timeout); err != nil || timeout < drain+lastReports {
+		t.Errorf("systemd kills the gateway after %d s (%v)", timeout, err)
+	}
+}
+
 // Starts a registered gateway with the arguments and the volumes of the chart's pod, and waits for its probes.
 func (c *cluster) startGateway() {
 	t := c.t
@@ -49,7 +63,7 @@ func (c *cluster) startGateway() {
 	}
 	for _, mount := range container.VolumeMounts {
 		for _, volume := range pod.Spec.Volumes {
-			if volume.Name == mount.Name {
+			if volume.Name == mount.Name && volume.Secret != nil {
 				mountSecret(t, secrets[volume.Secret.SecretName], root+mount.MountPath, *volume.Secret.DefaultMode)
 			}
 		}

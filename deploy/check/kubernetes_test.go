@@ -41,13 +41,14 @@ func TestTheValuesReachTheObjects(t *testing.T) {
 		"--set", "image.repository=registry.example/chancery,image.tag=2,replicas=5,storage.className=fast",
 		"--set", "pod.priorityClassName=system-cluster-critical,service.type=LoadBalancer",
 		"--set", "settings=snapshot_every = 100000",
-		"--set", "admit.enabled=true,admit.names=identity.example,gateway.enabled=true",
+		"--set", "admit.enabled=true,admit.names=identity.example,gateway.enabled=true,discovery.s3=s3://issuer",
 		"--set", "cluster.trustDomain=example.org,backup.publicKey=age1,backup.s3=s3://backups/,backup.envSecret=bucket")
 	text := contains(t, made,
 		"image: registry.example/chancery:2", "replicas: 5", "storageClassName: fast", "type: LoadBalancer",
 		"priorityClassName: system-cluster-critical", "  snapshot_every = 100000", "namespace: identity",
 		"name: identity-token-review", "value: identity.example", "--san=identity.example",
-		"--issuer-url=https://chancery.identity.svc:7411", "s3://backups/", "name: bucket")
+		"--issuer-url=https://chancery.identity.svc:7411", "s3://backups/", "name: bucket", "s3://issuer")
+	isRestricted(t, "the JWKS publisher", podOf(t, made, "Deployment chancery-discovery"))
 	if strings.Contains(text, "namespace: chancery") {
 		t.Error("an object is in another namespace")
 	}

@@ -123,8 +123,8 @@ tests:
                 The disk of n2 takes 235ms to sync a write (99th percentile). This delays revocations while the node
                 is the leader.
               action: >-
-                Move the node's directory to a dedicated or faster disk. Until then, make another voter the leader
-                with `chancery node transfer`.
+                Move the node's directory to a dedicated or faster disk. Run `chancery doctor` to see whether a
+                leadership transfer would help until then.
 
   - name: a certificate expires in three weeks, another in two months
     interval: 1m
@@ -361,3 +361,119 @@ tests:
               action: >-
                 `chancery connection test NAME --agent AGENT` shows the provider's error. If the provider validates
                 Chancery's assertions, run `chancery doctor` to check that the published JWKS is current.
+
+  - name: the root CA nears its expiry
+    interval: 1m
+    input_series:
+      - series: 'chancery_root_ca_remaining_seconds{job="c", instance="n1"}'
+        values: '15552600-60x90'
+    alert_rule_test:
+      - { eval_time: 65m, alertname: ChanceryRootCaExpires }
+      - eval_time: 80m
+        alertname: ChanceryRootCaExpires
+        exp_alerts:
+          - exp_labels: { severity: warning, job: c }
+            exp_annotations:
+              summary: >-
+                The root CA of c expires within 180 days.
+              action: >-
+                Replace it with `chancery root replace`, and distribute the new certificate: see
+                docs/operations/protect-keys.md.
+
+  - name: the workload root nears its expiry
+    interval: 1m
+    input_series:
+      - series: 'chancery_workload_root_remaining_seconds{job="c", instance="n1"}'
+        values: '15552600-60x90'
+    alert_rule_test:
+      - { eval_time: 65m, alertname: ChanceryWorkloadRootExpires }
+      - eval_time: 80m
+        alertname: ChanceryWorkloadRootExpires
+        exp_alerts:
+          - exp_labels: { severity: warning, job: c }
+            exp_annotations:
+              summary: >-
+                The workload root of c expires within 180 days.
+              action: >-
+                Replace it with `chancery workload-root renew --replace`, and distribute the new certificate: see
+                docs/operations/protect-keys.md.
+
+  - name: a reporter exceeds its quota
+    interval: 1m
+    input_series:
+      - series: 'chancery_calls_lost_total{job="c", cause="quota"}'
+        values: '0x5 9x10'
+      - series: 'chancery_calls_lost_total{job="c", cause="disk"}'
+        values: '4x15'
+    alert_rule_test:
+      - { eval_time: 4m, alertname: ChanceryCallRecordsLost }
+      - eval_time: 8m
+        alertname: ChanceryCallRecordsLost
+        exp_alerts:
+          - exp_labels: { severity: warning, job: c, cause: quota }
+            exp_annotations:
+              summary: >-
+                Calls are missing from the call log of c (cause: quota).
+              action: >-
+                `chancery calls` shows the gaps. For `disk`, free space on the nodes. For `quota`, raise
+                `reporter_bytes_per_second`. For `reporter`, check that the service reaches the nodes. For `audience`,
+                check the service's registered audiences.
+
+  - name: a node cannot write its call log
+    interval: 1m
+    input_series:
+      - series: 'chancery_call_log_errors_total{instance="n1"}'
+        values: '0x5 2x10'
+    alert_rule_test:
+      - { eval_time: 4m, alertname: ChanceryCallLogFailing }
+      - eval_time: 8m
+        alertname: ChanceryCallLogFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: n1 }
+            exp_annotations:
+              summary: >-
+                n1 cannot write its call log, so calls have fewer copies.
+              action: >-
+                The node's log has the error. Check its disk.
+
+  - name: one gateway has no egress, and another rarely fails
+    interval: 1m
+    input_series:
+      - series: 'chancery_gateway_upstream_failures_total{job="g", instance="g1", connection="api", outcome="unreachable"}'
+        values: '0+2x20'
+      - series: 'chancery_gateway_requests_total{job="g", instance="g1", connection="api", outcome="failed"}'
+        values: '0+2x20'
+      - series: 'chancery_gateway_upstream_failures_total{job="g", instance="g2", connection="api", outcome="failed"}'
+        values: '0+1x20'
+      - series: 'chancery_gateway_requests_total{job="g", instance="g2", connection="api", outcome="forwarded"}'
+        values: '0+100x20'
+    alert_rule_test:
+      - { eval_time: 5m, alertname: ChanceryGatewayUpstreamFailing }
+      - eval_time: 15m
+        alertname: ChanceryGatewayUpstreamFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, job: g, instance: g1, connection: api }
+            exp_annotations:
+              summary: >-
+                Over 10% of the requests of g1 to the connection api get no response.
+              action: >-
+                If other gateways reach the API, check this gateway's DNS, firewall and outbound proxy. Otherwise
+                check the provider's status. `chancery connection test NAME --agent AGENT` shows the error.
+
+  - name: a gateway drops call records
+    interval: 1m
+    input_series:
+      - series: 'chancery_gateway_call_records_lost_total{instance="g1"}'
+        values: '0x5 7x10'
+    alert_rule_test:
+      - { eval_time: 4m, alertname: ChanceryGatewayRecordsLost }
+      - eval_time: 8m
+        alertname: ChanceryGatewayRecordsLost
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: g1 }
+            exp_annotations:
+              summary: >-
+                The gateway g1 handled calls that are missing from the call log.
+              action: >-
+                The gateway's log says why the nodes did not store them. Run `chancery doctor`, and check the
+                gateway's clock.

@@ -63,7 +63,6 @@ groups:
             Check the leader's machine for a slow disk, high CPU load, a wrong clock or packet loss. The node's log
             says why it stepped down. To make another voter the leader, run `chancery node transfer`.
 
-      # The election timeout assumes that a disk sync takes at most 150 ms: see `chancery settings explain`.
       - alert: ChanceryDiskSlow
         expr: |
           histogram_quantile(0.99, sum by (job, instance, le) (rate(chancery_log_sync_seconds_bucket[10m]))) > 0.15
@@ -75,8 +74,8 @@ groups:
             The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync a write (99th
             percentile). This delays revocations while the node is the leader.
           action: >-
-            Move the node's directory to a dedicated or faster disk. Until then, make another voter the leader with
-            `chancery node transfer`.
+            Move the node's directory to a dedicated or faster disk. Run `chancery doctor` to see whether a
+            leadership transfer would help until then.
 
       # `chancery-renew.timer` renews certificates 60 days before they expire. If this fires, it did not run, or failed.
       - alert: ChanceryCertificateExpires
@@ -93,6 +92,32 @@ groups:
           action: >-
             Run `chancery node renew --all` and `chancery workload-root renew` on the machine that has the root CA's
             private key. No node has to be restarted.
+
+      - alert: ChanceryRootCaExpires
+        expr: |
+          min by (job) (chancery_root_ca_remaining_seconds) < 180 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The root CA of {{ $labels.job }} expires within 180 days.
+          action: >-
+            Replace it with `chancery root replace`, and distribute the new certificate: see
+            docs/operations/protect-keys.md.
+
+      - alert: ChanceryWorkloadRootExpires
+        expr: |
+          min by (job) (chancery_workload_root_remaining_seconds) < 180 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The workload root of {{ $labels.job }} expires within 180 days.
+          action: >-
+            Replace it with `chancery workload-root renew --replace`, and distribute the new certificate: see
+            docs/operations/protect-keys.md.
 
       # With 512 MiB free the node logs a warning, and with 256 MiB only suspensions and revocations are written.
       - alert: ChanceryDiskFills
@@ -144,6 +169,30 @@ groups:
           action: >-
             Free space on the node's disk, or use a faster disk. `chancery records verify` shows the gaps. To make
             nodes refuse mints that they cannot record, run `chancery settings set --records-when-behind refuse`.
+
+      - alert: ChanceryCallRecordsLost
+        expr: |
+          sum by (job, cause) (increase(chancery_calls_lost_total[15m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Calls are missing from the call log of {{ $labels.job }} (cause: {{ $labels.cause }}).
+          action: >-
+            `chancery calls` shows the gaps. For `disk`, free space on the nodes. For `quota`, raise
+            `reporter_bytes_per_second`. For `reporter`, check that the service reaches the nodes. For `audience`,
+            check the service's registered audiences.
+
+      - alert: ChanceryCallLogFailing
+        expr: |
+          increase(chancery_call_log_errors_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }} cannot write its call log, so calls have fewer copies.
+          action: >-
+            The node's log has the error. Check its disk.
 
       - alert: ChanceryTokenForged
         expr: increase(chancery_tokens_beyond_total[15m]) > 0
@@ -203,6 +252,34 @@ groups:
         annotations:
           summary: No gateway of {{ $labels.job }} is ready. Agents cannot call outside APIs.
           action: Run `chancery doctor`. Gateways stop forwarding when they reach no node that is ready.
+
+      # For each gateway, because failover hides one that cannot reach the API.
+      - alert: ChanceryGatewayUpstreamFailing
+        expr: |
+          sum by (job, instance, connection) (rate(chancery_gateway_upstream_failures_total[5m]))
+          > 0.1 * sum by (job, instance, connection) (rate(chancery_gateway_requests_total[5m]))
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Over 10% of the requests of {{ $labels.instance }} to the connection {{ $labels.connection }} get no
+            response.
+          action: >-
+            If other gateways reach the API, check this gateway's DNS, firewall and outbound proxy. Otherwise check
+            the provider's status. `chancery connection test NAME --agent AGENT` shows the error.
+
+      - alert: ChanceryGatewayRecordsLost
+        expr: |
+          increase(chancery_gateway_call_records_lost_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The gateway {{ $labels.instance }} handled calls that are missing from the call log.
+          action: >-
+            The gateway's log says why the nodes did not store them. Run `chancery doctor`, and check the gateway's
+            clock.
 
       - alert: ChanceryGatewayCannotOpenSecret
         expr: chancery_gateway_unusable_connections > 0

@@ -1,9 +1,10 @@
 """A stand-in for GitHub and an MCP server, for the gateway's pages. It needs openssl and git.
 
-usage: python3 mock_github.py DIRECTORY
+usage: python3 mock_github.py DIRECTORY [ADDRESS]
 
-It serves HTTPS on 127.0.0.1:8443, under a root certificate that it writes to DIRECTORY/ca.pem. It
-accepts the tokens `example-token-1` and `example-token-2`, and prints `ready` once it listens.
+It serves HTTPS on port 8443 of ADDRESS (by default 127.0.0.1), under a root certificate that it
+writes to DIRECTORY/ca.pem. It accepts the tokens `example-token-1` and `example-token-2`, and
+prints `ready` once it listens.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import os
 import ssl
 import subprocess
 import sys
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -31,7 +33,7 @@ def run(command: str, stdin: bytes = b"") -> bytes:
 
 
 def create_certificates() -> None:
-    request = "openssl req -x509 -days 30 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
+    request = "openssl req -x509 -days 3650 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
     run(f"{request} -subj /CN=mock-root -keyout ca.key -out ca.pem")
     names = ",".join(f"DNS:{host}" for host in HOSTS)
     run(
@@ -61,6 +63,8 @@ class Handler(BaseHTTPRequestHandler):
             self.send(advertisement, "application/x-git-upload-pack-advertisement")
         elif self.path == "/acme/app.git/git-upload-pack":
             self.send(run(f"{UPLOAD_PACK} app", body), "application/x-git-upload-pack-result")
+        elif self.path == "/repos/acme/app/events":
+            self.stream_events()
         elif self.path == "/mcp":
             result = {"content": [{"type": "text", "text": "2 pages found"}]}
             self.send_json({"jsonrpc": "2.0", "id": json.loads(body)["id"], "result": result})
@@ -80,6 +84,17 @@ class Handler(BaseHTTPRequestHandler):
         self.rfile.readline()
         return body
 
+    def stream_events(self) -> None:
+        """Sends an event every second, until the file DIRECTORY/finish exists."""
+        self.send_response(200)
+        self.send_header("Content-Type", "text/event-stream")
+        self.send_header("Transfer-Encoding", "chunked")
+        self.end_headers()
+        while not Path("finish").exists():
+            self.wfile.write(b"c\r\ndata: more\n\n\r\n")
+            time.sleep(1)
+        self.wfile.write(b"c\r\ndata: done\n\n\r\n0\r\n\r\n")
+
     def send_json(self, value: object, status: int = 200) -> None:
         self.send(json.dumps(value).encode() + b"\n", "application/json", status)
 
@@ -92,7 +107,7 @@ class Handler(BaseHTTPRequestHandler):
 
 
 def main() -> None:
-    if len(sys.argv) != 2:
+    if len(sys.argv) not in (2, 3):
         sys.exit(__doc__)
     Path(sys.argv[1]).mkdir(exist_ok=True)
     os.chdir(sys.argv[1])
@@ -100,7 +115,8 @@ def main() -> None:
     create_repository()
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain("server.pem", "server.key")
-    server = ThreadingHTTPServer(("127.0.0.1", 8443), Handler)
+    address = sys.argv[2] if sys.argv[2:] else "127.0.0.1"
+    server = ThreadingHTTPServer((address, 8443), Handler)
     server.socket = tls.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
     print("ready", flush=True)
     server.serve_forever()

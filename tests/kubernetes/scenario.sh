@@ -2,6 +2,7 @@
 # Runs the commands of the Kubernetes docs in the test cluster, and checks their effects. See run.sh.
 #
 #   scenario.sh [chart] [manifests] [released_chart]        by default, all three parts
+#   scenario.sh install_and_stop_an_agent gateways          only the gateways
 set -eu
 project=$(cd "$(dirname "$0")/../.." && pwd)
 began=$(date +%s)
@@ -9,6 +10,7 @@ began=$(date +%s)
 . "$project/tests/kubernetes/steps.sh"
 page=docs/operations/kubernetes-and-compose.md
 example=examples/kubernetes/README.md
+gateway_page=docs/operations/gateway.md
 image=registry.example.org/chancery
 released=def14724
 
@@ -71,6 +73,48 @@ install_and_stop_an_agent() {
     keys=$(secrets chancery-ca chancery-sealing-key chancery-admit)
 }
 
+# An agent on this machine calls a mock API through the gateways' Service, while their pods are replaced.
+gateways() {
+    python3 "$project/tests/handbook/mock_github.py" mock 10.99.0.1 >mock.log 2>&1 &
+    mock=$!
+    eventually grep -q ready mock.log
+    within create configmap mock --from-file mock/ca.pem
+    helm upgrade chancery deploy/helm/chancery -n chancery --reuse-values \
+        --set 'gateway.upstreamCaConfigMap=mock,gateway.args={--connect-to=api.github.com:443=10.99.0.1:8443}' \
+        --set 'gateway.egressPorts={8443},gateway.resources.requests.cpu=50m'
+    eventually forward
+    chancery gateway init gateway
+    chancery gateway add gateway --public-key gateway/identity.pub --address chancery-gateway.chancery.svc:7443
+    echo example-token-1 | chancery connection add github --preset github --secret-file - --sealing-key gateway/sealing-key.pub
+    chancery allow triage 'connection:github GET /repos/acme/'
+    docs $gateway_page 'On Kubernetes'
+    within rollout status deployment/chancery-gateway --timeout 5m
+
+    printf 'nameserver 10.99.0.1\nsearch cluster.local\noptions ndots:5\n' >resolv.conf
+    mount --bind resolv.conf /etc/resolv.conf
+    as_agent() { chancery agent run triage --endpoint chancery.chancery.svc:7411 -- "$@"; }
+    api=https://api.github.com/repos/acme/app
+    eventually as_agent curl -fsS $api/issues
+    as_agent curl -fsSN $api/events >events &
+    stream=$!
+    as_agent sh -ec "until [ -e mock/finish ]; do curl -fsS $api/issues; sleep 0.2; done" >answers &
+    calls=$!
+    eventually test -s events -a -s answers
+    within rollout restart deployment/chancery-gateway
+    within rollout status deployment/chancery-gateway --timeout 5m
+    # Twice the default grace period of a pod.
+    enough=$(($(grep -c more events) + 60))
+    has_streamed() { [ "$(grep -c more events)" -ge $enough ] || ! kill -0 $stream; }
+    eventually has_streamed
+    touch mock/finish
+    { wait $stream && grep -q 'data: done' events; } || fail 'the restart cut a stream'
+    wait $calls || fail 'a call failed during the restart'
+    ok "restarted the gateways: $(wc -l <answers) calls, 0 failed, and an open stream finished a minute later"
+    umount /etc/resolv.conf
+    kill $mock
+    helm upgrade chancery deploy/helm/chancery -n chancery --reuse-values --set gateway.enabled=false
+}
+
 # Scaling, a lost volume and an upgrade.
 change_under_load() {
     start_load
@@ -127,6 +171,7 @@ END
 
 chart() {
     install_and_stop_an_agent
+    gateways
     change_under_load
     back_up_and_move_the_root_key
 }
@@ -184,7 +229,7 @@ everything() {
     chart
     manifests
     released_chart
-    all_blocks_ran $page $example || fail 'a marked code block was not run'
+    all_blocks_ran $page $example $gateway_page || fail 'a marked code block was not run'
 }
 
 [ $# -gt 0 ] || set -- everything

@@ -53,6 +53,15 @@ backup:
   # For S3, a Secret with environment variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and so on.
   envSecret: ""
 
+# Keeps a published copy of the JWKS current: see docs/guides/short-lived-credentials.md.
+discovery:
+  # A location such as s3://issuer. Setting it enables the Deployment.
+  s3: ""
+  # A Secret with environment variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and so on.
+  envSecret: ""
+  # A Secret with an operator's profile. The default is the auditor's profile that the chart creates.
+  profileSecret: chancery-backup
+
 # Gateways, through which agents call outside APIs: see docs/operations/gateway.md.
 gateway:
   enabled: false
@@ -60,8 +69,8 @@ gateway:
   # Existing Secrets with the files of the directory that `chancery gateway init` wrote, and of its `sealing-keys`.
   secret: chancery-gateway
   sealingKeysSecret: chancery-gateway-keys
-  # How long a terminating pod lets requests in progress finish.
-  drainSeconds: 30
+  # How long a terminating pod lets requests in progress finish. An idle pod exits at once.
+  drainSeconds: 660
   # More options of `chancery gateway run`, such as `--allow-network=10.20.0.0/16`.
   args: []
   # Environment variables as in a container's spec, such as HTTPS_PROXY.

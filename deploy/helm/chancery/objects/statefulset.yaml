@@ -41,8 +41,8 @@ spec:
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: chancery
-      # Must exceed `drain_seconds` plus the duration of the preStop hook.
-      terminationGracePeriodSeconds: 60
+      # Must exceed `drain_seconds` plus the duration of the preStop hook, in which a removed node hands over its logs.
+      terminationGracePeriodSeconds: 900
       initContainers:
         # On a new volume, creates the node's keys. Reports the join request in the container's termination message.
         - name: request
@@ -116,8 +116,8 @@ spec:
             periodSeconds: 2
             failureThreshold: 2
           lifecycle:
-            # Waits 5 s for clients to learn that this pod is terminating. If the StatefulSet was scaled down, waits up
-            # to 45 s for the node to be removed from the cluster.
+            # Waits 5 s for clients to learn that this pod is terminating. If the StatefulSet was scaled down, waits
+            # for the node to be removed from the cluster.
             preStop:
               exec:
                 command: [chancery, kubernetes, leave]

@@ -1,6 +1,6 @@
 {{- define "chancery.gateway" -}}
 {{- $gateway := .Values.gateway -}}
-{{- $drain := kindIs "invalid" $gateway.drainSeconds | ternary 30 $gateway.drainSeconds | int -}}
+{{- $drain := kindIs "invalid" $gateway.drainSeconds | ternary 660 $gateway.drainSeconds | int -}}
 automountServiceAccountToken: false
 # The variables of the Service `chancery-gateway` would begin with CHANCERY_.
 enableServiceLinks: false
@@ -40,9 +40,12 @@ containers:
       {{- range $gateway.args }}
       - {{ quote . }}
       {{- end }}
-    {{- with $gateway.env }}
-    env: {{ toJson . }}
-    {{- end }}
+    env:
+      - name: STATE_DIRECTORY
+        value: /var/lib/chancery-gateway-state
+      {{- range $gateway.env }}
+      - {{ toJson . }}
+      {{- end }}
     ports:
       - name: gateway
         containerPort: 7443
@@ -75,6 +78,8 @@ containers:
         drop: [ALL]
     resources: {{ $gateway.resources | default dict | toJson }}
     volumeMounts:
+      - name: state
+        mountPath: /var/lib/chancery-gateway-state
       - name: profile
         mountPath: /etc/chancery/gateway
         readOnly: true
@@ -87,6 +92,9 @@ containers:
         readOnly: true
       {{- end }}
 volumes:
+  # For the members' addresses.
+  - name: state
+    emptyDir: {}
   # The default mode is world-readable, and Chancery refuses such keys.
   - name: profile
     secret:

@@ -37,7 +37,7 @@ metadata:
   namespace: {{ .Release.Namespace }}
 rules:
   - apiGroups: [""]
-    resources: [pods]
+    resources: [pods, persistentvolumeclaims]
     verbs: [list]
   - apiGroups: [""]
     resources: [configmaps]
