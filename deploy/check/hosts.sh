@@ -10,7 +10,7 @@ if [ -z "${CHANCERY_HOSTS:-}" ]; then
     shift
     directory=$(mktemp -d)
     hosts=
-    trap '[ -z "$hosts" ] || kill "$hosts" 2>/dev/null; rm -rf "$directory"' EXIT
+    trap '[ -z "$hosts" ] || kill -KILL "$hosts" 2>/dev/null; rm -rf "$directory"' EXIT
     trap 'exit 130' INT
     trap 'exit 143' TERM
     # In the background, since a shell notices signals while it waits, but not while a command runs.

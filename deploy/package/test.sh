@@ -88,9 +88,12 @@ within "$work/debian" '
         chancery serve --config /var/lib/chancery/node.toml >/tmp/log 2>&1 &
     export CHANCERY_PROFILE=$HOME/chancery/profile domain=example.org
     '"$TOUR"'
+    unit=/usr/lib/systemd/system/chancery-renew.service
+    eval "export $(sed -n "s/^Environment=//p" /etc/systemd/system/chancery-renew.service.d/found.conf)"
+    sed -n "s/^Exec[A-Za-z]*=//p" $unit | sh -eu >/dev/null
     kill $! && wait $!
 '
-ok "one command founds a cluster, which mints, verifies and stops"
+ok "one command founds a cluster, which mints, verifies, stops and runs the renewal"
 within "$work/debian" '
     dpkg --purge chancery >/dev/null
     test -e /var/lib/chancery/admission.json

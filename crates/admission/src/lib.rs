@@ -68,5 +68,5 @@ pub use root::{NewRoot, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, SERVER_CERTI
 pub use server_names::{SubjectName, host_of};
 pub use workload_root::{
     ISSUING_CA_DAYS, IssuingCa, WORKLOAD_ROOT_CERTIFICATE_FILE, WORKLOAD_ROOT_KEY_FILE,
-    WorkloadRoot, crl_number,
+    WorkloadRoot, crl_number, is_renewal_due,
 };

@@ -29,6 +29,8 @@ pub const WORKLOAD_ROOT_CERTIFICATE_FILE: &str = "workload-root.pem";
 
 /// The validity of an issuing CA's certificate, in days.
 pub const ISSUING_CA_DAYS: u64 = 90;
+/// A scheduled renewal replaces a certificate that expires within this many days.
+const RENEW_WITHIN_DAYS: u32 = 60;
 const ROOT_DAYS: u64 = 3650;
 /// The attribute `serialNumber` of a name (X.520 §6.2.9): the number of the node.
 const SERIAL_NUMBER: [u64; 4] = [2, 5, 4, 5];
@@ -48,6 +50,8 @@ pub struct IssuingCa {
     pub name: String,
     /// The CA's key.
     pub key: PeerPublicKey,
+    /// Its current certificate, DER. Empty if it has none.
+    pub certificate: Vec<u8>,
     /// The serial numbers of the certificates that the key was given before.
     pub serials: Vec<[u8; 16]>,
     /// Those of the node's former keys.
@@ -176,8 +180,6 @@ impl WorkloadRoot {
         issuer: &Issuer<'_, &CertificateKey>,
         now: SystemTime,
     ) -> Result<Vec<u8>, AdmissionError> {
-        let gone = cas.iter().filter(|ca| ca.is_gone);
-        let former = cas.iter().flat_map(|ca| &ca.revoked);
         let revoked = |serial: &[u8; 16]| RevokedCertParams {
             serial_number: SerialNumber::from_slice(serial),
             revocation_time: now.into(),
@@ -189,13 +191,39 @@ impl WorkloadRoot {
             next_update: OffsetDateTime::from(now + DAY * ISSUING_CA_DAYS as u32),
             crl_number: crl_number(now),
             issuing_distribution_point: None,
-            revoked_certs: (gone.flat_map(|ca| &ca.serials).chain(former))
-                .map(revoked)
-                .collect(),
+            revoked_certs: serials_to_revoke(cas).map(revoked).collect(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
         Ok(list.signed_by(issuer).map_err(crypto)?.der().to_vec())
     }
+}
+
+fn serials_to_revoke(cas: &[IssuingCa]) -> impl Iterator<Item = &[u8; 16]> {
+    let gone = cas.iter().filter(|ca| ca.is_gone);
+    let former = cas.iter().flat_map(|ca| &ca.revoked);
+    gone.flat_map(|ca| &ca.serials).chain(former)
+}
+
+/// Whether a member's issuing CA has no certificate or one that expires within 60 days, or the
+/// root's revocation list `crl` (DER) lacks a certificate that must be revoked.
+///
+/// The cluster remembers a bounded number of serial numbers for each CA. Renewing on every run of a
+/// schedule would displace those of unexpired certificates, which could then not be revoked.
+#[must_use]
+pub fn is_renewal_due(cas: &[IssuingCa], crl: &[u8], now: SystemTime) -> bool {
+    let Ok((_, crl)) = x509_parser::parse_x509_crl(crl) else {
+        return true;
+    };
+    let horizon = OffsetDateTime::from(now + DAY * RENEW_WITHIN_DAYS);
+    let lasts = |ca: &IssuingCa| {
+        x509_parser::parse_x509_certificate(&ca.certificate)
+            .is_ok_and(|(_, it)| it.validity().not_after.to_datetime() > horizon)
+    };
+    let is_revoked = |serial: &[u8; 16]| {
+        crl.iter_revoked_certificates()
+            .any(|it| it.raw_serial() == serial)
+    };
+    !(cas.iter().all(|ca| ca.is_gone || lasts(ca)) && serials_to_revoke(cas).all(is_revoked))
 }
 
 /// A number that is greater than that of every list made before (RFC 5280 §5.2.3).
@@ -242,10 +270,30 @@ mod tests {
             node: NodeNumber(node),
             name: format!("n{node}"),
             key: keys.peer_public().clone(),
+            certificate: Vec::new(),
             serials: vec![[0x41; 16]],
             revoked: Vec::new(),
             is_gone,
         }
+    }
+
+    #[test]
+    fn renewal_is_due_after_30_days_and_when_a_node_joins_or_leaves() {
+        let directory = tempfile::tempdir().unwrap();
+        let (home, now) = (directory.path(), SystemTime::now());
+        let domain: TrustDomain = "example.org".parse().unwrap();
+        let root = WorkloadRoot::load_or_create(&home.join("ca"), &domain, now).unwrap();
+        let mut cas = [ca(home, 1, false), ca(home, 2, true)];
+        cas[1].serials = (0..64).map(|_| random_serial().unwrap().0).collect();
+        let certified = root.certify(&cas, &domain, now).unwrap();
+        let is_due =
+            |cas: &[IssuingCa], days: u32| is_renewal_due(cas, &certified.crl, now + DAY * days);
+        assert!(is_due(&cas, 0));
+        cas[0].certificate = certified.certificates[0].certificate.to_vec();
+        assert!(!is_due(&cas, 29));
+        assert!(is_due(&cas, 31));
+        cas[0].is_gone = true;
+        assert!(is_due(&cas, 0));
     }
 
     #[test]

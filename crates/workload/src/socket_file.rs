@@ -36,11 +36,12 @@ pub enum BindError {
 
 impl SocketFile {
     /// Listens at `path`, with the file mode `mode`. It replaces only a socket on which nobody listens.
-    /// Call it within a Tokio runtime.
+    /// Missing directories are created with mode 0755, whatever the umask. Call it within a Tokio runtime.
     ///
     /// # Errors
     /// [`BindError`].
     pub fn bind(path: &Path, mode: u32) -> Result<(Self, UnixListener), BindError> {
+        create_parents(path)?;
         match fs::symlink_metadata(path) {
             Ok(found) if !found.file_type().is_socket() => return Err(BindError::NotASocket),
             Ok(_) => match UnixStream::connect(path) {
@@ -61,6 +62,20 @@ impl SocketFile {
         };
         fs::set_permissions(path, Permissions::from_mode(mode))?;
         Ok((file, listener))
+    }
+}
+
+/// The socket's own mode decides who may connect. Existing directories keep their modes.
+fn create_parents(path: &Path) -> io::Result<()> {
+    let is_missing = |it: &&Path| !it.as_os_str().is_empty() && !it.exists();
+    let Some(directory) = path.parent().filter(is_missing) else {
+        return Ok(());
+    };
+    create_parents(directory)?;
+    match fs::create_dir(directory) {
+        Ok(()) => fs::set_permissions(directory, Permissions::from_mode(0o755)),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        Err(error) => Err(error),
     }
 }
 

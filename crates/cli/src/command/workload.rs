@@ -309,9 +309,6 @@ fn listen(path: &Path, is_shared: bool) -> Result<(SocketFile, UnixListener), Fa
         };
         Failure::local(format_args!("`{}`: {error}", path.display())).next(next)
     };
-    if let Some(directory) = path.parent().filter(|it| !it.as_os_str().is_empty()) {
-        std::fs::create_dir_all(directory).map_err(|error| failed(error.into()))?;
-    }
     SocketFile::bind(path, if is_shared { 0o666 } else { 0o600 }).map_err(failed)
 }
 

@@ -7,7 +7,7 @@ use std::{
 
 use chancery_admission::{
     ISSUING_CA_DAYS, IssuingCa, WORKLOAD_ROOT_CERTIFICATE_FILE, WORKLOAD_ROOT_KEY_FILE,
-    WorkloadRoot,
+    WorkloadRoot, is_renewal_due,
 };
 use chancery_client::{Client, SystemClock, v1};
 use chancery_credential::{NodeNumber, PeerPublicKey, TrustDomain};
@@ -47,6 +47,10 @@ pub struct RenewArgs {
     /// that verifies agents' certificates then needs the new root certificate
     #[arg(long)]
     replace: bool,
+    /// Do nothing unless an issuing CA expires within 60 days, or a node has joined or left. Use
+    /// this in scheduled jobs. It never creates a workload root CA
+    #[arg(long, conflicts_with = "replace")]
+    if_due: bool,
     #[command(flatten)]
     order: WriteArgs,
     #[command(flatten)]
@@ -77,6 +81,10 @@ async fn renew(args: &RenewArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let order = args.order.order()?;
     let ca = args.ca();
+    if args.if_due && !is_due(&client, &ca).await? {
+        let view = serde_json::json!({ "renewal_due": false });
+        return output.record(&view, &[("renewal due", "/renewal_due")]);
+    }
     let (certified, committed) = certify_nodes(&client, &ca, args.replace, &order).await?;
     order
         .committed(committed)
@@ -98,6 +106,16 @@ async fn renew(args: &RenewArgs, output: Output) -> Result<(), Failure> {
         ca.join(WORKLOAD_ROOT_CERTIFICATE_FILE).display()
     ));
     Ok(())
+}
+
+/// Whether a scheduled renewal with the keys in `ca` has anything to do.
+pub async fn is_due(client: &Client, ca: &Path) -> Result<bool, Failure> {
+    let known = offered(client).await?;
+    if known.root.is_empty() {
+        return Ok(ca.join(WORKLOAD_ROOT_KEY_FILE).exists());
+    }
+    let cas: Vec<_> = (known.issuing.into_iter().map(issuing_ca)).collect::<Result<_, _>>()?;
+    Ok(is_renewal_due(&cas, &known.root_crl, SystemTime::now()))
 }
 
 /// Lets a node that has just joined issue certificates to agents. The node is useful without that,
@@ -202,6 +220,7 @@ fn issuing_ca(authority: v1::IssuingAuthority) -> Result<IssuingCa, Failure> {
         node: NodeNumber(authority.node),
         name: authority.node_name,
         key: PeerPublicKey::from_spki(&authority.public_key).map_err(Failure::local)?,
+        certificate: authority.certificate,
         serials: serials(&authority.serials)?,
         revoked: serials(&authority.revoked)?,
         is_gone: authority.gone,

@@ -419,6 +419,17 @@ const KEYS: &[Metric] = &[
         "Time until the certificate of this node's issuing CA, which signs agents' certificates, \
          expires, in seconds. Absent while the node has no such certificate.",
     ),
+    metric(
+        Gauge,
+        "chancery_root_ca_remaining_seconds",
+        "Time until the root CA's certificate expires, in seconds.",
+    ),
+    metric(
+        Gauge,
+        "chancery_workload_root_remaining_seconds",
+        "Time until the workload root's certificate expires, in seconds. Absent while the cluster \
+         has no workload root.",
+    ),
 ];
 
 const BUDGETS: &[Metric] = &[

@@ -3,8 +3,9 @@
 
 pub(crate) mod budgets;
 mod descriptions;
+mod roots;
 
-use std::{sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use chancery_authority::IssuerStanding;
 use chancery_consensus::Consensus;
@@ -58,6 +59,7 @@ pub(crate) fn install() -> Result<PrometheusHandle, MetricsError> {
 #[derive(Clone)]
 pub(crate) struct Gauges {
     pub(crate) consensus: Consensus,
+    pub(crate) data_dir: PathBuf,
     pub(crate) status: NodeStatus,
     pub(crate) recent: Arc<Recent>,
     pub(crate) subscriptions: Arc<Subscriptions>,
@@ -84,6 +86,7 @@ impl Gauges {
         self.read_members(&status);
         self.read_registry();
         self.read_settings();
+        roots::read(&self.consensus, &self.data_dir);
         self.read_trust_domains();
         self.read_databases(&status);
         let health = self.status.health();

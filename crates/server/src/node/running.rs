@@ -223,6 +223,7 @@ impl Running {
             prometheus,
             gauges: Gauges {
                 consensus: consensus.clone(),
+                data_dir: config.data_dir.clone(),
                 status: status.clone(),
                 recent,
                 subscriptions,

@@ -7,6 +7,7 @@ mod changing;
 mod copied_key;
 mod dev;
 mod exit_codes;
+mod expiry;
 mod file_readers;
 mod health;
 mod hostile_text;

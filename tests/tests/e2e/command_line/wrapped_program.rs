@@ -26,12 +26,12 @@ const RECORDER: &str = r#"
     while test -e recorder; do sleep 0.05 & wait; done"#;
 
 /// A process that is killed if the test fails.
-struct Running(Child);
+pub struct Running(Child);
 
 impl Running {
     /// Runs a shell command in which `$CHANCERY` is the binary. Signals have their default actions,
     /// even if the tests run in the background.
-    fn shell(home: &Path, script: &str) -> Self {
+    pub fn shell(home: &Path, script: &str) -> Self {
         let settings = chancery(home, &[]);
         let variables = settings
             .get_envs()
@@ -49,7 +49,7 @@ impl Running {
         Self(child.unwrap())
     }
 
-    async fn exit(&mut self) -> ExitStatus {
+    pub async fn exit(&mut self) -> ExitStatus {
         until("the process had exited", || {
             std::future::ready(self.0.try_wait().unwrap())
         })
@@ -221,4 +221,16 @@ async fn a_suspension_terminates_the_program_and_a_revocation_does_not() {
         assert!(cause(agent).contains("EVERYTHING_SUSPENDED"), "{agent}");
     }
     assert!(home.join("tidy").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn other_users_reach_the_socket_under_a_strict_umask() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let _dev = begin(home).await;
+    let script = "umask 027; mkdir run; exec \"$CHANCERY\" workload --agent billing --user 65534 \
+        --socket run/a/b/socket -- stat -c %a run run/a run/a/b run/a/b/socket >modes";
+    assert!(Running::shell(home, script).exit().await.success());
+    let modes = fs::read_to_string(home.join("modes")).unwrap();
+    assert_eq!(modes, "750\n755\n755\n666\n");
 }

@@ -5,6 +5,7 @@ mod directory;
 mod gateway;
 mod nodes;
 mod ports;
+mod renewal;
 
 use std::{
     path::{Path, PathBuf},
@@ -118,6 +119,7 @@ pub async fn run(args: &DevArgs, output: Output) -> Result<(), Failure> {
     if existing > 0 {
         args.gateway.check(ports, count)?;
     }
+    renewal::start(&directory, count, output);
     let gateway = DevGateway::prepare(args, &directory, ports.api == DEFAULT_API_PORT)?;
     if count == 1 {
         let guide = tokio::spawn(guide(directory.path.clone(), gateway.clone(), output, 1));

@@ -28,7 +28,7 @@ use crate::{
     cluster::ClusterArgs,
     command::{
         node::{add, admission::AdmissionArgs, renew},
-        workload_root::certify_nodes,
+        workload_root::{certify_nodes, is_due},
     },
     failure::{Failure, Kind},
     order::WriteRequest,
@@ -340,7 +340,9 @@ impl Controller<'_> {
     }
 
     async fn renew_cas(&self, client: &Client) -> Result<(), Failure> {
-        if self.args.ca.join(WORKLOAD_ROOT_KEY_FILE).exists() {
+        if self.args.ca.join(WORKLOAD_ROOT_KEY_FILE).exists()
+            && is_due(client, &self.args.ca).await?
+        {
             let order = WriteRequest::step("scheduled renewal")?;
             certify_nodes(client, &self.args.ca, false, &order).await?;
         }

@@ -29,7 +29,7 @@ admin's profile.
 
 --all renews only the certificates that expire within 60 days, and keeps the names in them, so it
 is safe to run at any time. One reachable node is enough: it forwards the certificates to the other
-members. The package's `chancery-renew.timer` runs it every week.
+members. The package's `chancery-renew.timer` runs it every day.
 
 Without --all, the command writes a new join bundle for one node. Install the bundle on that node
 with `chancery join`.")]
@@ -71,7 +71,7 @@ const COLUMNS: [Column; 3] = [
 ];
 
 /// A certificate that is valid for longer stays.
-const ENOUGH: Duration = Duration::from_secs(60 * 86_400);
+pub const ENOUGH: Duration = Duration::from_secs(60 * 86_400);
 /// How long one node may take to answer.
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10));
 

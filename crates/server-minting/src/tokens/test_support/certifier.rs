@@ -34,6 +34,7 @@ impl CertifierFixture {
         let own = IssuingCaKey::load_or_create(directory).unwrap();
         let root = WorkloadRoot::load_or_create(directory, &domain, now).unwrap();
         let offered = IssuingCa {
+            certificate: Vec::new(),
             node: NodeNumber(1),
             name: "node-1".to_owned(),
             key: own.public().clone(),

@@ -6,13 +6,20 @@ use std::{
 };
 
 use chancery_admission::create_private_directory;
-use chancery_client::{BootTime, Client, Error, SystemClock};
+use chancery_client::{BootTime, CertifiedKey, Client, Error, RetryPolicy, SystemClock};
 use tonic::Code;
 
-use crate::{command::certificate, failure::Failure};
+use crate::{
+    command::certificate,
+    failure::{Failure, Kind},
+};
 
 /// The longest name of a directory, without its beginning.
 const MAX_NAME: usize = 200;
+/// The refusal of a node whose issuing CA has expired or was never certified.
+const NO_ISSUING_CA: &str = "NO_ISSUING_CA";
+/// How long an optional certificate waits for an issuing CA. Nodes load a new one within a second.
+const ISSUING_CA_WAIT: Duration = Duration::from_secs(3);
 
 /// The certificate of a program.
 pub(super) struct CertificateFiles {
@@ -20,6 +27,8 @@ pub(super) struct CertificateFiles {
     dns_names: Vec<String>,
     /// What is in the files.
     written: Option<Written>,
+    /// Whether the program started before its first certificate could be issued.
+    is_deferred: bool,
 }
 
 struct Written {
@@ -41,12 +50,13 @@ impl CertificateFiles {
             directory,
             dns_names,
             written: None,
+            is_deferred: false,
         })
     }
 
     /// The directory, unless the cluster certifies nobody.
     pub(super) fn directory(&self) -> Option<&Path> {
-        self.written.as_ref().map(|_| self.directory.as_path())
+        (self.written.is_some() || self.is_deferred).then_some(&self.directory)
     }
 
     /// Marks the certificate as revoked, so that the next [`Self::write`] replaces it.
@@ -61,14 +71,40 @@ impl CertificateFiles {
         }
     }
 
+    /// Writes the first certificate. A program without DNS names may not need one, so it also starts
+    /// while no node can issue it. That failure is returned as a warning.
+    pub(super) async fn write_first(
+        &mut self,
+        client: &Client,
+    ) -> Result<Option<Failure>, Failure> {
+        match self.write(client).await {
+            Err(failure) if failure.kind == Kind::Outage && self.dns_names.is_empty() => {
+                self.is_deferred = true;
+                Ok(Some(failure))
+            }
+            written => written.map(|()| None),
+        }
+    }
+
     /// Writes a certificate if there is no valid one, or if half of its lifetime is over.
     pub(super) async fn write(&mut self, client: &Client) -> Result<(), Failure> {
         if self.written.as_ref().is_some_and(Written::is_fresh) {
             return Ok(());
         }
-        let certified = match certificate::certify(client, &self.dns_names).await {
+        let certified = match self.request(client).await {
             Ok(certified) => certified,
             Err(error) if certifies_nobody(&error) && self.dns_names.is_empty() => return Ok(()),
+            // The message names no node, so that repeated failures are reported once.
+            Err(error) if lacks_issuing_ca(&error) => {
+                return Err(Failure {
+                    message:
+                        "no reachable node has a valid issuing CA, so the agent gets no X.509 \
+                              certificate. Tokens and connections are not affected"
+                            .to_owned(),
+                    ..Failure::from(error)
+                        .next("ask an admin to run `chancery workload-root renew`")
+                });
+            }
             Err(error) => return Err(error.into()),
         };
         certificate::write(&self.directory, &certified)?;
@@ -77,6 +113,20 @@ impl CertificateFiles {
             renew_after: certified.renew_after,
         });
         Ok(())
+    }
+
+    async fn request(&self, client: &Client) -> Result<CertifiedKey, Error> {
+        if self.dns_names.is_empty() {
+            let impatient = client.with_retry(RetryPolicy {
+                deadline: ISSUING_CA_WAIT,
+                ..RetryPolicy::default()
+            });
+            match certificate::certify(&impatient, &[]).await {
+                Err(error) if error.reason().is_none() && !lacks_issuing_ca(&error) => {}
+                answer => return answer,
+            }
+        }
+        certificate::certify(client, &self.dns_names).await
     }
 }
 
@@ -93,4 +143,8 @@ fn certifies_nobody(error: &Error) -> bool {
         return false;
     };
     refusal.reason == "NO_WORKLOAD_ROOT" || refusal.code == Code::Unimplemented
+}
+
+fn lacks_issuing_ca(error: &Error) -> bool {
+    matches!(error, Error::Unavailable { refusal: Some(refusal), .. } if refusal.reason == NO_ISSUING_CA)
 }

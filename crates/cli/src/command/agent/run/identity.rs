@@ -15,7 +15,8 @@ use super::{
 use crate::{
     caller::who_am_i,
     cluster::ClusterArgs,
-    failure::Failure,
+    command::approve::SECOND_PERSON_NEEDED,
+    failure::{Failure, Kind},
     order::ReasonArgs,
     output::Output,
     profile::{IDENTITY_FILE, certificate_beside, public_key_beside},
@@ -45,6 +46,17 @@ impl EnrolmentOptions {
     /// The agent as it was named, for messages.
     fn agent(&self) -> &str {
         self.agent.as_deref().unwrap_or("the agent")
+    }
+
+    /// Whether an enrolment that failed like this can succeed only with a new secret. An identity
+    /// provider replaces its token, and a registrar's profile creates secrets, so those are retried.
+    pub(super) fn needs_new_secret(&self, failure: &Failure) -> bool {
+        match (&self.platform, &self.secret) {
+            (Some(_), _) => false,
+            (None, _) if failure.kind == Kind::Usage => true,
+            (None, Some(file)) => failure.reason == "ENROLMENT_UNKNOWN" || !file.is_file(),
+            (None, None) => failure.reason == SECOND_PERSON_NEEDED,
+        }
     }
 
     /// Whether the agent with this SPIFFE ID is the one that was named.

@@ -102,13 +102,11 @@ pub struct RunArgs {
     /// the cluster is unreachable.
     #[arg(long)]
     terminate_on_suspension: bool,
-    /// Time between SIGTERM and SIGKILL, with --terminate-on-suspension
-    #[arg(
-        long,
-        value_name = "DURATION",
-        default_value = "10s",
-        requires = "terminate_on_suspension"
-    )]
+    /// Time between SIGTERM and SIGKILL when the program is terminated
+    ///
+    /// That happens with --terminate-on-suspension, and whenever the instance has ended and cannot
+    /// enrol again without a new secret.
+    #[arg(long, value_name = "DURATION", default_value = "10s")]
     grace_period: DurationArg,
     /// Text that tells operators where the instance runs [default: the host name, program name and
     /// process ID]
@@ -181,11 +179,11 @@ async fn run_in(
     let temporary = [home, prepared.socket_directory()].map(InstanceDir::temporary_path);
     let temporary: Vec<_> = temporary.into_iter().flatten().collect();
     let mut program = Program::start(command, signals, &temporary).await?;
-    let (notify, suspended) = oneshot::channel();
-    let keeping = tokio::spawn(prepared.keep(args.terminate_on_suspension.then_some(notify)));
+    let (notify, terminate) = oneshot::channel();
+    let keeping = tokio::spawn(prepared.keep(notify));
     let ended = tokio::select! {
         ended = program.wait() => ended,
-        Ok(cause) = suspended => {
+        Ok(cause) = terminate => {
             program.terminate(args.grace_period.0).await;
             Err(Failure {
                 kind: Kind::Refused,

@@ -78,7 +78,13 @@ impl CredentialRenewer {
         tokens.follow(&client, &who, output);
         tokens.write().await?;
         let mut certificate = CertificateFiles::in_home(home, args.dns_names.clone())?;
-        certificate.write(&client).await?;
+        let warning = certificate.write_first(&client).await?;
+        let reported = warning.map(|it| it.to_text()).unwrap_or_default();
+        if !reported.is_empty() {
+            output.note_always(&format!(
+                "chancery agent run: starting the program without a certificate. {reported}"
+            ));
+        }
         let endpoint = Endpoint::open(&agent)?;
         let mut proxy = None;
         if !args.no_proxy && !listed.connections.is_empty() {
@@ -94,9 +100,9 @@ impl CredentialRenewer {
             tokens,
             certificate,
             proxy,
-            probe: None,
+            probe: args.terminate_on_suspension.then(MintProbe::default),
             output,
-            reported: String::new(),
+            reported,
         })
     }
 
@@ -111,19 +117,20 @@ impl CredentialRenewer {
     }
 
     /// Replaces what grows old or was revoked, until the program has ended. Whatever fails is
-    /// reported and tried again. `suspended` receives the first failure that leaves the program
-    /// without an identity.
-    pub(super) async fn keep(mut self, mut suspended: Option<oneshot::Sender<Failure>>) {
-        self.probe = suspended.as_ref().map(|_| MintProbe::default());
+    /// reported and tried again. `terminate` receives the first failure after which the program
+    /// must not keep running.
+    pub(super) async fn keep(mut self, terminate: oneshot::Sender<Failure>) {
+        let mut terminate = Some(terminate);
         let mut ask_at = Instant::now() + ASK_EVERY;
         // At once, in case that the key was copied.
         let mut done = self.holder.say_so().await;
         loop {
             if let Err(failure) = done {
                 self.report(&failure);
-                let is_final = is_final(&failure, self.holder.is_removed);
-                if let Some(suspended) = suspended.take_if(|_| is_final) {
-                    let _ = suspended.send(failure);
+                let is_final = self.holder.is_stranded
+                    || (self.probe.is_some() && is_final(&failure, self.holder.is_removed));
+                if let Some(terminate) = terminate.take_if(|_| is_final) {
+                    let _ = terminate.send(failure);
                 }
             }
             sleep_until(ask_at.min(Instant::now() + LOOK_EVERY)).await;
@@ -160,9 +167,10 @@ impl CredentialRenewer {
             probe.check(&client, &who).await?;
         }
         self.tokens.write().await?;
-        self.certificate.write(&client).await?;
+        let certified = self.certificate.write(&client).await;
         // Last, since the rest does not depend on the log.
         self.holder.find_copy(&who).await?;
+        certified?;
         self.reported.clear();
         Ok(())
     }

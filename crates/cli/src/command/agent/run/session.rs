@@ -25,6 +25,8 @@ pub(crate) struct InstanceSession {
     pub(crate) client: Client,
     /// Whether the last [`Self::ask`] found the instance removed, and could not enrol again.
     pub(super) is_removed: bool,
+    /// Whether, in addition, only a new enrolment secret can help.
+    pub(super) is_stranded: bool,
 }
 
 impl InstanceSession {
@@ -45,6 +47,7 @@ impl InstanceSession {
             agent: agent.clone(),
             client: instance.client()?,
             is_removed: false,
+            is_stranded: false,
         };
         Agent::publish(agent, &holder.client, Ok(&who));
         Ok((holder, who))
@@ -62,14 +65,22 @@ impl InstanceSession {
     pub(crate) async fn ask(&mut self) -> Result<v1::WhoAmIResponse, Failure> {
         let outcome = who_am_i(&self.client).await;
         Agent::publish(&self.agent, &self.client, outcome.as_ref());
-        self.is_removed = false;
+        (self.is_removed, self.is_stranded) = (false, false);
         match outcome {
             Err(Error::Refused(refusal)) if refusal.reason == UNKNOWN_KEY => {
                 let (of, instance) = (&self.of, &self.instance);
                 self.run = LastRun::of(of, instance);
                 let enrolled = identity(of, instance, &mut self.run, self.output).await;
                 self.is_removed = enrolled.is_err();
-                let who = enrolled?;
+                self.is_stranded = enrolled.as_ref().is_err_and(|it| of.needs_new_secret(it));
+                let who = enrolled.map_err(|failure| Failure {
+                    message: format!(
+                        "the instance has expired, was ended or was lost in a restore, and could \
+                         not enrol again: {}",
+                        failure.message
+                    ),
+                    ..failure
+                })?;
                 self.client = self.instance.client()?;
                 Agent::publish(&self.agent, &self.client, Ok(&who));
                 Ok(who)

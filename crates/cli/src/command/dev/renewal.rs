@@ -1,0 +1,70 @@
+//! Renews the certificates of a development cluster, whose CA keys are in its directory.
+
+use std::{
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime},
+};
+
+use chancery_admission::{Admission, NodeKeys};
+
+use super::directory::DevDirectory;
+use crate::{
+    cluster::ClusterArgs,
+    command::{
+        node::{load_root, renew::ENOUGH},
+        workload_root::{certify_nodes, is_due},
+    },
+    failure::Failure,
+    order::WriteRequest,
+    output::Output,
+    span::DurationArg,
+};
+
+const CHECK_EVERY: Duration = Duration::from_secs(3_600);
+const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(60));
+
+/// Renews the server certificates that are due, even expired ones. Then checks them and the issuing
+/// CAs every hour, until the process exits.
+pub(super) fn start(directory: &DevDirectory, count: u16, output: Output) {
+    let (ca, profile) = (directory.path.join("ca"), directory.profile());
+    let nodes: Vec<_> = (1..=count).map(|number| directory.node(number)).collect();
+    let report = move |outcome: Result<(), Failure>| {
+        if let Err(failure) = outcome {
+            output.note_always(&format!("cannot renew certificates: {}", failure.message));
+        }
+    };
+    report(renew_servers(&ca, &nodes));
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            report(renew_servers(&ca, &nodes));
+            report(renew_issuing_cas(&ca, &profile).await);
+        }
+    });
+}
+
+fn renew_servers(ca: &Path, nodes: &[PathBuf]) -> Result<(), Failure> {
+    let (root, now) = (load_root(ca)?, SystemTime::now());
+    for node in nodes {
+        // The node has not joined yet, or reports the damaged file when it starts.
+        let Ok(bundle) = Admission::load(node) else {
+            continue;
+        };
+        let chain = &bundle.server_certificate_chain;
+        if let Some(chain) =
+            root.renew_chain(chain, &bundle.name, &bundle.api_address, ENOUGH, now)?
+        {
+            let renewed = bundle.with_chain(chain, now)?;
+            renewed.install(node, &NodeKeys::load(node)?, now)?;
+        }
+    }
+    Ok(())
+}
+
+async fn renew_issuing_cas(ca: &Path, profile: &Path) -> Result<(), Failure> {
+    let client = ClusterArgs::for_profile(profile, TIMEOUT).client()?;
+    if is_due(&client, ca).await? {
+        certify_nodes(&client, ca, false, &WriteRequest::step("chancery dev")?).await?;
+    }
+    Ok(())
+}

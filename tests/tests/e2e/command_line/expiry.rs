@@ -1,0 +1,94 @@
+//! What agents do when a certificate or their instance has expired.
+
+use std::{collections::BTreeMap, ffi::OsString, fs, path::Path};
+
+use chancery_tests::{preload, until::until};
+
+use super::{
+    dev::Dev,
+    short_way::{begin, chancery, file, is_accepted, run, succeed},
+    wrapped_program::Running,
+};
+
+/// The environment of a process whose wall clock is `days` ahead.
+fn shifted_clock(home: &Path, days: i64) -> BTreeMap<&'static str, OsString> {
+    let offset = home.join("offset");
+    fs::write(&offset, (days * 86_400 * 1_000_000_000).to_ne_bytes()).unwrap();
+    BTreeMap::from([
+        ("LD_PRELOAD", preload::compile("clock", home).into()),
+        ("CHANCERY_TEST_CLOCK", offset.into()),
+    ])
+}
+
+fn agent_run(home: &Path, options: &str, program: &str) -> Running {
+    Running::shell(
+        home,
+        &format!("exec \"$CHANCERY\" agent run billing {options} -- sh -c '{program}' 2>>log"),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_starts_without_an_issuing_ca_and_gets_its_certificate_after_the_renewal() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let dev = begin(home).await;
+    let renew = ["workload-root", "renew", "--ca=cluster/ca", "--if-due"];
+    assert!(succeed(home, &renew).contains("renewal due"));
+    let backdated = chancery(home, &renew[..3])
+        .envs(shifted_clock(home, -91))
+        .output();
+    assert!(backdated.unwrap().status.success());
+    until("the node had loaded the expired CA", || async {
+        dev.log()
+            .contains("expires soon or has expired")
+            .then_some(())
+    })
+    .await;
+
+    let program = "cp $CHANCERY_TOKEN_FILE token; touch started
+        until test -s $CHANCERY_CERTIFICATE/svid.pem; do sleep 0.1; done";
+    let mut running = agent_run(home, "", program);
+    file(home, "started").await;
+    assert!(is_accepted(home, "token"));
+    let log = fs::read_to_string(home.join("log")).unwrap();
+    assert!(log.contains("without a certificate"), "{log}");
+    succeed(home, &renew);
+    assert!(running.exit().await.success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ended_instance_enrols_again_if_it_may_and_exits_otherwise() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let _dev = begin(home).await;
+    succeed(home, &["agent", "secret", "billing", "--out=secret"]);
+    let mut stranded = agent_run(home, "--secret secret", "touch first; exec sleep 600");
+    let program = "ln -s $CHANCERY_TOKEN_FILE token; exec sleep 600";
+    let _with_registrar = agent_run(home, "", program);
+    file(home, "first").await;
+    file(home, "token").await;
+    let listed = succeed(home, &["agent", "instances", "billing", "--output=json"]);
+    for instance in serde_json::from_str::<Vec<serde_json::Value>>(&listed).unwrap() {
+        let number = instance["number"].to_string();
+        succeed(home, &["agent", "end-instance", &number, "--reason=test"]);
+    }
+
+    assert_eq!(stranded.exit().await.code(), Some(3));
+    let log = fs::read_to_string(home.join("log")).unwrap();
+    assert!(log.contains("could not enrol again"), "{log}");
+    until("the other program had a new token", || async {
+        is_accepted(home, "token").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_development_cluster_starts_after_its_certificates_have_expired() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    Dev::start_with(home, Some("cluster"), &shifted_clock(home, -100))
+        .await
+        .stop();
+    let _dev = Dev::start_with(home, Some("cluster"), &BTreeMap::new()).await;
+    assert!(run(home, &["whoami"]).status.success());
+}
