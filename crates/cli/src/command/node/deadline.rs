@@ -13,7 +13,7 @@ pub const RETRY_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone, Args)]
 pub struct WaitArgs {
     /// How long to wait for completion, such as 10m. After a timeout, run the same command again to
-    /// resume [default: 2m; `node remove` waits until it is done]
+    /// resume [default: 2m; the removal of a node waits until it is done]
     #[arg(long, value_name = "DURATION")]
     wait: Option<DurationArg>,
 }

@@ -5,6 +5,7 @@ pub mod admission;
 pub mod deadline;
 mod demote;
 pub mod dependents;
+mod handover;
 pub mod invitation;
 mod invite;
 mod list;

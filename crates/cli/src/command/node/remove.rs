@@ -14,6 +14,7 @@ use super::{
     add::{is_member, status},
     deadline::{Deadline, RETRY_PAUSE, WaitArgs},
     dependents,
+    handover::warn_of_gap,
 };
 use crate::{
     cluster::ClusterArgs,
@@ -121,6 +122,7 @@ pub async fn run(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         removing.await?
     };
     forget_endpoint(&args.cluster, &client, args.node).await?;
+    warn_of_gap(&client, args.node, output).await;
     output.record(
         &RemoveView {
             node: args.node,
@@ -170,7 +172,10 @@ pub(super) async fn remove(
         let wait = answer
             .again_after
             .and_then(|wait| Duration::try_from(wait).ok());
-        let what = format!("node {node} may still serve requests until its read lease expires");
+        let what = match how {
+            Departure::Graceful => format!("node {node} is draining, and handing over its logs"),
+            _ => format!("node {node} may still serve requests until its read lease expires"),
+        };
         let given_up = || {
             Failure::refused(format_args!(
                 "the removal of node {node} has started but is not complete"

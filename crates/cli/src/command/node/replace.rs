@@ -12,6 +12,7 @@ use super::{
     add::{admit, not_written, status},
     admission::{AdmissionArgs, Draft},
     deadline::{Deadline, RETRY_PAUSE, WaitArgs},
+    handover::warn_of_gap,
     promote::promote,
     remove::{RemovalModeArgs, forget_endpoint, remove},
 };
@@ -90,8 +91,11 @@ pub async fn run(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
     .await?;
     let which = (args.old, args.how.departure());
     let begin = || args.order.stop(false, output);
+    // Large logs can take longer to hand over than the default limit.
+    let mut deadline = args.wait.begin_stop(output);
     let committed = remove(&client, begin, which, &mut deadline).await?;
     forget_endpoint(&args.cluster, &client, args.old).await?;
+    warn_of_gap(&client, args.old, output).await;
     output.record(
         &ReplaceView {
             node: number,
