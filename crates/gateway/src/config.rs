@@ -54,7 +54,8 @@ impl Default for Limits {
             streams_per_agent: 256,
             connections: 10_000,
             stream_age: Duration::from_secs(3_600),
-            drain: Duration::from_secs(30),
+            // A model may take ten minutes to answer.
+            drain: Duration::from_secs(11 * 60),
         }
     }
 }

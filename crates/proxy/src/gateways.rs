@@ -2,6 +2,7 @@
 //! the first one provably did not forward it.
 
 use std::{
+    collections::HashMap,
     error::Error as _,
     sync::{
         Arc, Weak,
@@ -11,7 +12,7 @@ use std::{
 };
 
 use chancery_client::{Identity, v1};
-use chancery_connection::{GatewayStatus, REASON_HEADER, tls};
+use chancery_connection::{Authority, GatewayStatus, REASON_HEADER, tls};
 use chancery_outbound::causes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header, uri};
 use http_body_util::BodyExt;
@@ -40,6 +41,11 @@ pub(crate) const MAX_HEADER_BYTES: u32 = 256 << 10;
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an address is tried last for an upstream server that failed there.
+const AVOID_FOR: Duration = Duration::from_secs(60);
+/// How often a request is sent again through the only address, which may be a load balancer's, if the
+/// gateway cannot reach the upstream server.
+const SAME_ADDRESS_RETRIES: usize = 2;
 /// How `h2` reports a stream above the last one of a graceful GOAWAY, and REFUSED_STREAM. Neither
 /// was processed (RFC 9113 §8.7).
 const UNPROCESSED: [&str; 2] = [
@@ -50,6 +56,7 @@ const UNPROCESSED: [&str; 2] = [
 /// A request to a gateway.
 pub(crate) struct Outgoing<'a> {
     pub(crate) method: &'a Method,
+    pub(crate) upstream: &'a Authority,
     pub(crate) route: uri::PathAndQuery,
     pub(crate) headers: &'a HeaderMap,
     pub(crate) token: &'a str,
@@ -82,6 +89,8 @@ struct Address {
     connecting: tokio::sync::Mutex<Option<(Instant, String)>>,
     /// Set from a failure until a probe succeeds. The address is tried last meanwhile.
     is_down: AtomicBool,
+    /// When each upstream server last failed through this address, unless it has responded since.
+    failed_at: Mutex<HashMap<Authority, Instant>>,
 }
 
 #[derive(Clone)]
@@ -104,19 +113,33 @@ impl Gateways {
         }
     }
 
-    /// Tries the addresses in turn. If no gateway is ready, returns the refusal of the last.
+    /// Tries the addresses in turn. If no gateway can forward the request, returns the refusal of the last.
     pub(crate) async fn send(&self, request: &Outgoing<'_>) -> Result<Response<Body>, Failure> {
         let mut addresses: Vec<_> = self.addresses.iter().collect();
         let first = self.next.fetch_add(1, Relaxed).checked_rem(addresses.len());
         addresses.rotate_left(first.unwrap_or_default());
-        addresses.sort_by_key(|address| address.is_down.load(Relaxed));
+        addresses.sort_by_cached_key(|it| (it.is_down.load(Relaxed), it.avoids(request.upstream)));
+        let mut retries = if addresses.len() == 1 {
+            SAME_ADDRESS_RETRIES
+        } else {
+            0
+        };
         let mut outcome = Err(Failure::NotSent("no gateway is registered".to_owned()));
         for address in addresses {
-            match address.send(request).await {
-                Ok(response) if !is_not_ready(&response) => return Ok(response),
-                Err(Failure::Interrupted(why)) => return Err(Failure::Interrupted(why)),
-                Err(Failure::NotSent(_)) if outcome.is_ok() => {}
-                declined => outcome = declined,
+            loop {
+                let sent = address.send(request).await;
+                let handling = sent.as_ref().ok().map(Handling::of);
+                address.observe(request.upstream, handling);
+                match sent {
+                    Ok(_) if !handling.is_some_and(Handling::may_fail_over) => return sent,
+                    Err(Failure::Interrupted(_)) => return sent,
+                    Err(Failure::NotSent(_)) if outcome.is_ok() => {}
+                    declined => outcome = declined,
+                }
+                if handling != Some(Handling::Unreachable) || retries == 0 {
+                    break;
+                }
+                retries -= 1;
             }
         }
         outcome
@@ -128,9 +151,44 @@ fn relayed(response: Response<Incoming>, stream: Option<Arc<()>>) -> Response<Bo
     response.map(|body| Relayed::new(body, version, stream).boxed_unsync())
 }
 
-fn is_not_ready(response: &Response<Body>) -> bool {
-    response.status() == StatusCode::SERVICE_UNAVAILABLE
-        && response.headers().contains_key(REASON_HEADER)
+/// What a gateway did with a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Handling {
+    Forwarded,
+    /// The answer is final.
+    Refused,
+    /// Not sent, because this gateway cannot serve at the moment.
+    NotReady,
+    /// Not sent, because this gateway cannot connect to the upstream server.
+    Unreachable,
+    /// Not sent, because this gateway has no credential or no permitted address for the server.
+    Unusable,
+    /// Sent, but the upstream server did not respond.
+    Unanswered,
+}
+
+impl Handling {
+    /// A gateway removes [`REASON_HEADER`] from upstream responses, so no server can cause a retry.
+    fn of(response: &Response<Body>) -> Self {
+        match response
+            .headers()
+            .get(REASON_HEADER)
+            .map(HeaderValue::as_bytes)
+        {
+            None => Self::Forwarded,
+            Some(b"UPSTREAM_UNREACHABLE") => Self::Unreachable,
+            Some(b"ADDRESS_NOT_ALLOWED" | b"PROVIDER_UNAVAILABLE" | b"SECRET_UNAVAILABLE") => {
+                Self::Unusable
+            }
+            Some(b"UPSTREAM_FAILED") => Self::Unanswered,
+            Some(_) if response.status() == StatusCode::SERVICE_UNAVAILABLE => Self::NotReady,
+            Some(_) => Self::Refused,
+        }
+    }
+
+    const fn may_fail_over(self) -> bool {
+        matches!(self, Self::NotReady | Self::Unreachable | Self::Unusable)
+    }
 }
 
 impl Address {
@@ -146,7 +204,27 @@ impl Address {
             pool: Mutex::default(),
             connecting: tokio::sync::Mutex::default(),
             is_down: AtomicBool::new(false),
+            failed_at: Mutex::default(),
         })
+    }
+
+    fn avoids(&self, upstream: &Authority) -> bool {
+        (self.failed_at.lock().get(upstream)).is_some_and(|at| at.elapsed() < AVOID_FOR)
+    }
+
+    fn observe(self: &Arc<Self>, upstream: &Authority, handling: Option<Handling>) {
+        match handling {
+            Some(Handling::Forwarded) => {
+                self.failed_at.lock().remove(upstream);
+            }
+            Some(Handling::Unreachable | Handling::Unusable | Handling::Unanswered) => {
+                self.failed_at
+                    .lock()
+                    .insert(upstream.clone(), Instant::now());
+            }
+            Some(Handling::NotReady) => self.mark_down(),
+            Some(Handling::Refused) | None => {}
+        }
     }
 
     async fn send(self: &Arc<Self>, request: &Outgoing<'_>) -> Result<Response<Body>, Failure> {
@@ -166,13 +244,10 @@ impl Address {
             let outcome = sent.map_err(|error| self.failure(error));
             let outcome = outcome.map(|response| relayed(response, Some(streams)));
             let is_declined = matches!(outcome, Err(Failure::NotSent(_)));
-            let is_not_ready = outcome.as_ref().is_ok_and(is_not_ready);
-            if is_declined || is_not_ready {
+            let handling = outcome.as_ref().map(Handling::of);
+            if is_declined || handling.is_ok_and(Handling::may_fail_over) {
                 // Behind a load balancer, another connection may reach another process.
                 (self.pool.lock()).retain(|it| Arc::as_ptr(&it.streams) != connection.as_ptr());
-            }
-            if is_not_ready {
-                self.mark_down();
             }
             if !is_declined || std::mem::replace(&mut is_last_try, true) {
                 return outcome;

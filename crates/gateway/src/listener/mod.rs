@@ -12,7 +12,7 @@ use hyper::service::service_fn;
 use tokio::{
     net::{TcpListener, TcpStream},
     runtime::Handle,
-    time::{sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_rustls::TlsAcceptor;
 
@@ -21,6 +21,9 @@ use self::{protocols::Protocols, socket::ClientSocket};
 use crate::{gateway::Shared, request};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A drain leaves a connection alone until it is this old. Its first request may be on the way, and its
+/// client could not tell whether that was forwarded.
+const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(2);
 /// How often a connection checks whether it has been idle for too long.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -88,7 +91,21 @@ async fn connection(
         });
         Some(http.serve(tls, service))
     });
-    let Some(Some(mut connection)) = peer.closing.run_until_cancelled(start).await else {
+    let grace_ends = Instant::now() + FIRST_REQUEST_GRACE;
+    let closing = || async {
+        peer.closing.cancelled().await;
+        if shared.draining.is_cancelled() {
+            shared
+                .closing
+                .run_until_cancelled(sleep_until(grace_ends))
+                .await;
+        }
+    };
+    let started = tokio::select! {
+        started = start => started,
+        () = closing() => None,
+    };
+    let Some(mut connection) = started else {
         return;
     };
     let stream_age = shared.limits.stream_age;
@@ -100,7 +117,7 @@ async fn connection(
     tokio::select! {
         biased;
         _ = &mut connection => return,
-        () = peer.closing.cancelled() => {}
+        () = closing() => {}
         () = expired => {}
     }
 

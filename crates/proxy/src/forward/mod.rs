@@ -284,6 +284,7 @@ impl Prepared {
         };
         let outgoing = Outgoing {
             method: &self.method,
+            upstream: call.http.upstream,
             route: route.to_string().try_into().map_err(invalid_target)?,
             headers: &self.headers,
             token,
