@@ -21,6 +21,7 @@ const SECRET: [&str; 16] = [
     ".chancery.v1.SealedSecret",
     ".chancery.v1.MintAssertionRequest",
     ".chancery.v1.MintAssertionResponse",
+    ".chancery.v1.OpenStream",
     ".chancery.log.v1.SealedSecret",
     ".chancery.peer.v1.ProposeRequest",
 ];

@@ -176,6 +176,14 @@ impl AgentSpec {
             || unlimited_last(*expires_at) < unlimited_last(former.expires_at)
     }
 
+    /// Whether replacing `former` by this takes away anything besides grants and grant sets.
+    pub(crate) fn tightens_beyond_grants(&self, former: &Self, version: u32) -> bool {
+        let mut former = former.clone();
+        let terms = former.terms_mut();
+        (terms.grants, terms.grant_sets) = Default::default();
+        self.tightens(&former, version)
+    }
+
     /// The details that the history shows of a registration. The id, the owners and the grant sets
     /// are listed apart, by [`Command::about`](crate::Command::about).
     pub(crate) fn describe(&self, details: &mut Details) {

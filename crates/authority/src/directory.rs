@@ -372,6 +372,7 @@ impl Tables {
             | Event::EpochOpened { .. }
             | Event::TimeWentBack
             | Event::StandingLost
+            | Event::OnlyGrantsNarrowed
             | Event::Answer { .. } => {}
         }
     }

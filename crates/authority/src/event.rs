@@ -52,6 +52,9 @@ pub enum Event {
     TimeWentBack,
     /// A caller may have lost its authorization: open streams have to check theirs again.
     StandingLost,
+    /// The command revoked tokens only because it took grants away. A gateway's open stream may
+    /// continue if the remaining grants allow it.
+    OnlyGrantsNarrowed,
     /// The answer to the requester. Always there, always last.
     Answer {
         /// The revision of the change; for a retry, that of the first attempt.

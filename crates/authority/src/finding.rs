@@ -280,7 +280,8 @@ impl State {
     }
 
     /// How agents are slowed, perhaps in several ways.
-    pub(crate) fn slowed(&self) -> BTreeMap<SpiffeId, Vec<Slowed>> {
+    #[must_use]
+    pub fn slowed(&self) -> BTreeMap<SpiffeId, Vec<Slowed>> {
         let mut all = BTreeMap::<_, Vec<Slowed>>::new();
         let open = self.findings().filter(|finding| finding.closed.is_none());
         for (agent, slowed) in open.filter_map(|it| it.agent.clone().zip(it.slowed)) {

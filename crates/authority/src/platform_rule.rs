@@ -207,7 +207,8 @@ impl PlatformRule {
     }
 
     /// Whether the rule can lead to this name.
-    pub(crate) fn may_name(&self, id: &SpiffeId) -> bool {
+    #[must_use]
+    pub fn may_name(&self, id: &SpiffeId) -> bool {
         let prefix = self.agent.split('{').next().unwrap_or_default();
         id.as_str().starts_with(prefix) && are_alike(id.as_str(), &self.shape(), fits)
     }

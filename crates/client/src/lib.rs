@@ -87,6 +87,8 @@ pub use admin::{Call, Command};
 pub use attempt::Attempt;
 pub use call::Idempotence;
 pub use calls::CallReporting;
+#[doc(hidden)]
+pub use calls::PolicyGate;
 pub use certificate::CertifiedKey;
 pub use client::{Client, Config, Minted};
 pub use clock::SystemClock;

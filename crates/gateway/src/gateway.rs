@@ -14,6 +14,7 @@ use tokio_util::{
 use crate::{
     Config, Error, Limits,
     agents::Agents,
+    authorization::Authorizer,
     connections::Connections,
     health,
     listener::{self, Peers},
@@ -32,6 +33,7 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) client: Client,
     pub(crate) verifier: Verifier,
+    pub(crate) authorizer: Authorizer,
     pub(crate) connections: Connections,
     pub(crate) agents: Agents,
     pub(crate) peers: Peers,
@@ -79,9 +81,12 @@ impl Gateway {
             Some(address) => Some(listen(address).await?),
             None => None,
         };
+        let verifier = Verifier::follow(&client, VerifierConfig::default());
+        verifier.connections_gate().set_enforced(true);
         let shared = Arc::new(Shared {
             limits: config.limits,
-            verifier: Verifier::follow(&client, VerifierConfig::default()),
+            authorizer: Authorizer::start(client.clone(), verifier.clone()),
+            verifier,
             client,
             connections,
             agents: Agents::new(&config.limits),
@@ -117,15 +122,21 @@ impl Gateway {
 
     /// Serves until `shutdown` completes. The gateway then stops accepting, waits up to
     /// [`Limits::drain`] for open streams, cuts the rest, reports its last calls and returns its
-    /// slices of budgets.
+    /// slices of budgets. `shutdown` returns a second future, which ends the wait early.
     ///
     /// # Errors
     /// None at present: a gateway that has started outlasts every failure of the network.
-    pub async fn serve(self, shutdown: impl Future<Output = ()> + Send) -> Result<(), Error> {
+    pub async fn serve(
+        self,
+        shutdown: impl Future<Output = impl Future<Output = ()> + Send> + Send,
+    ) -> Result<(), Error> {
         let shared = self.shared;
         let mut background = JoinSet::new();
         let follower = shared.clone();
-        background.spawn(async move { follower.connections.follow(&follower.client).await });
+        background.spawn(async move {
+            let gate = follower.verifier.connections_gate();
+            follower.connections.follow(&follower.client, gate).await;
+        });
         background.spawn(sweep(shared.clone()));
         let leasing = AbortOnDropHandle::new(tokio::spawn(lease(shared.clone())));
         if let Some((listener, _)) = self.health {
@@ -137,21 +148,19 @@ impl Gateway {
             self.workers.rotation(),
             shared.clone(),
         ));
-        shutdown.await;
+        let hurry = shutdown.await;
 
         let open_streams = shared.agents.open_streams();
-        tracing::info!(open_streams, "shutting down");
+        tracing::info!(open_streams, drain_timeout = ?shared.limits.drain, "shutting down");
         shared.draining.cancel();
         shared.tasks.close();
-        if timeout(shared.limits.drain, shared.tasks.wait())
-            .await
-            .is_err()
-        {
+        let is_drained = tokio::select! {
+            drained = timeout(shared.limits.drain, shared.tasks.wait()) => drained.is_ok(),
+            () = hurry => false,
+        };
+        if !is_drained {
             let open_streams = shared.agents.open_streams();
-            tracing::warn!(
-                open_streams,
-                "the drain timeout has passed: cutting what is open"
-            );
+            tracing::warn!(open_streams, "the drain has ended: cutting what is open");
         }
         shared.verifier.close().await;
         let _ = timeout(CUT_GRACE, shared.tasks.wait()).await;

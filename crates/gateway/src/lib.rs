@@ -10,11 +10,13 @@
 //! `budgets` reserves a request's cost before it is sent, and settles it from the response.
 //!
 //! Each request is authorized by itself. Each upstream socket belongs to one token, and is reset
-//! before the gateway acknowledges that token's revocation (`upstream::socket`).
+//! before the gateway acknowledges that token's revocation (`upstream::socket`). A node authorizes it
+//! again before the token expires (`authorization`).
 
 #![forbid(unsafe_code)]
 
 mod agents;
+mod authorization;
 mod body;
 mod budgets;
 mod config;

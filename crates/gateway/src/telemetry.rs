@@ -8,10 +8,16 @@ use metrics::{
 };
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 
-use crate::{Error, gateway::Shared};
+use crate::{
+    Error,
+    gateway::Shared,
+    refusals::{ADDRESS, UNREACHABLE, UPSTREAM_FAILED},
+};
 
 const REQUESTS: &str = "chancery_gateway_requests_total";
 const STREAMS_CUT: &str = "chancery_gateway_streams_cut_total";
+const UPSTREAM_FAILURES: &str = "chancery_gateway_upstream_failures_total";
+const RECORDS_LOST: &str = "chancery_gateway_call_records_lost_total";
 const SCRUBBED: &str = "chancery_gateway_secrets_scrubbed_total";
 const UPSTREAM_SECONDS: &str = "chancery_gateway_upstream_response_seconds";
 const FETCHES: &str = "chancery_gateway_credential_fetches_total";
@@ -39,6 +45,8 @@ impl Telemetry {
         let unknown = with_local_recorder(&recorder, || {
             describe_counter!(REQUESTS, "Requests, by connection and outcome.");
             describe_counter!(STREAMS_CUT, "Responses that were cut after they began.");
+            describe_counter!(UPSTREAM_FAILURES, "Requests without an upstream response.");
+            describe_counter!(RECORDS_LOST, "Calls that are missing from the call log.");
             describe_counter!(SCRUBBED, "Occurrences of a secret removed from responses.");
             describe_counter!(FETCHES, "Fetches of short-lived credentials, by outcome.");
             describe_counter!(BUDGET_SPENT, "Calls and model tokens charged to budgets.");
@@ -82,6 +90,7 @@ impl Telemetry {
     pub(crate) fn render(&self, shared: &Shared) -> String {
         let status = shared.status();
         with_local_recorder(&self.recorder, || {
+            counter!(RECORDS_LOST).absolute(shared.verifier.lost_calls());
             gauge!(READY).set(u8::from(status.ready));
             gauge!(UNUSABLE).set(status.unusable_revisions.len() as f64);
             gauge!(OPEN_STREAMS).set(shared.agents.open_streams() as f64);
@@ -98,6 +107,9 @@ pub(crate) struct Meters {
     refused: Counter,
     throttled: Counter,
     failed: Counter,
+    upstream_unreachable: Counter,
+    upstream_failed: Counter,
+    pub(crate) cut_expired: Counter,
     pub(crate) cut_revoked: Counter,
     pub(crate) cut_stale: Counter,
     pub(crate) cut_too_old: Counter,
@@ -118,6 +130,9 @@ impl Meters {
             refused: outcome(REQUESTS, "refused"),
             throttled: outcome(REQUESTS, "throttled"),
             failed: outcome(REQUESTS, "failed"),
+            upstream_unreachable: outcome(UPSTREAM_FAILURES, "unreachable"),
+            upstream_failed: outcome(UPSTREAM_FAILURES, "failed"),
+            cut_expired: outcome(STREAMS_CUT, "expired"),
             cut_revoked: outcome(STREAMS_CUT, "revoked"),
             cut_stale: outcome(STREAMS_CUT, "stale"),
             cut_too_old: outcome(STREAMS_CUT, "too_old"),
@@ -137,5 +152,10 @@ impl Meters {
             _ => &self.refused,
         };
         counter.increment(1);
+        if refusal.reason == UNREACHABLE.as_str() || refusal.reason == ADDRESS.as_str() {
+            self.upstream_unreachable.increment(1);
+        } else if refusal.reason == UPSTREAM_FAILED.as_str() {
+            self.upstream_failed.increment(1);
+        }
     }
 }

@@ -194,6 +194,7 @@ fn add_gateways(grpc: &mut GrpcServices, node: &Components, tokens: Tokens) {
         scheduler: scheduler.clone(),
         tokens,
         latest: Arc::default(),
+        recent: node.recent.clone(),
     };
     // All connections and budgets can exceed the other services' limit on responses.
     grpc.add_service(GatewayServiceServer::new(gateways).max_decoding_message_size(MESSAGE_BYTES));

@@ -28,6 +28,12 @@ impl fmt::Debug for v1::MintAssertionResponse {
     }
 }
 
+impl fmt::Debug for v1::OpenStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OpenStream").finish_non_exhaustive()
+    }
+}
+
 impl fmt::Debug for v1::EnrolRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EnrolRequest")

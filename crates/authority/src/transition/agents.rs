@@ -104,6 +104,7 @@ impl Transition<'_> {
             templates: former.templates.clone(),
         };
         let narrowed = next.tightens(&former, self.state.version());
+        let only_grants = narrowed && !next.tightens_beyond_grants(&former, self.state.version());
         let (lost, gained) = (
             missing(&former.keys, &next.keys),
             missing(&next.keys, &former.keys),
@@ -127,6 +128,9 @@ impl Transition<'_> {
             || !(joined.into_iter()).all(|it| self.link_tokens(Subject::Owner(it), &spec.id));
         if revokes {
             self.revoke_tokens_of(Subject::Agent(spec.id.clone()));
+            if only_grants {
+                self.emit(Event::OnlyGrantsNarrowed);
+            }
         }
         if narrowed {
             self.emit(Event::StandingLost);

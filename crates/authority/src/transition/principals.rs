@@ -71,6 +71,7 @@ impl Transition<'_> {
         let revokes = narrowed && !keep_tokens;
         if revokes {
             self.revoke_tokens_of(Subject::GrantSet(name.clone()));
+            self.emit(Event::OnlyGrantsNarrowed);
         }
         Ok(Answer::TokensRevoked(revokes))
     }

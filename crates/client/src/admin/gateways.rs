@@ -28,4 +28,8 @@ methods! {
     /// it.
     fn mint_assertion(MintAssertionRequest) -> Call<MintAssertionResponse>
         = "GatewayService/MintAssertion";
+
+    /// Asks whether open streams may continue. Only a gateway may call it.
+    fn authorize_streams(AuthorizeStreamsRequest) -> Call<AuthorizeStreamsResponse>
+        = "GatewayService/AuthorizeStreams";
 }

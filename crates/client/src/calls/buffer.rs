@@ -141,6 +141,10 @@ impl Buffer {
         taken.records.len() == SEND_AT
     }
 
+    pub(super) const fn dropped(&self) -> u64 {
+        self.taken.dropped
+    }
+
     pub(super) const fn add_dropped(&mut self, count: u64) {
         self.taken.dropped = self.taken.dropped.saturating_add(count);
     }

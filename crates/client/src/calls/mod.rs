@@ -8,12 +8,13 @@
 
 mod batch;
 mod buffer;
+mod gate;
 mod policy;
 mod reporter;
 mod throttles;
 
 use std::{
-    sync::atomic::{AtomicU8, Ordering},
+    sync::atomic::{AtomicU8, AtomicU64, Ordering},
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -23,6 +24,7 @@ use chancery_wire::v1::CallOutcome;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+pub use self::gate::PolicyGate;
 use self::{buffer::Buffer, throttles::Throttles};
 
 /// How a [`Verifier`](crate::Verifier) reports calls to the cluster's call log.
@@ -80,6 +82,9 @@ impl<'a> Entry<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
     pub(crate) throttles: Throttles,
+    pub(crate) throttles_gate: PolicyGate,
+    /// The calls that were dropped or refused, except those that the buffer still counts.
+    lost: AtomicU64,
     sensitive: ArcSwap<Vec<AudiencePattern>>,
     reporting: AtomicU8,
     buffer: Mutex<Buffer>,
@@ -136,6 +141,14 @@ impl Calls {
 
     pub(crate) fn record_dropped(&self, count: u64) {
         self.buffer.lock().add_dropped(count);
+    }
+
+    /// How many calls will never reach the call log.
+    pub(crate) fn lost(&self) -> u64 {
+        let buffer = self.buffer.lock();
+        buffer
+            .dropped()
+            .saturating_add(self.lost.load(Ordering::Relaxed))
     }
 
     /// Waits until the calls recorded so far have been sent.

@@ -17,10 +17,14 @@ impl Calls {
     pub(crate) async fn follow_policy(&self, channel: &Channel) -> Infallible {
         self.reached(Phase::Enforcing).await;
         loop {
+            self.throttles_gate.set_enforced(true);
             let ended = self.stream_policy(channel.clone()).await;
             tracing::debug!(?ended, "the stream of throttles ended");
             let pause = match ended.map_err(|status| status.code()) {
-                Err(Code::Unimplemented | Code::PermissionDenied) => UNSUPPORTED_PAUSE,
+                Err(Code::Unimplemented | Code::PermissionDenied) => {
+                    self.throttles_gate.set_enforced(false);
+                    UNSUPPORTED_PAUSE
+                }
                 _ => PAUSE,
             };
             tokio::time::sleep(pause).await;
@@ -38,9 +42,15 @@ impl Calls {
     }
 
     pub(crate) fn set_policy(&self, policy: &v1::WatchCallPolicyResponse) {
+        let state = policy.consistency_token.parse().ok();
+        // A node that lags must not undo a throttle that this verifier has acknowledged.
+        if state.is_some_and(|state| self.throttles_gate.is_past(state)) {
+            return;
+        }
         self.throttles.replace(&policy.throttles);
         let patterns = policy.sensitive_audiences.iter();
         let patterns = patterns.filter_map(|pattern| pattern.parse().ok());
         self.sensitive.store(Arc::new(patterns.collect()));
+        self.throttles_gate.set_applied(state);
     }
 }

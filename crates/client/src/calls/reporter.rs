@@ -1,7 +1,10 @@
 //! Sends the buffered calls to the cluster. Each batch is repeated unchanged until a node answers,
 //! which lets the cluster count it once.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use chancery_wire::v1;
 use prost::Message;
@@ -60,7 +63,11 @@ impl Reporter {
                 () = calls.send_now.notified() => false,
                 () = tokio::time::sleep(pause) => false,
             };
-            let taken = calls.buffer.lock().take();
+            let taken = {
+                let mut buffer = calls.buffer.lock();
+                calls.lost.fetch_add(buffer.dropped(), Ordering::Relaxed);
+                buffer.take()
+            };
             self.dropped = self.dropped.saturating_add(taken.dropped);
             let mut batches = taken.batches();
             if batches.is_empty() && taken.dropped > 0 {
@@ -74,6 +81,7 @@ impl Reporter {
                 };
                 if let Some(code) = refusal {
                     self.dropped = self.dropped.saturating_add(batch.calls);
+                    calls.lost.fetch_add(batch.calls, Ordering::Relaxed);
                     if code != Code::InvalidArgument {
                         pause = REFUSED_PAUSE;
                     }

@@ -134,6 +134,7 @@ async fn a_slow_request_is_recorded_while_it_runs() {
 async fn a_throttled_agent_is_told_when_to_return_even_if_nothing_is_reported() {
     let (fixture, good) = (Fixture::strict(), token(&claims()));
     (fixture.verifier.calls()).set_policy(&v1::WatchCallPolicyResponse {
+        consistency_token: String::new(),
         throttles: vec![v1::CallThrottle {
             agent: claims().sub.to_string(),
             calls: 10,

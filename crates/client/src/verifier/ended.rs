@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::{
     Accepted, Verifier, WhenStale,
-    followed::{Listener, is_in_force},
+    followed::{Basis, Listener, is_in_force},
     following::{Shared, SharedClock},
 };
 
@@ -104,21 +104,35 @@ impl Registration {
         accepted: &Accepted,
         listen: impl Fn() -> (Listener, T),
     ) -> Result<(Self, T), Ended> {
+        let check = |view: &View| is_still_in_force(accepted, accepted.standing.revision, view);
+        Self::checked(shared, &Basis::Token(accepted.token.clone()), listen, check)
+    }
+
+    /// Like [`Self::new`]. `check` says whether a view has already ended the token.
+    pub(super) fn checked<T>(
+        shared: &Arc<Shared>,
+        basis: &Basis,
+        listen: impl Fn() -> (Listener, T),
+        check: impl Fn(&View) -> Result<(), Ended>,
+    ) -> Result<(Self, T), Ended> {
         loop {
             let view = shared.view().ok_or(Ended::Stale)?;
             let (listener, receiver) = listen();
-            let token = accepted.token.clone();
             let registration = Self {
-                number: shared.followed.add(token, view.lineage(), listener),
+                number: shared.followed.add(basis.clone(), &view, listener),
                 shared: shared.clone(),
             };
             // The end of a view is told to those who were added before it.
             if (shared.view()).is_some_and(|present| Arc::ptr_eq(&present, &view)) {
                 // What was revoked since the token was accepted was told to nobody.
-                is_still_in_force(accepted, accepted.standing.revision, &view)?;
+                check(&view)?;
                 return Ok((registration, receiver));
             }
         }
+    }
+
+    pub(super) fn valid_at(&self) -> Revision {
+        self.shared.followed.valid_at(self.number)
     }
 }
 

@@ -65,8 +65,25 @@ struct Tokens {
     is_closed: bool,
 }
 
+/// What decides whether a followed token has ended.
+#[derive(Clone)]
+pub(super) enum Basis {
+    Token(Arc<SignedToken>),
+    /// The token's claims, with the revision, owners and grant sets of a node's later authorization.
+    Renewed(Arc<Claims>),
+}
+
+impl Basis {
+    pub(super) fn claims(&self) -> &Claims {
+        match self {
+            Self::Token(token) => token.claims(),
+            Self::Renewed(claims) => claims,
+        }
+    }
+}
+
 struct Waiting {
-    token: Arc<SignedToken>,
+    token: Basis,
     /// That of the view by which it was in force.
     lineage: Lineage,
     listener: Listener,
@@ -106,15 +123,18 @@ impl Touched {
 impl Followed {
     /// Adds a token, and returns its number for [`Self::remove`]. The caller must check the token
     /// again afterwards, because the listener is not told about earlier changes.
-    pub(super) fn add(&self, token: Arc<SignedToken>, lineage: Lineage, listener: Listener) -> u64 {
+    pub(super) fn add(&self, token: Basis, view: &View, listener: Listener) -> u64 {
         let mut tokens = self.tokens.lock();
         let number = tokens.next;
         tokens.next += 1;
-        let causes = causes_of(token.claims()).map(|cause| (cause, number));
+        let has_expired =
+            |cause: &Cause| matches!(cause, Cause::Issuer(it) if view.issuer(*it).is_none());
+        let causes = causes_of(token.claims()).filter(|cause| !has_expired(cause));
+        let causes = causes.map(|cause| (cause, number));
         tokens.by_cause.extend(causes);
         let waiting = Waiting {
             token,
-            lineage,
+            lineage: view.lineage(),
             listener,
         };
         tokens.waiting.insert(number, waiting);
@@ -130,6 +150,12 @@ impl Followed {
         if tokens.unreleased.remove(&number).is_some() && tokens.unreleased.is_empty() {
             self.released.notify_one();
         }
+    }
+
+    /// The last examined revision at which a hold had not ended.
+    pub(super) fn valid_at(&self, number: u64) -> Revision {
+        let tokens = self.tokens.lock();
+        *tokens.unreleased.get(&number).unwrap_or(&tokens.revision)
     }
 
     /// How much the next ping may acknowledge.

@@ -104,6 +104,10 @@ pub(super) struct Follower {
     /// A change was applied that no ping has reported to the node yet.
     has_unreported_change: bool,
     acknowledge: Acknowledge,
+    /// The revision that the last ping reported.
+    reported: Revision,
+    /// See [`report_soon`](Self::report_soon).
+    to_report: Revision,
     /// See [`take_touched`](Self::take_touched).
     touched: Touched,
 }
@@ -137,6 +141,8 @@ impl Follower {
             last_ping: None,
             has_unreported_change: false,
             acknowledge: Acknowledge::View,
+            reported: Revision(0),
+            to_report: Revision(0),
             touched: Touched::Causes(Vec::new()),
         }
     }
@@ -155,6 +161,12 @@ impl Follower {
     pub(super) fn set_acknowledge(&mut self, acknowledge: Acknowledge) {
         self.has_unreported_change |= acknowledge != self.acknowledge;
         self.acknowledge = acknowledge;
+    }
+
+    /// Pings without the usual interval until this revision is reported. A change of policy has no
+    /// delta, so the view reaches its revision only through a pong.
+    pub(super) const fn report_soon(&mut self, revision: Revision) {
+        self.to_report = revision;
     }
 
     /// Begins a new stream, whatever the state of the one before. Returns its first message.
@@ -358,6 +370,7 @@ impl Follower {
         self.unanswered = Some(now);
         self.last_ping = Some(now);
         self.has_unreported_change = false;
+        self.reported = revision;
         Some(v1::Ping {
             sent: now.0,
             revision: revision.0,
@@ -382,8 +395,8 @@ impl Follower {
         // The node's state can be older than the ping, so one answer may prove too little.
         let is_unproved = |wanted| self.proved().is_none_or(|as_of| as_of <= wanted);
         // A ping that cannot report the change yet would only delay the one that can.
-        let has_news =
-            self.has_unreported_change && !matches!(self.acknowledge, Acknowledge::UpTo(_));
+        let has_news = (self.has_unreported_change || self.reported < self.to_report)
+            && !matches!(self.acknowledge, Acknowledge::UpTo(_));
         let is_wanted = has_news || wanted.is_some_and(is_unproved);
         let due = last_ping.plus(if is_wanted {
             MIN_PING_INTERVAL

@@ -10,6 +10,7 @@ use std::{
 };
 
 use arc_swap::ArcSwapOption;
+use chancery_credential::Revision;
 use chancery_revocation::{BootTime, Clock, Limits, View};
 use chancery_wire::v1::{self, revocation_service_client::RevocationServiceClient};
 use parking_lot::Mutex;
@@ -23,7 +24,7 @@ use super::{
 };
 use crate::{
     call::jitter,
-    calls::Calls,
+    calls::{Calls, PolicyGate},
     endpoints::{Endpoints, Node},
     error::Refusal,
     retry::RetryPolicy,
@@ -35,6 +36,8 @@ pub(super) type SharedClock = Arc<dyn Clock + Send + Sync>;
 /// How long a node may be silent while it still has to send the view. Then another node is
 /// followed.
 const START_SILENCE: Duration = Duration::from_secs(2);
+/// How long a message waits for the policies that it requires. Then another node is followed.
+const POLICY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest sleep: CLOCK_BOOTTIME continues while the machine is suspended, and the clock of the
 /// runtime does not.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
@@ -61,6 +64,8 @@ pub(super) struct Shared {
     /// The accepted tokens whose end somebody waits for.
     pub(super) followed: Followed,
     pub(super) calls: Arc<Calls>,
+    /// Enforced only by a gateway.
+    pub(super) connections_gate: PolicyGate,
     is_closed: AtomicBool,
     /// Whether a node has answered the ping that says that this verifier is closed.
     pub(super) said_goodbye: watch::Sender<bool>,
@@ -77,6 +82,7 @@ impl Shared {
             broken_feeds: AtomicU64::new(0),
             followed: Followed::default(),
             calls: Arc::default(),
+            connections_gate: PolicyGate::default(),
             is_closed: AtomicBool::new(false),
             said_goodbye: watch::Sender::new(false),
         }
@@ -106,6 +112,26 @@ impl Shared {
 
     fn proof_wanted(&self) -> Option<BootTime> {
         *self.proof_wanted.lock()
+    }
+
+    /// Waits for the policies that a message requires, and returns whether they arrived in time.
+    async fn has_policies(&self, required: Option<v1::PolicyRevisions>) -> bool {
+        let Some((required, view)) = required.zip(self.view()) else {
+            return true;
+        };
+        let both = futures::future::join(
+            (self.calls.throttles_gate).require(view.lineage(), Revision(required.throttles)),
+            (self.connections_gate).require(view.lineage(), Revision(required.connections)),
+        );
+        tokio::time::timeout(POLICY_TIMEOUT, both).await.is_ok()
+    }
+
+    /// The revision of the newest policy in effect.
+    fn policy_revision(&self) -> Revision {
+        self.view().map_or(Revision(0), |view| {
+            let throttles = self.calls.throttles_gate.applied(view.lineage());
+            throttles.max(self.connections_gate.applied(view.lineage()))
+        })
     }
 
     fn publish(&self, follower: &Follower) {
@@ -182,6 +208,8 @@ async fn stream(
     };
     let mut last_message = clock.now().boot;
     let mut is_goodbye = false;
+    let mut throttles = shared.calls.throttles_gate.changes();
+    let mut connections = shared.connections_gate.changes();
     loop {
         let now = clock.now().boot;
         if follower.is_ping_overdue(now) {
@@ -193,6 +221,7 @@ async fn stream(
         }
         let wanted = shared.proof_wanted();
         follower.set_acknowledge(shared.followed.acknowledge());
+        follower.report_soon(shared.policy_revision());
         if let Some(ping) = follower.ping(now, wanted) {
             is_goodbye = ping.revision == GOODBYE;
             let request = v1::WatchRequest {
@@ -206,11 +235,14 @@ async fn stream(
         let idle = follower.next_action_in(now, wanted).min(MAX_SLEEP);
         tokio::select! {
             message = feed.message() => {
-                let event = match message {
-                    Ok(Some(message)) => message.event,
+                let v1::WatchResponse { event, policy } = match message {
+                    Ok(Some(message)) => message,
                     Ok(None) => return "the node closed the revocation stream".to_owned(),
                     Err(status) => return Refusal::of(&status).to_string(),
                 };
+                if !shared.has_policies(policy).await {
+                    return "the latest throttles, connections or budgets did not arrive".to_owned();
+                }
                 last_message = clock.now().boot;
                 // An event of a later version, which this SDK cannot read.
                 let Some(event) = event else {
@@ -239,6 +271,8 @@ async fn stream(
             () = tokio::time::sleep(idle) => {}
             () = shared.proof_requested.notified() => {}
             () = shared.followed.released.notified() => {}
+            _ = throttles.changed() => {}
+            _ = connections.changed() => {}
         }
     }
 }

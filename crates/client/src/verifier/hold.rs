@@ -7,9 +7,15 @@ use std::{
     time::Duration,
 };
 
+use chancery_credential::{Claims, Lineage, Revision};
+use chancery_revocation::View;
 use futures::task::AtomicWaker;
 
-use super::{Accepted, Ended, Verifier, ended::Registration, followed::Listener};
+use super::{
+    Accepted, Ended, Verifier,
+    ended::Registration,
+    followed::{Basis, Listener, is_in_force},
+};
 
 /// How long [`Verifier::close`] waits for the holds to be dropped and for a node's answer.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,7 +27,7 @@ pub struct Hold {
     signal: Arc<Signal>,
     /// Keeps the subscription running, so that the hold is told when it ends.
     verifier: Verifier,
-    _registration: Registration,
+    registration: Registration,
 }
 
 /// Tells a hold why it has ended. The first reason stays.
@@ -32,6 +38,11 @@ pub(super) struct Signal {
 }
 
 impl Signal {
+    fn listen() -> (Listener, Arc<Self>) {
+        let signal = Arc::<Self>::default();
+        (Listener::Hold(signal.clone()), signal)
+    }
+
     pub(super) fn end(&self, ended: Ended) {
         if self.ended.set(ended).is_ok() {
             self.waker.wake();
@@ -62,15 +73,17 @@ impl Verifier {
     /// # Errors
     /// [`Ended`]: the token was revoked since it was accepted, or the view is stale.
     pub fn hold(&self, accepted: &Accepted) -> Result<Hold, Ended> {
-        let listen = || {
-            let signal = Arc::<Signal>::default();
-            (Listener::Hold(signal.clone()), signal)
-        };
-        let (registration, signal) = Registration::new(&self.0.shared, accepted, listen)?;
+        self.checked_hold(Registration::new(&self.0.shared, accepted, Signal::listen)?)
+    }
+
+    fn checked_hold(
+        &self,
+        (registration, signal): (Registration, Arc<Signal>),
+    ) -> Result<Hold, Ended> {
         let hold = Hold {
             signal,
             verifier: self.clone(),
-            _registration: registration,
+            registration,
         };
         hold.check().map(|()| hold)
     }
@@ -127,6 +140,37 @@ impl Hold {
     }
 }
 
+/// For the gateway, which has nodes authorize its open streams again.
+#[doc(hidden)]
+impl Hold {
+    /// A revision up to which nothing has ended this hold.
+    #[must_use]
+    pub fn valid_at(&self) -> Revision {
+        self.registration.valid_at()
+    }
+
+    /// A hold for work that a node of `lineage` has authorized at `claims.rev`. Earlier watermarks do
+    /// not end it, but a revoked token id or signing key does. Keep `self` until this has returned, so
+    /// that no revocation is acknowledged in between.
+    ///
+    /// # Errors
+    /// As [`Verifier::hold`].
+    pub fn renewed(&self, claims: Claims, lineage: Lineage) -> Result<Self, Ended> {
+        let basis = Basis::Renewed(Arc::new(claims));
+        let check = |view: &View| match view.lineage() == lineage {
+            true => is_in_force(basis.claims(), view, basis.claims().rev),
+            false => Err(Ended::Restored),
+        };
+        let shared = &self.verifier.0.shared;
+        self.verifier.checked_hold(Registration::checked(
+            shared,
+            &basis,
+            Signal::listen,
+            check,
+        )?)
+    }
+}
+
 impl fmt::Debug for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Hold")
@@ -139,8 +183,8 @@ impl fmt::Debug for Hold {
 mod tests {
     use std::future::poll_fn;
 
-    use chancery_credential::{Claims, Lineage, Revision};
-    use chancery_revocation::{Change, Proof, View};
+    use chancery_credential::{IssuerNumber, Subject};
+    use chancery_revocation::{Change, Proof};
     use futures::FutureExt;
 
     use super::*;
@@ -212,6 +256,39 @@ mod tests {
         assert_eq!(hold.check(), Err(Ended::Stale));
         fixture.answer();
         assert_eq!(hold.check(), Err(Ended::Stale));
+    }
+
+    #[tokio::test]
+    async fn a_renewal_overrides_only_the_watermarks_that_the_node_has_seen() {
+        let fixture = fixture(WhenStale::Refuse);
+        let paused = hold(&fixture, 1);
+        let renew = |rev| {
+            paused.renewed(
+                Claims {
+                    rev: Revision(rev),
+                    ..claims()
+                },
+                fixture.view.lineage(),
+            )
+        };
+        let (subject, revision) = (Subject::Agent(claims().sub), Revision(22));
+        fixture.take(22, &[Change::Watermark { subject, revision }]);
+        assert_eq!(paused.valid_at(), Revision(20));
+        assert!(renew(21).is_err());
+        assert_eq!(renew(22).unwrap().check(), Ok(()));
+        assert_eq!(acknowledge(&fixture), Acknowledge::UpTo(Revision(20)));
+        fixture.take(23, &[Change::TokenRevoked(id(1, 1))]);
+        assert_eq!(renew(23).unwrap_err().code(), "TOKEN_REVOKED");
+    }
+
+    #[tokio::test]
+    async fn a_renewed_hold_outlasts_its_signing_key_and_a_snapshot() {
+        let fixture = fixture(WhenStale::Refuse);
+        let first = hold(&fixture, 1);
+        fixture.take(21, &[Change::IssuerExpired(IssuerNumber(1))]);
+        let renewed = first.renewed(claims(), fixture.view.lineage()).unwrap();
+        fixture.examine(&Touched::AllUnseen);
+        assert_eq!(renewed.check(), Ok(()));
     }
 
     #[tokio::test]

@@ -285,11 +285,31 @@ impl Verifier {
         })
     }
 
+    /// The consistency token of the view. `None` before a node has answered.
+    #[must_use]
+    pub fn consistency_token(&self) -> Option<String> {
+        Some(self.0.shared.view()?.consistency_token().to_string())
+    }
+
     /// The cluster's issuer URL, the `iss` of its tokens. `None` before a node has answered.
     #[must_use]
     pub fn issuer(&self) -> Option<String> {
         let current = self.0.shared.current.load();
         current.as_ref().map(|current| current.issuer.clone())
+    }
+
+    /// The number of calls that are missing from the call log because this verifier's buffer was
+    /// full, or because the cluster refused its reports. Alert when the number grows.
+    #[must_use]
+    pub fn lost_calls(&self) -> u64 {
+        self.calls().lost()
+    }
+
+    /// For the gateway, which follows the connections and budgets itself.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn connections_gate(&self) -> &crate::PolicyGate {
+        &self.0.shared.connections_gate
     }
 
     /// The number of subscriptions that ended because a node violated the protocol, with changes

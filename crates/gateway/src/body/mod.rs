@@ -6,7 +6,7 @@ mod response;
 
 use std::sync::{Arc, OnceLock};
 
-use chancery_client::Ended;
+use chancery_client::{Ended, Reason};
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 pub(crate) use self::{
@@ -59,6 +59,7 @@ impl Stream {
         tracing::debug!(connection, %cut, "a stream was cut");
         let counter = match cut {
             Cut::Ended(Ended::Stale) => &meters.cut_stale,
+            Cut::Ended(Ended::Revoked(Reason::Expired { .. })) => &meters.cut_expired,
             Cut::Ended(_) => &meters.cut_revoked,
             Cut::TooOld => &meters.cut_too_old,
             Cut::Failed => &meters.cut_failed,

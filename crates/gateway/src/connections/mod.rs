@@ -4,7 +4,7 @@ mod table;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use chancery_client::{Client, v1};
+use chancery_client::{Client, PolicyGate, v1};
 use chancery_connection::{GatewayStatus, Refusal, SealingKey};
 use chancery_credential::Revision;
 use tokio::{
@@ -25,6 +25,10 @@ use crate::{
 
 /// How long a request waits for a connection that is newer than the table.
 const CATCH_UP: Duration = Duration::from_secs(2);
+/// How long the verifier may wait for a change before the stream is replaced. A node delays a change
+/// by up to 250 ms.
+const STALLED_AFTER: Duration = Duration::from_millis(500);
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Anyone can ask for the status, which reads the keys.
@@ -114,20 +118,30 @@ impl Connections {
     }
 
     /// Follows the connections at one node after another. It never returns.
-    pub(crate) async fn follow(&self, client: &Client) {
+    pub(crate) async fn follow(&self, client: &Client, gate: &PolicyGate) {
         let (mut pause, mut last_problem) = (MIN_PAUSE, String::new());
         loop {
+            // The first message is current, and may be large.
+            let mut stalled_after = FIRST_MESSAGE_TIMEOUT;
             let problem = match client
                 .watch_connections(v1::WatchConnectionsRequest {})
                 .await
             {
                 Ok(mut stream) => loop {
-                    match stream.message().await {
+                    let message = tokio::select! {
+                        biased;
+                        message = stream.message() => message,
+                        () = gate.overdue(stalled_after) => {
+                            break "the node did not send the latest change".to_owned();
+                        }
+                    };
+                    match message {
                         Ok(Some(message)) => self.update(message).await,
                         Ok(None) => break "the node ended the stream".to_owned(),
                         Err(status) => break status.message().to_owned(),
                     }
-                    pause = MIN_PAUSE;
+                    gate.set_applied(self.table.borrow().state);
+                    (pause, stalled_after) = (MIN_PAUSE, STALLED_AFTER);
                     last_problem.clear();
                 },
                 Err(error) if error.reason() == Some("UNKNOWN_KEY") => {

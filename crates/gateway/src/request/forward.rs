@@ -11,6 +11,7 @@ use hyper::upgrade::OnUpgrade;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
+    admit,
     authorize::{self, Buffering},
     metered,
     provided::Provided,
@@ -63,6 +64,7 @@ pub(super) async fn forward(
         .filter(|_| is_websocket);
     let accepts_trailers = hygiene::members(&head.headers, &header::TE).any(|it| it == b"trailers");
     let provided = Provided::of(&stream.secret, &route, &head)?;
+    let authorization = head.headers.remove(header::AUTHORIZATION);
     // From here on, the headers that are checked are those that are sent.
     hygiene::clean_request(&mut head.headers);
 
@@ -128,6 +130,8 @@ pub(super) async fn forward(
     let destination = Destination {
         dialer: &shared.dialer,
         verifier: &shared.verifier,
+        authorizer: &shared.authorizer,
+        bearer: (authorization.as_ref().and_then(admit::bearer)).unwrap_or_default(),
         token,
         pool: &agent.pool,
         upstream,

@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::Hold;
 use chancery_connection::{Authority, Refusal};
 use chancery_outbound::causes;
 use futures::future::{BoxFuture, TryFutureExt, select_ok};
@@ -30,7 +29,7 @@ use tower::ServiceExt;
 use super::{
     address::is_allowed,
     resolver::Resolver,
-    socket::{self, Socket, SocketHandle},
+    socket::{self, Permission, Socket, SocketHandle},
 };
 use crate::{
     Config, Error,
@@ -108,14 +107,14 @@ impl Dialer {
     pub(super) async fn dial(
         &self,
         server: &Arc<Authority>,
-        hold: Hold,
+        hold: Box<dyn Permission>,
         offers_http2: bool,
     ) -> Result<(TlsStream<Socket>, SocketHandle), Refusal> {
         let uri = format!("https://{}:{}", server.host(), server.port()).parse::<Uri>();
         let uri = uri.map_err(|error| unreachable(server, &error))?;
         let hop = self.hop(server, &uri)?;
         let connecting = self.connect(&hop, server);
-        let (mut socket, handle) = socket::open(Box::new(hold), connecting, &self.guards).await?;
+        let (mut socket, handle) = socket::open(hold, connecting, &self.guards).await?;
         let failed = |error: &dyn std::error::Error| match handle.ended() {
             Some(ended) => refusals::ended(&ended),
             None => unreachable(server, error),

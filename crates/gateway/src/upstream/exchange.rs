@@ -24,7 +24,7 @@ pub(crate) async fn exchange(
     server: &Arc<Authority>,
     request: Request<Full<Bytes>>,
 ) -> Result<Response<Bytes>, Refusal> {
-    let (tls, _socket) = dialer.dial(server, hold, false).await?;
+    let (tls, _socket) = dialer.dial(server, Box::new(hold), false).await?;
     let handshake = http1::handshake(TokioIo::new(tls)).await;
     let (mut sender, connection) = handshake.map_err(|error| unreachable(server, &error))?;
     tokio::spawn(connection);

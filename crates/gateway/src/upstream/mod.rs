@@ -24,8 +24,10 @@ pub(crate) use self::{
     dial::Dialer,
     exchange::exchange,
     pool::{Lease, Pool},
+    socket::Permission,
 };
 use crate::{
+    authorization::Authorizer,
     body::RequestBody,
     connections::Upstream,
     refusals::{self, INVALID_TARGET, UNREACHABLE, UPSTREAM_FAILED},
@@ -38,7 +40,10 @@ const POOLED_ATTEMPTS: usize = 3;
 pub(crate) struct Destination<'a> {
     pub(crate) dialer: &'a Dialer,
     pub(crate) verifier: &'a Verifier,
+    pub(crate) authorizer: &'a Authorizer,
     pub(crate) token: &'a Accepted,
+    /// The text of the token.
+    pub(crate) bearer: &'a str,
     pub(crate) pool: &'a Arc<Pool>,
     pub(crate) upstream: &'a Upstream,
 }

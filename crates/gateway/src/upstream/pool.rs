@@ -30,7 +30,7 @@ use super::{
     dial::unreachable,
     socket::{Socket, SocketHandle},
 };
-use crate::{body::RequestBody, refusals};
+use crate::{authorization::Authorization, body::RequestBody, refusals};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -189,9 +189,8 @@ async fn in_time(
 impl Link {
     async fn open(to: &Destination<'_>, offers_http2: bool) -> Result<Arc<Self>, Refusal> {
         let server = &to.upstream.authority;
-        let hold = to
-            .verifier
-            .hold(to.token)
+        let hold = Authorization::new(to.verifier, to.authorizer, to.token, to.bearer)
+            .map(Box::new)
             .map_err(|ended| refusals::ended(&ended))?;
         let (tls, socket) = to.dialer.dial(server, hold, offers_http2).await?;
         let sender = match tls.get_ref().1.alpn_protocol() {

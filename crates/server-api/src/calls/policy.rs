@@ -79,8 +79,12 @@ impl Policy {
             }) {
                 return false;
             }
+            // The state is never behind the directory, and knows its revision.
+            let (current, revision) =
+                (self.replica.consensus).read_state(|state| (state.slowed(), state.revision()));
             let message = v1::WatchCallPolicyResponse {
-                throttles: in_force(&throttles, now_ms),
+                consistency_token: self.replica.token_for(revision),
+                throttles: in_force(&current, now_ms),
                 sensitive_audiences: settings.sensitive.iter().map(ToString::to_string).collect(),
             };
             let is_changed = published.as_ref().is_none_or(|it| it.message != message);

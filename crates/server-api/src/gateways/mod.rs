@@ -3,6 +3,7 @@
 mod enforcement;
 mod list;
 mod messages;
+mod streams;
 mod watch;
 
 use std::{pin::Pin, sync::Arc};
@@ -13,7 +14,7 @@ use chancery_server_listener::{
     caller::{Caller, refuse},
     scheduler::FairScheduler,
 };
-use chancery_server_replica::{Replica, parse};
+use chancery_server_replica::{Replica, feed::recent::Recent, parse};
 use chancery_wire::v1::{self, gateway_service_server::GatewayService};
 use futures::Stream;
 use tonic::{Code, Request, Response, Status};
@@ -27,6 +28,7 @@ pub(crate) struct Gateways {
     pub scheduler: FairScheduler,
     pub tokens: Tokens,
     pub latest: Arc<watch::Latest>,
+    pub recent: Arc<Recent>,
 }
 
 /// The key that the caller proved, if it is a gateway's. The table of routes admits every service.
@@ -138,6 +140,14 @@ impl GatewayService for Gateways {
         let (caller, message) = split(request)?;
         let assertion = self.tokens.assertion_for(&caller, &message.token).await?;
         Ok(Response::new(v1::MintAssertionResponse { assertion }))
+    }
+
+    async fn authorize_streams(
+        &self,
+        request: Request<v1::AuthorizeStreamsRequest>,
+    ) -> Result<Response<v1::AuthorizeStreamsResponse>, Status> {
+        let (caller, message) = split(request)?;
+        self.authorize(&caller, &message).await.map(Response::new)
     }
 
     async fn await_gateways(

@@ -304,6 +304,11 @@ pub const ROUTES: &[Route] = &[
     route("/chancery.v1.FindingService/List", &[ReadRegistry], Urgent),
     route("/chancery.v1.FindingService/Slow", &[SlowAgents], Urgent),
     route(
+        "/chancery.v1.GatewayService/AuthorizeStreams",
+        &[WatchConnections],
+        Urgent,
+    ),
+    route(
         "/chancery.v1.GatewayService/AwaitGateways",
         &[Introduce],
         Urgent,

@@ -183,6 +183,7 @@ fn an_auditor_changes_nothing_and_an_agent_asks_for_itself() {
             "CallService/ReportCalls",
             "CallService/WatchCallPolicy",
             "CertificateService/Authorities",
+            "GatewayService/AuthorizeStreams",
             "GatewayService/AwaitGateways",
             "GatewayService/MintAssertion",
             "GatewayService/WatchConnections",

@@ -404,6 +404,11 @@ enum GrantMismatch {
     Suspended(GrantSetName),
 }
 
+/// Whether one grant covers a whole request for a connection.
+pub(super) fn covers_connection(grant: &Grant, wanted: &TokenRequest, now: u64) -> bool {
+    missing(wanted, true, grant, now).is_none()
+}
+
 fn missing(
     wanted: &TokenRequest,
     is_connection: bool,

@@ -1,7 +1,8 @@
 //! Tokens for connections.
 
 use chancery_authority::{
-    Command, Connection, ConnectionSpec, Provider, SealedSecret, Upstream, UpstreamCredential,
+    Command, Connection, ConnectionSpec, People, PlatformKeys, PlatformRule, PlatformSpec,
+    Provider, SealedSecret, Upstream, UpstreamCredential,
 };
 use chancery_credential::{
     Algorithm, Claims, Conditions, Grant, Restrictions, Subject, ToolCalls, UnverifiedToken,
@@ -11,7 +12,7 @@ use chancery_server_replica::test_support::{agent, grant, key};
 
 use super::{
     AssertionError, AssertionRequest, Bearer, Delegator, MintError, Requester, SignedIn,
-    TokenRequest,
+    TokenRequest, authorize_stream,
     test_support::{MinterFixture, NOW, certificate},
 };
 
@@ -252,4 +253,52 @@ fn an_assertion_names_the_acting_agent_of_a_valid_token_for_the_connection() {
     (node.fixture).order(Command::Suspend(Subject::Agent(triage)));
     let refused = trade(&node, &token);
     assert!(matches!(refused, Err(AssertionError::Invalid(_))));
+}
+
+#[test]
+fn a_stream_for_a_person_needs_the_persons_grant_and_names_the_agents_current_owners() {
+    let mut node = node();
+    create_connection(&mut node);
+    let person = SignedIn {
+        id: "spiffe://example.org/people/ann".parse().unwrap(),
+        grant_set: "triage".parse().unwrap(),
+        expires_at: NOW.wall + 60,
+        is_barred: &|| false,
+    };
+    let mut token = claims(&mint(&node, "triage", Some(Delegator::Person(&person))).unwrap());
+    let owners = std::mem::replace(&mut token.own, vec!["previous".parse().unwrap()]);
+    let authorize = |MinterFixture { fixture, .. }: &MinterFixture| {
+        authorize_stream(
+            &token,
+            &fixture.state,
+            &fixture.directory,
+            token.exp * 1_000,
+        )
+    };
+    assert!(authorize(&node).is_err(), "no provider names the person");
+    node.fixture.order(Command::PutPlatform(PlatformSpec {
+        name: "sso".parse().unwrap(),
+        issuer: "https://issuer.example".to_owned(),
+        audience: "chancery".to_owned(),
+        keys: PlatformKeys::Given("{}".to_owned()),
+        review_url: String::new(),
+        rules: vec![PlatformRule {
+            claims: Vec::new(),
+            agent: "spiffe://example.org/people/{sub}".to_owned(),
+            like: None,
+            lifetime_ms: 3_600_000,
+            people: Some(Box::new(People {
+                grant_set: person.grant_set.clone(),
+                agents: Vec::new(),
+            })),
+            operators: None,
+        }],
+    }));
+    assert_eq!(authorize(&node).unwrap().owners, owners);
+    node.fixture.order(Command::PutGrantSet {
+        name: person.grant_set,
+        grants: near_misses(),
+        keep_tokens: true,
+    });
+    assert!(authorize(&node).is_err());
 }

@@ -7,6 +7,7 @@
 //! - [`Delegator`]: for whom a token is minted when another one is exchanged.
 //! - [`AssertionRequest`]: an assertion that a gateway presents to a connection's provider.
 //! - [`SingleUse`]: single-use tokens.
+//! - [`authorize_stream`]: whether a gateway's open stream may continue.
 
 mod assertion;
 mod authorize;
@@ -20,6 +21,7 @@ mod delegation_tests;
 mod minter;
 mod redemption;
 mod single_use;
+mod stream;
 #[cfg(any(test, feature = "test-support"))]
 pub mod test_support;
 #[cfg(test)]
@@ -34,3 +36,4 @@ pub use delegate::{Delegator, SignedIn};
 pub use minter::{MintError, Minter, Requester};
 pub use redemption::{RedeemError, Redemption};
 pub use single_use::{Redeemed, SingleUse};
+pub use stream::{StreamGrant, StreamRefusal, authorize_stream};

@@ -37,6 +37,8 @@ struct RevisionChanges {
     revision: Revision,
     changes: Arc<[Change]>,
     weight: usize,
+    /// See [`Event::OnlyGrantsNarrowed`].
+    only_grants: bool,
 }
 
 /// The changes of one revision, shared by all that send them.
@@ -61,6 +63,18 @@ impl Recent {
     /// The last revision at which something was revoked, or may have been.
     pub fn revoked_at(&self) -> Revision {
         self.ring.read().revoked_at
+    }
+
+    /// Whether it is certain that each watermark of `subject` after `since` only took grants away.
+    pub fn only_grants_narrowed(&self, subject: &Subject, since: Revision) -> bool {
+        let ring = self.ring.read();
+        let first = ring.steps.partition_point(|step| step.revision <= since);
+        let others = ring.steps.range(first..).filter(|step| !step.only_grants);
+        let mut changes = others.flat_map(|step| step.changes.iter());
+        since >= ring.since
+            && !changes.any(
+                |it| matches!(it, Change::Watermark { subject: revoked, .. } if revoked == subject),
+            )
     }
 
     /// About how many bytes the changes take.
@@ -122,6 +136,7 @@ impl Consumer for Recent {
             revision,
             changes,
             weight,
+            only_grants: events.contains(&Event::OnlyGrantsNarrowed),
         });
         while ring.changes > self.max_changes || ring.weight > self.max_bytes {
             ring.pop();

@@ -88,6 +88,7 @@ impl VerifierSession {
         let terms = terms(&context, requested_ms, watcher.is_gateway)?;
         let response = v1::WatchResponse {
             event: Some(Event::Terms(terms.clone())),
+            policy: None,
         };
         let verifier_session = Self {
             context,

@@ -223,7 +223,10 @@ fn response(context: &RevocationFeed, update: Update) -> v1::WatchResponse {
         }),
         Update::Event(event) => event,
     };
-    v1::WatchResponse { event: Some(event) }
+    v1::WatchResponse {
+        event: Some(event),
+        policy: Some(context.subscriptions.policy_revisions()),
+    }
 }
 
 pub fn change(change: &Change) -> v1::ViewChange {

@@ -210,6 +210,7 @@ impl Narrator {
                 let (last, others) = events.split_last().unwrap();
                 let told = others
                     .iter()
+                    .filter(|event| **event != Event::OnlyGrantsNarrowed)
                     .map(|event| format!("    {}", self.event(event)));
                 let answer = format!("  {now}: {}", said(last));
                 std::iter::once(answer).chain(told).collect()
@@ -242,6 +243,7 @@ impl Narrator {
             Event::EverythingSuspended(suspended) => format!("everything suspended: {suspended}"),
             Event::TimeWentBack => "time went back".to_owned(),
             Event::StandingLost => "somebody lost their standing".to_owned(),
+            Event::OnlyGrantsNarrowed => panic!("it only qualifies a watermark"),
             Event::Answer { .. } => panic!("the answer is last"),
         }
     }

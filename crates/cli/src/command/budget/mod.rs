@@ -181,7 +181,7 @@ async fn change(
         budget,
         limit,
         previous_limit,
-        committed,
+        committed: delivery::qualify(committed, &gateways),
         gateways,
     };
     output.record(&view, &COLUMNS)?;

@@ -10,7 +10,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::Registry;
-use crate::{failure::Failure, output::Output};
+use crate::{failure::Failure, order::CommittedView, output::Output};
 
 /// How long a gateway may take to receive a change.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -151,6 +151,20 @@ async fn wait_until(
     };
     let probes = probe_until(gateways, is_final).await;
     probes.into_iter().map(delivery).collect()
+}
+
+/// Withdraws the claim of enforcement if a gateway still serves without the change. A gateway of an
+/// earlier release acknowledges budgets and connections that it has not received.
+pub fn qualify(mut committed: CommittedView, deliveries: &[Delivery]) -> CommittedView {
+    if deliveries
+        .iter()
+        .any(|it| matches!(it.state, State::Behind | State::CannotOpen))
+    {
+        (committed.state, committed.at_most_ms) = ("committed", None);
+        (committed.gateways, committed.verifiers) = (false, false);
+        "committed, not yet in effect at every gateway".clone_into(&mut committed.reached);
+    }
+    committed
 }
 
 /// Warns about each gateway that lacks the change, and fails if one cannot open a secret.

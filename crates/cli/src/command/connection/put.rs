@@ -326,13 +326,14 @@ impl<'a> Change<'a> {
             Failure::unwell("the change was made, but the gateways could not be listed afterwards")
                 .next("run `chancery doctor` to check the nodes and the gateways")
         })?;
+        let gateways = delivery::wait(&changed, &[&spec.name]).await;
         Ok(PutView {
             name: spec.name.clone(),
             audience: audience(&spec.name),
             hosts: hosts_of(spec),
             sealing_key_id: key_id,
-            committed,
-            gateways: delivery::wait(&changed, &[&spec.name]).await,
+            committed: delivery::qualify(committed, &gateways),
+            gateways,
             granted_to: Vec::new(),
             setup: None,
         })

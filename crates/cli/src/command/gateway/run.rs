@@ -5,6 +5,7 @@ use std::{ffi::OsString, net::SocketAddr, path::PathBuf};
 use chancery_connection::Authority;
 use chancery_gateway::{Config, Error, Gateway, IpNet, Limits};
 use clap::Args;
+use futures::FutureExt;
 use serde_json::json;
 
 use super::directory::DirectoryArgs;
@@ -199,5 +200,7 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
             health.unwrap_or_default()
         ))?;
     }
+    // Supervisors may repeat SIGTERM, so only Ctrl-C ends a drain early.
+    let stopped = stopped.map(|()| tokio::signal::ctrl_c().map(drop));
     gateway.serve(stopped).await.map_err(Failure::local)
 }

@@ -34,6 +34,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 #[derive(Default)]
 struct FakeNode {
     revision: AtomicU64,
+    /// When the connections last changed.
+    connections: AtomicU64,
     is_silent: AtomicBool,
     /// It answers from the state that it had a second ago.
     is_cut_off: AtomicBool,
@@ -175,8 +177,16 @@ impl RevocationService for Service {
             std::future::ready(ping.and_then(|ping| node.answer(ping)))
         });
         let sent = beginning.chain(answers).chain(stream::pending());
-        Ok(Response::new(Box::pin(sent.map(|event| {
-            Ok(v1::WatchResponse { event: Some(event) })
+        let node = self.0.clone();
+        Ok(Response::new(Box::pin(sent.map(move |event| {
+            let connections = node.connections.load(Ordering::SeqCst);
+            Ok(v1::WatchResponse {
+                event: Some(event),
+                policy: Some(v1::PolicyRevisions {
+                    throttles: 0,
+                    connections,
+                }),
+            })
         }))))
     }
 }
@@ -339,4 +349,21 @@ async fn a_node_that_falls_silent_is_left_for_one_that_answers() {
     until("it accepted nothing", || verifier.age().is_none()).await;
     silent.is_silent.store(false, Ordering::SeqCst);
     until("it was back", || verifier.age().is_some()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_verifier_that_lacks_a_policy_does_not_acknowledge_it_and_goes_stale() {
+    let node = FakeNode::at(20);
+    let verifier = verifier(std::slice::from_ref(&node));
+    let gate = verifier.connections_gate();
+    gate.set_applied(node.state().1.parse().ok());
+    gate.set_enforced(true);
+    verifier.ready(PATIENCE).await.unwrap();
+    node.connections.store(25, Ordering::SeqCst);
+    node.revision.store(25, Ordering::SeqCst);
+    until("it was stale", || verifier.age().is_none()).await;
+    let reported = || node.reported.load(Ordering::SeqCst);
+    assert_eq!(reported(), 20);
+    gate.set_applied(node.state().1.parse().ok());
+    until("it acknowledged the change", || reported() == 25).await;
 }

@@ -30,15 +30,16 @@ use crate::refusals;
 /// How long an unused socket may take to deliver its last bytes.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// What a socket needs of a [`Hold`].
-pub(super) trait Permission: Send + 'static {
-    fn check(&self) -> Result<(), Ended>;
+/// What allows a socket to be used.
+pub(crate) trait Permission: Send + 'static {
+    /// `Pending` while the socket is paused. Only [`Self::poll_ended`] ends a pause.
+    fn check(&self) -> Poll<Result<(), Ended>>;
     fn poll_ended(&mut self, cx: &mut Context<'_>) -> Poll<Ended>;
 }
 
 impl Permission for Hold {
-    fn check(&self) -> Result<(), Ended> {
-        Self::check(self)
+    fn check(&self) -> Poll<Result<(), Ended>> {
+        Poll::Ready(Self::check(self))
     }
 
     fn poll_ended(&mut self, cx: &mut Context<'_>) -> Poll<Ended> {
@@ -67,6 +68,8 @@ struct Open {
     hold: Box<dyn Permission>,
     /// The tasks that wait on the socket. Closing a socket does not wake them by itself.
     wakers: [Option<Waker>; 3],
+    /// Whether an operation waits for a pause to end.
+    is_paused: bool,
     has_stream: bool,
     has_handle: bool,
 }
@@ -106,6 +109,7 @@ pub(super) async fn open(
                 tcp,
                 hold,
                 wakers: Default::default(),
+                is_paused: false,
                 has_stream: true,
                 has_handle: true,
             })),
@@ -145,6 +149,10 @@ impl Shared {
         };
         if let Poll::Ready(ended) = open.hold.poll_ended(cx) {
             self.ended.get_or_init(|| ended);
+        }
+        if open.is_paused && open.hold.check().is_ready() {
+            open.is_paused = false;
+            open.wakers.iter().flatten().for_each(Waker::wake_by_ref);
         }
         open.register(Waiter::Guard, cx);
         // A server that answers the close, or ignores it and sends on, needs no more time.
@@ -187,7 +195,12 @@ impl Shared {
         let Some(open) = open.as_mut() else {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         };
-        if let Err(ended) = open.hold.check() {
+        let Poll::Ready(checked) = open.hold.check() else {
+            open.is_paused = true;
+            open.register(waiter, cx);
+            return Poll::Pending;
+        };
+        if let Err(ended) = checked {
             self.ended.get_or_init(|| ended);
             open.wake_guard();
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));

@@ -12,6 +12,7 @@ use super::*;
 #[derive(Default)]
 struct Control {
     has_ended: AtomicBool,
+    is_paused: AtomicBool,
     waker: AtomicWaker,
     released: CancellationToken,
 }
@@ -19,16 +20,19 @@ struct Control {
 struct TestHold(Arc<Control>);
 
 impl Permission for TestHold {
-    fn check(&self) -> Result<(), Ended> {
+    fn check(&self) -> Poll<Result<(), Ended>> {
         match self.0.has_ended.load(Ordering::SeqCst) {
-            true => Err(Ended::Restored),
-            false => Ok(()),
+            true => Poll::Ready(Err(Ended::Restored)),
+            false if self.0.is_paused.load(Ordering::SeqCst) => Poll::Pending,
+            false => Poll::Ready(Ok(())),
         }
     }
 
     fn poll_ended(&mut self, cx: &mut Context<'_>) -> Poll<Ended> {
         self.0.waker.register(cx.waker());
-        self.check().err().map_or(Poll::Pending, Poll::Ready)
+        std::task::ready!(self.check())
+            .err()
+            .map_or(Poll::Pending, Poll::Ready)
     }
 }
 
@@ -126,4 +130,18 @@ async fn a_response_that_outlives_its_socket_learns_that_the_token_has_ended() {
     handle.closed().await;
     control.stop().await;
     assert_eq!(handle.ended(), Some(Ended::Restored));
+}
+
+#[tokio::test]
+async fn a_paused_socket_writes_nothing_until_it_resumes() {
+    let (mut socket, _handle, control, mut server) = connected().await;
+    socket.write_u8(1).await.unwrap();
+    control.is_paused.store(true, Ordering::SeqCst);
+    assert!(socket.write_u8(2).now_or_never().is_none());
+    let writer = tokio::spawn(async move { socket.write_u8(3).await.map(|()| socket) });
+    tokio::task::yield_now().await;
+    control.is_paused.store(false, Ordering::SeqCst);
+    control.waker.wake();
+    let _socket = writer.await.unwrap().unwrap();
+    assert_eq!(server.read_u16().await.unwrap(), 0x0103);
 }

@@ -28,6 +28,7 @@ use chancery_consensus::{Consumer, VerifierLevel, Verifiers};
 use chancery_credential::Revision;
 use chancery_revocation::{BootTime, View};
 use chancery_server_listener::caller::QuotaKey;
+use chancery_wire::v1;
 use gateways::Gateways;
 use parking_lot::Mutex;
 use table::{Entry, VerifierList};
@@ -48,6 +49,10 @@ pub struct Subscriptions {
     horizon_ms: AtomicU64,
     /// The same for gateways.
     gateway_horizon_ms: AtomicU64,
+    /// No throttle has changed after this revision.
+    throttles_at: AtomicU64,
+    /// No connection or budget has changed after this revision.
+    connections_at: AtomicU64,
     serving: OnceLock<Serving>,
     lists: Mutex<Lists>,
     /// Changes when other settings are in force. The directory has them by then.
@@ -93,6 +98,8 @@ impl Default for Subscriptions {
         Self {
             horizon_ms: AtomicU64::new(0),
             gateway_horizon_ms: AtomicU64::new(0),
+            throttles_at: AtomicU64::new(0),
+            connections_at: AtomicU64::new(0),
             serving: OnceLock::new(),
             lists: Mutex::new(Lists {
                 others: VerifierList::with_limits(MAX_ROWS, MAX_PER_PRINCIPAL),
@@ -140,11 +147,13 @@ impl Subscriptions {
         let [others, gateways] = self.publish_least(&mut lists, now);
         let least = match level {
             VerifierLevel::All => [others, gateways],
-            // A gateway reports revisions that revoke nothing only with its regular pings, and no
-            // command should wait for those. Read after `published`, the view revision is at least
+            // A gateway reports revisions that do not affect it only with its regular pings, and no
+            // command should wait for those. Read after `published`, these revisions include
             // the last change up to there.
             VerifierLevel::Gateways => {
-                let last_change = serving.view.view_revision();
+                let policy = self.policy_revisions();
+                let policy = Revision(policy.throttles.max(policy.connections));
+                let last_change = serving.view.view_revision().max(policy);
                 [None, gateways.filter(|least| *least < last_change)]
             }
         };
@@ -152,6 +161,14 @@ impl Subscriptions {
             .into_iter()
             .chain([lists.gateways.before_removal(now)]);
         Some(limits.flatten().fold(published, Revision::min))
+    }
+
+    /// When the policies last changed. It covers every revision that was published before the call.
+    pub(crate) fn policy_revisions(&self) -> v1::PolicyRevisions {
+        v1::PolicyRevisions {
+            throttles: self.throttles_at.load(Ordering::Acquire),
+            connections: self.connections_at.load(Ordering::Acquire),
+        }
     }
 
     const fn horizon_ms(&self, level: VerifierLevel) -> &AtomicU64 {
@@ -257,9 +274,15 @@ impl Verifiers for Subscriptions {
     }
 }
 
-/// Gets new settings and gateways before their revision is published.
+/// Gets new settings, policies and gateways before their revision is published.
 impl Consumer for Subscriptions {
-    fn publish(&self, state: &State, _: Revision, events: &[Event]) {
+    fn publish(&self, state: &State, revision: Revision, events: &[Event]) {
+        if events.contains(&Event::FindingsChanged) {
+            self.throttles_at.store(revision.0, Ordering::Release);
+        }
+        if events.contains(&Event::ConnectionsChanged) {
+            self.connections_at.store(revision.0, Ordering::Release);
+        }
         let changed = |event: &Event| matches!(event, Event::SettingsChanged);
         if events.iter().any(changed)
             && let Some(settings) = state.settings()
@@ -272,6 +295,9 @@ impl Consumer for Subscriptions {
     }
 
     fn replace(&self, state: &State) {
+        for changed_at in [&self.throttles_at, &self.connections_at] {
+            changed_at.store(state.revision().0, Ordering::Release);
+        }
         if let Some(settings) = state.settings() {
             self.use_settings(settings);
         }

@@ -1,0 +1,84 @@
+//! Keeps a verifier's view from getting ahead of a policy that arrives on another stream.
+
+use std::time::Duration;
+
+use chancery_credential::{ConsistencyToken, Lineage, Revision};
+use tokio::sync::watch;
+
+/// How far one policy has arrived. The verifier applies no message until the policy is as new as the
+/// message requires. A verifier that lacks a change therefore does not acknowledge it, and goes stale.
+#[derive(Debug, Default)]
+pub struct PolicyGate(watch::Sender<Progress>);
+
+#[derive(Debug, Default)]
+struct Progress {
+    is_enforced: bool,
+    applied: Option<ConsistencyToken>,
+    required: Option<ConsistencyToken>,
+}
+
+impl Progress {
+    fn has(&self, state: ConsistencyToken) -> bool {
+        (self.applied)
+            .is_some_and(|it| it.lineage == state.lineage && it.revision >= state.revision)
+    }
+
+    fn is_behind(&self) -> bool {
+        self.is_enforced && self.required.is_some_and(|state| !self.has(state))
+    }
+}
+
+impl PolicyGate {
+    /// Sets whether the verifier waits for this policy. At first it does not.
+    pub fn set_enforced(&self, is_enforced: bool) {
+        self.0.send_modify(|it| it.is_enforced = is_enforced);
+    }
+
+    /// Records the state whose policy is now in effect.
+    pub fn set_applied(&self, state: Option<ConsistencyToken>) {
+        self.0.send_modify(|it| it.applied = state);
+    }
+
+    /// Returns once the verifier has been waiting for this long, which suggests that the policy's
+    /// stream has stalled.
+    pub async fn overdue(&self, after: Duration) {
+        loop {
+            self.until(Progress::is_behind).await;
+            let caught_up = self.until(|it| !it.is_behind());
+            if tokio::time::timeout(after, caught_up).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Whether the policy of a later state is already in effect.
+    pub(super) fn is_past(&self, state: ConsistencyToken) -> bool {
+        let progress = self.0.borrow();
+        progress.has(state) && progress.applied != Some(state)
+    }
+
+    /// Waits until the policy of this revision is in effect.
+    pub(crate) async fn require(&self, lineage: Lineage, revision: Revision) {
+        let state = ConsistencyToken { lineage, revision };
+        self.0
+            .send_if_modified(|it| it.required.replace(state) != Some(state));
+        if self.0.borrow().is_behind() {
+            self.until(|it| !it.is_behind()).await;
+        }
+    }
+
+    /// The revision of the policy in effect, or 0 if it is of another lineage.
+    pub(crate) fn applied(&self, lineage: Lineage) -> Revision {
+        let applied = self.0.borrow().applied.filter(|it| it.lineage == lineage);
+        applied.map_or(Revision(0), |it| it.revision)
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<impl Sized + use<>> {
+        self.0.subscribe()
+    }
+
+    async fn until(&self, condition: impl FnMut(&Progress) -> bool) {
+        // The sender is a part of `self`, so the channel stays open.
+        let _ = self.0.subscribe().wait_for(condition).await;
+    }
+}

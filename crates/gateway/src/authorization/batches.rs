@@ -1,0 +1,174 @@
+//! Sends the sockets' questions to a node in batches. Equal questions are sent once.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use chancery_client::{Client, Error, Verifier, v1};
+use chancery_credential::{ConsistencyToken, GrantSetName, OwnerName, Revision};
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::JoinSet,
+    time::Instant,
+};
+use tonic::Code;
+
+/// A node accepts 64 KiB, and the last question of a batch may add a token of 8 KiB and its names.
+const BATCH_BYTES: usize = 40 << 10;
+const MAX_IN_FLIGHT: usize = 8;
+/// How long nothing is asked after a node of an earlier release has answered. Nodes penalize a caller
+/// for many refused requests.
+const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(5);
+
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct Question {
+    pub(super) bearer: Arc<str>,
+    pub(super) valid_at: Revision,
+    pub(super) previous: Option<Arc<Renewal>>,
+}
+
+/// A node's confirmation. See [`v1::StreamAuthorization`].
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct Renewal {
+    pub(super) state: ConsistencyToken,
+    pub(super) until: Instant,
+    pub(super) owners: Vec<OwnerName>,
+    pub(super) sets: Vec<GrantSetName>,
+}
+
+#[derive(Clone)]
+pub(super) enum Decision {
+    Confirmed(Arc<Renewal>),
+    Refused,
+    /// The node is of an earlier release.
+    Unsupported,
+    Unavailable,
+}
+
+type Queued = (Question, oneshot::Sender<Decision>);
+type Batch = Vec<(Question, Vec<oneshot::Sender<Decision>>)>;
+
+#[derive(Clone)]
+pub(crate) struct Authorizer(mpsc::UnboundedSender<Queued>);
+
+impl Authorizer {
+    /// Starts a task that ends when the last clone is dropped.
+    pub(crate) fn start(client: Client, verifier: Verifier) -> Self {
+        let (sender, queue) = mpsc::unbounded_channel();
+        tokio::spawn(run(queue, client, verifier));
+        Self(sender)
+    }
+
+    pub(super) fn ask(&self, question: Question) -> oneshot::Receiver<Decision> {
+        let (sender, receiver) = oneshot::channel();
+        // If the task has ended, the receiver reports it.
+        let _ = self.0.send((question, sender));
+        receiver
+    }
+}
+
+async fn run(mut queue: mpsc::UnboundedReceiver<Queued>, client: Client, verifier: Verifier) {
+    let (mut in_flight, mut unsupported_until) = (JoinSet::new(), Instant::now());
+    loop {
+        let first = tokio::select! {
+            biased;
+            Some(supported) = in_flight.join_next() => {
+                if matches!(supported, Ok(false)) {
+                    unsupported_until = Instant::now() + UNSUPPORTED_PAUSE;
+                }
+                continue;
+            }
+            first = queue.recv(), if in_flight.len() < MAX_IN_FLIGHT => first,
+        };
+        let Some(first) = first else { return };
+        let batch = fill(first, &mut queue);
+        if Instant::now() < unsupported_until {
+            answer(batch, std::iter::repeat(Decision::Unsupported));
+        } else if !batch.is_empty() {
+            let min_revision = verifier.consistency_token().unwrap_or_default();
+            in_flight.spawn(send(client.clone(), min_revision, batch));
+        }
+    }
+}
+
+fn fill(first: Queued, queue: &mut mpsc::UnboundedReceiver<Queued>) -> Batch {
+    let (mut batch, mut bytes) = (HashMap::<_, Vec<_>>::new(), 0);
+    let queued = std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()));
+    for (question, sender) in queued.filter(|(_, sender)| !sender.is_closed()) {
+        if !batch.contains_key(&question) {
+            bytes += prost::Message::encoded_len(&question.message());
+        }
+        batch.entry(question).or_default().push(sender);
+        if bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    batch.into_iter().collect()
+}
+
+/// Returns `false` if the node does not have the method.
+async fn send(client: Client, min_revision: String, batch: Batch) -> bool {
+    let streams = batch.iter().map(|(it, _)| it.message()).collect();
+    let sent_at = Instant::now();
+    match client
+        .authorize_streams(v1::AuthorizeStreamsRequest {
+            min_revision,
+            streams,
+        })
+        .await
+    {
+        Ok(response) => {
+            let decisions = response.authorizations.iter().map(|it| {
+                let renewal = Renewal::read(it, &response.consistency_token, sent_at);
+                renewal.map_or(Decision::Refused, |it| Decision::Confirmed(Arc::new(it)))
+            });
+            answer(batch, decisions);
+        }
+        Err(Error::Refused(refusal))
+            if refusal.code == Code::Unimplemented || refusal.reason == "METHOD_NOT_IN_TABLE" =>
+        {
+            answer(batch, std::iter::repeat(Decision::Unsupported));
+            return false;
+        }
+        Err(error) => tracing::warn!(%error, "cannot authorize open streams again"),
+    }
+    true
+}
+
+fn answer(batch: Batch, decisions: impl Iterator<Item = Decision>) {
+    for ((_, senders), decision) in batch.into_iter().zip(decisions) {
+        for sender in senders {
+            // The socket may have closed.
+            let _ = sender.send(decision.clone());
+        }
+    }
+}
+
+impl Question {
+    fn message(&self) -> v1::OpenStream {
+        let owners = self.previous.iter().flat_map(|it| &it.owners);
+        let sets = self.previous.iter().flat_map(|it| &it.sets);
+        v1::OpenStream {
+            token: self.bearer.to_string(),
+            valid_at_revision: self.valid_at.0,
+            owners: owners.map(ToString::to_string).collect(),
+            grant_sets: sets.map(ToString::to_string).collect(),
+        }
+    }
+}
+
+impl Renewal {
+    /// `None` for a refusal, and for an answer that this gateway cannot read.
+    fn read(answer: &v1::StreamAuthorization, state: &str, sent_at: Instant) -> Option<Self> {
+        if answer.valid_for_ms == 0 {
+            tracing::debug!(why = answer.refusal, "a stream was not authorized again");
+            return None;
+        }
+        let owners = answer.owners.iter().map(|it| it.parse().ok());
+        let sets = answer.grant_sets.iter().map(|it| it.parse().ok());
+        Some(Self {
+            state: state.parse().ok()?,
+            until: sent_at.checked_add(Duration::from_millis(answer.valid_for_ms))?,
+            owners: owners.collect::<Option<_>>()?,
+            sets: sets.collect::<Option<_>>()?,
+        })
+    }
+}

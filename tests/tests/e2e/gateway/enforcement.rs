@@ -1,0 +1,86 @@
+//! Once a budget, a throttle or a connection is reported as enforced, no gateway serves without it.
+
+use std::time::Duration;
+
+use chancery_client::v1;
+use chancery_tests::{
+    agent::Agent,
+    cluster::Cluster,
+    gateway::{Caller, Deployment},
+    until::until,
+};
+use rustix::process::Signal;
+
+const GRANT: &str = "connection:api GET /";
+
+async fn forwarded_of_ten(caller: &Caller) -> usize {
+    let mut forwarded = 0;
+    for _ in 0..10 {
+        forwarded += usize::from(caller.get("/small").await.status.is_success());
+    }
+    forwarded
+}
+
+/// Uses the API, because the CLI also asks the gateways themselves.
+async fn enforce_budget(deployment: &Deployment, node: usize, agent: &Agent, limit: u64) {
+    let operator = deployment.cluster.operator_at(node);
+    let key = Some(v1::BudgetKey {
+        connection: "api".to_owned(),
+        subject: Some(v1::budget_key::Subject::Agent(agent.id.clone())),
+        unit: v1::BudgetUnit::Calls.into(),
+        period: v1::BudgetPeriod::Month.into(),
+    });
+    let put = operator.put_budget(v1::PutBudgetRequest {
+        meta: None,
+        key,
+        limit,
+    });
+    let request = v1::AwaitGatewaysRequest {
+        consistency_token: put.await.unwrap().committed.unwrap().consistency_token,
+        wait_at_most: Duration::from_secs(1).try_into().ok(),
+    };
+    let enforced = || async {
+        operator
+            .await_gateways(request.clone())
+            .await
+            .ok()
+            .filter(|it| it.enforced)
+    };
+    until("the budget was enforced", enforced).await;
+}
+
+#[tokio::test]
+async fn a_budget_holds_once_it_is_enforced_whichever_node_is_silent() {
+    let deployment = Deployment::on(Cluster::of(3).await, 1, &[]).await;
+    let mut callers = Vec::new();
+    for name in ["a", "b", "c"] {
+        let agent = deployment.agent(name, &[GRANT]).await;
+        callers.push((deployment.caller(0, &agent, "api").await, agent));
+    }
+    for (silent, (caller, agent)) in callers.iter().enumerate() {
+        let node = &deployment.cluster.nodes[silent];
+        node.signal(Signal::STOP);
+        enforce_budget(&deployment, (silent + 1) % 3, agent, 2).await;
+        deployment.gateways[0].ready().await;
+        // A month may end in between.
+        assert!(forwarded_of_ten(caller).await <= 4, "node {silent}");
+        node.signal(Signal::CONT);
+        deployment.cluster.serving(silent).await;
+    }
+}
+
+#[tokio::test]
+async fn a_throttle_is_not_enforced_while_a_gateway_serves_without_it() {
+    let deployment = Deployment::start(&[]).await;
+    let agent = deployment.agent("a", &[GRANT]).await;
+    // This waits out the leases that a young node assumes.
+    deployment.succeed(&["revoke", "a", "--reason=test"]);
+    let caller = deployment.caller(0, &agent, "api").await;
+    deployment.gateways[0].cut_off();
+    let shown = deployment.json(&["slow", "a", "--to=1", "--until=gateways", "--at-most=60"]);
+    assert_eq!(shown["committed"]["gateways"], true);
+    assert!(forwarded_of_ten(&caller).await <= 1);
+    deployment.gateways[0].heal();
+    deployment.gateways[0].ready().await;
+    assert!(forwarded_of_ten(&caller).await <= 1);
+}
