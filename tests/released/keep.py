@@ -54,7 +54,9 @@ def commands(binary: Path, words: tuple[str, ...] = ()) -> list[str]:
         options.discard("--version")
     arguments = ARGUMENT.findall(section(text, "Arguments"))
     lines = [f"{' '.join(words) or '(top)'}: {' '.join([*sorted(options), *arguments])}"]
-    for command in COMMAND.findall(section(text, "Commands")):
+    # The top-level help groups its commands under several headings.
+    listed = section(text, "Commands") if words else text.partition("\nOptions:\n")[0]
+    for command in COMMAND.findall(listed):
         if command != "help":
             lines += commands(binary, (*words, command))
     return lines

@@ -24,7 +24,9 @@ agent instances billing
 agent list
 approve
 audience list
+budget list
 checkpoint keys
+connection list
 findings --all
 grant-set list
 history --limit 0
@@ -66,9 +68,10 @@ class Cluster:
         self._environment = {name: value for name, value in os.environ.items() if "CHANCERY" not in name}
         self._log = home / "dev.log"
         ports = ["--api-port", str(port), "--peer-port", str(port + 1), "--admin-port", str(port + 2)]
+        flags = ["--no-gateway", *ports]
         with self._log.open("w") as log:
             self._process = subprocess.Popen(
-                [binary, "dev", "./cluster", *ports], cwd=home, env=self._environment, stderr=log
+                [binary, "dev", "./cluster", *flags], cwd=home, env=self._environment, stderr=log
             )
         until("`chancery dev` served", self._serves)
 
@@ -217,6 +220,32 @@ epoch rotate --reason 'kept for later releases'
     until("the last use is known", lambda: all(agent["last"] for agent in cluster.listed(*used)))
 
 
+def gateways(cluster: Cluster, port: int) -> None:
+    """A gateway that never runs, a connection with a sealed secret, and budgets."""
+    secret = cluster.home / "api.secret"
+    secret.touch(0o600)
+    secret.write_text("for-tests-only-4f9c2e71b8d05a36")
+    cluster.type(f"""
+gateway init east
+connection add api --host api.example --header 'X-Api-Key: {{}}' --secret-file api.secret \
+  --sealing-key east/sealing-key.pub
+grant-set put callers --grant 'connection:api GET /v1'
+budget set billing api 100 calls/day
+budget set --owner research api 5M tokens/month
+gateway add east --public-key east/identity.pub --address 127.0.0.1:{port}
+""")
+    secret.unlink()
+
+
+def during_suspensions(cluster: Cluster, provider: Provider) -> None:
+    """Changes that leave links and a provider's previous rules behind."""
+    cluster.type(f"""
+grant-set put writers --grant '{PAY} pay:send ttl=2m depth=1'
+platform put ci --issuer {provider.url} --key-set provider.json \
+  --rule 'ci/{{repository_id}} branch=release like=billing lasts=90d'
+""")
+
+
 def prove(cluster: Cluster) -> None:
     token = cluster.record("token", "inspect", "token-bound")["claims"]["jti"]
     cluster.run("prove", token, "--out", "mint.tlog-proof")
@@ -264,6 +293,8 @@ def play(home: Path, binary: Path, port: int) -> None:
             instances(cluster)
             platforms(cluster, provider)
             tokens(cluster)
+            during_suspensions(cluster, provider)
+            gateways(cluster, port + 4)
             prove(cluster)
             second_person(cluster)
             read(cluster, OF_NODE)

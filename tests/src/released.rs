@@ -28,10 +28,15 @@ impl Release {
         commit: "9d3fb3d",
         cluster_version: 1,
     };
-    /// The latest release.
-    pub const LATEST: Self = Self {
+    /// The last release without gateways and the call log.
+    pub const BEFORE_GATEWAYS: Self = Self {
         commit: "def14724",
         cluster_version: 11,
+    };
+    /// The latest release.
+    pub const LATEST: Self = Self {
+        commit: "b7da7d17",
+        cluster_version: 13,
     };
 
     /// Its binary. Without one, reports that the test is skipped.

@@ -50,7 +50,8 @@ pub struct Gateway {
     /// them, it follows the membership.
     pub endpoint_flags: Vec<String>,
     pub(super) identity: Identity,
-    build: Build,
+    /// The build of its next processes.
+    pub build: Build,
     home: PathBuf,
     relays: Proxies,
     running: Option<Child>,

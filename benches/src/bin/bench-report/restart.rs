@@ -22,7 +22,7 @@ const AGENTS: u32 = 1_000_000;
 
 /// This build and the released one start in alternation, on the same data.
 pub async fn restart() -> Option<Ratio> {
-    let released = Release::LATEST.build()?;
+    let released = Release::BEFORE_GATEWAYS.build()?;
     println!("restarts with {AGENTS} agents");
     let cluster = Cluster::found_with(released.clone(), Network::loopback(), &[], |_| {}).await;
     let mut cluster = Crowded::fill(cluster, AGENTS).await.cluster;

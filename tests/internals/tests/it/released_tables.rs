@@ -14,6 +14,7 @@ fn a_row_of_each_kind_is_kept() {
         ("12fe71e5", Table::Pending),
         ("4b39d5ea", Table::Pending),
         ("def14724", Table::Pending),
+        ("b7da7d17", Table::Budget),
     ] {
         let home = unpack(commit);
         let survivor = Survivor::open(&home.path().join("cluster/node/data")).unwrap();

@@ -108,6 +108,11 @@ async fn all_data_of_the_fourth_release_can_be_read_and_what_it_began_goes_on() 
     goes_on("def14724").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_data_of_the_fifth_release_can_be_read_and_what_it_began_goes_on() {
+    goes_on("b7da7d17").await;
+}
+
 async fn goes_on(commit: &str) {
     let _ports = lease_ports(commit);
     let home = unpack(commit);

@@ -211,7 +211,10 @@ async fn pages_show_states_and_past_calls_and_every_link_leads_to_a_page() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pages_work_with_a_release_that_has_no_call_log_and_no_gateways() {
-    let Some(released) = Release::LATEST.build().filter(|_| Browser::is_installed()) else {
+    let Some(released) = Release::BEFORE_GATEWAYS
+        .build()
+        .filter(|_| Browser::is_installed())
+    else {
         return;
     };
     let cluster = Cluster::found_with(released, Network::loopback(), &[], |_| {}).await;

@@ -464,7 +464,7 @@ mod upgrades {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn commands_work_against_a_release_without_gateways() {
-        let Some(released) = Release::LATEST.build() else {
+        let Some(released) = Release::BEFORE_GATEWAYS.build() else {
             return;
         };
         let cluster = Cluster::found_with(released, Network::loopback(), &[], |_| {}).await;

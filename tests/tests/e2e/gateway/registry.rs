@@ -337,7 +337,7 @@ mod upgrades {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn gateways_and_connections_wait_for_cluster_version_13() {
-        let Some(released) = Release::LATEST.build() else {
+        let Some(released) = Release::BEFORE_GATEWAYS.build() else {
             return;
         };
         let mut cluster = Cluster::found_with(released, Network::loopback(), &[], |_| {}).await;

@@ -1,7 +1,8 @@
-//! Clusters of the first and of the latest released build are upgraded to this build under load,
+//! Clusters of released builds are upgraded to this build under load,
 //! node by node. `make test-all` provides the released binaries.
 
 mod files;
+mod gateways;
 mod rollback;
 
 use std::{cell::RefCell, fs, sync::atomic::Ordering, time::Instant};
@@ -221,6 +222,11 @@ async fn replay_both_ways(release: Release) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_the_first_release_is_upgraded_under_load_without_a_failed_request() {
     roll_followers_first(Release::FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_from_before_gateways_is_upgraded_under_load_without_a_failed_request() {
+    roll_followers_first(Release::BEFORE_GATEWAYS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

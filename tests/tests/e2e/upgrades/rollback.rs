@@ -262,7 +262,8 @@ async fn roll_back_and_forth(release: Release) {
             &rollback.cluster.path(),
             &[&["calls"][..], &PROFILE].concat(),
         );
-        let (text, expected) = match is_rollback {
+        let has_call_log = release.cluster_version > Release::BEFORE_GATEWAYS.cluster_version;
+        let (text, expected) = match is_rollback && !has_call_log {
             true => (listed.stderr, "older release"),
             false => (listed.stdout, "total calls: 1"),
         };
@@ -289,17 +290,23 @@ async fn every_kind_of_file_survives_a_rollback_to_the_latest_release() {
     roll_back_and_forth(Release::LATEST).await;
 }
 
-/// The latest release writes its own format at cluster version 1, which the first cannot read.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_kind_of_file_survives_a_rollback_to_the_release_before_gateways() {
+    roll_back_and_forth(Release::BEFORE_GATEWAYS).await;
+}
+
+/// `def14724` writes its own format at cluster version 1, which the first cannot read.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_that_a_rollback_between_the_releases_set_aside_are_read_again() {
-    let (Some(first), Some(latest)) = (Release::FIRST.build(), Release::LATEST.build()) else {
+    let (Some(first), Some(later)) = (Release::FIRST.build(), Release::BEFORE_GATEWAYS.build())
+    else {
         return;
     };
     let (this, network) = (Build::this(), Network::loopback());
     let mut cluster = Cluster::found_with(first.clone(), network, &SETTINGS, |_| {}).await;
     let agent = Agent::register(&cluster, "billing").await;
     let mut tokens = BTreeSet::new();
-    for build in [&latest, &latest, &first, &this] {
+    for build in [&later, &later, &first, &this] {
         tokens.extend(mint_at(&cluster, &agent, 0, 5).await);
         assert_eq!(cluster.nodes[0].stop(), Some(0));
         run_as(&mut cluster, 0, build).await;
