@@ -4,18 +4,19 @@
 //! A cluster setting enables it. A command then needs approval because of the access that it adds
 //! (its gains), or because it removes or restricts another admin.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chancery_credential::{Revision, Subject};
 
-use crate::bounds::{EFFECTS_SINCE, SUSPENSIONS_DROP_SINCE};
+use crate::bounds::{EFFECTS_SINCE, LIMITS_SINCE, SUSPENSIONS_DROP_SINCE};
 use crate::command::Command;
 use crate::encoding::Canonical;
 use crate::gains::{Effect, Gain, Grantee};
 use crate::operator::OperatorRecord;
 use crate::principal::has_ended;
 use crate::rejection::{Reason, Rejection};
-use crate::role::Role;
+use crate::role::{Role, Roles};
 use crate::stamped::{Actor, Meta, Stamped};
 use crate::state::State;
 use crate::validate::{Broken, ensure};
@@ -24,6 +25,8 @@ use crate::validate::{Broken, ensure};
 pub const APPROVALS_SINCE: u32 = 10;
 /// Commands that wait at a time.
 pub const MAX_PENDING: usize = 64;
+/// Teams add no pending change beyond this number, so that they cannot crowd out other operators.
+pub const MAX_TEAM_PENDING: usize = 48;
 /// Removals of other operators that each admin can have pending even when the queue is full.
 pub const RESERVED_REMOVALS: usize = 8;
 /// Longest description of a command that waits, in bytes: an approver has to read it.
@@ -170,6 +173,9 @@ impl State {
         }
         let roles = self.present_roles(stamped, now_ms)?;
         self.check_may_send(&pending.command, &stamped.meta.actor, roles)?;
+        if self.version() >= LIMITS_SINCE {
+            self.check_limits(&stamped.meta.actor, &pending.command, now_ms)?;
+        }
         let has_effects = self.version() >= EFFECTS_SINCE;
         if has_effects {
             self.check_other_person(&stamped.meta.actor, pending)?;
@@ -193,6 +199,72 @@ impl State {
         };
         self.authorize(at, &approved, now_ms)?;
         Ok(approved)
+    }
+
+    /// Only its sender, an admin or an operator who could approve it may decline a pending change.
+    fn check_may_decline(
+        &self,
+        actor: &Actor,
+        pending: &PendingRecord,
+        now_ms: u64,
+    ) -> Result<(), Rejection> {
+        let roles = self.operator_of(actor).map_or(Roles::NONE, |it| it.roles);
+        if pending.meta.actor == *actor || roles.contains(Role::Admin) {
+            return Ok(());
+        }
+        self.check_may_send(&pending.command, actor, roles)?;
+        self.check_limits(actor, &pending.command, now_ms)
+    }
+
+    /// Rejects a command that declines, overtakes or takes a key from a pending change which its
+    /// sender may not decline. From cluster version 14 on.
+    pub(crate) fn check_pending_kept(
+        &self,
+        actor: &Actor,
+        command: &Command,
+        now_ms: u64,
+    ) -> Result<(), Rejection> {
+        if self.tables.pending.is_empty() || !matches!(actor, Actor::Operator(_)) {
+            return Ok(());
+        }
+        let overtaken = match command {
+            Command::Decline(number) => {
+                return (self.pending(*number))
+                    .map_or(Ok(()), |it| self.check_may_decline(actor, it, now_ms));
+            }
+            // Stopping an agent never waits for anybody.
+            Command::Suspend(_) | Command::RemoveAgent(_) => return Ok(()),
+            _ => self.overtaken_by(command),
+        };
+        let new_keys = |actor, command| {
+            let gains = self
+                .gains(actor, command)
+                .into_iter()
+                .flat_map(|it| it.gains);
+            gains.filter_map(|gain| match gain {
+                Gain::Key(key) => Some(key),
+                _ => None,
+            })
+        };
+        let keys: BTreeSet<_> = new_keys(actor, command).collect();
+        for pending in self.all_pending().filter(|it| !it.has_ended(now_ms)) {
+            let conflicts = overtaken.contains(&pending.number)
+                || !keys.is_empty()
+                    && new_keys(&pending.meta.actor, &pending.command).any(|it| keys.contains(&it));
+            if conflicts && self.check_may_decline(actor, pending, now_ms).is_err() {
+                return Err(Rejection::new(Reason::PendingConflict, pending.number));
+            }
+        }
+        Ok(())
+    }
+
+    /// How many changes may be pending when this actor adds one.
+    pub(crate) fn pending_capacity(&self, actor: &Actor) -> usize {
+        let is_admin = (self.operator_of(actor)).is_some_and(|it| it.roles.contains(Role::Admin));
+        match self.version() >= LIMITS_SINCE && !is_admin && self.is_team(actor, Role::Registrar) {
+            true => MAX_TEAM_PENDING,
+            false => MAX_PENDING,
+        }
     }
 
     /// The commands that wait, and would undo what this one has changed.

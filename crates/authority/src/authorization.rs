@@ -7,7 +7,7 @@ use chancery_credential::{KeyThumbprint, Revision, SpiffeId, Subject};
 
 use crate::access::Operation;
 use crate::agent::AgentRecord;
-use crate::bounds::{EFFECTS_SINCE, MAX_REASON_BYTES};
+use crate::bounds::{EFFECTS_SINCE, LIMITS_SINCE, MAX_REASON_BYTES};
 use crate::command::Command;
 use crate::evidence::Evidence;
 use crate::node::NodeRecord;
@@ -40,6 +40,10 @@ impl State {
         let roles = self.present_roles(stamped, now_ms)?;
         self.check_may_send(&stamped.command, &meta.actor, roles)?;
         self.check_restorer(&meta.actor, &stamped.command)?;
+        if self.version() >= LIMITS_SINCE {
+            self.check_limits(&meta.actor, &stamped.command, now_ms)?;
+            self.check_pending_kept(&meta.actor, &stamped.command, now_ms)?;
+        }
         self.check_barred(stamped)
     }
 
@@ -63,15 +67,16 @@ impl State {
             && self.check_restorer(actor, &resume).is_ok()
     }
 
-    /// Until the cluster version is raised to 12, `apply` has to accept what released builds accept.
+    /// Until the cluster version is raised, `apply` has to accept what released builds accept.
     /// The node that takes a request applies the newer refusals instead, with this check.
     ///
     /// # Errors
-    /// Why cluster version 12 would reject the command.
+    /// Why cluster version 12 or 14 would reject the command.
     pub fn check_before_upgrade(&self, actor: &Actor, command: &Command) -> Result<(), Rejection> {
-        if self.version() >= EFFECTS_SINCE || !matches!(actor, Actor::Operator(_)) {
+        if self.version() >= LIMITS_SINCE || !matches!(actor, Actor::Operator(_)) {
             return Ok(());
         }
+        let has_effects = self.version() >= EFFECTS_SINCE;
         let (mut sender, mut command) = (actor, command);
         if let Command::Approve(number) = command
             && let Some(pending) = self.pending(*number)
@@ -79,10 +84,14 @@ impl State {
             self.check_other_person(actor, pending)?;
             (sender, command) = (&pending.meta.actor, &pending.command);
         }
-        let operation = self.operation_of(command);
-        self.check_team(actor, operation, command, Self::owner_limit_by_rules)?;
-        self.check_no_obstruction(&[actor, sender], command)?;
-        self.check_escapes(sender, command).map(drop)
+        if !has_effects {
+            let operation = self.operation_of(command);
+            self.check_team(actor, operation, command, Self::owner_limit_by_rules)?;
+            self.check_no_obstruction(&[actor, sender], command)?;
+            self.check_escapes(sender, command)?;
+        }
+        self.check_limits(sender, command, self.calendar_ms())?;
+        self.check_pending_kept(sender, command, self.calendar_ms())
     }
 
     /// The record of an actor that is an operator.

@@ -2,7 +2,7 @@
 
 /// The newest cluster version that this build knows (`docs/operations/upgrade.md`). A new kind of
 /// command or row, and another outcome of an old command, needs a new one.
-pub const CLUSTER_VERSION: u32 = 13;
+pub const CLUSTER_VERSION: u32 = 14;
 /// Longest reason of a command, in bytes.
 pub const MAX_REASON_BYTES: usize = 512;
 /// Longest description, in bytes.
@@ -94,6 +94,12 @@ pub(crate) const SUSPENSIONS_DROP_SINCE: u32 = 11;
 /// The cluster version from which on commands are authorized by their effect (`gains`), and a
 /// suspension follows what it covers.
 pub const EFFECTS_SINCE: u32 = 12;
+/// The cluster version from which on budgets, throttles and pending changes cannot be bypassed
+/// (`limits`), and a suspension reaches streams that outlive their tokens.
+pub const LIMITS_SINCE: u32 = 14;
+/// How long a stream may outlive its token at a gateway that does not authorize it again, in
+/// milliseconds: the default of `--max-stream-age`.
+pub const LONGEST_STREAM_MS: u64 = 3_600_000;
 /// Agents that may have kept their tokens on coming to one owner, at a time. Suspending the owner
 /// revokes the tokens of each of them in one command.
 pub const MAX_KEPT_TOKEN_LINKS: usize = 1_024;

@@ -10,6 +10,7 @@ use chancery_credential::{
 };
 
 use crate::agent::AgentTerms;
+use crate::bounds::LIMITS_SINCE;
 use crate::command::Command;
 use crate::gains::{Effect, Gain, Grantee};
 use crate::instance::INSTANCES_SINCE;
@@ -30,8 +31,8 @@ type HeldGrant<'a> = (Option<&'a GrantSetName>, &'a Grant);
 pub struct Escape {
     /// The suspended subject.
     pub suspension: Subject,
-    /// The agent that would have the access.
-    pub agent: SpiffeId,
+    /// The agent that would have the access. `None`: the members of a widened grant set.
+    pub agent: Option<SpiffeId>,
 }
 
 impl State {
@@ -50,7 +51,11 @@ impl State {
 
     /// The suspended grant sets that come to an agent with its id or a key, although it is not in
     /// those sets. Linking them keeps a later command from giving it their audiences.
-    pub(crate) fn inherited_sets(&self, actor: &Actor, command: &Command) -> Vec<Escape> {
+    pub(crate) fn inherited_sets(
+        &self,
+        actor: &Actor,
+        command: &Command,
+    ) -> Vec<(Subject, SpiffeId)> {
         let mut all = Vec::new();
         if self.tables.suspensions.is_empty() {
             return all;
@@ -62,8 +67,7 @@ impl State {
             for suspension in self.inherited(actor, command, &id, &gains) {
                 if matches!(&suspension, Subject::GrantSet(set) if !after.grant_sets.contains(set))
                 {
-                    let agent = id.clone();
-                    all.push(Escape { suspension, agent });
+                    all.push((suspension, id.clone()));
                 }
             }
         }
@@ -129,8 +133,8 @@ impl State {
             return Ok(escapes);
         };
         let rejection = Rejection::new(Reason::AgentHeldDown, self.in_words(&escape.suspension));
-        Err(match command {
-            Command::RegisterAgents(_) => rejection.of_agent(&escape.agent),
+        Err(match (command, &escape.agent) {
+            (Command::RegisterAgents(_), Some(agent)) => rejection.of_agent(agent),
             _ => rejection,
         })
     }
@@ -141,10 +145,13 @@ impl State {
         command: &Command,
         Effect { grantee, gains }: &Effect,
     ) -> Vec<Escape> {
-        // Widening a grant set that is not suspended is an ordinary change, and the effect of a
-        // provider's rules is checked when a token is presented (`former_rules`).
-        let Grantee::Agent { id, before, after } = grantee else {
-            return Vec::new();
+        let (id, before, after) = match grantee {
+            Grantee::Agent { id, before, after } => (id, before, after),
+            Grantee::GrantSet(set) if self.version() >= LIMITS_SINCE => {
+                return self.escapes_by_widening(set, gains);
+            }
+            // The effect of a provider's rules is checked when a token is presented (`former_rules`).
+            _ => return Vec::new(),
         };
         let record = self.agent(id).filter(|_| before.is_some());
         let mut escaped = BTreeSet::new();
@@ -192,9 +199,39 @@ impl State {
         }
         let escape = |suspension| Escape {
             suspension,
-            agent: id.clone(),
+            agent: Some(id.clone()),
         };
         escaped.into_iter().map(escape).collect()
+    }
+
+    /// The suspended grant sets whose agents would get one of their audiences back through `widened`.
+    fn escapes_by_widening(&self, widened: &GrantSetName, gains: &[Gain]) -> Vec<Escape> {
+        let is_member = |to: &Linked| match to {
+            Linked::Agent(id) => {
+                (self.agent(id)).is_some_and(|it| it.terms.grant_sets.contains(widened))
+            }
+            _ => false,
+        };
+        let is_escaped = |subject: &&Subject| {
+            let Subject::GrantSet(set) = subject else {
+                return false;
+            };
+            let grants = gains.iter().filter_map(|gain| match gain {
+                Gain::Grant(grant) => Some((Some(widened), grant)),
+                _ => None,
+            });
+            let pair = (set.min(widened).clone(), set.max(widened).clone());
+            self.bypasses(set, grants)
+                && (self.tables.set_pairs.contains_key(&pair)
+                    || self.links_from(subject).any(is_member))
+        };
+        let escaped = self.tables.suspensions.keys().filter(is_escaped).cloned();
+        escaped
+            .map(|suspension| Escape {
+                suspension,
+                agent: None,
+            })
+            .collect()
     }
 
     /// The suspensions that cover an agent, or that covered it when it was removed. The suspension

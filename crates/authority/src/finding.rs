@@ -7,6 +7,7 @@ use std::sync::Arc;
 use arcstr::ArcStr;
 use chancery_credential::{Revision, SpiffeId};
 
+use crate::bounds::LIMITS_SINCE;
 use crate::encoding::Canonical;
 use crate::rejection::{Reason, Rejection};
 use crate::state::State;
@@ -173,6 +174,10 @@ impl FindingRecord {
             && now_ms.saturating_sub(self.raised_ms) < TOGETHER_MS
     }
 
+    pub(crate) fn is_throttling(&self, now_ms: u64) -> bool {
+        self.slowed.is_some_and(|it| it.until_ms > now_ms)
+    }
+
     pub(crate) fn was_slowed_by_nodes(&self, now_ms: u64) -> bool {
         (self.slowed_by_nodes_ms).is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < HOUR_MS)
     }
@@ -237,11 +242,17 @@ impl State {
 
     /// The findings that are kept no longer, or that have to make room for another one.
     pub(crate) fn findings_over(&self, now_ms: u64) -> Vec<Revision> {
-        let over = self.findings().filter(|known| known.is_past(now_ms));
+        // Dropping a finding lifts its throttle.
+        let is_needed =
+            |it: &FindingRecord| self.version() >= LIMITS_SINCE && it.is_throttling(now_ms);
+        let over = self
+            .findings()
+            .filter(|it| it.is_past(now_ms) && !is_needed(it));
         let mut over: Vec<Revision> = over.map(|known| known.number).collect();
         if self.findings().len() >= MAX_FINDINGS + over.len() {
-            // Those of seasonal agents go last: they keep the agents from being suspended.
+            // Those of seasonal agents go late: they keep the agents from being suspended.
             let worth = |known: &&Arc<FindingRecord>| match (known.closed, &*known.signal) {
+                _ if is_needed(known) => (3, known.number),
                 (Some(_), IDLE) => (2, known.number),
                 (Some(_), _) => (0, known.number),
                 (None, _) => (1, known.number),

@@ -16,10 +16,10 @@
 //! - requests: `command`, `stamped` (the requester, the reason and the time), `evidence` (how the
 //!   requester proves who it is), `access` (who may do what);
 //! - guards: `gains` (what a command widens), and its consumers `escape` (suspensions), `approval` with
-//!   `sensitive` and `removal` (two-person approval), and `team`;
+//!   `sensitive` and `removal` (two-person approval), `team` and `limits` (budgets and throttles);
 //! - state: `link`, `agent`, `instance`, `platform`, `trust_domain`, `operator`, `service`, `gateway`,
 //!   `connection`, `budget`, `audience`, `node`, `record`, `row`, `state`, `settings`, `bounds`;
-//! - outcomes: `event`, `rejection`, `directory`, and `precheck`, which predicts them.
+//! - outcomes: `event`, `rejection`, `directory`, and `precheck` and `dry_run`, which predict them.
 
 #![forbid(unsafe_code)]
 
@@ -38,6 +38,7 @@ mod connection;
 mod details;
 mod digest;
 mod directory;
+mod dry_run;
 mod encoding;
 mod escape;
 mod event;
@@ -51,6 +52,7 @@ mod instance;
 mod key_holders;
 mod keys;
 mod lasting_issuer;
+mod limits;
 mod link;
 mod loader;
 mod node;
@@ -85,7 +87,9 @@ mod workload_ca;
 
 pub use access::{Operation, Rule, TABLE, Who};
 pub use agent::{AgentRecord, AgentSpec, AgentTerms, Limits};
-pub use approval::{APPROVALS_SINCE, MAX_PENDING, PendingRecord, RESERVED_REMOVALS};
+pub use approval::{
+    APPROVALS_SINCE, MAX_PENDING, MAX_TEAM_PENDING, PendingRecord, RESERVED_REMOVALS,
+};
 pub use audience::{ALGORITHMS_SINCE, AudienceRecord, STATUS_LISTS_SINCE};
 pub use bounds::*;
 pub use budget::{
@@ -101,6 +105,7 @@ pub use connection::{
     UpstreamCredential,
 };
 pub use directory::{Connections, Directory, TokenForm};
+pub use dry_run::DryRun;
 pub use escape::Escape;
 pub use event::{Answer, Event};
 pub use evidence::{Evidence, EvidenceKind};

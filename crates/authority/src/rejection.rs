@@ -274,6 +274,15 @@ reasons! {
     GrantNotShared "GRANT_NOT_SHARED" PermissionDenied
         "a team can give its agents only grant sets that are shared with the team, so it cannot give grants {}"
         "use a shared grant set (`chancery grant-set list`), or ask a registrar to share one with `chancery grant-set share`"
+    LimitBypassed "LIMIT_BYPASSED" PermissionDenied
+        "this change would let an agent bypass {}"
+        "keep the agent's owners and use an id that no template creates, or ask an operator who may lift that limit to make this change"
+    PendingConflict "PENDING_CONFLICT" PermissionDenied
+        "this command would cancel or block pending change {}, which you may not decline"
+        "wait until that change is approved or declined; `chancery approve` lists it"
+    ThrottlesFull "THROTTLES_FULL" ResourceExhausted
+        "{} throttles are active, and a team cannot add more"
+        "suspend the agent instead, or ask a responder who is not limited to specific owners"
     CertificationInvalid "CERTIFICATION_INVALID" InvalidArgument
         "the certificates of the nodes' issuing CAs cannot be published, because {}"
         "sign the certificates again with `chancery workload-root renew`"

@@ -101,10 +101,12 @@ pub(crate) struct Tables {
     pub(crate) agent_enrolments: BTreeSet<(SpiffeId, SecretHash)>,
     /// Index: how many agents refer to a grant set. Never 0.
     pub(crate) agents_under: BTreeMap<GrantSetName, u64>,
+    /// Index: how many agents are in both of two grant sets, the lesser name first. Never 0.
+    pub(crate) set_pairs: BTreeMap<(GrantSetName, GrantSetName), u64>,
     /// Index: how many agents have the same terms. Never 0.
-    agents_with_terms: BTreeMap<Arc<AgentTerms>, u64>,
+    pub(crate) agents_with_terms: BTreeMap<Arc<AgentTerms>, u64>,
     /// The sum of every table but the clock's, for the digest.
-    sums: [RowSetHash; Table::ALL.len()],
+    pub(crate) sums: [RowSetHash; Table::ALL.len()],
 }
 
 impl Tables {
@@ -541,6 +543,9 @@ impl Tables {
             increment(&mut self.agents_with_terms, &agent.terms);
             for set in &agent.terms.grant_sets {
                 increment(&mut self.agents_under, set);
+                for lesser in agent.terms.grant_sets.iter().take_while(|it| *it != set) {
+                    increment(&mut self.set_pairs, &(lesser.clone(), set.clone()));
+                }
             }
             for template in &agent.templates {
                 increment(&mut self.derived_from, template);
@@ -585,6 +590,9 @@ impl Tables {
             decrement(&mut self.agents_with_terms, &agent.terms);
             for set in &agent.terms.grant_sets {
                 decrement(&mut self.agents_under, set);
+                for lesser in agent.terms.grant_sets.iter().take_while(|it| *it != set) {
+                    decrement(&mut self.set_pairs, &(lesser.clone(), set.clone()));
+                }
             }
             for template in &agent.templates {
                 decrement(&mut self.derived_from, template);

@@ -60,6 +60,17 @@ impl State {
         owners.into_iter().cloned().collect()
     }
 
+    /// Whether an actor is an operator who is limited to specific owners in this role.
+    pub(crate) fn is_team(&self, actor: &Actor, role: Role) -> bool {
+        (self.operator_of(actor)).is_some_and(|it| !self.owner_limit(it, role).is_empty())
+    }
+
+    /// Whether a grant set is shared with one of the owners.
+    pub(crate) fn is_shared(&self, set: &GrantSetName, owners: &[OwnerName]) -> bool {
+        (self.grant_set(set))
+            .is_some_and(|set| set.shared_with.iter().any(|it| owners.contains(it)))
+    }
+
     /// Checks that an operator has a role for the operation whose limit allows the command.
     pub(crate) fn check_team(
         &self,
@@ -115,6 +126,7 @@ impl Team<'_> {
             Command::RevokeToken {
                 agent: Some(id), ..
             } => self.check_stop(id),
+            Command::Suspend(Subject::Agent(id)) if self.had_until_expiry(id) => Ok(()),
             Command::Suspend(subject)
             | Command::Resume(subject)
             | Command::RevokeTokens(subject) => self.check_subject(subject),
@@ -143,6 +155,7 @@ impl Team<'_> {
                 let about = other.about().into_iter().next();
                 Err(self.outside(about.as_deref().unwrap_or("this")))
             }
+            // Teams do not limit the admin role. `check_pending_kept` protects admins' changes.
             _ => Ok(()),
         }
     }
@@ -153,6 +166,11 @@ impl Team<'_> {
 
     fn has(&self, owner: &OwnerName) -> bool {
         self.owners.contains(owner)
+    }
+
+    fn had_until_expiry(&self, id: &SpiffeId) -> bool {
+        let mut owners = self.state.links_to(&Linked::expired(id));
+        owners.any(|it| matches!(it, Subject::Owner(owner) if self.has(owner)))
     }
 
     fn has_all(&self, owners: &[OwnerName]) -> bool {
@@ -230,18 +248,14 @@ impl Team<'_> {
         }
         // What an agent has was given to its owners. Others get nothing of it.
         let kept = former.filter(|former| former.terms.owners == sorted(&spec.terms.owners));
-        let is_shared = |name: &GrantSetName| {
-            let set = self.state.grant_set(name);
-            set.is_some_and(|set| (set.shared_with.iter()).any(|it| spec.terms.owners.contains(it)))
-        };
         let refuse = |what: &str| Err(Rejection::new(Reason::GrantNotShared, what));
         let effect = self.state.on_agent(kept.map(|kept| &kept.spec), spec);
         effect.gains.iter().try_for_each(|gain| match gain {
             Gain::Grant(_) => refuse("directly"),
-            Gain::GrantSet(name) if !is_shared(name) => {
+            Gain::GrantSet(name) if !self.state.is_shared(name, &spec.terms.owners) => {
                 refuse(&format!("through grant set {name}"))
             }
-            // A team decides who acts as its agents, how fast and for how long.
+            // A team decides who acts as its agents. `limits` checks rates, expiry and owners.
             Gain::GrantSet(_)
             | Gain::Registration
             | Gain::Key(_)

@@ -9,7 +9,7 @@ use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use chancery_credential::{ConnectionName, OwnerName, Revision, SpiffeId};
+use chancery_credential::{ConnectionName, OwnerName, Revision, SpiffeId, Subject};
 
 pub use ledger::{BudgetLedger, BudgetUsage, MAX_SLICES, Slice, SliceLease, SliceReport};
 pub use period::BudgetPeriod;
@@ -188,16 +188,30 @@ impl State {
 
     /// Whether an owner has any budget at a connection.
     pub(crate) fn has_owner_budget(&self, owner: &OwnerName, connection: &str) -> bool {
-        self.connection(connection).is_some_and(|connection| {
-            let key = |unit, period| BudgetKey {
-                connection: connection.name.clone(),
-                subject: BudgetSubject::Owner(owner.clone()),
-                unit,
-                period,
-            };
-            let first = key(BudgetUnit::Calls, BudgetPeriod::Hour);
-            let last = key(BudgetUnit::Tokens, BudgetPeriod::Month);
-            self.tables.budget_ids.range(first..=last).next().is_some()
-        })
+        let owner = BudgetSubject::Owner(owner.clone());
+        (self.connection(connection)).is_some_and(|it| self.has_budget_at(&owner, &it.name))
+    }
+
+    /// Whether an agent or an owner has a budget of its own at any connection.
+    pub(crate) fn has_budget(&self, subject: &Subject) -> bool {
+        let subject = match subject {
+            _ if self.tables.budgets.is_empty() => return false,
+            Subject::Agent(id) => BudgetSubject::Agent(id.clone()),
+            Subject::Owner(name) => BudgetSubject::Owner(name.clone()),
+            Subject::GrantSet(_) | Subject::Everything => return false,
+        };
+        (self.connections()).any(|it| self.has_budget_at(&subject, &it.name))
+    }
+
+    fn has_budget_at(&self, subject: &BudgetSubject, connection: &ConnectionName) -> bool {
+        let key = |unit, period| BudgetKey {
+            connection: connection.clone(),
+            subject: subject.clone(),
+            unit,
+            period,
+        };
+        let first = key(BudgetUnit::Calls, BudgetPeriod::Hour);
+        let last = key(BudgetUnit::Tokens, BudgetPeriod::Month);
+        self.tables.budget_ids.range(first..=last).next().is_some()
     }
 }

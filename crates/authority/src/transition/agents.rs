@@ -76,6 +76,7 @@ impl Transition<'_> {
         if self.state.is_removed(&spec.id) {
             self.unlink(Subject::Agent(spec.id.clone()), Linked::Removal);
         }
+        self.unlink_tombstones(&spec.id);
         let record = AgentRecord {
             spec: spec.in_order(),
             registered_at: self.revision,
@@ -142,6 +143,12 @@ impl Transition<'_> {
         let former = self.known_agent(id)?;
         self.inherit_suspension(&former, &[]);
         self.note_removed_keys(id, &former.keys);
+        if self.has_limits() {
+            let (actor, now_ms) = (self.actor, self.now.calendar_ms());
+            self.link_limits(&former, |state, it| {
+                state.binding_limit(actor, it, now_ms).is_some()
+            });
+        }
         self.drop_agent(&former, true);
         self.revoke_tokens_of(Subject::Agent(id.clone()));
         self.emit(Event::StandingLost);

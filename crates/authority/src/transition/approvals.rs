@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chancery_credential::Revision;
 
 use super::Transition;
-use crate::approval::{MAX_PENDING, MAX_PENDING_BYTES, PendingRecord, RESERVED_REMOVALS};
+use crate::approval::{MAX_PENDING_BYTES, PendingRecord, RESERVED_REMOVALS};
 use crate::event::Answer;
 use crate::rejection::{Reason, Rejection};
 use crate::row::{Row, RowKey};
@@ -30,9 +30,10 @@ impl Transition<'_> {
         }
         let ended = self.state.all_pending().filter(|it| it.has_ended(now_ms));
         let ended: Vec<Revision> = ended.map(|it| it.number).collect();
-        let is_full = self.state.all_pending().count() - ended.len() >= MAX_PENDING;
+        let capacity = self.state.pending_capacity(&stamped.meta.actor);
+        let is_full = self.state.all_pending().count() - ended.len() >= capacity;
         if is_full && !self.has_reserved_slot(stamped) {
-            return Err(Rejection::new(Reason::PendingFull, MAX_PENDING));
+            return Err(Rejection::new(Reason::PendingFull, capacity));
         }
         for number in ended {
             self.erase(RowKey::Pending(number));

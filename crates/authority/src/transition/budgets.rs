@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use chancery_credential::ConnectionName;
+use chancery_credential::{ConnectionName, Subject};
 
 use super::Transition;
 use super::checks::refuse;
@@ -54,6 +54,12 @@ impl Transition<'_> {
         // A raised limit gets a finding of its own.
         record.warned &= is_nearly_spent(&record.ledger, self.now.calendar_ms());
         self.put(Row::Budget(Arc::new(record)));
+        if self.has_limits() {
+            self.revoke_kept_tokens(&match &key.subject {
+                BudgetSubject::Agent(id) => Subject::Agent(id.clone()),
+                BudgetSubject::Owner(name) => Subject::Owner(name.clone()),
+            });
+        }
         self.emit(Event::ConnectionsChanged);
         Ok(Answer::Nothing)
     }

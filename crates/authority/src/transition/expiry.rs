@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use chancery_credential::Subject;
+
 use super::Transition;
 use crate::agent::AgentRecord;
 use crate::bounds::{EXPIRED_REGISTRATIONS, SWEPT_ROWS};
@@ -10,9 +12,7 @@ use crate::record::Holder;
 use crate::row::RowKey;
 
 impl Transition<'_> {
-    /// Drops registrations that have ended, the earliest first. It leaves no watermark: no token
-    /// outlives the registration that it was minted under, unless an operator shortened the
-    /// registration and asked to keep its tokens.
+    /// Drops registrations that have ended, the earliest first.
     pub(super) fn expire_registrations(&mut self) -> Answer {
         let ended = self.state.ended().take(EXPIRED_REGISTRATIONS);
         let ended: Vec<_> = ended.cloned().collect();
@@ -40,11 +40,27 @@ impl Transition<'_> {
             && (!agent.templates.is_empty() || templates.any(|it| agent.is_copy_of(it)))
     }
 
+    fn note_expiry(&mut self, agent: &AgentRecord) {
+        self.link_expired(agent);
+        // Shortening a registration is another way to remove it.
+        if agent.changed_at != agent.registered_at {
+            let now_ms = self.now.calendar_ms();
+            self.link_limits(agent, |state, it| state.is_limited(it, now_ms));
+        }
+        // The agent's tokens have expired, but its streams at older gateways end only by a revocation.
+        if self.state.has_gateways() {
+            self.revoke_tokens_of(Subject::Agent(agent.id.clone()));
+        }
+    }
+
     /// Drops a registration, if it is there.
     pub(super) fn expire(&mut self, holder: &Holder) {
         match holder {
             Holder::Agent(id) => {
                 if let Some(agent) = self.state.agent(id).map(Arc::clone) {
+                    if self.has_limits() {
+                        self.note_expiry(&agent);
+                    }
                     self.drop_agent(&agent, !self.is_renewable(&agent));
                 }
             }

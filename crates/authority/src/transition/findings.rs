@@ -177,6 +177,12 @@ impl Transition<'_> {
             closed: None,
             held_ms: held_ms.or(open_held),
         };
+        if let Some(agent) = &spec.agent
+            && slow.is_some()
+            && self.has_limits()
+        {
+            self.revoke_kept_tokens(&Subject::Agent(agent.clone()));
+        }
         let covered = self
             .state
             .findings()

@@ -6,11 +6,16 @@ use std::sync::Arc;
 use chancery_credential::{Grant, GrantSetName, KeyThumbprint, SpiffeId, Subject};
 
 use super::Transition;
-use crate::bounds::MAX_KEPT_TOKEN_LINKS;
+use crate::agent::AgentRecord;
+use crate::bounds::{LONGEST_STREAM_MS, MAX_KEPT_TOKEN_LINKS};
 use crate::escape::Escape;
 use crate::link::{Link, Linked};
 use crate::platform::{PlatformKeys, PlatformRecord, PlatformSpec};
 use crate::row::{Row, RowKey};
+use crate::state::State;
+
+/// The longest budget period. No throttle lasts longer.
+const LONGEST_LIMIT_MS: u64 = 31 * 24 * 3_600_000;
 
 impl Transition<'_> {
     pub(super) fn link(&mut self, subject: Subject, to: Linked) {
@@ -85,13 +90,79 @@ impl Transition<'_> {
             return true;
         }
         let is_full = self.state.links_from(&subject).count() >= MAX_KEPT_TOKEN_LINKS;
-        if is_full || self.state.is_suspended(&subject) {
+        // Tokens that do not name the subject would not count against its limits.
+        let is_limited =
+            self.has_limits() && self.state.is_limited(&subject, self.now.calendar_ms());
+        if is_full || is_limited || self.state.is_suspended(&subject) {
             return false;
         }
-        let ends_ms = (self.now.log_ms).saturating_add(self.state.longest_expiry_ms());
-        let to = Linked::Tokens(agent.clone());
-        self.put(Row::Link(Box::new(Link { subject, to }), ends_ms));
+        self.link_for(
+            subject,
+            Linked::Tokens(agent.clone()),
+            self.longest_use_ms(),
+        );
         true
+    }
+
+    /// Revokes the tokens that agents kept when they came under the subject.
+    pub(super) fn revoke_kept_tokens(&mut self, subject: &Subject) {
+        let kept = self.state.links_from(subject).filter_map(|to| match to {
+            Linked::Tokens(agent) => Some(agent.clone()),
+            _ => None,
+        });
+        for agent in kept.collect::<Vec<_>>() {
+            self.revoke_tokens_of(Subject::Agent(agent.clone()));
+            self.unlink(subject.clone(), Linked::Tokens(agent));
+        }
+    }
+
+    /// How long a token that exists now, or a stream that it opens, can be in use.
+    fn longest_use_ms(&self) -> u64 {
+        let stream_ms = if self.has_limits() {
+            LONGEST_STREAM_MS
+        } else {
+            0
+        };
+        self.state.longest_expiry_ms().saturating_add(stream_ms)
+    }
+
+    fn link_for(&mut self, subject: Subject, to: Linked, duration_ms: u64) {
+        let ends_ms = self.now.log_ms.saturating_add(duration_ms);
+        self.put(Row::Link(Box::new(Link { subject, to }), ends_ms));
+    }
+
+    /// Remembers an expired agent, so that it can still be suspended by name, also by its team.
+    pub(super) fn link_expired(&mut self, agent: &AgentRecord) {
+        let (to, duration_ms) = (Linked::expired(&agent.id), self.longest_use_ms());
+        for owner in &agent.terms.owners {
+            self.link_for(Subject::Owner(owner.clone()), to.clone(), duration_ms);
+        }
+    }
+
+    /// Keeps the id of an agent that is dropped under those of its owners and templates that `binds`.
+    pub(super) fn link_limits(
+        &mut self,
+        agent: &AgentRecord,
+        binds: impl Fn(&State, &Subject) -> bool,
+    ) {
+        // The first subject is the agent, whose own limits apply to the id anyway.
+        for subject in agent.subjects().skip(1) {
+            if binds(&self.state, &subject) {
+                self.link_for(subject, Linked::limited(&agent.id), LONGEST_LIMIT_MS);
+            }
+        }
+    }
+
+    /// Removes the tombstones of an id that is registered again.
+    pub(super) fn unlink_tombstones(&mut self, agent: &SpiffeId) {
+        if self.state.tables.links.is_empty() {
+            return;
+        }
+        for to in [Linked::expired(agent), Linked::limited(agent)] {
+            for subject in self.state.links_to(&to).cloned().collect::<Vec<_>>() {
+                self.unlink(subject, to.clone());
+            }
+        }
     }
 
     /// Removes the links of a subject that is resumed.
@@ -105,6 +176,9 @@ impl Transition<'_> {
 
     /// Releases an agent and its keys from a suspension, as an operator who may resume it decided.
     pub(super) fn release(&mut self, Escape { suspension, agent }: Escape) {
+        let Some(agent) = agent else {
+            return;
+        };
         let keys = self.state.agent(&agent).map(|record| record.keys.clone());
         for key in keys.unwrap_or_default() {
             self.unlink(suspension.clone(), Linked::Key(key));

@@ -34,7 +34,7 @@ use std::{fmt, ops::Deref};
 use chancery_credential::{KeyThumbprint, Revision, Subject};
 use chancery_revocation::Change;
 
-use crate::bounds::{ASKED_BEHIND_MS, EFFECTS_SINCE};
+use crate::bounds::{ASKED_BEHIND_MS, EFFECTS_SINCE, LIMITS_SINCE};
 use crate::calendar::Now;
 use crate::command::Command;
 use crate::escape::Escape;
@@ -127,7 +127,7 @@ impl<'a> Transition<'a> {
         let escapes = self.allowed_escapes(command)?;
         let inherited = self.state.inherited_sets(self.actor, command);
         let answer = self.dispatch(command)?;
-        for Escape { suspension, agent } in inherited {
+        for (suspension, agent) in inherited {
             self.link(suspension, Linked::Agent(agent));
         }
         for escape in escapes {
@@ -139,6 +139,11 @@ impl<'a> Transition<'a> {
     /// Whether the cluster version is 12 or later.
     fn has_effects(&self) -> bool {
         self.state.version() >= EFFECTS_SINCE
+    }
+
+    /// Whether the cluster version is 14 or later.
+    fn has_limits(&self) -> bool {
+        self.state.version() >= LIMITS_SINCE
     }
 
     /// The suspensions that a command lifts for an agent. That counts as a resumption: the actor must
@@ -158,7 +163,8 @@ impl<'a> Transition<'a> {
         Ok(escapes)
     }
 
-    fn dispatch(&mut self, command: &Command) -> Result<Answer, Rejection> {
+    /// Carries out a command without asking whether its actor may bypass a suspension.
+    pub(crate) fn dispatch(&mut self, command: &Command) -> Result<Answer, Rejection> {
         match command {
             Command::Bootstrap(bootstrap) => self.bootstrap(bootstrap),
             Command::Tick => Ok(Answer::Nothing),

@@ -6,7 +6,6 @@ use super::Transition;
 use crate::bounds::{MAX_SUSPENDED_BY, SUSPENSIONS_DROP_SINCE};
 use crate::event::{Answer, Event};
 use crate::instance::INSTANCES_SINCE;
-use crate::link::Linked;
 use crate::record::{SuspendedBy, SuspensionRecord};
 use crate::rejection::{Reason, Rejection};
 use crate::row::{Row, RowKey};
@@ -93,14 +92,7 @@ impl Transition<'_> {
         {
             self.revoke_tokens_of(Subject::GrantSet(GrantSetName::of_template(id)));
         }
-        let kept = self.state.links_from(subject).filter_map(|to| match to {
-            Linked::Tokens(agent) => Some(agent.clone()),
-            _ => None,
-        });
-        for agent in kept.collect::<Vec<_>>() {
-            self.revoke_tokens_of(Subject::Agent(agent.clone()));
-            self.unlink(subject.clone(), Linked::Tokens(agent));
-        }
+        self.revoke_kept_tokens(subject);
     }
 
     /// Drops enrolment secrets of the agents that a subject covers: whoever has copied one could

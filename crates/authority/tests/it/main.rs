@@ -14,6 +14,7 @@ mod instances;
 mod issuers;
 mod lasting_issuers;
 mod laws;
+mod limits;
 mod narrator;
 mod nodes;
 mod permissions;

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_credential::SpiffeId;
+use chancery_credential::{Claims, GrantSetName, SpiffeId};
 use chancery_revocation::Now;
 use chancery_wire::v1;
 use parking_lot::Mutex;
@@ -22,6 +22,8 @@ pub(crate) struct Throttles {
     /// Whether `agents` has an entry. Most of the time it has none, and no call takes the lock.
     any: AtomicBool,
     agents: Mutex<HashMap<SpiffeId, Throttle>>,
+    /// Each throttled agent by the name that it has in the tokens of agents created from it.
+    templates: Mutex<HashMap<GrantSetName, SpiffeId>>,
     /// Notified after an agent has become throttled.
     pub(crate) added: watch::Sender<()>,
 }
@@ -44,6 +46,10 @@ impl Throttles {
                 next.entry(agent).or_default().limits.push(limit);
             }
         }
+        let templates = next
+            .keys()
+            .map(|it| (GrantSetName::of_template(it), it.clone()));
+        *self.templates.lock() = templates.collect();
         let mut agents = self.agents.lock();
         for (agent, throttle) in &mut next {
             let known = agents.get(agent).filter(|it| it.limits == throttle.limits);
@@ -57,8 +63,40 @@ impl Throttles {
         }
     }
 
-    pub(crate) fn covers(&self, agent: &SpiffeId) -> bool {
-        !self.is_empty() && self.agents.lock().contains_key(agent)
+    /// Whether an agent in a credential, or one of their templates, is throttled.
+    pub(crate) fn covers(&self, claims: &Claims) -> bool {
+        let mut agents = [&claims.sub].into_iter().chain(&claims.act);
+        !self.is_empty()
+            && (agents.any(|it| self.agents.lock().contains_key(it))
+                || !self.templates_in(claims).is_empty())
+    }
+
+    fn templates_in(&self, claims: &Claims) -> Vec<SpiffeId> {
+        let names = claims.set.iter().filter(|it| it.is_of_template());
+        names
+            .filter_map(|it| self.templates.lock().get(it).cloned())
+            .collect()
+    }
+
+    /// [`Self::take`] for the agents in a credential and their templates.
+    pub(crate) fn take_for(
+        &self,
+        claims: &Claims,
+        count: u32,
+        now: impl FnOnce() -> Now,
+    ) -> Result<(), Duration> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        let templates = self.templates_in(claims);
+        self.take(
+            [&claims.sub]
+                .into_iter()
+                .chain(&claims.act)
+                .chain(&templates),
+            count,
+            now,
+        )
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -129,7 +129,7 @@ impl Verifier {
             return Err(Rejected::NotSingleUse);
         }
         if call.record != RecordCall::Recheck {
-            self.throttle([&accepted.sub].into_iter().chain(&accepted.act))?;
+            self.throttle_claims(&accepted)?;
         }
         if let Some(arguments) = call.arguments {
             let tool_call = ToolCall {
@@ -183,8 +183,19 @@ impl Verifier {
         }
     }
 
-    /// Counts a call against the throttles of these agents. [`admit`](Self::admit) does this for a
-    /// token; use it for an agent that authenticated with a certificate.
+    /// Counts a call against the throttles of a credential's agents and their templates.
+    /// [`admit`](Self::admit) does this for a token; use it for an agent that authenticated with a
+    /// certificate.
+    ///
+    /// # Errors
+    /// [`Rejected::Throttled`].
+    pub fn throttle_claims(&self, claims: &Claims) -> Result<(), Rejected> {
+        self.calls().start();
+        let taken = (self.calls().throttles).take_for(claims, 1, || self.0.clock.now());
+        taken.map_err(|retry_after| Rejected::Throttled { retry_after })
+    }
+
+    /// Like [`throttle_claims`](Self::throttle_claims), for exactly these agents.
     ///
     /// # Errors
     /// [`Rejected::Throttled`].
@@ -216,8 +227,7 @@ impl Verifier {
         }
         let signed = self.signed(token, audience).ok_or(Rejected::Unsure)?;
         let claims = signed.claims();
-        let chain = [&claims.sub].into_iter().chain(&claims.act);
-        let taken = (self.calls().throttles).take(chain, count, || self.0.clock.now());
+        let taken = (self.calls().throttles).take_for(claims, count, || self.0.clock.now());
         taken.map_err(|retry_after| {
             let rejected = Rejected::Throttled { retry_after };
             let entry = Entry {

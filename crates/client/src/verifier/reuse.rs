@@ -24,9 +24,8 @@ impl Verifier {
     /// and if an agent in the token is throttled. A `DPoP` proof must still be checked each time.
     #[must_use]
     pub fn reusable_for(&self, accepted: &Accepted) -> Duration {
-        let mut agents = [&accepted.sub].into_iter().chain(&accepted.act);
         let needs_each_call = accepted.restrictions().transaction.is_some()
-            || agents.any(|agent| self.calls().throttles.covers(agent));
+            || self.calls().throttles.covers(accepted);
         let Some(view) = self.0.shared.view().filter(|_| !needs_each_call) else {
             return Duration::ZERO;
         };
@@ -85,5 +84,14 @@ mod tests {
         assert!(added.has_changed().unwrap());
         assert!(verifier.reusable_for(&delegated).is_zero());
         assert!(!verifier.reusable_for(&own).is_zero());
+
+        // The agents that were created from a template share its throttle.
+        let set = [chancery_credential::GrantSetName::of_template(&actor)]
+            .into_iter()
+            .collect();
+        let derived = fixture.accepted(&Claims { set, ..claims() });
+        assert!(verifier.reusable_for(&derived).is_zero());
+        assert!(verifier.throttle_claims(&derived).is_ok());
+        assert!(verifier.throttle_claims(&delegated).is_err());
     }
 }

@@ -453,14 +453,15 @@ impl<C: Clock + Clone> Minter<C> {
         self.rates.take(&agent.id, rate).map_err(limited)?;
         let now = self.clock.now().wall;
         let now_ms = now.saturating_mul(1_000);
-        let Some(slowed) = self.directory.slowed(&agent.id, now_ms) else {
-            return Ok(());
-        };
-        let throttles = self.throttles.take(&agent.id, slowed, now);
-        throttles.map_err(|wait| MintError::Slowed {
-            tokens: slowed.tokens,
-            wait,
-        })
+        // The agent's own throttle comes first, so that its refused mints cost its siblings nothing.
+        for id in std::iter::once(&agent.id).chain(&agent.templates) {
+            if let Some(slowed) = self.directory.slowed(id, now_ms) {
+                let tokens = slowed.tokens;
+                let taken = self.throttles.take(id, slowed, now);
+                taken.map_err(|wait| MintError::Slowed { tokens, wait })?;
+            }
+        }
+        Ok(())
     }
 
     /// The issuer that signs. A process signs only from a state in which its issuer is open:

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use chancery_authority::{Command, IssuerRecord, IssuerStanding, KEPT_EPOCHS, Settings, State};
+use chancery_authority::{
+    Command, IssuerRecord, IssuerStanding, KEPT_EPOCHS, LONGEST_STREAM_MS, MAX_NODE_ISSUERS,
+    Settings, State,
+};
 use chancery_revocation::BootTime;
 
 use super::seen::{StepTimes, expiry};
@@ -72,13 +75,24 @@ fn issuers_due(
                 commands.push(Command::RetireIssuer(number));
             }
             IssuerStanding::Retired(_) | IssuerStanding::Revoked(_)
-                if times.was_closed(number, expiry, now) =>
+                if times.was_closed(number, expiry + stream_grace(record, state), now) =>
             {
                 commands.push(Command::ExpireIssuer(number));
             }
             _ => {}
         }
     }
+}
+
+/// How long a retired signing key is kept after its tokens have expired. Gateways of earlier releases
+/// do not authorize open streams again, so revoking the key, its node or one of its tokens must still
+/// reach them. Rotations and restarts come first if the keys near their limits.
+fn stream_grace(issuer: &IssuerRecord, state: &State) -> Duration {
+    let is_kept = state.has_gateways()
+        && matches!(issuer.standing, IssuerStanding::Retired(_))
+        && state.live_epochs() < KEPT_EPOCHS - 1
+        && state.issuers_of(issuer.node).count() < MAX_NODE_ISSUERS / 2;
+    Duration::from_millis(if is_kept { LONGEST_STREAM_MS } else { 0 })
 }
 
 /// Whether an open issuer's process should have replaced it.

@@ -85,7 +85,7 @@ impl Authorizer {
         match demand {
             Demand::Certificate => {
                 let agent = self.certified(verifier, certificate).await?;
-                let throttled = verifier.throttle([&agent.claims.sub]);
+                let throttled = verifier.throttle_claims(&agent.claims);
                 throttled.map_err(|rejected| rejected.to_http())?;
                 Ok(allowed(agent.claims.sub.as_str(), ""))
             }

@@ -452,3 +452,32 @@ async fn a_suspension_closes_every_way_to_a_credential_that_it_covers_and_no_oth
         tokens = world.tokens(&job, &format!("after {subject:?}")).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_templates_throttle_limits_the_mints_of_its_agents_together() {
+    let world = World::new().await;
+    let slow = [
+        "slow",
+        "template",
+        "--to=1",
+        "--reason=test",
+        "--profile=profile",
+    ];
+    succeed(&world.cluster.path(), &slow);
+    // Three, because the five-minute window may end in between.
+    let mut outcomes = Vec::new();
+    for repository in 1..=3 {
+        let job = world.enrol(repository, world.next()).await.unwrap();
+        let client = (world.cluster).client(&[0], Some(job.holder.identity()), Default::default());
+        outcomes.push(client.mint(wanted("")).await.err());
+    }
+    assert!(outcomes[0].is_none());
+    assert!(
+        outcomes
+            .iter()
+            .flatten()
+            .any(|it| it.reason() == Some("RATE_LIMITED")),
+        "{outcomes:?}"
+    );
+    world.mint(&world.outsider).await.unwrap();
+}

@@ -61,7 +61,8 @@ impl fmt::Display for Request {
 
 impl Cluster {
     /// Besides the operators of [`World`]: the admins anna, ben and eve, who have all roles, the
-    /// registrar ron, and tina, who is a registrar and a responder for the owner alice.
+    /// registrar ron, and tina, who is a registrar and a responder for the owner alice. Tess is a
+    /// registrar for alice and bob.
     pub fn new(version: u32, two_person_approval: bool) -> Self {
         let mut world = World::with_owners_and_set();
         world.must("root", Command::RaiseVersion(version));
@@ -74,7 +75,11 @@ impl Cluster {
             ..operator_spec("tina", &[Role::Registrar, Role::Responder])
         };
         let admins = ["anna", "ben", "eve"].map(|name| operator_spec(name, &Role::ALL));
-        let others = [tina, operator_spec("ron", &[Role::Registrar])];
+        let tess = OperatorSpec {
+            owners: vec![owner("alice"), owner("bob")],
+            ..operator_spec("tess", &[Role::Registrar])
+        };
+        let others = [tina, tess, operator_spec("ron", &[Role::Registrar])];
         for spec in admins.into_iter().chain(others) {
             world.must("root", Command::AddOperator(spec));
         }

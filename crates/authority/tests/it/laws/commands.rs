@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chancery_authority::{
     Actor, AgentSpec, AgentTerms, Command, EnrolmentSpec, Evidence, GatewaySpec, KeyChange, Limits,
     NONCE, OperatorChange, OperatorSpec, Operators, People, PlatformKeys, PlatformRule,
-    PlatformSpec, Role, Roles, Row, ServiceChange, ServiceSpec, SettingsChange, SignIn,
+    PlatformSpec, Role, Roles, Row, ServiceChange, ServiceSpec, SettingsChange, SignIn, Slowing,
 };
 use chancery_credential::{
     Conditions, Grant, KeyThumbprint, NodeNumber, OwnerName, Revision, SecretHash, Subject,
@@ -303,6 +303,51 @@ impl<'a> Generator<'a> {
             _ => self.decision(),
         };
         step.into_iter().collect()
+    }
+
+    /// Mostly what Tess, a team's registrar, does under the limits that others set.
+    pub fn team_steps(&mut self) -> Vec<Step> {
+        let send = |name, command| vec![Step::Send(Request::by(name, command))];
+        let name = self.pick(&AGENTS);
+        let mut spec = self.agent(name, name);
+        if !self.one_in(3) {
+            spec.terms_mut().grants = [].into();
+            spec.terms_mut().grant_sets = [].into();
+        }
+        let (agent, state) = (agent_id(name), &self.cluster.state);
+        match self.below(20) {
+            0 => send(
+                "rita",
+                budget::put(
+                    self.pick(&["template", "owner:alice", "owner:bob"]),
+                    "pay",
+                    10,
+                ),
+            ),
+            1 => {
+                let slow = Slowing {
+                    tokens: 5,
+                    lasts_ms: HOUR_MS,
+                };
+                send("rob", Command::SlowAgent { agent, slow })
+            }
+            2 | 3 => send("tess", Command::RemoveAgent(agent)),
+            4 => {
+                let pending = self.pick_among(state.all_pending());
+                pending.map_or_else(Vec::new, |it| send("tess", Command::Decline(it.number)))
+            }
+            5 => send("tess", self.budget()),
+            6..13 if state.agent(&agent).is_none() => send("tess", Command::RegisterAgent(spec)),
+            6..13 => send(
+                "tess",
+                Command::UpdateAgent {
+                    spec,
+                    keep_tokens: true,
+                    changed_at: None,
+                },
+            ),
+            _ => self.steps(),
+        }
     }
 
     fn grant(&mut self) -> Grant {

@@ -1,6 +1,6 @@
-//! The laws of suspension and two-person approval (`docs/concepts/guarantees.md`), checked after every step of
-//! random histories. `commands` draws the steps, `access` finds out who can obtain what, and `model`
-//! and `approvals` state the laws in terms of that alone.
+//! The laws of suspension, approval and limits (`docs/concepts/guarantees.md`), checked after every step of
+//! random histories. `commands` draws the steps, `access` finds out who can obtain what, and `model`,
+//! `approvals` and `limits` state the laws in terms of that alone.
 //!
 //! `CHANCERY_HISTORIES=20000` searches longer.
 
@@ -8,6 +8,7 @@ mod access;
 mod approvals;
 mod cluster;
 mod commands;
+mod limits;
 mod model;
 
 use std::{cell::RefCell, collections::BTreeSet};
@@ -23,10 +24,13 @@ use cluster::Cluster;
 use commands::{Generator, Step};
 use model::Model;
 
+type Draw = fn(&mut Generator<'_>) -> Vec<Step>;
+
 /// Runs one history, and adds the names of the commands that were carried out to `accepted`.
 fn run(
     start: &Cluster,
     seeds: &[u64],
+    draw: Draw,
     accepted: &mut BTreeSet<&'static str>,
 ) -> Result<(), String> {
     let mut cluster = start.clone();
@@ -34,7 +38,7 @@ fn run(
     let mut backup = (cluster.clone(), model.clone());
     let mut trace = Vec::new();
     for seed in seeds {
-        for step in Generator::new(*seed, &cluster).steps() {
+        for step in draw(&mut Generator::new(*seed, &cluster)) {
             match step {
                 Step::Pass(ms) => {
                     trace.push(format!("{ms} ms pass"));
@@ -69,21 +73,27 @@ fn run(
     Ok(())
 }
 
-fn search(start: &Cluster, histories: u32) {
+/// Returns the names of the commands that were carried out.
+fn explore(start: &Cluster, histories: u32, draw: Draw) -> BTreeSet<&'static str> {
     let longer = std::env::var("CHANCERY_HISTORIES").map(|it| it.parse().unwrap());
     let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
     let mut runner = TestRunner::new_with_rng(config(longer.unwrap_or(histories)), rng);
     let accepted = RefCell::new(BTreeSet::new());
     let outcome = runner.run(&vec(any::<u64>().no_shrink(), 0..100), |seeds| {
-        run(start, &seeds, &mut accepted.borrow_mut()).map_err(TestCaseError::fail)
+        run(start, &seeds, draw, &mut accepted.borrow_mut()).map_err(TestCaseError::fail)
     });
     if let Err(failure) = outcome {
         panic!("{failure}");
     }
+    accepted.into_inner()
+}
+
+fn search(start: &Cluster, histories: u32) {
+    let accepted = explore(start, histories, |it| it.steps());
     let drawn = start.samples.iter().map(|sample| &sample.command);
     let drawn = drawn.filter(|command| commands::has_generator(command));
     let mut missing: Vec<_> = drawn.map(|command| command.name()).collect();
-    missing.retain(|name| !accepted.borrow().contains(name));
+    missing.retain(|name| !accepted.contains(name));
     if !start.state.settings().unwrap().second_person {
         missing.retain(|name| !["APPROVE", "DECLINE"].contains(name));
     }
@@ -101,4 +111,13 @@ fn no_sequence_of_commands_gets_around_a_suspension() {
 #[test]
 fn no_sequence_of_commands_gets_around_two_person_approval() {
     search(&Cluster::new(chancery_authority::CLUSTER_VERSION, true), 90);
+}
+
+#[test]
+fn no_team_gets_around_a_budget_a_throttle_or_a_pending_change() {
+    for two_person_approval in [false, true] {
+        let start = Cluster::new(chancery_authority::CLUSTER_VERSION, two_person_approval);
+        let accepted = explore(&start, 40, |it| it.team_steps());
+        assert!(accepted.contains("SLOW_AGENT") && accepted.contains("PUT_BUDGET"));
+    }
 }

@@ -6,13 +6,14 @@ use chancery_authority::{
     Actor, AgentRecord, Answer, Command, Directory, Evidence, OperatorRecord, Reason, Role, Row,
     State,
 };
-use chancery_credential::{InstanceNumber, Revision, SecretHash, SpiffeId, Subject};
+use chancery_credential::{GrantSetName, InstanceNumber, Revision, SecretHash, SpiffeId, Subject};
 
 use super::{
     access::{AUDIENCES, Holder, Path, paths, reaches, standing},
     approvals::{check_one_operator, check_removals},
     cluster::{Cluster, Request},
     commands::{ACCOUNTS, GROUPS},
+    limits::{Limits, check_pending, limited},
 };
 use crate::support::{key, platform::claims, principal};
 
@@ -34,6 +35,7 @@ pub struct Model {
     /// The agent of each instance that was suspended.
     instances: BTreeMap<Subject, SpiffeId>,
     tokens: Vec<Token>,
+    limits: Limits,
     restorer: Option<Actor>,
 }
 
@@ -81,6 +83,8 @@ impl Model {
         self.note_templates(before, request, after);
         self.follow_suspensions(before, sender, command, after)?;
         self.check_taken(after)?;
+        self.limits.check(before, sender, command, after)?;
+        check_pending(before, request, after)?;
         self.check_credentials(request, after)?;
         check_one_operator(before, request, after)
     }
@@ -197,17 +201,6 @@ impl Model {
                 }
                 self.restorer.take_if(|_| *subject == Subject::Everything);
             }
-            // Widening another grant set is outside the law.
-            Command::PutGrantSet { name, .. } => {
-                let widened = Subject::GrantSet(name.clone());
-                let others = self
-                    .taken
-                    .keys()
-                    .filter(|it| matches!(it, Subject::GrantSet(_)) && **it != widened);
-                for subject in others.cloned().collect::<Vec<_>>() {
-                    self.release(&subject, after, |_| false);
-                }
-            }
             _ => {}
         }
         // The key of an instance that has expired, ended itself or made room for another is free.
@@ -224,9 +217,9 @@ impl Model {
         // What the audit log shows as a resumption.
         for escape in state.escapes(sender, command) {
             may_resume(self, &escape.suspension)?;
-            let agent = Some(&escape.agent);
+            let agent = escape.agent.as_ref();
             self.release(&escape.suspension, after, |path| {
-                Some(&path.name) == agent || path.template.as_ref() == agent
+                agent.is_some() && (Some(&path.name) == agent || path.template.as_ref() == agent)
             });
         }
         Ok(())
@@ -325,10 +318,21 @@ impl Model {
         };
         self.tokens
             .retain(|it| it.expires_ms > cluster.now_ms && !is_revoked(it));
+        let limited = limited(cluster);
         for token in &self.tokens {
             let agent = state
                 .agent(&token.agent)
                 .filter(|it| it.registered_at == token.registered_at);
+            for subject in limited
+                .iter()
+                .filter(|it| agent.is_some_and(|agent| self.stops(it, agent)))
+            {
+                let is_template = matches!(subject, Subject::Agent(id)
+                    if token.names.contains(&Subject::GrantSet(GrantSetName::of_template(id))));
+                require(is_template || token.names.contains(subject), || {
+                    format!("L7: the limit of {subject} misses {token:?}")
+                })?;
+            }
             let covers = |subject: &&Subject| {
                 agent.is_some_and(|agent| self.stops(subject, agent))
                     || token.instance.is_some_and(|it| it.subject() == **subject)

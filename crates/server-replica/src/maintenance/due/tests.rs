@@ -306,3 +306,27 @@ fn a_new_leader_is_later_and_never_earlier() {
     there.catch_up(&fixture.state, at(60));
     assert_eq!(due_at(&fixture, &there, moment).len(), 1);
 }
+
+#[test]
+fn with_gateways_a_retired_key_outlasts_its_streams_unless_that_would_block_rotation() {
+    let mut fixture = StateFixture::bootstrapped();
+    let (retired, _) = fixture.open_issuer();
+    fixture.order(Command::RaiseVersion(chancery_authority::GATEWAYS_SINCE));
+    fixture.order(Command::PutGateway(chancery_authority::GatewaySpec {
+        name: "east".parse().unwrap(),
+        keys: vec![crate::test_support::key("east")],
+        addresses: vec!["east.example:7443".to_owned()],
+    }));
+    let mut times = StepTimes::default();
+    times.record_events(&fixture.node(Command::RetireIssuer(retired)), at(0));
+    let (_, expiry) = spans(&fixture);
+    let expires = |fixture: &StateFixture, second| {
+        due_at(fixture, &times, at(second).plus(expiry)).contains(&Command::ExpireIssuer(retired))
+    };
+    assert!(!expires(&fixture, 3_599) && expires(&fixture, 3_600));
+    while fixture.state.live_epochs() < KEPT_EPOCHS - 1 {
+        fixture.open_issuer();
+        fixture.order(Command::OpenEpoch { emergency: true });
+    }
+    assert!(expires(&fixture, 0));
+}

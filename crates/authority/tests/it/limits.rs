@@ -1,0 +1,291 @@
+//! What cluster version 14 refuses and remembers. Each example also runs at version 13, whose outcomes
+//! must stay those of the released build.
+
+use chancery_authority::{
+    AgentSpec, Command, FindingRecord, LIMITS_SINCE, LONGEST_STREAM_MS, MAX_FINDINGS,
+    MAX_TEAM_PENDING, OperatorSpec, Reason, Role, Row, SettingsChange, Slowing,
+};
+use chancery_credential::{Revision, Subject};
+
+use crate::support::{
+    World, agent, agent_id, agent_spec, budget, finding::finding, gateway, grant, key,
+    operator_spec, owner, platform::platform, set,
+};
+
+/// Tess registers for alice and bob, and Tom responds for alice. `a` and `template` belong to alice.
+fn worlds() -> [World; 2] {
+    [LIMITS_SINCE - 1, LIMITS_SINCE].map(|version| {
+        let mut world = World::with_owners_and_set();
+        world.must("root", Command::RaiseVersion(version));
+        for (name, role, owners) in [
+            ("tess", Role::Registrar, &["alice", "bob"][..]),
+            ("tom", Role::Responder, &["alice"]),
+            ("anna", Role::Admin, &[]),
+            ("ben", Role::Admin, &[]),
+        ] {
+            let owners = owners.iter().map(|it| owner(it)).collect();
+            world.must(
+                "root",
+                Command::AddOperator(OperatorSpec {
+                    owners,
+                    ..operator_spec(name, &[role])
+                }),
+            );
+        }
+        world.must("root", Command::PutGateway(gateway::gateway_spec("g")));
+        world.must("root", gateway::create("pay"));
+        for name in ["a", "template"] {
+            world.must("rita", Command::RegisterAgent(of(name, "alice")));
+        }
+        world.must("rita", Command::PutPlatform(platform()));
+        world
+    })
+}
+
+fn of(name: &str, team: &str) -> AgentSpec {
+    AgentSpec::new(agent_id(name), owner(team), key(name))
+}
+
+fn update(spec: AgentSpec) -> Command {
+    Command::UpdateAgent {
+        spec,
+        keep_tokens: true,
+        changed_at: None,
+    }
+}
+
+fn throttle(name: &str) -> Command {
+    let slow = Slowing {
+        tokens: 1,
+        lasts_ms: 3_600_000,
+    };
+    Command::SlowAgent {
+        agent: agent_id(name),
+        slow,
+    }
+}
+
+fn is_new(world: &World) -> bool {
+    world.state.version() >= LIMITS_SINCE
+}
+
+#[track_caller]
+fn newly_refused(world: &mut World, sender: &str, command: Command, reason: Reason) {
+    let refused = world.by(sender, command).err().map(|it| it.reason());
+    assert_eq!(refused, is_new(world).then_some(reason));
+}
+
+/// Lets `a` expire.
+fn expire(world: &mut World) {
+    let expires_at = world.now_ms / 1_000 + 10;
+    world.must(
+        "tess",
+        update(AgentSpec {
+            expires_at,
+            ..of("a", "alice")
+        }),
+    );
+    world.pass_ms(20_000);
+    world.must("node:1", Command::ExpireRegistrations);
+}
+
+fn require_approval(world: &mut World) {
+    let settings = SettingsChange {
+        second_person: Some(true),
+        sensitive: Some(vec!["*".parse().unwrap()]),
+        ..SettingsChange::default()
+    };
+    world.must("root", Command::SetSettings(settings));
+}
+
+#[test]
+fn a_team_takes_no_agent_out_of_an_owners_budget() {
+    for way in ["update", "removal", "expiry"] {
+        for mut world in worlds() {
+            world.must("rita", budget::put("owner:alice", "pay", 1));
+            let mut command = Command::RegisterAgent(of("a", "bob"));
+            match way {
+                "update" => command = update(of("a", "bob")),
+                "removal" => drop(world.must("tess", Command::RemoveAgent(agent_id("a")))),
+                _ => expire(&mut world),
+            }
+            let at_node = world
+                .state
+                .check_before_upgrade(&World::actor("tess").0, &command);
+            assert_eq!(at_node.is_err(), !is_new(&world) && way == "update");
+            newly_refused(&mut world, "tess", command.clone(), Reason::LimitBypassed);
+            if is_new(&world) {
+                world.must("rita", command);
+            }
+        }
+    }
+}
+
+#[test]
+fn only_who_may_lift_a_templates_limit_registers_one_of_its_agents() {
+    let register = |name| Command::RegisterAgent(of(name, "alice"));
+    for mut world in worlds() {
+        world.must("tess", register("repo-1"));
+        world.must("rita", budget::put("template", "pay", 1));
+        newly_refused(
+            &mut world,
+            "tess",
+            register("repo-2"),
+            Reason::LimitBypassed,
+        );
+        world.must("rita", register("repo-3"));
+        world.must("rob", throttle("template"));
+        newly_refused(
+            &mut world,
+            "rita",
+            register("repo-4"),
+            Reason::LimitBypassed,
+        );
+    }
+}
+
+#[test]
+fn a_team_raises_the_rate_only_of_shared_access() {
+    let with_rate = |rate| {
+        let mut spec = of("a", "alice");
+        spec.terms_mut().grant_sets = [set("base")].into();
+        spec.terms_mut().limits.rate = rate;
+        update(spec)
+    };
+    for mut world in worlds() {
+        world.must("rita", with_rate(1));
+        newly_refused(&mut world, "tess", with_rate(2), Reason::GrantNotShared);
+        let (name, owners) = (set("base"), vec![owner("alice")]);
+        world.must("rita", Command::ShareGrantSet { name, owners });
+        world.must("tess", with_rate(0));
+    }
+}
+
+#[test]
+fn a_team_does_not_decline_overtake_or_take_a_key_from_a_pending_change() {
+    for mut world in worlds() {
+        require_approval(&mut world);
+        world.must("root", Command::PutGateway(gateway::gateway_spec("h")));
+        let decline = Command::Decline(world.state.revision());
+        newly_refused(
+            &mut world,
+            "tess",
+            Command::RegisterAgent(of("h", "bob")),
+            Reason::PendingConflict,
+        );
+        newly_refused(&mut world, "tess", decline, Reason::RoleMissing);
+        world.must("rita", update(agent_spec("a")));
+        newly_refused(
+            &mut world,
+            "tess",
+            update(of("a", "bob")),
+            Reason::PendingConflict,
+        );
+    }
+}
+
+#[test]
+fn a_team_does_not_fill_the_approval_queue() {
+    let with_key = |number: usize| {
+        update(AgentSpec {
+            keys: [key(&number.to_string())].into(),
+            ..agent_spec("a")
+        })
+    };
+    for mut world in worlds() {
+        world.must("rita", update(agent_spec("a")));
+        require_approval(&mut world);
+        for number in 0..MAX_TEAM_PENDING {
+            world.must("tess", with_key(number));
+        }
+        newly_refused(
+            &mut world,
+            "tess",
+            with_key(MAX_TEAM_PENDING),
+            Reason::PendingFull,
+        );
+        world.must("root", gateway::create("chat"));
+    }
+}
+
+#[test]
+fn findings_do_not_displace_a_throttle() {
+    for mut world in worlds() {
+        world.must("rob", throttle("a"));
+        let number = world.state.revision();
+        let oldest = FindingRecord::clone(world.state.finding(number).unwrap());
+        let stamped = world.through(1, "node:1", Command::RaiseFinding(finding("b", 1)));
+        let (mut state, full) = (world.state, number.0 + MAX_FINDINGS as u64);
+        for number in (number.0 + 1..full).map(Revision) {
+            state.load_row(Row::Finding(
+                FindingRecord {
+                    number,
+                    slowed: None,
+                    ..oldest.clone()
+                }
+                .into(),
+            ));
+        }
+        state.apply(Revision(full), &stamped).unwrap();
+        assert_eq!(
+            state.finding(number).is_some(),
+            state.version() >= LIMITS_SINCE
+        );
+    }
+}
+
+#[test]
+fn widening_a_second_grant_set_does_not_bypass_a_suspended_one() {
+    let put = |name, grants: &[&str]| Command::PutGrantSet {
+        name: set(name),
+        grants: grants.iter().map(|it| grant(it)).collect(),
+        keep_tokens: false,
+    };
+    for mut world in worlds() {
+        world.must("rita", put("base", &["mail:read"]));
+        world.must("rita", put("empty", &[]));
+        world.must("rob", Command::Suspend(Subject::GrantSet(set("base"))));
+        let mut spec = of("a", "alice");
+        spec.terms_mut().grant_sets = [set("base"), set("empty")].into();
+        world.must("rita", update(spec));
+        world.must("rita", put("empty", &["files:read"]));
+        world.must("rita", put("unrelated", &["mail:read"]));
+        newly_refused(
+            &mut world,
+            "rita",
+            put("empty", &["mail:read"]),
+            Reason::AgentHeldDown,
+        );
+    }
+}
+
+#[test]
+fn the_new_owners_suspension_and_budget_reach_a_stream_whose_token_has_expired() {
+    for (sender, command) in [
+        ("rob", Command::Suspend(Subject::Owner(owner("bob")))),
+        ("rita", budget::put("owner:bob", "pay", 1)),
+    ] {
+        for mut world in worlds() {
+            world.must("rita", update(of("a", "bob")));
+            world.pass_ms(LONGEST_STREAM_MS);
+            world.must("node:1", Command::ExpireInstances);
+            world.must(sender, command.clone());
+            assert_eq!(world.state.watermark(&agent("a")).is_some(), is_new(&world));
+        }
+    }
+}
+
+#[test]
+fn expiry_ends_an_agents_streams_and_its_team_can_still_suspend_it() {
+    for mut world in worlds() {
+        expire(&mut world);
+        assert_eq!(world.state.watermark(&agent("a")).is_some(), is_new(&world));
+        assert_eq!(
+            world.by("tom", Command::Suspend(agent("a"))).is_ok(),
+            is_new(&world)
+        );
+        world.pass_ms(2 * LONGEST_STREAM_MS);
+        world.must("node:1", Command::ExpireInstances);
+        assert!(!world.state.has_recently_expired(&agent_id("a")));
+    }
+}
