@@ -17,6 +17,7 @@ use chancery_wire::v1::{
     key_service_server::KeyServiceServer, membership_service_server::MembershipServiceServer,
     platform_service_server::PlatformServiceServer,
     principal_service_server::PrincipalServiceServer, proof_service_server::ProofServiceServer,
+    registry_service_server::RegistryServiceServer,
     revocation_service_server::RevocationServiceServer,
     settings_service_server::SettingsServiceServer, token_service_server::TokenServiceServer,
     trust_domain_service_server::TrustDomainServiceServer,
@@ -43,8 +44,8 @@ use crate::{
     oauth::{self, Assertions, OauthContext},
     openapi,
     registry::{
-        agents::Agents, approvals::Approvals, audiences::Audiences, grant_sets::GrantSets,
-        instances::Instances, principals::Principals,
+        agents::Agents, approvals::Approvals, audiences::Audiences, dry_run::Registry,
+        grant_sets::GrantSets, instances::Instances, principals::Principals,
     },
     revocation::{Revocations, checker::Checker, crl, polling},
     tokens::{TokenContext, Tokens, certificates::Certificates},
@@ -238,6 +239,11 @@ fn add_registry(grpc: &mut GrpcServices, node: &Components, provider_tokens: &Ar
             provider_tokens: provider_tokens.clone()
         }),
     );
+    let registry = RegistryServiceServer::new(Registry {
+        replica: replica.clone(),
+        scheduler: scheduler.clone(),
+    });
+    grpc.add_service(registry.max_decoding_message_size(Limits::BATCH_BYTES));
 }
 
 fn add_federation(grpc: &mut GrpcServices, node: &Components) {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use chancery_client::{Client, reasons, v1::subject::Subject};
+use chancery_client::{
+    Client, reasons,
+    v1::{self, subject::Subject},
+};
 use clap::Args;
 
 use super::{agent::read, verb};
@@ -34,8 +37,7 @@ pub(super) async fn known_agent(
     name: &str,
 ) -> Result<String, Failure> {
     let id = agent_id_to_stop(client, order, name).await?;
-    let found = read::agent(client, &id, String::new());
-    match tokio::time::timeout(LOOK_UP, found).await {
+    match tokio::time::timeout(LOOK_UP, look_up(client, &id)).await {
         Ok(Err(failure)) if failure.reason == reasons::AGENT_UNKNOWN => {
             let failure = failure.next(format_args!(
                 "nothing was suspended. Check the name with `chancery agent list`. To \
@@ -47,6 +49,22 @@ pub(super) async fn known_agent(
         // It is stopped whether or not a node can say that it is known.
         _ => Ok(id),
     }
+}
+
+/// Finds an agent that is registered, or that expired so recently that its work may still run.
+async fn look_up(client: &Client, id: &str) -> Result<(), Failure> {
+    let Err(failure) = read::agent(client, id, String::new()).await else {
+        return Ok(());
+    };
+    // Unlike `Get`, `Can` answers for such an agent, whatever the audience.
+    let request = v1::CanRequest {
+        agent: id.to_owned(),
+        request: Some(v1::MintRequest {
+            audience: "any".to_owned(),
+            ..v1::MintRequest::default()
+        }),
+    };
+    client.can_mint(request).await.map(drop).or(Err(failure))
 }
 
 pub async fn run(args: &StopArgs, output: Output) -> Result<(), Failure> {

@@ -195,6 +195,16 @@ pub async fn suspend_subject(
         Ok(answer) => answer,
         Err(failure) => return Err(with_hint(client, &subject, failure).await),
     };
+    if answer.resumed {
+        let mut failure = Failure::unwell(format_args!(
+            "{name} is not suspended: it was resumed after this request was first carried out"
+        ));
+        "RESUMED_SINCE".clone_into(&mut failure.reason);
+        return Err(failure.next(
+            "to suspend it again, repeat the command without --request-id; `chancery history \
+             --command RESUME` shows who resumed it",
+        ));
+    }
     let committed = order.committed(answer.committed).await?;
     let elsewhere = async {
         match &subject {

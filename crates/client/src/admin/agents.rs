@@ -21,6 +21,9 @@ methods! {
     fn find_removed_keys(FindRemovedKeysRequest) -> Call<FindRemovedKeysResponse>
         = "AgentService/FindRemovedKeys";
 
+    /// Finds the first of a sequence of changes that would be refused, without making any.
+    fn dry_run(DryRunRequest) -> Call<DryRunResponse> = "RegistryService/DryRun";
+
     /// Replaces a registration. If that removes any access, the agent's tokens are revoked unless
     /// `keep_held` is set.
     fn update_agent(UpdateRequest) -> Command<UpdateResponse> = "AgentService/Update";

@@ -192,6 +192,12 @@ impl OperatorAction {
                     is_enforced(client, &committed),
                     await_gateways(client, &committed),
                 );
+                if suspended.resumed {
+                    return Ok(Progress::Warning(format!(
+                        "{} is not suspended: it was resumed after this request was carried out.",
+                        short(agent)
+                    )));
+                }
                 if suspended.unknown {
                     return Ok(Progress::Warning(format!(
                         "No agent is registered as {}, so no registered agent was stopped. Names \

@@ -7,7 +7,7 @@ use chancery_server_replica::parse;
 use chancery_wire::v1::{self, budget_key::Subject};
 use tonic::Status;
 
-pub(super) fn read_key(key: v1::BudgetKey) -> Result<BudgetKey, Status> {
+pub(crate) fn read_key(key: v1::BudgetKey) -> Result<BudgetKey, Status> {
     let unit = match key.unit() {
         v1::BudgetUnit::Calls => BudgetUnit::Calls,
         v1::BudgetUnit::Tokens => BudgetUnit::Tokens,

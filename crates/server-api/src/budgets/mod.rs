@@ -2,7 +2,7 @@
 
 mod lease;
 mod list;
-mod messages;
+pub(crate) mod messages;
 
 use chancery_authority::Command;
 use chancery_server_listener::scheduler::FairScheduler;

@@ -10,7 +10,7 @@ use chancery_wire::v1::{self, upstream::Credential};
 use tonic::Status;
 
 /// The state machine checks the values.
-pub(super) fn read_connection(
+pub(crate) fn read_connection(
     spec: Option<v1::ConnectionSpec>,
     secret: Option<v1::SealedSecret>,
 ) -> Result<Connection, Status> {

@@ -2,7 +2,7 @@
 
 mod enforcement;
 mod list;
-mod messages;
+pub(crate) mod messages;
 mod streams;
 mod watch;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chancery_authority::{
-    Actor, AgentEntry, AgentRecord, Answer, Command, Principal, State, SuspendedBy,
+    AccessDenial, Actor, AgentEntry, AgentRecord, Answer, Command, Principal, State, SuspendedBy,
 };
 use chancery_credential::{
     GrantSetName, InstanceNumber, KeyThumbprint, OwnerName, Revision, SpiffeId, Subject,
@@ -140,17 +140,28 @@ impl AgentService for Agents {
             })
         };
         let (entry, revision) = self.replica.find_in_state(entry).await?;
-        let entry = entry.ok_or_else(|| not_registered(&id))?;
+        let mut answer = v1::CanResponse {
+            consistency_token: self.replica.token_for(revision),
+            ..v1::CanResponse::default()
+        };
+        let Some(entry) = entry else {
+            if !(self.replica.consensus).read_state(|state| state.has_recently_expired(&id)) {
+                return Err(not_registered(&id));
+            }
+            answer.refusal = Some(refusal(&refuse(
+                Code::PermissionDenied,
+                AccessDenial::Expired.code(),
+                format!("the registration of agent `{id}` has expired"),
+                "register the agent again",
+            )));
+            return Ok(Response::new(answer));
+        };
         let directory = self.replica.consensus.directory();
         let settings = directory.settings().ok_or_else(stale)?;
         let now_s = SystemClock
             .now()
             .wall
             .max(self.replica.consensus.view().time());
-        let mut answer = v1::CanResponse {
-            consistency_token: self.replica.token_for(revision),
-            ..v1::CanResponse::default()
-        };
         match authorize(&wanted, &entry, directory, &settings, now_s) {
             Ok(allowed) => {
                 answer.allowed = true;
@@ -280,7 +291,7 @@ impl AgentService for Agents {
         let command = Command::Suspend(subject.clone());
         let done = self.replica.command(&caller, meta, command).await?;
         let is_known = self.replica.consensus.read_state(|state| match &subject {
-            Subject::Agent(id) => state.agent(id).is_some(),
+            Subject::Agent(id) => state.agent(id).is_some() || state.has_recently_expired(id),
             Subject::Owner(name) => state.owner(name).is_some(),
             Subject::GrantSet(name) => {
                 let instance = InstanceNumber::from_set_name(name);
@@ -295,7 +306,12 @@ impl AgentService for Agents {
             }
             _ => 0,
         };
+        // An instance that has ended only loses its tokens, and gets no suspension.
+        let has_ended = !is_known && matches!(&subject, Subject::GrantSet(it) if it.is_reserved());
+        let is_suspended =
+            (self.replica.consensus).read_state(|state| state.is_suspended(&subject));
         Ok(Response::new(v1::SuspendResponse {
+            resumed: !is_suspended && !has_ended,
             derived_agents,
             unknown: !is_known,
             committed: Some(self.replica.committed(&done)),
@@ -318,8 +334,11 @@ impl AgentService for Agents {
         }
         let done = self
             .replica
-            .command(&caller, meta, Command::Resume(subject))
+            .command(&caller, meta, Command::Resume(subject.clone()))
             .await?;
+        // A repeated request gets its first answer, which a later suspension may have outdated.
+        let is_suspended =
+            (self.replica.consensus).read_state(|state| state.is_suspended(&subject));
         let lifted = lifted.into_iter().map(|by| v1::SuspendedBy {
             actor: by.actor.to_string(),
             reason: by.reason,
@@ -328,7 +347,7 @@ impl AgentService for Agents {
             lifted: lifted.collect(),
             was_not_suspended,
             committed: Some(self.replica.committed(&done)),
-            may_mint_anew: matches!(done.answer, Answer::MayMintAnew(true)),
+            may_mint_anew: !is_suspended && matches!(done.answer, Answer::MayMintAnew(true)),
         }))
     }
 

@@ -103,12 +103,7 @@ impl PrincipalService for Principals {
     ) -> Result<Response<v1::UpdateServiceResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
-        let audiences = parse::list("audiences", &message.audiences)?;
-        let command = Command::UpdateService(ServiceChange {
-            name: parse::field("name", &message.name)?,
-            audiences: Some(audiences).filter(|audiences: &Vec<_>| !audiences.is_empty()),
-            keys: key_change(&message.added_public_keys, &message.removed_key_thumbprints)?,
-        });
+        let command = Command::UpdateService(service_change(&message)?);
         let done = self.replica.command(&caller, meta, command).await?;
         Ok(Response::new(v1::UpdateServiceResponse {
             committed: Some(self.replica.committed(&done)),
@@ -493,4 +488,13 @@ pub(crate) const fn wire_role(role: Role) -> v1::Role {
         Role::Admin => v1::Role::Keeper,
         Role::Auditor => v1::Role::Auditor,
     }
+}
+
+pub(super) fn service_change(message: &v1::UpdateServiceRequest) -> Result<ServiceChange, Status> {
+    let audiences = parse::list("audiences", &message.audiences)?;
+    Ok(ServiceChange {
+        name: parse::field("name", &message.name)?,
+        audiences: Some(audiences).filter(|audiences: &Vec<_>| !audiences.is_empty()),
+        keys: key_change(&message.added_public_keys, &message.removed_key_thumbprints)?,
+    })
 }

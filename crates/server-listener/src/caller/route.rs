@@ -461,6 +461,11 @@ pub const ROUTES: &[Route] = &[
     ),
     route("/chancery.v1.ProofService/ProveMint", &[ReadHistory], Unary),
     route(
+        "/chancery.v1.RegistryService/DryRun",
+        &[ReadRegistry],
+        Pages,
+    ),
+    route(
         "/chancery.v1.RevocationService/AwaitEnforced",
         &[Introduce],
         Urgent,

@@ -141,6 +141,7 @@ fn an_auditor_changes_nothing_and_an_agent_asks_for_itself() {
             "PrincipalService/WhoAmI",
             "ProofService/GetCheckpoint",
             "ProofService/ProveMint",
+            "RegistryService/DryRun",
             "RevocationService/AwaitEnforced",
             "RevocationService/Check",
             "RevocationService/CheckStream",

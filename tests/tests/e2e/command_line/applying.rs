@@ -223,3 +223,66 @@ async fn a_key_that_was_removed_during_a_suspension_returns_only_on_confirmation
         serde_json::json!([])
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn diff_refuses_what_apply_would_refuse_and_changes_nothing() {
+    let cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    let try_file = |verb: &str, profile: &str, text: &str| {
+        fs::write(home.join("r.toml"), text).unwrap();
+        let output = run(&home, &[verb, "-f", "r.toml", "--profile", profile]);
+        (
+            output.status.code(),
+            String::from_utf8(output.stderr).unwrap(),
+        )
+    };
+    for line in [
+        "agent key k",
+        "owner add a --profile profile",
+        "grant-set put s --grant files --profile profile",
+        "agent register one --owner a --grant-set s --public-key k/identity.pub --profile profile",
+        "operator key audit --profile profile",
+        "operator add audit --role auditor --public-key audit/identity.pub --profile profile",
+        "operator key team --profile profile",
+        "operator add team --role registrar --owner a --public-key team/identity.pub --profile profile",
+    ] {
+        succeed(&home, &line.split(' ').collect::<Vec<_>>());
+    }
+    let with_grants = |count| {
+        let grants = Vec::from_iter((0..count).map(|it| format!("https://l{it}.example r")));
+        format!("[agent.many]\nowners=['a']\ngrants={grants:?}")
+    };
+    let takes_key = "[agent.two]\nowners=['a']\npublic-keys=['k/identity.pub']\n";
+    let removes_set = "[complete]\ngrant-sets=['s']\n";
+    for (text, reviewer, sender, reason) in [
+        (&*with_grants(65), "audit", "profile", "GRANTS_COUNT"),
+        (
+            "[agent.x]\nowners=['b']",
+            "audit",
+            "profile",
+            "OWNER_UNKNOWN",
+        ),
+        (takes_key, "audit", "profile", "KEY_IN_USE"),
+        (removes_set, "profile", "profile", "GRANT_SET_IN_USE"),
+        (&with_grants(1), "team", "team", "GRANT_NOT_SHARED"),
+    ] {
+        for (verb, profile) in [("diff", reviewer), ("apply", sender)] {
+            let (code, told) = try_file(verb, profile, text);
+            assert!(
+                code == Some(3) && told.contains(reason),
+                "{verb}, {reason}: {told}"
+            );
+        }
+    }
+
+    // Earlier changes make later ones possible, also in a plan that takes several requests.
+    let chain =
+        format!("[owner.b]\n[agent.one]\nowners=['b']\npublic-keys=[]\n{takes_key}{removes_set}");
+    let fleet = Vec::from_iter((0..10_001).map(|it| format!("[agent.f{it}]\nowners=['b']\n")));
+    let fleet = chain.clone() + &fleet.concat();
+    let (_, told) = try_file("diff", "audit", &(fleet + &with_grants(65)));
+    assert!(told.contains("/many: "), "{told}");
+    assert_eq!(try_file("diff", "audit", &chain).0, Some(0));
+    let (_, told) = try_file("apply", "profile", &chain);
+    assert!(told.contains("4 changes applied"), "{told}");
+}

@@ -150,3 +150,39 @@ async fn a_second_command_for_a_platform_removes_no_rule_silently() {
             .contains("/billing")
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_that_is_repeated_after_a_resumption_says_so() {
+    let cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    Agent::register(&cluster, "billing").await;
+    let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let stop = format!("stop billing --request-id {now_ms}-{:032x}", 7);
+    for line in [&stop, &stop, "resume agent billing --reason over"] {
+        assert_eq!(typed(&home, line, &[]).0, 0, "{line}");
+    }
+    let (code, text) = typed(&home, &stop, &[]);
+    assert!(
+        code == 6 && text.contains("RESUMED_SINCE") && !text.contains("enforced"),
+        "{text}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_that_has_just_expired_can_be_stopped() {
+    let cluster = Cluster::found(&[]).await;
+    let home = cluster.path();
+    for line in ["owner add a", "agent register temp --owner a --expires 5s"] {
+        assert_eq!(typed(&home, line, &[]).0, 0, "{line}");
+    }
+    until("the registration was dropped", async || {
+        typed(&home, "show temp", &[])
+            .1
+            .contains("AGENT_UNKNOWN")
+            .then_some(())
+    })
+    .await;
+    let (code, text) = typed(&home, "stop temp", &[]);
+    assert!(code == 0 && text.contains("enforced"), "{text}");
+    assert_eq!(typed(&home, "stop never", &[]).0, 3);
+}

@@ -2,6 +2,7 @@
 
 mod budgets;
 mod connections;
+mod dry_run;
 mod execute;
 mod files;
 mod plan;
@@ -115,18 +116,45 @@ const COLUMNS: [Column; 4] = [
 ];
 
 pub async fn diff(args: &DiffArgs, output: Output) -> Result<(), Failure> {
-    let (planned, _) = args.plan(&args.cluster.client()?, output).await?;
-    show(&planned, output)
+    let client = args.cluster.client()?;
+    let (planned, is_emptied) = args.plan(&client, output).await?;
+    show(&planned, output)?;
+    check_suspensions(&planned)?;
+    connections::check_keys(&client, &planned).await?;
+    dry_run::check(&client, &planned, output).await?;
+    if let Err(unconfirmed) = check_confirmed(&planned, is_emptied, None, &[]) {
+        output.note(&format!(
+            "\n`chancery apply` will need confirmation: {}",
+            unconfirmed.next
+        ));
+    }
+    Ok(())
 }
 
 pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
     let client = args.diff.cluster.client()?;
     let (planned, is_emptied) = args.diff.plan(&client, output).await?;
     show(&planned, output)?;
+    check_confirmed(&planned, is_emptied, args.remove, &args.allowed_keys)?;
+    check_suspensions(&planned)?;
+    connections::check_keys(&client, &planned).await?;
+    connections::remember(&args.diff.cluster, &planned, output);
+    let last_budget = execute::all(&client, &planned, &args.reason, output).await?;
+    connections::confirm(&client, &planned, output).await?;
+    budgets::confirm(&client, last_budget, output).await
+}
+
+/// Refuses a plan that needs `--remove` or `--allow-key` and does not have it.
+fn check_confirmed(
+    planned: &[Planned],
+    is_emptied: bool,
+    remove: Option<usize>,
+    allowed_keys: &[String],
+) -> Result<(), Failure> {
     let removed = planned.iter().filter(|planned| planned.removes()).count();
     let mut views = planned.iter().map(|planned| &planned.view);
     if let Some((view, file)) = views.find_map(|view| Some((view, view.defined_in.as_ref()?)))
-        && args.remove != Some(removed)
+        && remove != Some(removed)
     {
         return Err(Failure::usage(format_args!(
             "applying these files would remove {} {}, because you left out `{}`, the file that \
@@ -140,9 +168,9 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
              confirm the removal instead, add --remove {removed}"
         )));
     }
-    check_keys(&planned, &args.allowed_keys)?;
+    check_keys(planned, allowed_keys)?;
     let is_much = removed > FEW || (removed > 0 && is_emptied);
-    if is_much && args.remove != Some(removed) {
+    if is_much && remove != Some(removed) {
         return Err(Failure::usage(format_args!(
             "applying these files would remove {removed} objects, which needs confirmation; nothing was changed"
         ))
@@ -156,7 +184,7 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
         "gateway" => Some((&it.view, "which agents may be using")),
         _ => None,
     });
-    if let Some((view, risk)) = critical.filter(|_| args.remove != Some(removed)) {
+    if let Some((view, risk)) = critical.filter(|_| remove != Some(removed)) {
         return Err(Failure::usage(format_args!(
             "applying these files would remove {} {}, {risk}; nothing was changed",
             view.kind, view.name
@@ -165,6 +193,10 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
             "to confirm the removals, add --remove {removed}"
         )));
     }
+    Ok(())
+}
+
+fn check_suspensions(planned: &[Planned]) -> Result<(), Failure> {
     if let Some((id, subject)) = planned.iter().find_map(Planned::leaves_suspension) {
         return Err(Failure::refused(format_args!(
             "agent {id} is suspended because {subject} is suspended, and applying these files \
@@ -175,11 +207,7 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
              Otherwise, run `chancery resume` for {subject} first"
         )));
     }
-    connections::check_keys(&client, &planned).await?;
-    connections::remember(&args.diff.cluster, &planned, output);
-    let last_budget = execute::all(&client, &planned, &args.reason, output).await?;
-    connections::confirm(&client, &planned, output).await?;
-    budgets::confirm(&client, last_budget, output).await
+    Ok(())
 }
 
 /// Refuses keys that need confirmation and do not have it.

@@ -1,0 +1,114 @@
+//! `RegistryService`: tries changes without making them.
+
+use chancery_authority::{Command, DryRun, GatewaySpec, Meta, ServiceSpec, State};
+use chancery_credential::Revision;
+use chancery_server_listener::{caller::QuotaKey, scheduler::FairScheduler};
+use chancery_server_replica::{Replica, command::rejected, parse};
+use chancery_wire::v1::{self, registry_change::Kind, registry_service_server::RegistryService};
+use tonic::{Code, Request, Response, Status};
+
+use super::{agent_messages, principals};
+use crate::{budgets, gateways, split, stream_refusal::refusal};
+
+const MAX_CHANGES: usize = 10_000;
+
+/// The `RegistryService` of a node.
+pub(crate) struct Registry {
+    pub replica: Replica,
+    pub scheduler: FairScheduler,
+}
+
+#[tonic::async_trait]
+impl RegistryService for Registry {
+    async fn dry_run(
+        &self,
+        request: Request<v1::DryRunRequest>,
+    ) -> Result<Response<v1::DryRunResponse>, Status> {
+        let (caller, message) = split(request)?;
+        if message.changes.len() > MAX_CHANGES {
+            let why = format_args!("the list has more than {MAX_CHANGES} entries");
+            return Err(parse::invalid("changes", why));
+        }
+        let refused = |index, status: &Status| {
+            Ok(Response::new(v1::DryRunResponse {
+                refusal: Some(refusal(status)),
+                index,
+            }))
+        };
+        let mut turns = self.scheduler.series(QuotaKey::of(&caller.identity));
+        let mut commands = Vec::new();
+        for (index, change) in (0..).zip(message.changes) {
+            turns.acquire(1).await;
+            match command(change) {
+                Ok(command) => commands.push(command),
+                Err(status) => return refused(index, &status),
+            }
+        }
+        turns.pause();
+        let meta = Meta {
+            actor: caller.actor()?,
+            evidence: caller.evidence,
+            via: self.replica.consensus.node(),
+            authorised_at: caller.authorised_at,
+            reason: String::new(),
+            request: self.replica.new_request()?,
+            digest: [0; 32],
+        };
+        let copy = |state: &State| DryRun::new(state, meta.clone(), commands.clone());
+        let (dry_run, _) = self.replica.read_state(copy).await?;
+        for (index, outcome) in (0..).zip(dry_run.outcomes()) {
+            if let Err(status) = outcome.map_err(|it| rejected(&it))
+                && (!message.arguments_only || status.code() == Code::InvalidArgument)
+            {
+                return refused(index, &status);
+            }
+            turns.acquire(1).await;
+        }
+        Ok(Response::new(v1::DryRunResponse::default()))
+    }
+}
+
+fn command(change: v1::RegistryChange) -> Result<Command, Status> {
+    Ok(match parse::required("kind", change.kind)? {
+        Kind::AddOwner(it) => Command::AddOwner {
+            name: parse::field("name", &it.name)?,
+            description: it.description,
+        },
+        Kind::PutGrantSet(it) => Command::PutGrantSet {
+            name: parse::field("name", &it.name)?,
+            grants: agent_messages::grants("grants", &it.grants)?,
+            keep_tokens: it.keep_held,
+        },
+        Kind::RemoveGrantSet(name) => Command::RemoveGrantSet(parse::field("name", &name)?),
+        Kind::AddService(it) => Command::AddService(ServiceSpec {
+            name: parse::field("name", &it.name)?,
+            audiences: parse::list("audiences", &it.audiences)?,
+            keys: parse::public_keys("public_keys", &it.public_keys)?,
+        }),
+        Kind::UpdateService(it) => Command::UpdateService(principals::service_change(&it)?),
+        Kind::RemoveService(name) => Command::RemoveService(parse::field("name", &name)?),
+        Kind::RegisterAgent(it) => Command::RegisterAgent(agent_messages::spec("agent", Some(it))?),
+        Kind::UpdateAgent(it) => Command::UpdateAgent {
+            spec: agent_messages::spec("agent", Some(it))?,
+            keep_tokens: false,
+            changed_at: None,
+        },
+        Kind::RemoveAgent(id) => Command::RemoveAgent(parse::field("id", &id)?),
+        Kind::PutGateway(it) => Command::PutGateway(GatewaySpec {
+            name: parse::field("name", &it.name)?,
+            keys: parse::public_keys("public_keys", &it.public_keys)?,
+            addresses: it.addresses,
+        }),
+        Kind::RemoveGateway(name) => Command::RemoveGateway(parse::field("name", &name)?),
+        Kind::PutConnection(it) => Command::PutConnection {
+            connection: Box::new(gateways::messages::read_connection(it.spec, it.secret)?),
+            replaces: Some(Revision(it.replaces_revision)).filter(|it| it.0 != 0),
+        },
+        Kind::RemoveConnection(name) => Command::RemoveConnection(parse::field("name", &name)?),
+        Kind::PutBudget(it) => Command::PutBudget {
+            key: budgets::messages::read_key(parse::required("key", it.key)?)?,
+            limit: it.limit,
+        },
+        Kind::RemoveBudget(key) => Command::RemoveBudget(budgets::messages::read_key(key)?),
+    })
+}
