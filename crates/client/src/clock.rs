@@ -10,6 +10,11 @@ use chancery_revocation::{BootTime, Clock, Now};
 pub struct SystemClock;
 
 impl SystemClock {
+    /// The time since `earlier`, including any time during which the machine was suspended.
+    pub(crate) fn elapsed(earlier: BootTime) -> std::time::Duration {
+        Self::boot().since(earlier).unwrap_or_default()
+    }
+
     /// CLOCK_BOOTTIME.
     #[must_use]
     pub fn boot() -> BootTime {

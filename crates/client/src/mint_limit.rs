@@ -7,12 +7,14 @@
 
 use std::time::Duration;
 
+use chancery_revocation::BootTime;
 use chancery_wire::reasons;
 use parking_lot::Mutex;
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::sync::Semaphore;
 use tonic::Status;
 
 use crate::{
+    clock::SystemClock,
     error::{Error, reason_of},
     retry::RetryPolicy,
 };
@@ -36,7 +38,7 @@ struct State {
     /// Slots in use above the limit. They are dropped when they are released.
     excess: usize,
     prompt_responses: usize,
-    lowered_at: Option<Instant>,
+    lowered_at: Option<BootTime>,
 }
 
 /// The right to send one mint, with its retries.
@@ -45,7 +47,7 @@ pub(crate) struct Slot<'a>(&'a MintLimit);
 /// Times one attempt. An attempt that times out is dropped, and counts as slow.
 struct Timer<'a> {
     limit: &'a MintLimit,
-    began: Instant,
+    began: BootTime,
     slow: Duration,
 }
 
@@ -71,7 +73,7 @@ impl MintLimit {
             permit.forget();
             return Ok(Slot(self));
         }
-        let began = Instant::now();
+        let began = SystemClock::boot();
         let longest = retry.deadline - retry.try_timeout.min(retry.deadline / 2);
         let Ok(Ok(permit)) = tokio::time::timeout(longest, self.slots.acquire()).await else {
             return Err(Error::Unavailable {
@@ -82,7 +84,7 @@ impl MintLimit {
             });
         };
         permit.forget();
-        retry.deadline = retry.deadline.saturating_sub(began.elapsed());
+        retry.deadline = retry.deadline.saturating_sub(SystemClock::elapsed(began));
         Ok(Slot(self))
     }
 
@@ -99,7 +101,7 @@ impl MintLimit {
     ) -> Result<T, Status> {
         let timer = Timer {
             limit: self,
-            began: Instant::now(),
+            began: SystemClock::boot(),
             slow: (try_timeout / 2).max(MIN_SLOW),
         };
         let outcome = attempt.await;
@@ -107,14 +109,14 @@ impl MintLimit {
             Err(status) if reason_of(status).as_deref() == Some(reasons::OVERLOADED) => {
                 self.lower(timer.began);
             }
-            Ok(_) if timer.began.elapsed() < timer.slow / 2 => self.raise(),
+            Ok(_) if SystemClock::elapsed(timer.began) < timer.slow / 2 => self.raise(),
             _ => {}
         }
         outcome
     }
 
     /// Halves the limit, once for all attempts that were in flight together.
-    fn lower(&self, attempt_began: Instant) {
+    fn lower(&self, attempt_began: BootTime) {
         let mut state = self.state.lock();
         if state.lowered_at.is_some_and(|at| attempt_began <= at) {
             return;
@@ -124,7 +126,7 @@ impl MintLimit {
         let fewer = state.limit - limit;
         state.excess += fewer - self.slots.forget_permits(fewer);
         (state.limit, state.prompt_responses) = (limit, 0);
-        state.lowered_at = Some(Instant::now());
+        state.lowered_at = Some(SystemClock::boot());
     }
 
     fn raise(&self) {
@@ -134,7 +136,8 @@ impl MintLimit {
         };
         state.prompt_responses += 1;
         // While mints are waiting, lifting the limit at once would overload the node again.
-        let is_over = lowered_at.elapsed() >= RECOVERY && self.slots.available_permits() > 0;
+        let is_over =
+            SystemClock::elapsed(lowered_at) >= RECOVERY && self.slots.available_permits() > 0;
         let step = usize::from(state.prompt_responses.is_multiple_of(RESPONSES_PER_STEP));
         let more = if is_over { MAX - state.limit } else { step };
         state.limit += more;
@@ -157,7 +160,7 @@ impl Drop for Slot<'_> {
 
 impl Drop for Timer<'_> {
     fn drop(&mut self) {
-        if self.began.elapsed() >= self.slow {
+        if SystemClock::elapsed(self.began) >= self.slow {
             self.limit.lower(self.began);
         }
     }

@@ -8,16 +8,18 @@ use std::{
     time::Duration,
 };
 
+use chancery_revocation::BootTime;
 use chancery_wire::v1::{self, membership_service_client::MembershipServiceClient};
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{
     sync::Notify,
-    time::{Instant, sleep, timeout},
+    time::{sleep, timeout},
 };
 
 use super::list::{Member, MemberList};
 use crate::{
     call::jitter,
+    clock::SystemClock,
     endpoints::{Endpoints, Node},
     error::reason_of,
 };
@@ -57,7 +59,7 @@ pub(super) struct Tracker {
     directory: Option<PathBuf>,
     list: Option<MemberList>,
     saved: Option<MemberList>,
-    contacts: BTreeMap<String, (Contact, Instant)>,
+    contacts: BTreeMap<String, (Contact, BootTime)>,
     /// Orders the members differently for each client (rendezvous hashing), so that a change of
     /// the membership moves few clients.
     rank: RandomState,
@@ -133,7 +135,7 @@ impl Tracker {
         due.sort();
         due.dedup();
         due.retain(|address| match self.contacts.get(address) {
-            Some((Contact::Reachable(_), at)) => at.elapsed() >= PROBE_LIFETIME,
+            Some((Contact::Reachable(_), at)) => SystemClock::elapsed(*at) >= PROBE_LIFETIME,
             _ => true,
         });
         let mut probes = FuturesUnordered::new();
@@ -201,7 +203,7 @@ impl Tracker {
             Reply::OlderRelease => Contact::Reachable(None),
             Reply::TimedOut | Reply::Failed => Contact::Unreachable,
         };
-        (self.contacts).insert(address.to_owned(), (contact, Instant::now()));
+        (self.contacts).insert(address.to_owned(), (contact, SystemClock::boot()));
         endpoints.set_addresses(&self.usable(&endpoints.addresses()));
         self.save();
     }
@@ -270,7 +272,7 @@ impl Tracker {
     /// Whether the node at `address` was serving at the latest poll or since.
     fn is_confirmed(&self, address: &str) -> bool {
         let contact = self.contacts.get(address);
-        matches!(contact, Some((Contact::Reachable(_), at)) if at.elapsed() < POLL_INTERVAL)
+        matches!(contact, Some((Contact::Reachable(_), at)) if SystemClock::elapsed(*at) < POLL_INTERVAL)
     }
 
     fn round_trip(&self, address: &str) -> Option<Duration> {
@@ -294,9 +296,9 @@ async fn probe(node: Option<Arc<Node>>, report: v1::ListMembersRequest) -> Reply
 
 async fn ask(node: &Node, report: v1::ListMembersRequest) -> Reply {
     let mut service = MembershipServiceClient::new(node.channel.clone());
-    let began = Instant::now();
+    let began = SystemClock::boot();
     match timeout(POLL_TIMEOUT, service.list_members(report)).await {
-        Ok(Ok(response)) => Reply::Members(response.into_inner(), began.elapsed()),
+        Ok(Ok(response)) => Reply::Members(response.into_inner(), SystemClock::elapsed(began)),
         Ok(Err(status)) if reason_of(&status).as_deref() == Some("METHOD_NOT_IN_TABLE") => {
             Reply::OlderRelease
         }
@@ -318,7 +320,7 @@ mod tests {
     fn tracker(seeds: &str, members: &str, reached: &[(&str, u64)]) -> Tracker {
         let contacts = reached.iter().map(|(address, time)| {
             let contact = Contact::Reachable(Some(Duration::from_millis(*time)));
-            ((*address).to_owned(), (contact, Instant::now()))
+            ((*address).to_owned(), (contact, SystemClock::boot()))
         });
         Tracker {
             seeds: words(seeds),
