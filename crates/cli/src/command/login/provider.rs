@@ -168,10 +168,10 @@ impl Provider {
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, io::Error> {
-        self.fetcher
-            .exchange(request)
-            .await
-            .map_err(io::Error::other)
+        let response = self.fetcher.exchange(request).await;
+        Ok(response
+            .map_err(io::Error::other)?
+            .map(with_numeric_durations))
     }
 
     /// Gets an ID token by the authorization code flow.
@@ -265,6 +265,22 @@ impl Provider {
     }
 }
 
+/// Converts durations that a provider sends as strings, as Entra ID's v1 endpoints do, to the
+/// numbers that RFC 6749 §5.1 and RFC 8628 §3.2 require.
+fn with_numeric_durations(body: Vec<u8>) -> Vec<u8> {
+    let Ok(mut json) = serde_json::from_slice::<Value>(&body) else {
+        return body;
+    };
+    for name in ["expires_in", "interval"] {
+        if let Some(value) = json.get_mut(name)
+            && let Some(Ok(seconds)) = value.as_str().map(str::parse::<u64>)
+        {
+            *value = seconds.into();
+        }
+    }
+    json.to_string().into_bytes()
+}
+
 /// The claims of an ID token, unverified.
 pub fn claims(token: &str) -> Result<Value, Failure> {
     decode("payload", token.split('.').nth(1).unwrap_or_default())
@@ -318,6 +334,21 @@ fn refused<RE: std::error::Error, T: ErrorResponse>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn durations_may_be_strings() {
+        let response = json!({
+            "access_token": "a", "token_type": "Bearer", "expires_in": "3599", "interval": "7",
+            "device_code": "1", "user_code": "2", "verification_uri": "https://sso.example",
+        });
+        let body = response.to_string().into_bytes();
+        assert!(serde_json::from_slice::<Tokens>(&body).is_err());
+        let body = with_numeric_durations(body);
+        serde_json::from_slice::<Tokens>(&body).unwrap();
+        let device: StandardDeviceAuthorizationResponse = serde_json::from_slice(&body).unwrap();
+        assert_eq!(device.interval().as_secs(), 7);
+        assert_eq!(with_numeric_durations(b"<html>".to_vec()), b"<html>");
+    }
 
     #[test]
     fn an_error_is_readable_and_has_no_secret() {
