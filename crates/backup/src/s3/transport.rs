@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use http::{Uri, uri::Scheme};
+use http::{Method, StatusCode, Uri, uri::Scheme};
 use object_store::{
     ClientOptions,
     client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService},
@@ -14,6 +14,13 @@ use reqwest::Client;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the server may be silent.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
+/// The error codes after which the same request may succeed.
+const TRANSIENT: [&str; 4] = [
+    "InternalError",
+    "RequestTimeout",
+    "ServiceUnavailable",
+    "SlowDown",
+];
 
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
@@ -53,11 +60,39 @@ impl HttpService for Transport {
         &'a self,
         request: HttpRequest,
     ) -> BoxFuture<'f, Result<HttpResponse, HttpError>> {
-        match may_use_proxy(request.uri(), &self.store) {
+        let method = request.method().clone();
+        let response = match may_use_proxy(request.uri(), &self.store) {
             true => self.proxied.call(request),
             false => self.direct.call(request),
-        }
+        };
+        Box::pin(async move { mark_transient(&method, response.await?).await })
     }
+}
+
+/// Gives a transient error the status 503, so that `object_store` retries it. S3 reports a timeout
+/// with 400, and a failure to complete an upload with 200.
+async fn mark_transient(
+    method: &Method,
+    response: HttpResponse,
+) -> Result<HttpResponse, HttpError> {
+    let may_be_error = match response.status() {
+        StatusCode::BAD_REQUEST => true,
+        StatusCode::OK => method == Method::POST,
+        _ => false,
+    };
+    if !may_be_error {
+        return Ok(response);
+    }
+    let (mut head, body) = response.into_parts();
+    let body = body.bytes().await?;
+    let text = String::from_utf8_lossy(&body);
+    if TRANSIENT
+        .iter()
+        .any(|code| text.contains(&format!("<Code>{code}</Code>")))
+    {
+        head.status = StatusCode::SERVICE_UNAVAILABLE;
+    }
+    Ok(HttpResponse::from_parts(head, body.into()))
 }
 
 impl HttpConnector for Transport {
@@ -69,6 +104,25 @@ impl HttpConnector for Transport {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_transient_errors_get_a_status_that_is_retried() {
+        for (method, status, code, expected) in [
+            (Method::PUT, 400, "RequestTimeout", 503),
+            (Method::POST, 200, "InternalError", 503),
+            (Method::PUT, 400, "InvalidDigest", 400),
+            // The content of an object.
+            (Method::GET, 200, "InternalError", 200),
+        ] {
+            let body = format!("<Error><Code>{code}</Code></Error>");
+            let response = http::Response::builder()
+                .status(status)
+                .body(body.clone().into());
+            let response = mark_transient(&method, response.unwrap()).await.unwrap();
+            assert_eq!(response.status(), expected, "{method} {code}");
+            assert_eq!(response.into_body().bytes().await.unwrap(), body);
+        }
+    }
 
     #[test]
     fn credentials_are_never_requested_through_a_proxy_without_tls() {
