@@ -243,6 +243,13 @@ fn check_addressed(
             " alone, because any other audience could enrol with the token",
         ),
         _ if client.is_some_and(|client| client == own) => Ok(()),
+        Purpose::Delegation if has_others && rule_names_client(claims, platform) => Ok(()),
+        Purpose::Delegation if has_others => differs(
+            "azp",
+            own,
+            ", or a client that the matching rule names with `azp=CLIENT`, because the token has \
+             several audiences",
+        ),
         _ if has_others => differs("azp", own, ", because the token has several audiences"),
         // The client that requested the token also chose its nonce.
         Purpose::SignIn if client.is_some() => differs(
@@ -252,6 +259,13 @@ fn check_addressed(
         ),
         _ => Ok(()),
     }
+}
+
+/// Whether the rule that applies to a person's token requires its `azp`. An access token has the API
+/// in `aud` and the client in `azp`, so the rule has to say which client is trusted.
+fn rule_names_client(claims: &Value, platform: &PlatformSpec) -> bool {
+    let rule = Purpose::Delegation.rule_for(platform, &named_claims(claims, platform));
+    rule.is_some_and(|rule| rule.claims.iter().any(|claim| claim.name == "azp"))
 }
 
 /// Returns after how long the token has certainly expired, milliseconds. If this node's clock is
@@ -358,6 +372,45 @@ mod tests {
         let claims = json!({ "iss": for_assertions.issuer, "aud": for_assertions.audience });
         for purpose in purposes {
             assert!(check_addressed(&claims, &for_assertions, purpose).is_err());
+        }
+    }
+
+    #[test]
+    fn a_rule_for_people_can_name_the_client_of_an_access_token() {
+        let rule = |name: &str, value: &str| PlatformRule {
+            claims: vec![PlatformClaim {
+                name: name.to_owned(),
+                value: value.to_owned(),
+            }],
+            agent: "spiffe://example.org/people/{sub}".to_owned(),
+            like: None,
+            lifetime_ms: 0,
+            people: Some(Box::new(chancery_authority::People {
+                grant_set: "staff".parse().unwrap(),
+                agents: Vec::new(),
+            })),
+            operators: None,
+        };
+        let platform = PlatformSpec {
+            name: "sso".parse().unwrap(),
+            issuer: "https://sso.example".to_owned(),
+            audience: "api".to_owned(),
+            keys: chancery_authority::PlatformKeys::Given(String::new()),
+            review_url: String::new(),
+            rules: vec![rule("sub", "root"), rule("azp", "web")],
+        };
+        for (aud, azp, sub, accepted) in [
+            ("api", "web", "ann", true),
+            ("api", "other", "ann", false),
+            ("other", "web", "ann", false),
+            // The rule that applies to this person names no client.
+            ("api", "web", "root", false),
+        ] {
+            let claims =
+                json!({ "iss": platform.issuer, "aud": [aud, "account"], "azp": azp, "sub": sub });
+            let is_accepted = |purpose| check_addressed(&claims, &platform, purpose).is_ok();
+            assert_eq!(is_accepted(Purpose::Delegation), accepted, "{claims}");
+            assert!(!is_accepted(Purpose::Enrolment) && !is_accepted(Purpose::SignIn));
         }
     }
 
