@@ -62,8 +62,7 @@ pub fn replace_public(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError> {
             .open(&staged)?;
         file.write_all(bytes)?;
         file.sync_all()?;
-        fs::rename(&staged, path)?;
-        sync_directory_of(path)
+        rename_durably(&staged, path)
     })();
     written.map_err(|error| AdmissionError::write(path, &error))
 }
@@ -89,6 +88,19 @@ pub fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError> 
         sync_directory_of(path)
     })();
     written.map_err(|error| AdmissionError::write(path, &error))
+}
+
+/// Renames a file or a directory, and syncs both parents so that a power failure cannot undo it.
+///
+/// # Errors
+/// The system's error.
+pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_directory_of(to)?;
+    if directory_of(from) != directory_of(to) {
+        sync_directory_of(from)?;
+    }
+    Ok(())
 }
 
 /// Reads a private key, unless other users can read it too.

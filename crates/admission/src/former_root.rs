@@ -24,7 +24,7 @@ use x509_parser::parse_x509_certificate;
 use super::{
     admitted::Admission,
     error::AdmissionError,
-    files::{read, replace_private, replace_public},
+    files::{read, rename_durably, replace_private, replace_public},
     public_key::spki_from_pem,
     root::{
         BACKDATED, NewRoot, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, crypto, der_of, params_for,
@@ -88,7 +88,7 @@ pub(super) fn certificate_file(
     let is_next = next.exists()
         && spki_from_pem(&read(&next)?).is_ok_and(|spki| spki == key.subject_public_key_info());
     if is_next {
-        fs::rename(&next, &present).map_err(|error| AdmissionError::write(&present, &error))?;
+        rename_durably(&next, &present).map_err(|error| AdmissionError::write(&present, &error))?;
     }
     Ok(present)
 }

@@ -9,7 +9,7 @@ use chancery_keystore::{CertificateKey, KeyStorage, StoredKey};
 
 use super::{
     error::AdmissionError,
-    files::write_new_private,
+    files::{rename_durably, write_new_private},
     node_keys::{SERVER_KEY_FILE, signer},
     root::random_serial,
 };
@@ -59,7 +59,7 @@ impl IssuingCaKey {
         // Left by a process that was killed.
         let _ = std::fs::remove_file(&next);
         write_new_private(&next, made.file.as_bytes())?;
-        std::fs::rename(&next, &path).map_err(|error| AdmissionError::write(&path, &error))?;
+        rename_durably(&next, &path).map_err(|error| AdmissionError::write(&path, &error))?;
         Self::load_or_create(directory)
     }
 

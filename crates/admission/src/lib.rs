@@ -50,7 +50,7 @@ pub use admitted::{Admission, AdmittedPeer};
 pub use bootstrap::{Bootstrap, BootstrapSettings, FirstOperator};
 pub use error::AdmissionError;
 pub use files::{
-    create_private_directory, read, read_private, replace_private, replace_public,
+    create_private_directory, read, read_private, rename_durably, replace_private, replace_public,
     write_new_private, write_new_public,
 };
 pub use former_root::FORMER_FILE;

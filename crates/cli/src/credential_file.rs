@@ -50,7 +50,7 @@ impl CredentialFile {
             Self::Token | Self::PrivateKey => write_new_private(&staged, content.as_bytes())?,
             Self::Certificates => write_new_public(&staged, content.as_bytes())?,
         }
-        fs::rename(&staged, path).map_err(|error| {
+        chancery_admission::rename_durably(&staged, path).map_err(|error| {
             let _ = fs::remove_file(&staged);
             failed(path, &error)
         })

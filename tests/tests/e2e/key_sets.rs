@@ -4,7 +4,7 @@
 use std::{
     fs::OpenOptions,
     io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
     path::Path,
     sync::{
         Arc,
@@ -21,6 +21,8 @@ use chancery_tests::{
     http, jwks,
     network::Network,
     node::Node,
+    powercut::journal::{self, Call},
+    preload::{compile, follow_disk},
     until::until,
 };
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, jwk::JwkSet};
@@ -74,6 +76,31 @@ async fn kept(cluster: &Cluster, keepers: usize) {
         (open.count() == cluster.nodes.len()).then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_file_of_a_persistent_signing_key_is_renamed_durably() {
+    let files = tempfile::tempdir().unwrap();
+    let (library, log) = (compile("disk", files.path()), files.path().join("journal"));
+    let mut cluster = Cluster::found_on(Network::loopback(), &[], |node| {
+        let directory = node.directory();
+        follow_disk(node.place(), &library, &directory, &log);
+    })
+    .await;
+    let second = cluster.join().await;
+    cluster.promote(second).await;
+    es256(&cluster).await;
+    kept(&cluster, 1).await;
+    assert_eq!(cluster.nodes[0].stop(), Some(0));
+
+    let keys = cluster.nodes[0].directory().join("lasting-issuers");
+    let directory = keys.metadata().unwrap().ino();
+    let calls = journal::parse(&std::fs::read(log).unwrap());
+    let last = |is: &dyn Fn(&Call) -> bool| calls.iter().rposition(is).unwrap();
+    let renamed =
+        last(&|call| matches!(call, Call::Renamed { from, .. } if from.ends_with("next.pem")));
+    let synced = last(&|call| matches!(call, Call::Syncing { ino, .. } if *ino == directory));
+    assert!(renamed < synced, "a power failure could undo the rename");
 }
 
 /// Mints 100 tokens per second, and counts them. `keys` has to accept each one.

@@ -11,7 +11,7 @@ use aws_lc_rs::{
     error::Unspecified,
     hkdf::{HKDF_SHA256, Salt},
 };
-use chancery_admission::{create_private_directory, write_new_private};
+use chancery_admission::{create_private_directory, rename_durably, write_new_private};
 use chancery_credential::{KeyId, Lineage, NodeNumber};
 use thiserror::Error;
 
@@ -157,7 +157,9 @@ impl Files {
         // Left by a process that was killed.
         let _ = fs::remove_file(&next);
         write_new_private(&next, to_pem(sealed).as_bytes()).map_err(io::Error::other)?;
-        fs::rename(&next, self.path(key))
+        rename_durably(&next, &self.path(key))?;
+        // The directory itself may be new.
+        fs::File::open(self.0.join(".."))?.sync_all()
     }
 
     /// Removes the files of other keys than these.

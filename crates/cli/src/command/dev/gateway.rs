@@ -2,7 +2,7 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, File},
+    fs::File,
     net::{SocketAddr, TcpListener},
     path::{Path, PathBuf},
     sync::Arc,
@@ -111,7 +111,7 @@ impl DevGateway {
             let staging = tempfile::tempdir_in(&dev.path).map_err(Failure::local)?;
             let staged = staging.path().join("gateway");
             directory::create(&staged, &cluster, None)?;
-            fs::rename(staged, &path).map_err(Failure::local)?;
+            chancery_admission::rename_durably(&staged, &path).map_err(Failure::local)?;
         }
         if is_wanted && !dev.profile().join(sealing_key::FILE).exists() {
             let key = sealing_key::from_file(&path.join(sealing_key::FILE))?;

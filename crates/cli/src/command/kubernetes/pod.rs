@@ -119,7 +119,8 @@ fn move_node_files(directory: &Path, archive: &Path) -> Result<(), Failure> {
     names.retain(|name| name != "lost+found" && !name.to_string_lossy().starts_with(ARCHIVE));
     names.sort_by_key(|name| name == REQUEST_FILE);
     for name in names {
-        fs::rename(directory.join(&name), archive.join(&name)).map_err(failed)?;
+        chancery_admission::rename_durably(&directory.join(&name), &archive.join(&name))
+            .map_err(failed)?;
     }
     Ok(())
 }

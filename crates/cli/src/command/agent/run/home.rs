@@ -140,7 +140,7 @@ impl Instance {
     /// Hides the profile from other programs, if it is that of a program of its own.
     pub(super) fn hide(&self) -> Result<(), Failure> {
         let (from, to) = (self.home.join(CLIENT_FILE), self.home.join(OWN_FILE));
-        std::fs::rename(&from, &to)
+        chancery_admission::rename_durably(&from, &to)
             .map_err(|error| Failure::local(format_args!("`{}`: {error}", from.display())))
     }
 
