@@ -17,6 +17,7 @@
 //!   in which readers see it;
 //! - `peers`, `replication`, `peer_service`: connections with pinned keys, what Raft sends over
 //!   them, and what a node answers;
+//! - `runtime`, `election_backoff`: elections on slow disks;
 //! - `history`: the audit log of every command, with its caller and its outcome;
 //! - `transparency_log`: the Merkle tree over the heads of the nodes' issuance logs;
 //! - `comparison`: whether the nodes' states are the same;
@@ -38,6 +39,7 @@ mod consensus;
 mod consumer;
 mod disk_room;
 mod disk_work;
+mod election_backoff;
 mod enforcement;
 mod error;
 mod events;
@@ -77,6 +79,7 @@ mod replication;
 mod reply;
 mod rest;
 mod restoration;
+mod runtime;
 mod skew;
 mod spans;
 mod start;

@@ -23,6 +23,7 @@ use openraft::{
 use crate::{
     codec::{decode_entry, decode_log_id, decode_vote, encode_entry, encode_log_id, encode_vote},
     disk_work::on_a_thread,
+    election_backoff::ElectionBackoff,
     peers::limits::MAX_APPEND_BYTES,
     raft::{Entry, LogId, Types, Vote},
     release::Hold,
@@ -58,6 +59,7 @@ pub(crate) struct LogStore {
     /// else. `None` purges without a sync, which only openraft's own storage tests need.
     state: Option<StateStore>,
     first_held: Arc<FirstHeld>,
+    backoff: Arc<ElectionBackoff>,
     _hold: Hold,
 }
 
@@ -66,12 +68,14 @@ impl LogStore {
         log: Storage,
         state: Option<StateStore>,
         first_held: Arc<FirstHeld>,
+        backoff: Arc<ElectionBackoff>,
         hold: Hold,
     ) -> Self {
         Self {
             log,
             state,
             first_held,
+            backoff,
             _hold: hold,
         }
     }
@@ -236,7 +240,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (on_flushed, flushed) = completion();
         self.log.save_vote(encode_vote(vote), on_flushed)?;
-        flushed.await
+        self.backoff.after(flushed).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -259,9 +263,13 @@ impl RaftLogStorage<Types> for LogStore {
             .into_iter()
             .map(|entry| (entry.index(), encode_entry(&entry)))
             .collect();
+        let synced = self.backoff.time_sync();
         self.log.append(
             encoded,
-            Box::new(move |result| callback.io_completed(result)),
+            Box::new(move |result| {
+                synced();
+                callback.io_completed(result);
+            }),
         )?;
         Ok(())
     }
@@ -270,7 +278,7 @@ impl RaftLogStorage<Types> for LogStore {
         let from = last.map_or(0, |last| last.index.saturating_add(1));
         let (on_flushed, flushed) = completion();
         self.log.truncate_from(from, on_flushed)?;
-        flushed.await
+        self.backoff.after(flushed).await
     }
 
     async fn purge(&mut self, through: LogId) -> io::Result<()> {
@@ -286,6 +294,6 @@ impl RaftLogStorage<Types> for LogStore {
         let (on_flushed, flushed) = completion();
         self.log
             .purge_through(through.index, encode_log_id(&through), on_flushed)?;
-        flushed.await
+        self.backoff.after(flushed).await
     }
 }

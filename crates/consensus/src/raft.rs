@@ -10,6 +10,7 @@ openraft::declare_raft_types!(
         R = Reply,
         NodeId = u64,
         Node = PeerRecord,
+        AsyncRuntime = crate::runtime::Runtime,
 );
 
 pub(crate) type CommittedLeaderId = openraft::alias::CommittedLeaderIdOf<Types>;

@@ -26,6 +26,7 @@ use crate::{
     consensus::{Consensus, Inner, Running, Shared, TaskGuard},
     disk_room::DiskRoom,
     disk_work::on_a_thread,
+    election_backoff::ElectionBackoff,
     enforcement::{EnforcementClient, EnforcementWaits, Enforcer, Process, Reporter},
     error::StartError,
     freshness::Prover,
@@ -108,6 +109,7 @@ impl Consensus {
             let transfers = Arc::new(Transfers::default());
             let awaited = Arc::new(EnforcementWaits::default());
             let first_held = Arc::new(FirstHeld::of(&opened.log));
+            let election_backoff = ElectionBackoff::new(options.clocks.clone());
             let networks = Networks {
                 own: node,
                 first_held: first_held.clone(),
@@ -117,6 +119,7 @@ impl Consensus {
                 awaited: awaited.clone(),
                 acceptances: Arc::default(),
                 is_silent: Arc::default(),
+                election_backoff: election_backoff.clone(),
             };
             let is_silent = networks.is_silent.clone();
             let raft = build_raft(
@@ -257,6 +260,7 @@ impl Consensus {
                 proposer: proposer.clone(),
                 enforcement,
                 reporter: reporter.clone(),
+                election_backoff,
                 asking: Arc::default(),
                 members: members.clone(),
                 receiving: Arc::new(Semaphore::new(1)),
@@ -401,6 +405,7 @@ async fn build_raft(
         opened.log.clone(),
         Some(opened.store.clone()),
         first_held,
+        networks.election_backoff.clone(),
         opened.hold.clone(),
     );
     let state_machine = StateMachine::new(

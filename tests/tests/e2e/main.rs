@@ -58,6 +58,7 @@ mod runs_wild;
 mod second_person;
 mod sessions;
 mod sign_in_approvals;
+mod slow_disks;
 mod socket_delegation;
 mod stops;
 mod strangers;

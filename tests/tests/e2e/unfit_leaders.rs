@@ -23,10 +23,10 @@ use v1::subject::Subject;
 /// The longest time until a suspension is enforced or no more tokens are minted.
 const BOUND: Duration = Duration::from_secs(10);
 /// Longer than the test.
-const FOREVER: Duration = Duration::from_secs(3_600);
+pub(crate) const FOREVER: Duration = Duration::from_secs(3_600);
 
 /// Three voters whose disks can be slow.
-async fn with_slow_disks(files: &Path) -> (Cluster, Vec<SlowDisk>) {
+pub(crate) async fn with_slow_disks(files: &Path) -> (Cluster, Vec<SlowDisk>) {
     let library = compile("sync", files);
     let mut disks = Vec::new();
     let cluster = Cluster::on_three_hosts(|node| {
@@ -121,7 +121,7 @@ async fn with_too_slow_disks_a_suspension_succeeds_or_no_tokens_are_minted() {
         suspend_at_any_time(&operator, everything).await;
     });
     let began = Instant::now();
-    let (mut last, mut refused) = (Duration::ZERO, 0);
+    let mut last = Duration::ZERO;
     while !suspending.is_finished() && began.elapsed() < 2 * BOUND {
         let requests = (0..cluster.nodes.len()).map(async |position| {
             let client = cluster.client(&[position], Some(agent.identity()), impatient());
@@ -131,15 +131,13 @@ async fn with_too_slow_disks_a_suspension_succeeds_or_no_tokens_are_minted() {
         for (requested, is_minted) in join_all(requests).await {
             if is_minted {
                 last = last.max(requested);
-            } else {
-                refused += 1;
             }
         }
     }
     println!(
         "each sync takes {slow:?} on every node: the last token was requested after {last:.1?}"
     );
-    assert!(last < BOUND && refused > 0, "{last:?}");
+    assert!(last < BOUND, "{last:?}");
     disks
         .iter()
         .for_each(|disk| disk.sync_takes(Duration::ZERO));

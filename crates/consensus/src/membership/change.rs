@@ -35,8 +35,6 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 const TURN_LIMIT: Duration = Duration::from_secs(5);
 /// How long the voters may take to commit both steps of a change.
 const WRITE_LIMIT: Duration = Duration::from_secs(8);
-/// How long the next leader may take to be elected.
-const HAND_OVER_LIMIT: Duration = Duration::from_millis(1_500);
 
 impl Members {
     /// Makes the change, if this node leads and a command asked for it.
@@ -222,8 +220,8 @@ impl Members {
         span: Duration,
     ) -> BTreeSet<NodeNumber> {
         let now = self.clocks.boot();
-        // A node answers heartbeats only once its disk has finished earlier writes. It asks for proofs
-        // meanwhile.
+        // Earlier releases answer heartbeats only once the disk has finished earlier writes. They
+        // ask for read leases meanwhile.
         let heard = |node: &NodeNumber| {
             *node == self.own
                 || heard_of(metrics, *node).is_some_and(|ago| ago <= span)
@@ -291,22 +289,6 @@ impl Members {
         } else {
             self.write(ChangeMembers::RemoveNodes(one), true).await
         }
-    }
-
-    /// Transfers the leadership to `node`, and waits until that node, or another, leads.
-    async fn hand_over(&self, node: NodeNumber) -> Result<(), ChangeError> {
-        tracing::info!(to = %node, "transferring the leadership");
-        let asked = self.raft.trigger().transfer_leader(node.0).await;
-        asked.map_err(|error| ChangeError::Unknown(error.to_string()))?;
-        let elected = async {
-            while leader_of(&self.raft).is_none_or(|leader| leader == self.own) {
-                tokio::time::sleep(PAUSE).await;
-            }
-        };
-        let waited = tokio::time::timeout(HAND_OVER_LIMIT, elected).await;
-        waited.map_err(|_| {
-            ChangeError::Unknown(format!("node {node} did not become the leader in time"))
-        })
     }
 
     /// Changes the membership, unless it has changed since it was looked at.

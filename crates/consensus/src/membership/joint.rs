@@ -53,8 +53,7 @@ impl Members {
             return Ok(());
         }
         if let Some(next) = self.must_hand_over(&metrics)? {
-            let asked = self.raft.trigger().transfer_leader(next.0).await;
-            asked.map_err(|error| ChangeError::Unknown(error.to_string()))?;
+            self.start_transfer(next).await?;
             return Err(ChangeError::NotLeader(Some(next)));
         }
         let nothing_more = ChangeMembers::AddVoterIds(BTreeSet::new());

@@ -13,6 +13,7 @@
 //! - `wanted`: whether a command asked for it; pure;
 //! - `joint`: completes changes that a previous leader began;
 //! - `stepping_down`: when a leader stops leading by itself;
+//! - `transfer`: makes another voter the leader;
 //! - `asked`: the requests and answers between nodes;
 //! - `change`: carries the step out;
 //! - `departure`: how long a node that leaves may still serve.
@@ -24,6 +25,7 @@ mod joint;
 mod plan;
 mod requested;
 mod stepping_down;
+mod transfer;
 
 use std::{sync::Arc, time::Duration};
 

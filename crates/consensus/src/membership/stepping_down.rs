@@ -213,7 +213,7 @@ impl Members {
                     let Some(next) = self.successor(&metrics) else {
                         return;
                     };
-                    if let Err(error) = self.raft.trigger().transfer_leader(next.0).await {
+                    if let Err(error) = self.start_transfer(next).await {
                         tracing::warn!(%error, "the leadership could not be transferred");
                         return;
                     }
@@ -238,7 +238,7 @@ impl Members {
             "this node's clock differs from the clocks of most voters, so it is transferring the \
              leadership: correct this node's clock"
         );
-        if let Err(error) = self.raft.trigger().transfer_leader(next.0).await {
+        if let Err(error) = self.start_transfer(next).await {
             tracing::warn!(%error, "the leadership could not be transferred");
         }
     }

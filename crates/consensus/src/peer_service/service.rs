@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{listener::ProvedKey, proposals};
 use crate::{
     codec::{self, peer as peer_codec, raft as raft_codec},
+    election_backoff::ElectionBackoff,
     enforcement::{Enforcement, Enforcer, Report, Reporter, Wait},
     freshness::{ProofRefusal, Prover},
     membership::{Asked, ChangeError, Members, answered},
@@ -25,7 +26,7 @@ use crate::{
     propose::{FORWARDING, Proposer},
     raft::{Raft, Vote},
     release::Hold,
-    replication::receive_snapshot,
+    replication::{receive_appends, receive_snapshot},
     spans,
     status::metrics_of,
     transfers::Transfers,
@@ -46,6 +47,7 @@ pub(crate) struct Peers {
     pub(crate) enforcement: Arc<Enforcer>,
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) members: Arc<Members>,
+    pub(crate) election_backoff: Arc<ElectionBackoff>,
     /// The peers whose request for a change of the membership is in progress.
     pub(crate) asking: Arc<Mutex<BTreeSet<NodeNumber>>>,
     /// The permit to receive a snapshot: one at a time.
@@ -214,7 +216,7 @@ impl PeerService for Peers {
             .map_err(move |status| *refusal.lock() = Some(status))
             .take_while(|request| futures::future::ready(request.is_ok()))
             .filter_map(|request| futures::future::ready(request.ok()));
-        let answers = self.raft.stream_append(requests).map(|answer| {
+        let answers = receive_appends::respond(self.raft.clone(), requests).map(|answer| {
             answer
                 .map(|result| peer_codec::appended(&result))
                 .map_err(stopped)
@@ -242,7 +244,9 @@ impl PeerService for Peers {
         let from = sender(&self.book, &request, request.get_ref().from)?;
         let request = peer_codec::read_vote_request(request.into_inner()).map_err(invalid)?;
         check_vote_sender(&self.book, from, &request.vote)?;
-        let response = self.raft.pre_vote(request).await.map_err(stopped)?;
+        let mut response = self.raft.pre_vote(request).await.map_err(stopped)?;
+        // Checked last, because the request may have waited for the sync that starts a backoff.
+        response.vote_granted &= !self.election_backoff.is_active();
         Ok(Response::new(peer_codec::voted(&response)))
     }
 
@@ -253,6 +257,7 @@ impl PeerService for Peers {
         let from = sender(&self.book, &request, request.get_ref().from)?;
         let request = peer_codec::read_transfer(request.into_inner()).map_err(invalid)?;
         check_vote_sender(&self.book, from, request.from_leader())?;
+        self.election_backoff.start();
         let response = self
             .raft
             .handle_transfer_leader(request)

@@ -4,5 +4,6 @@
 pub(crate) mod acceptances;
 mod conversation;
 pub(crate) mod network;
+pub(crate) mod receive_appends;
 pub(crate) mod receive_snapshot;
 mod send_snapshot;

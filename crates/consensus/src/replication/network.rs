@@ -18,8 +18,8 @@ use openraft::{
     network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2},
     raft::{
         AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-        StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-        VoteResponse,
+        StreamAppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+        VoteRequest, VoteResponse,
     },
 };
 use parking_lot::Mutex;
@@ -28,6 +28,7 @@ use tonic::Status;
 use super::{acceptances::Acceptances, conversation::Conversation, send_snapshot};
 use crate::{
     codec::{Undecodable, peer as codec},
+    election_backoff::ElectionBackoff,
     enforcement::EnforcementWaits,
     log_store::FirstHeld,
     peer_record::PeerRecord,
@@ -36,6 +37,7 @@ use crate::{
         dialer::{Dialer, Lane, PeerClient},
     },
     raft::{Snapshot, Types, Vote},
+    runtime::disable_timeout,
     state_machine::SnapshotSource,
     transfers::Transfers,
 };
@@ -45,6 +47,11 @@ type Rpc<T> = Result<T, RPCError<Types>>;
 /// How long a stream of entries may wait for an outstanding answer, before it is opened again. A
 /// slow disk answers within this time.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+/// The timeout of a vote or a transfer, for which the peer may have to finish several slow syncs.
+/// A request uses three quarters of it (`RPCOption::soft_ttl`).
+const ELECTION_LIMIT: Duration = Duration::from_secs(8);
+/// How often a successor is asked to take over. It waits an election timeout for its disk each time.
+const TRANSFER_ATTEMPTS: usize = 8;
 /// The first and the longest pause after a peer could not be reached.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
@@ -62,6 +69,7 @@ pub(crate) struct Networks {
     pub(crate) acceptances: Arc<Acceptances>,
     /// Set while this node is stepping down as the leader.
     pub(crate) is_silent: Arc<AtomicBool>,
+    pub(crate) election_backoff: Arc<ElectionBackoff>,
 }
 
 impl RaftNetworkFactory<Types> for Networks {
@@ -99,6 +107,7 @@ impl Networks {
             acceptances: self.acceptances.clone(),
             first_held: self.first_held.clone(),
             is_silent: self.is_silent.clone(),
+            election_backoff: self.election_backoff.clone(),
             pause: FIRST_PAUSE,
             conversation: Mutex::new(None),
         }
@@ -119,6 +128,7 @@ pub(crate) struct Network {
     acceptances: Arc<Acceptances>,
     first_held: Arc<FirstHeld>,
     is_silent: Arc<AtomicBool>,
+    election_backoff: Arc<ElectionBackoff>,
     /// The pause if the next stream cannot be opened.
     pause: Duration,
     /// The stream of the last single append, for the next one. Never locked: openraft wants to share this.
@@ -336,6 +346,7 @@ impl RaftNetworkV2<Types> for Network {
         option: RPCOption,
     ) -> Rpc<VoteResponse<Types>> {
         let mut client = self.client(Lane::Control)?;
+        let option = extend_timeout(&option);
         let call = client.vote(codec::vote_request(self.own.0, &request));
         let response = self.call(RPCTypes::Vote, &option, call).await?;
         codec::read_voted(response).map_err(undecodable)
@@ -348,6 +359,10 @@ impl RaftNetworkV2<Types> for Network {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<Types>> {
+        if self.election_backoff.is_active() {
+            let waiting = Status::unavailable("this node postpones elections after a slow sync");
+            return Err(unreachable(&waiting));
+        }
         let mut client = self.client(Lane::Control)?;
         let call = client.pre_vote(codec::vote_request(self.own.0, &request));
         let response = self.call(RPCTypes::Vote, &option, call).await?;
@@ -382,9 +397,17 @@ impl RaftNetworkV2<Types> for Network {
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<Types>> {
         let mut client = self.client(Lane::Control)?;
-        let call = client.transfer_leader(codec::transfer(self.own.0, &request));
-        let response = self.call(RPCTypes::TransferLeader, &option, call).await?;
-        codec::read_transferred(response).map_err(undecodable)
+        let option = extend_timeout(&option);
+        let mut attempts = 1..TRANSFER_ATTEMPTS;
+        loop {
+            self.election_backoff.start();
+            let call = client.transfer_leader(codec::transfer(self.own.0, &request));
+            let response = self.call(RPCTypes::TransferLeader, &option, call).await?;
+            match codec::read_transferred(response).map_err(undecodable)? {
+                Err(TransferLeaderError::LogNotFlushed { .. }) if attempts.next().is_some() => {}
+                response => return Ok(response),
+            }
+        }
     }
 
     fn backoff(&self) -> Option<Backoff> {
@@ -395,6 +418,12 @@ impl RaftNetworkV2<Types> for Network {
 
 fn longer(pause: Duration) -> Duration {
     (pause * 2).min(LONGEST_PAUSE)
+}
+
+/// Replaces openraft's timeout of the current request with one that allows for slow disks.
+fn extend_timeout(option: &RPCOption) -> RPCOption {
+    disable_timeout();
+    RPCOption::new(option.hard_ttl().max(ELECTION_LIMIT))
 }
 
 /// The time limit for opening a stream. This can include connecting, for which a heartbeat's limit

@@ -1,5 +1,7 @@
 //! Nodes stop, are cut off, and come back.
 
+use chancery_credential::NodeNumber;
+
 use super::cluster::{Cluster, PATIENCE, eventually, owner};
 use crate::{Consensus, StartError, peers::tls::PeerIdentity};
 
@@ -82,6 +84,20 @@ async fn a_leader_that_is_cut_off_is_replaced_and_follows_when_it_is_back() {
     cluster.board.heal();
     eventually("back", async || cluster.knows_owner(old, "without-it")).await;
     cluster.add_owner(old, "with-it").await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_is_elected_again_after_a_transfer_that_nobody_can_complete() {
+    let mut cluster = Cluster::of_three().await;
+    let leader = cluster.leader().await;
+    let (successor, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.stop(successor).await;
+    // This node can vote, but cannot request votes.
+    cluster.board.cut(other, leader);
+    let members = &cluster.nodes[&leader].inner.members;
+    members.start_transfer(NodeNumber(successor)).await.unwrap();
+    cluster.add_owner(leader, "afterwards").await;
     cluster.end().await;
 }
 

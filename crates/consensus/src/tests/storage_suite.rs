@@ -12,8 +12,9 @@ use openraft::{
 use tempfile::TempDir;
 
 use crate::{
-    history::HistoryBounds, log_store::LogStore, options::DirectoryIdentity, published::Published,
-    raft::Types, release::pair, state_machine::StateMachine,
+    SystemClocks, election_backoff::ElectionBackoff, history::HistoryBounds, log_store::LogStore,
+    options::DirectoryIdentity, published::Published, raft::Types, release::pair,
+    state_machine::StateMachine,
 };
 
 pub(crate) struct OnDisk;
@@ -50,7 +51,13 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for OnDisk {
         .unwrap();
         Ok((
             home,
-            LogStore::new(log, None, Arc::default(), hold),
+            LogStore::new(
+                log,
+                None,
+                Arc::default(),
+                ElectionBackoff::new(Arc::new(SystemClocks)),
+                hold,
+            ),
             machine,
         ))
     }

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 use chancery_authority::{Command, NodeRecord, Reason, Rejection, Seat};
 use chancery_consensus::{ChangeError, Departure, MembershipChange, Progress};
 use chancery_credential::NodeNumber;
-use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_listener::caller::{Caller, reason_of, refuse};
 use chancery_server_replica::{Replica, command::rejected};
 use chancery_wire::{reasons, v1};
 use tonic::{Code, Status};
@@ -70,8 +70,27 @@ impl Membership {
         if done && self.is_recorded(node, seat) {
             return Ok(node);
         }
-        let command = Command::SeatNode { node, seat };
-        self.replica.command(caller, meta, command).await?;
+        let record = |node| {
+            self.replica
+                .command(caller, meta.clone(), Command::SeatNode { node, seat })
+        };
+        let node = match record(node).await {
+            // A retry continues with the successor that its first attempt chose.
+            Err(status)
+                if change == MembershipChange::Transfer(None)
+                    && reason_of(&status) == "REQUEST_REUSED" =>
+            {
+                self.replica.prove().await?;
+                let chosen = self
+                    .replica
+                    .consensus
+                    .read_state(|state| state.lead_asked());
+                let (chosen, _) = chosen.ok_or(status)?;
+                record(chosen).await?;
+                chosen
+            }
+            recorded => recorded.map(|_| node)?,
+        };
         // An opposite request may have changed the membership since the check. The last command
         // decides what the membership becomes.
         let change = match change {

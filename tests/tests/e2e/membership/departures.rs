@@ -142,18 +142,6 @@ async fn a_removal_on_slow_disks_waits_for_its_own_earlier_requests() {
         let remove = ["node", "remove", &lost, "--lost", "--endpoint", &endpoint];
         json(&directory, &with_profile(&remove))
     });
-    // A busy machine can cause an election, which cannot succeed on these disks: syncing a vote
-    // takes longer than the election timeout.
-    let mut polls = tokio::time::interval(Duration::from_millis(250));
-    while !removal.is_finished() {
-        polls.tick().await;
-        let status = cluster.status(entrance).await;
-        if status.is_ok_and(|status| status.leader == 0) {
-            for disk in &disks {
-                disk.sync_takes(Duration::ZERO);
-            }
-        }
-    }
     assert_eq!(removal.await.unwrap()["standing"], "removed");
 }
 

@@ -20,8 +20,6 @@ const SILENT_MS: u64 = 5_000;
 /// Log entries that a node may lack while it catches up.
 const FAR_BEHIND: u64 = 10_000;
 const DAY_S: f64 = 86_400.0;
-/// Writes of the log that take longer on average make every change slow.
-const SLOW_SYNC_S: f64 = 0.05;
 const MIB: f64 = 1_048_576.0;
 
 pub const RENEW_EXPIRED: &str = "check this machine's clock; if the time is correct, run \
@@ -114,6 +112,7 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
         };
         by_status(node.name(), status, &mut findings);
         by_metrics(node.name(), &node.metrics, &mut findings);
+        findings.extend(super::slow_disks::finding(node, nodes));
         by_keepers(node, status, &mut findings);
         let listed = node.providers.iter().cloned();
         findings.extend(listed.filter_map(|it| providers::finding(node.name(), it)));
@@ -250,20 +249,6 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
         } else if free < (total / 10.0).max(4.0 * kept) {
             findings.push(Finding::warning(name, what, next));
         }
-    }
-    // Former builds report only the times since their start.
-    let recent = metrics.get("chancery_log_sync_recent_seconds");
-    let sync = recent.or_else(|| metrics.mean("chancery_log_sync_seconds"));
-    if let Some(seconds) = sync.filter(|seconds| *seconds > SLOW_SYNC_S) {
-        findings.push(Finding::warning(
-            name,
-            format!(
-                "a write to the Raft log takes {:.0} ms on average",
-                seconds * 1_000.0
-            ),
-            "move the node's data directory to a dedicated or faster disk. Until then, if this \
-             node is the leader, run `chancery node transfer` to make another node the leader",
-        ));
     }
     if metrics
         .get("chancery_everything_suspended")

@@ -8,6 +8,7 @@ mod finding;
 mod gateways;
 mod members;
 mod providers;
+mod slow_disks;
 #[cfg(test)]
 mod tests;
 

@@ -150,6 +150,28 @@ fn each_fault_names_its_node_and_what_to_do() {
 }
 
 #[test]
+fn a_transfer_is_advised_only_from_a_slow_leader_to_a_fast_majority() {
+    let advice = |seconds: [f64; 3]| {
+        let mut nodes = cluster();
+        for (node, seconds) in nodes.iter_mut().zip(seconds) {
+            node.metrics = with(&format!("chancery_log_sync_recent_seconds {seconds}"));
+        }
+        examine(&nodes)
+            .into_iter()
+            .map(|it| it.next)
+            .collect::<String>()
+    };
+    assert!(advice([0.4, 0.02, 0.001]).contains("`chancery node transfer 3`"));
+    for seconds in [[0.4, 0.4, 0.4], [0.4, 0.4, 0.001], [0.001, 0.4, 0.001]] {
+        let advice = advice(seconds);
+        assert!(
+            advice.contains("faster disk") && !advice.contains("transfer"),
+            "{advice}"
+        );
+    }
+}
+
+#[test]
 fn a_disk_that_was_mended_is_not_held_against_its_node() {
     let mut nodes = cluster();
     nodes[1].metrics =

@@ -1,0 +1,86 @@
+//! Transfers the leadership. openraft cannot cancel a transfer: the leader serves nothing from then
+//! on. So the successor is checked first, and a transfer that does not finish ends the term.
+
+use std::time::Duration;
+
+use chancery_credential::NodeNumber;
+use openraft::{async_runtime::watch::WatchReceiver as _, metrics::WaitError, raft::VoteRequest};
+
+use super::{ChangeError, Members};
+use crate::{
+    raft::{Metrics, Raft, Vote},
+    status::metrics_of,
+};
+
+/// How long the successor may take to store the committed entries: longer than a slow sync, and
+/// shorter than a client waits for one attempt.
+const CATCH_UP_LIMIT: Duration = Duration::from_millis(1_500);
+/// How long it may take until this node has voted in the successor's election.
+const VOTE_LIMIT: Duration = Duration::from_secs(5);
+/// How long it may take until this node knows the next leader.
+const ELECTION_LIMIT: Duration = Duration::from_secs(7);
+
+impl Members {
+    /// Transfers the leadership to `node`, and waits until that node, or another, leads.
+    pub(super) async fn hand_over(&self, node: NodeNumber) -> Result<(), ChangeError> {
+        let committed = metrics_of(&self.raft).local_committed;
+        let has_caught_up = |metrics: &Metrics| {
+            metrics
+                .replication
+                .as_ref()
+                .is_none_or(|matched| matched.get(&node.0).copied().flatten() >= committed)
+        };
+        let wait = self.raft.wait(Some(CATCH_UP_LIMIT));
+        if wait
+            .metrics(has_caught_up, "the successor's log")
+            .await
+            .is_err()
+        {
+            return Err(ChangeError::Refused(format!(
+                "node {node} stores Raft log entries too slowly, so node {} remains the leader: \
+                 check the disk and the network of node {node}, or choose another voter",
+                self.own
+            )));
+        }
+        tracing::info!(to = %node, "transferring the leadership");
+        self.start_transfer(node).await?;
+        let is_elected =
+            |metrics: &Metrics| metrics.current_leader.is_some_and(|it| it != self.own.0);
+        let wait = self.raft.wait(Some(ELECTION_LIMIT));
+        wait.metrics(is_elected, "the next leader")
+            .await
+            .map(drop)
+            .map_err(|_| {
+                ChangeError::Unknown(format!("node {node} did not become the leader in time"))
+            })
+    }
+
+    /// Tells `node` to start an election, if this node is the leader.
+    pub(crate) async fn start_transfer(&self, node: NodeNumber) -> Result<(), ChangeError> {
+        let vote = metrics_of(&self.raft).vote;
+        if vote.committed && vote.leader_id.node_id == self.own.0 {
+            tokio::spawn(resign_if_stuck(self.raft.clone(), vote, node));
+            let sent = self.raft.trigger().transfer_leader(node.0).await;
+            sent.map_err(|error| ChangeError::Unknown(error.to_string()))?;
+        }
+        Ok(())
+    }
+}
+
+/// Makes this node a follower if no election has begun in time. It can then be elected again, and
+/// may be the only voter that can.
+///
+/// It resigns by voting for the successor in the next term. That is safe, because the response is
+/// discarded: a real request from the successor is checked like any other.
+async fn resign_if_stuck(raft: Raft, vote: Vote, successor: NodeNumber) {
+    let wait = raft.wait(Some(VOTE_LIMIT));
+    let ended = wait.metrics(|metrics| metrics.vote != vote, "the end of the term");
+    if !matches!(ended.await, Err(WaitError::Timeout(..))) {
+        return;
+    }
+    tracing::warn!(to = %successor, "the leadership transfer timed out; starting an election");
+    let last_log_id = raft.data_metrics().borrow_watched().last_log;
+    let next = Vote::new(vote.leader_id.term.saturating_add(1), successor.0);
+    // This fails only if Raft has stopped.
+    let _ = raft.vote(VoteRequest::new(next, last_log_id)).await;
+}

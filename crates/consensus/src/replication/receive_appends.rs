@@ -1,0 +1,62 @@
+//! Passes a leader's appends to Raft, and answers heartbeats without waiting for the disk.
+//!
+//! openraft answers a heartbeat only when all earlier entries are synced. On slow disks, every
+//! write would therefore cost the leader its lease, and then its leadership.
+
+use std::time::Duration;
+
+use futures::{Stream, StreamExt as _, stream};
+use openraft::{
+    errors::{Fatal, RaftError},
+    raft::{AppendEntriesRequest, StreamAppendResult},
+};
+
+use crate::raft::{Raft, Types};
+
+/// How long openraft has to answer by itself, which is cheaper.
+const GRACE: Duration = Duration::from_millis(20);
+
+type Request = AppendEntriesRequest<Types>;
+type Response = Result<StreamAppendResult<Types>, Fatal<Types>>;
+
+/// The responses to `requests`, in order, up to the first failure. Heartbeats have streams of
+/// their own, so a stream is left to openraft's pipeline from its first entry on.
+pub(crate) fn respond(
+    raft: Raft,
+    requests: impl Stream<Item = Request> + Send + 'static,
+) -> impl Stream<Item = Response> + Send {
+    let parts = stream::unfold(Some((raft, requests.boxed())), |state| async move {
+        let (raft, mut requests) = state?;
+        let request = requests.next().await?;
+        if !request.entries.is_empty() {
+            let rest = raft.stream_append(stream::iter([request]).chain(requests));
+            return Some((rest.boxed().left_stream(), None));
+        }
+        let response = heartbeat(&raft, request).await;
+        let next = matches!(response, Ok(Ok(_))).then_some((raft, requests));
+        Some((stream::iter([response]).right_stream(), next))
+    });
+    parts.flatten()
+}
+
+/// An accepted heartbeat states that the log is durable through `prev_log_id`, and that this node
+/// had voted for no later leader when the heartbeat arrived. Later entries affect neither.
+async fn heartbeat(raft: &Raft, request: Request) -> Response {
+    let (vote, previous) = (request.vote, request.prev_log_id);
+    let is_acceptable = async {
+        tokio::time::sleep(GRACE).await;
+        let is_current = raft.with_raft_state(move |state| *state.vote_ref() == vote);
+        // What was flushed under this leader's vote is a prefix of this leader's log.
+        matches!(is_current.await, Ok(true))
+            && (raft.watch_log_progress().get())
+                .is_some_and(|flushed| flushed.vote == vote && flushed.last_log_id >= previous)
+    };
+    tokio::select! {
+        biased;
+        response = raft.append_entries(request) => match response {
+            Ok(response) => Ok(response.into_stream_result(previous, previous)),
+            Err(RaftError::Fatal(fatal)) => Err(fatal),
+        },
+        true = is_acceptable => Ok(Ok(previous)),
+    }
+}
