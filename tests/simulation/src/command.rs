@@ -155,7 +155,7 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
     println!(
         "seed {seed} pace {pace} simulated_us {simulated_us} faults {} writes {} unknown {} mints {} checks {} \
          accepted {} stale {} proofs {} enforced {} in_verifiers {} stops {} verifications {} verified {} redeemed {} \
-         budget_calls {} exhaustions {} violations {} took_ms {} sum {sum:016x}",
+         budget_calls {} exhaustions {} replaced {} leaderless_ms {} violations {} took_ms {} sum {sum:016x}",
         counts.faults,
         counts.writes,
         counts.unknown,
@@ -172,6 +172,8 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
         counts.redeemed,
         counts.budget_calls,
         counts.exhaustions,
+        counts.replaced,
+        counts.leaderless_ms,
         violations.len(),
         took.as_millis(),
     );
@@ -189,6 +191,7 @@ struct Sums {
     writes: u64,
     budget_calls: u64,
     exhaustions: u64,
+    replaced: u64,
     violations: u64,
 }
 
@@ -205,6 +208,7 @@ impl Sums {
         self.writes += result.writes;
         self.budget_calls += result.budget_calls;
         self.exhaustions += result.exhaustions;
+        self.replaced += result.replaced;
         if result.failed {
             self.violations += 1;
             println!("seed {seed} failed:\n{}", result.text);
@@ -214,7 +218,7 @@ impl Sums {
     fn print(&self, took: Duration) {
         println!(
             "seeds {} simulated hours {:.3} (by the default times {:.3}) faults {} writes {} checks {} verifications {} \
-             budget calls {} exhaustions {} violations {} took {:.0} s",
+             budget calls {} exhaustions {} replaced nodes {} violations {} took {:.0} s",
             self.seeds,
             self.simulated_us as f64 / 3.6e9,
             self.at_defaults_us as f64 / 3.6e9,
@@ -224,6 +228,7 @@ impl Sums {
             self.verifications,
             self.budget_calls,
             self.exhaustions,
+            self.replaced,
             self.violations,
             took.as_secs_f64(),
         );

@@ -69,6 +69,43 @@ pub async fn work(mut client: Client) {
     }
 }
 
+/// Replaces the original voters one by one with nodes at new addresses. What the faults prevent is
+/// finished after they are healed.
+pub async fn replace_all(client: &mut Client, voters: u64) {
+    for old in 1..=voters {
+        let new = loop {
+            match client.join(UNTIL_DONE).await {
+                Some(new) => break new,
+                None => client.rest(100..500).await,
+            }
+        };
+        while !client.promote(new, 20).await {
+            client.rest(100..500).await;
+        }
+        while !is_removed(client, old) && !remove(client, old).await {
+            client.rest(100..500).await;
+        }
+        // Its machine is decommissioned, even if it was down and has not heard of its removal.
+        client.board.mark_removed(old);
+        let mut oracle = client.oracle.lock();
+        oracle.counts.replaced += 1;
+        oracle.note(format_args!("node {new} has replaced node {old}"));
+    }
+}
+
+/// Whether any node has applied the removal, whose response may have been lost.
+fn is_removed(client: &Client, number: u64) -> bool {
+    let up = client.board.up().into_iter();
+    up.filter_map(|node| client.board.consensus(node))
+        .any(|consensus| {
+            consensus.read_state(|state| {
+                state
+                    .node(NodeNumber(number))
+                    .is_some_and(|it| it.removed_at.is_some())
+            })
+        })
+}
+
 async fn seated(client: &mut Client, node: NodeNumber, seat: Seat) -> bool {
     let command = Command::SeatNode { node, seat };
     matches!(client.order(command, None, 4).await, Some(Ok(_)))

@@ -57,11 +57,14 @@ pub async fn work(mut client: Client, plan: Plan) {
     tokio::spawn(client.another().revoke_while_nodes_return(STOPPED));
     tokio::spawn(responder::work(client.another()));
     tokio::spawn(instances::work(client.another()));
-    if plan.has_membership {
+    if plan.has_membership && !plan.replaces_all {
         tokio::spawn(membership::work(client.another()));
     }
     if plan.is_upgraded && !plan.begins_upgraded {
         tokio::spawn(upgrade_later(client.another()));
+    }
+    if plan.replaces_all {
+        membership::replace_all(&mut client, plan.voters as u64).await;
     }
     while client.board.phase() == Phase::Trial {
         client.rest(50..51).await;

@@ -184,6 +184,10 @@ pub struct Counts {
     pub budget_calls: u64,
     /// How often the whole limit was spent or leased: at most once for each limit.
     pub exhaustions: u64,
+    /// The longest time for which a healthy majority had no working leader.
+    pub leaderless_ms: u64,
+    /// Nodes that were replaced, in a run that replaces all.
+    pub replaced: u64,
 }
 
 impl Oracle {

@@ -24,6 +24,10 @@ pub struct Plan {
     pub tick_ms: u64,
     pub latency_us: Range<u64>,
     pub flush_us: Range<u64>,
+    /// The longest sync of the slow disks, which stay slow from the first fault to the end.
+    pub slow_sync_us: Option<u64>,
+    /// Whether every node is replaced, instead of random changes of the membership.
+    pub replaces_all: bool,
     pub compaction: Compaction,
     pub clients: usize,
     /// The max age (V) that each verifier asks for, milliseconds; none: the cluster's default.
@@ -51,8 +55,12 @@ impl Plan {
         // Most clusters use the default durations; the others have longer ones.
         let pace = random.choice([1, 1, 1, 3, 5]).unwrap_or(1);
         let entries = random.choice([16, 40, 100, 100_000]).unwrap_or(100);
-        Self {
+        // Not drawn, so that any five consecutive seeds include one run of each kind.
+        let (is_slow, replaces_all) = (seed % 5 == 2, seed % 5 == 3);
+        let mut plan = Self {
             seed,
+            slow_sync_us: None,
+            replaces_all,
             pace,
             voters,
             trial_us: trial_s * 1_000_000 * pace,
@@ -70,7 +78,7 @@ impl Plan {
             verifiers: (0..random.usize(0..=3))
                 .map(|_| random.bool().then(|| random.u64(1_000..V_MS) * pace))
                 .collect(),
-            has_membership: random.u8(0..3) == 0,
+            has_membership: random.u8(0..3) == 0 || replaces_all,
             service_pause_us: random.u64(20_000..80_000) * pace,
             has_extreme_clocks: random.bool(),
             spares_a_majority: random.bool(),
@@ -78,6 +86,24 @@ impl Plan {
             is_upgraded: random.bool(),
             // Not drawn, so that any three consecutive seeds include such a run.
             begins_upgraded: seed % 3 == 1,
+        };
+        if is_slow {
+            plan.slow_sync_us = random.choice([200_000, 400_000, 700_000, 1_000_000, 1_000_000]);
+            // Leaves time for elections between the faults.
+            plan.fault_rates.pause_ms *= 3;
+        }
+        plan
+    }
+
+    /// The write latency of a node's disk once the cluster exists, unless a fault changes it. In
+    /// half of the runs with slow disks, every third disk is fast.
+    pub fn flush_us_of(&self, node: u64) -> Range<u64> {
+        match self.slow_sync_us {
+            // A simulated sync is reported a quarter of the latency after the write.
+            Some(us) if self.seed.is_multiple_of(2) || node % 3 != self.seed % 3 => {
+                us / 2..us * 4 / 5
+            }
+            _ => self.flush_us.clone(),
         }
     }
 

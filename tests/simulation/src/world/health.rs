@@ -24,6 +24,11 @@ impl Health {
         *until = until_us.max(*until);
     }
 
+    /// When the last outage of a node ends. A sync that hangs outlasts its fault.
+    pub(super) fn last_node_outage_us(&self) -> u64 {
+        self.nodes.values().copied().max().unwrap_or(0)
+    }
+
     fn record_link_outage(&mut self, link: (u64, u64), until_us: u64) {
         let until = self.links.entry(link).or_default();
         *until = until_us.max(*until);
@@ -120,6 +125,9 @@ impl World {
         } else {
             self.health.majority_since(voters)
         };
+        self.check_leader_elected(since_us);
+        // The limit for suspensions assumes fast disks.
+        let since_us = self.plan.slow_sync_us.map_or(since_us, |_| u64::MAX);
         self.oracle.lock().is_well_since(since_us);
     }
 }

@@ -245,7 +245,7 @@ impl World {
 
     pub(super) fn restore_disk_speed(&mut self, node: u64) {
         if let Some(machine) = self.machines.get(&node) {
-            simulated::set_flush(&machine.root, self.plan.flush_us.clone());
+            simulated::set_flush(&machine.root, self.plan.flush_us_of(node));
         }
     }
 

@@ -43,7 +43,7 @@ impl World {
         }
     }
 
-    fn observe_leaders(&self) {
+    fn observe_leaders(&mut self) {
         for node in self.board.up() {
             if let Some(consensus) = self.board.consensus(node)
                 && let Some(machine) = self.machines.get(&node)
@@ -51,6 +51,9 @@ impl World {
                 && status.leader == Some(status.node)
             {
                 self.oracle.lock().leads(node, status.term);
+                if !machine.is_stopped(self.now_us) {
+                    self.observe_leader(&status);
+                }
             }
         }
     }

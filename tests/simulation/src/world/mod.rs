@@ -1,6 +1,7 @@
 //! The main loop: the network delivers, faults happen, each machine runs for a step, and the oracle
 //! checks the result.
 
+mod elections;
 mod health;
 mod inflict;
 mod looks;
@@ -17,7 +18,7 @@ use chancery_revocation::Freshness;
 use chancery_storage::simulated::{self, Crash, Moment};
 use parking_lot::Mutex;
 
-use self::health::Health;
+use self::{elections::Elections, health::Health};
 use crate::{
     board::{Board, Phase},
     client::Client,
@@ -40,6 +41,8 @@ const CLOCKS_BELIEVED_US: u64 = 62_000_000;
 /// The additional time when clocks were stepped: each clock is trusted a minute after it was
 /// corrected, by a slow clock, and a node serves nothing before that if most others are trusted.
 const BELIEVING_US: u64 = 70_000_000;
+/// The additional time for each node that may still have to be replaced.
+const REPLACING_US: u64 = 15_000_000;
 /// How often the oracle is told who leads and which nodes are healthy.
 pub const OBSERVE_US: u64 = 20_000;
 /// The number of the machine for clients.
@@ -85,6 +88,7 @@ pub struct World {
     /// had occurred, and how long the machine stays away.
     ambushes: Vec<(u64, Moment, u64, u64)>,
     health: Health,
+    elections: Elections,
     /// Whether a wall clock was stepped, by a [`Fault::Step`].
     has_stepped: bool,
 }
@@ -117,6 +121,7 @@ impl World {
             ambushes: Vec::new(),
             drains: BTreeMap::new(),
             health: Health::default(),
+            elections: Elections::default(),
             has_stepped: false,
             random,
             plan,
@@ -131,6 +136,9 @@ impl World {
             if phase == Phase::Making && self.board.phase() == Phase::Trial {
                 self.ends_at_us = self.now_us + self.plan.trial_us;
                 self.install_verifiers();
+                for node in self.nodes() {
+                    self.restore_disk_speed(node);
+                }
             }
             if !self.oracle.lock().violations.is_empty() {
                 break;
@@ -259,6 +267,9 @@ impl World {
         }
         for wanted in self.board.take_wanted() {
             self.install(wanted);
+            if self.board.phase() != Phase::Making {
+                self.restore_disk_speed(wanted);
+            }
         }
         if self.board.phase() == Phase::Trial {
             self.draw_fault();
@@ -329,6 +340,12 @@ impl World {
                 _ => {}
             }
         }
+        let leader = self.oracle.lock().leader();
+        if let Some(leader) = leader.filter(|_| self.plan.slow_sync_us.is_some()) {
+            // Every run with slow disks needs at least one election.
+            self.crash(leader, Crash::Process, 0);
+        }
+        self.elections.healed_us = Some(self.now_us.max(self.health.last_node_outage_us()));
         self.ambushes.clear();
         self.stop_when_sending = None;
         self.network.mend_all();
@@ -338,6 +355,9 @@ impl World {
         }
         self.board.enter(Phase::Healed);
         self.ends_at_us = self.now_us + HEALING_US * self.plan.pace;
+        if self.plan.replaces_all {
+            self.ends_at_us += REPLACING_US * self.plan.pace * self.plan.voters as u64;
+        }
         if self.has_stepped {
             self.ends_at_us += BELIEVING_US;
         }
