@@ -6,7 +6,7 @@ const ROOT: &str = "../../proto";
 
 /// Messages that carry a token, a secret or a proof. Their `Debug`, and that of their `oneof`s, is
 /// written by hand (`src/redaction.rs`) and shows none of it.
-const SECRET: [&str; 16] = [
+const SECRET: [&str; 17] = [
     ".chancery.v1.MintResponse",
     ".chancery.v1.EnrolRequest",
     ".chancery.v1.EnrolByPlatformRequest",

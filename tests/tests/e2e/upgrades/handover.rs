@@ -34,7 +34,14 @@ async fn remove_and_roll_back(released: &Build) {
 
     let (home, heir) = (cluster.path(), cluster.nodes[2].api());
     for (node, is_released) in [("4", false), ("2", true)] {
-        let remove = ["node", "remove", node, "--profile=profile", "--endpoint", &heir];
+        let remove = [
+            "node",
+            "remove",
+            node,
+            "--profile=profile",
+            "--endpoint",
+            &heir,
+        ];
         let notes = String::from_utf8(this.succeed(&home, &remove).stderr).unwrap();
         assert_eq!(notes.contains("did not hand over"), is_released, "{notes}");
     }
@@ -51,5 +58,8 @@ async fn remove_and_roll_back(released: &Build) {
     let operator = cluster.client(&[2], Some(cluster.operator_identity()), patient());
     let calls = list(&operator, Default::default()).await;
     assert_eq!(calls.records.len(), 1);
-    assert_eq!(Vec::from_iter(calls.gaps.iter().map(|it| &it.id)), ["removed-2"]);
+    assert_eq!(
+        Vec::from_iter(calls.gaps.iter().map(|it| &it.id)),
+        ["removed-2"]
+    );
 }

@@ -3,6 +3,7 @@
 
 mod files;
 mod gateways;
+mod handover;
 mod rollback;
 
 use std::{cell::RefCell, fs, sync::atomic::Ordering, time::Instant};
