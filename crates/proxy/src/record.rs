@@ -38,6 +38,7 @@ pub(crate) async fn record(
         let path = path.strip_prefix('/')?;
         let outgoing = Outgoing {
             method,
+            upstream: to.upstream,
             route: (format!("/{connection}/{}/{path}", to.upstream).try_into()).ok()?,
             headers: &HeaderMap::from_iter([(header::COOKIE, HeaderValue::from_static("removed"))]),
             token: &grant.tokens.token().await.ok()?.token,

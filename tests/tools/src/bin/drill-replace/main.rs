@@ -68,7 +68,7 @@ async fn main() {
         );
     }
     streams.finish(&deployment).await;
-    records::check(&deployment, &load.stop().await).await;
+    records::check(&deployment, &*load.stop().await).await;
 }
 
 fn run(deployment: &Deployment, line: &str) -> String {

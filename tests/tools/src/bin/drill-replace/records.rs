@@ -13,7 +13,8 @@ pub async fn check(deployment: &Deployment, totals: &Totals) {
     let (mints, api_calls) = (token_ids.len(), totals.api_calls.load(Relaxed));
     let made = mints as u64 + api_calls;
     let operator = deployment.cluster.operator();
-    let recorded = until(&format!("all {made} calls were found"), || async {
+    let what = format!("all {made} calls were found");
+    let recorded = until(&what, || async {
         let found = calls::list(&operator, v1::ListCallsRequest::default()).await;
         assert_eq!(found.gaps, [], "the call log has gaps");
         let counts = found.records.into_iter().filter_map(|it| it.calls);
