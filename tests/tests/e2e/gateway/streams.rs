@@ -136,7 +136,7 @@ async fn a_stream_survives_key_rotation_and_the_removal_of_its_node() {
     let deployment = Deployment::on(Cluster::of(3).await, 1, &[]).await;
     let agent = deployment.agent("a", &[BRIEF]).await;
     let mut stream = Stream::open(&deployment, &[&agent]).await;
-    deployment.succeed(&["key", "rotate"]);
+    deployment.succeed(&["epoch", "rotate"]);
     deployment.succeed(&["gateway", "new-key", "g1"]);
     deployment.succeed(&["gateway", "reseal", "g1", "--to=g1/sealing-key.pub"]);
     let other = deployment.cluster.nodes[1].api();
@@ -145,4 +145,29 @@ async fn a_stream_survives_key_rotation_and_the_removal_of_its_node() {
     stream.caller = deployment.caller(0, &agent, "api").await;
     stream.token_expired().await;
     assert!(stream.works().await);
+}
+
+mod upgrades {
+    use chancery_tests::{chancery::Build, released::Release};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn at_a_released_node_a_stream_outlasts_its_token_and_any_revocation_cuts_it() {
+        let Some(released) = Release::LATEST.build() else {
+            return;
+        };
+        let mut deployment = Deployment::on(Cluster::of_build(released, 1).await, 1, &[]).await;
+        let flags = deployment.flags();
+        let gateway = &mut deployment.gateways[0];
+        gateway.stop().await;
+        gateway.build = Build::this();
+        gateway.start(&flags).await;
+        let agent = deployment.agent("a", &[BRIEF, WIKI]).await;
+        let mut stream = Stream::open(&deployment, &[&agent]).await;
+        stream.token_expired().await;
+        assert!(stream.works().await);
+        update(&deployment, "a", &["--grant", BRIEF]);
+        assert!(!stream.works().await);
+    }
 }
