@@ -11,7 +11,7 @@ use std::{
 use super::{
     files::{self, create, put},
     format::{Ending, sealed_path, segment_path},
-    inherited::{LogFile, expired_through},
+    inherited::{InheritedLog, LogFile, expired_through},
     read::{Opening, SegmentReader, Step},
     sums,
     walk::{NO_SEGMENTS, await_segment, segments},
@@ -30,7 +30,8 @@ pub struct Archived {
 }
 
 /// Copies what `to` does not have: closed segments, the present one as it is now, and the hourly sums. A copy survives a
-/// power loss before the next one is made. The node may be running, and `to` is never shortened.
+/// power loss before the next one is made. The node may be running, and `to` is never shortened. Inherited logs are
+/// copied in the same way.
 ///
 /// # Errors
 /// When a directory or a file cannot be read or written; [`io::ErrorKind::AlreadyExists`] when `to` has records that do not
@@ -75,16 +76,34 @@ pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
             present.insert(segment + 1);
         }
     }
-    archived.bytes += sums::copy(from, to)?;
-    if let Some(expired) = expired_through(from)? {
-        create(&LogFile::Expired(expired).path(to))?;
-    }
+    archived.bytes += copy_rollups(from, to)?;
     let staged = to.join("copied.tmp");
     let mut marker = create(&staged)?;
     marker.write_all(now.as_bytes())?;
     marker.sync_all()?;
     put(&staged, &to.join(COPIED))?;
+    for (log, receipt) in InheritedLog::list(from)? {
+        let copy = InheritedLog::of(to, log.node);
+        (DirBuilder::new().recursive(true).mode(0o700)).create(&copy.directory)?;
+        if log.has_segments()? {
+            let inherited = archive(&log.directory, &copy.directory)?;
+            archived.segments += inherited.segments;
+            archived.bytes += inherited.bytes;
+        } else {
+            archived.bytes += copy_rollups(&log.directory, &copy.directory)?;
+        }
+        copy.write_receipt(&receipt)?;
+    }
     Ok(archived)
+}
+
+/// Copies the hourly rollups, and the marker of an inherited log's expired segments.
+fn copy_rollups(from: &Path, to: &Path) -> io::Result<u64> {
+    let bytes = sums::copy(from, to)?;
+    if let Some(expired) = expired_through(from)? {
+        create(&LogFile::Expired(expired).path(to))?;
+    }
+    Ok(bytes)
 }
 
 /// Whether a segment is shorter than the header of the next one says.

@@ -23,7 +23,9 @@ use std::{
     time::Duration,
 };
 
-use chancery_authority::NodeRecord;
+use chancery_authority::{NodeRecord, State};
+use chancery_consensus::HistoryQuery;
+use chancery_credential::Revision;
 use chancery_machine::SystemClock;
 use chancery_records::{Receipt, Recorder};
 use chancery_server_minting::log_heads::{LogHeads, Urgency};
@@ -125,11 +127,35 @@ impl Handover {
         if !has_served || self.receipt_of(record).is_some() {
             return;
         }
-        let (node, receipt) = (record.number, receipt_for(record, false));
+        let (node, mut receipt) = (record.number, receipt_for(record, false));
+        // An earlier release may have removed the node long ago.
+        receipt.time_ms = self.removed_ms(record).await.unwrap_or(receipt.time_ms);
         match self.on_disk(move |it| it.add_receipt(node, receipt)).await {
             Ok(()) => warn!(%node, "a node was removed without handing over its logs"),
             Err(error) => warn!(%node, %error, "cannot record that a node's logs are missing"),
         }
+    }
+
+    /// The time of a node's removal. If the audit log no longer has it, that of the next entry.
+    async fn removed_ms(&self, record: &NodeRecord) -> Option<u64> {
+        let (consensus, removed_at) = (&self.replica.consensus, record.removed_at?);
+        let (mut low, mut high) = (removed_at.0, consensus.read_state(State::revision).0 + 1);
+        let mut time_ms = None;
+        // The audit log is read only backwards, so this is a binary search.
+        while low < high {
+            let middle = low.midpoint(high);
+            let query = HistoryQuery {
+                before: Some(Revision(middle + 1)),
+                most: 1,
+                ..HistoryQuery::default()
+            };
+            let entry = consensus.history(query).await.ok()?.entries.pop();
+            match entry.filter(|entry| entry.revision >= removed_at) {
+                Some(entry) => (high, time_ms) = (middle, Some(entry.time_ms())),
+                None => low = middle + 1,
+            }
+        }
+        time_ms
     }
 
     fn receipt_of(&self, record: &NodeRecord) -> Option<Receipt> {

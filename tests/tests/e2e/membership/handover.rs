@@ -88,7 +88,8 @@ async fn every_mint_and_call_is_found_after_all_nodes_were_replaced_twice() {
         tokens.push(mint(&agent.at(&cluster, &[old])).await.unwrap().token_id);
         let minter = cluster.client(&[old], Some(agent.identity()), impatient());
         let (home, reporter) = (cluster.path(), cluster.operator());
-        let line = format!("node remove {} --profile profile", old + 1);
+        // The minter deliberately stays at this node.
+        let line = format!("node remove {} --force --profile profile", old + 1);
         let removal = tokio::task::spawn_blocking(move || json(&home, &words(&line)));
         let minting = async {
             let mut rate = tokio::time::interval(Duration::from_millis(10));
@@ -138,20 +139,32 @@ async fn every_mint_and_call_is_found_after_all_nodes_were_replaced_twice() {
         assert!(log["complete"] == true && log["heads_found"] != 0, "{log}");
     }
 
-    command(&cluster, "records verify --calls --data-dir n6");
+    command(&cluster, "records archive --data-dir n6 --to copy/records");
+    command(
+        &cluster,
+        "records archive --calls --data-dir n6 --to copy/calls",
+    );
+    let sums = command(&cluster, "records sums --data-dir copy --inherited");
+    assert_eq!(sums[0]["minted"], recorded.len());
     for (file, verify) in [
         (
-            "n6/records/inherited/2/00000000000000000001.seg",
-            "records verify --data-dir n6",
+            "copy/records/inherited/1/00000000000000000002.seg",
+            "records verify --data-dir copy",
         ),
         (
-            "n6/calls/inherited/1/000000000001.calls",
-            "records verify --calls --data-dir n6",
+            "copy/calls/inherited/1/000000000001.calls",
+            "records verify --calls --data-dir copy",
         ),
     ] {
+        command(&cluster, verify);
         let path = cluster.path().join(file);
+        let path = if path.exists() {
+            path
+        } else {
+            path.with_extension("seg.zst")
+        };
         let mut bytes = fs::read(&path).unwrap();
-        bytes[200] ^= 1;
+        bytes[200..300].fill(1);
         fs::write(path, bytes).unwrap();
         assert_eq!(run(&cluster.path(), &words(verify)).status.code(), Some(1));
     }

@@ -2,10 +2,11 @@
 
 use chancery_tests::{
     agent::{Agent, mint},
-    calls::{batch, entry, list, report},
+    calls::{batch, entry, list, now_ms, report},
     chancery::Build,
     cluster::{Cluster, patient},
     released::Release,
+    until::until,
 };
 
 use super::files;
@@ -62,4 +63,29 @@ async fn remove_and_roll_back(released: &Build) {
         Vec::from_iter(calls.gaps.iter().map(|it| &it.id)),
         ["removed-2"]
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removal_before_the_upgrade_is_a_gap_at_the_time_of_the_removal() {
+    let Some(released) = Release::LATEST.build() else {
+        return;
+    };
+    let mut cluster = Cluster::of_build(released.clone(), 1).await;
+    cluster.join().await;
+    released.succeed(
+        &cluster.path(),
+        &["node", "remove", "2", "--profile=profile"],
+    );
+    assert_eq!(cluster.nodes[0].stop(), Some(0));
+    let upgraded_ms = now_ms();
+    cluster.nodes[0].build = Build::this();
+    cluster.start(0);
+    cluster.serving(0).await;
+    let gap = until("the gap was recorded", async || {
+        list(&cluster.operator(), Default::default())
+            .await
+            .gaps
+            .pop()
+    });
+    assert!(gap.await.time_ms <= upgraded_ms);
 }

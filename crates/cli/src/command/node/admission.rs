@@ -28,7 +28,7 @@ pub struct AdmissionArgs {
     names: Vec<SubjectName>,
     /// Directory with the root CA's private key, created by `chancery init`
     #[arg(long, value_name = "DIR", default_value = "chancery-ca")]
-    ca: PathBuf,
+    pub(super) ca: PathBuf,
     /// File to write the node's join bundle to [default: NAME.admission.json, after the node's
     /// name]
     #[arg(long, value_name = "FILE")]

@@ -18,8 +18,9 @@ use super::{
 };
 use crate::{
     cluster::ClusterArgs,
+    command::workload_root::certify_after_join,
     failure::Failure,
-    order::{CommittedView, WriteArgs},
+    order::{CommittedView, WriteArgs, WriteRequest},
     output::{Column, Output},
     profile,
     span::DurationArg,
@@ -80,6 +81,10 @@ pub async fn run(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
         promote(&client, &args.order, number, &mut deadline).await?;
     } else if old.standing() != v1::node::Standing::Removed {
         caught_up(args, number, &mut deadline).await?;
+    }
+    if !old.check_only {
+        let order = WriteRequest::step("a node is being replaced")?;
+        certify_after_join(&client, &args.admission.ca, &order, output).await;
     }
     output.note(&format!(
         "node {number} is ready; removing node {}",

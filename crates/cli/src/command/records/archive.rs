@@ -22,8 +22,7 @@ were deleted before they were copied, the command copies the rest, reports the m
 and exits with code 1.
 
 Use a separate archive directory for each node. `chancery records verify`, `find` and `sums` can
-read an archive directory. To archive the log of a removed node, give `records/inherited/NUMBER`
-of any voter as DIR.")]
+read an archive directory. The logs that the node has inherited from removed nodes are copied too.")]
 pub struct ArchiveArgs {
     #[command(flatten)]
     files: FilesArgs,

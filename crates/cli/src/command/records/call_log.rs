@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_calls::{CALLS_DIRECTORY, Verified};
+use chancery_calls::{Archived, CALLS_DIRECTORY, Verified};
 use chancery_records::{inherited_directory, inherited_nodes};
 use serde::Serialize;
 
@@ -109,7 +109,7 @@ fn check(directory: &Path, log: &Verified) -> Result<(), Failure> {
 
 pub fn archive(files: &FilesArgs, to: &Path, output: Output) -> Result<(), Failure> {
     let directory = directory(files)?;
-    let archived = chancery_calls::archive(&directory, to).map_err(|error| {
+    let archived = archive_with_inherited(&directory, to).map_err(|error| {
         let next = match error.kind() {
             io::ErrorKind::AlreadyExists => {
                 "keep this archive, and use a separate directory for each node's call log"
@@ -144,12 +144,26 @@ pub fn archive(files: &FilesArgs, to: &Path, output: Output) -> Result<(), Failu
     .next("archive more often, or raise `calls.keep_bytes` in the node's `node.toml`"))
 }
 
+fn archive_with_inherited(from: &Path, to: &Path) -> io::Result<Archived> {
+    let mut archived = chancery_calls::archive(from, to)?;
+    for node in inherited_nodes(from)? {
+        let from = inherited_directory(from, node);
+        if chancery_calls::has_segments(&from)? {
+            let inherited = chancery_calls::archive(&from, &inherited_directory(to, node))?;
+            archived.segments += inherited.segments;
+            archived.bytes += inherited.bytes;
+        }
+    }
+    Ok(archived)
+}
+
 /// The call log's directory. A node that has received no calls has an empty one; any other
 /// directory without segments is a mistake, and must not pass as an intact log.
 fn directory(files: &FilesArgs) -> Result<PathBuf, Failure> {
     let directory = files.directory_named(CALLS_DIRECTORY);
+    let has_inherited = || inherited_nodes(&directory).is_ok_and(|nodes| !nodes.is_empty());
     match chancery_calls::has_segments(&directory) {
-        Ok(false) if !directory.ends_with(CALLS_DIRECTORY) => Err(unreadable(
+        Ok(false) if !directory.ends_with(CALLS_DIRECTORY) && !has_inherited() => Err(unreadable(
             &directory,
             &io::Error::other("it has no segments"),
         )),
