@@ -6,7 +6,7 @@ use chancery_tests::{preload, until::until};
 
 use super::{
     dev::Dev,
-    short_way::{begin, chancery, file, is_accepted, run, succeed},
+    short_way::{AUDIENCE, begin, file, is_accepted, run, succeed},
     wrapped_program::Running,
 };
 
@@ -31,17 +31,19 @@ fn agent_run(home: &Path, options: &str, program: &str) -> Running {
 async fn a_program_starts_without_an_issuing_ca_and_gets_its_certificate_after_the_renewal() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
-    let dev = begin(home).await;
-    let renew = ["workload-root", "renew", "--ca=cluster/ca", "--if-due"];
-    assert!(succeed(home, &renew).contains("renewal due"));
-    let backdated = chancery(home, &renew[..3])
-        .envs(shifted_clock(home, -91))
-        .output();
-    assert!(backdated.unwrap().status.success());
-    until("the node had loaded the expired CA", || async {
-        dev.log()
-            .contains("expires soon or has expired")
-            .then_some(())
+    fs::create_dir(home.join("tmp")).unwrap();
+    let long_ago = shifted_clock(home, -100);
+    Dev::start_with(home, Some("cluster"), &long_ago)
+        .await
+        .stop();
+    // Without this key, `chancery dev` can renew only its expired server certificate.
+    let key = home.join("cluster/ca/workload-root.key");
+    fs::rename(&key, home.join("offline.key")).unwrap();
+    let _dev = Dev::start_with(home, Some("cluster"), &BTreeMap::new()).await;
+    let grant = format!("{AUDIENCE} tools:call");
+    until("the cluster had adopted today's date", || async {
+        let allowed = run(home, &["allow", "billing", &grant]);
+        allowed.status.success().then_some(())
     })
     .await;
 
@@ -52,7 +54,11 @@ async fn a_program_starts_without_an_issuing_ca_and_gets_its_certificate_after_t
     assert!(is_accepted(home, "token"));
     let log = fs::read_to_string(home.join("log")).unwrap();
     assert!(log.contains("without a certificate"), "{log}");
+
+    fs::rename(home.join("offline.key"), key).unwrap();
+    let renew = ["workload-root", "renew", "--ca=cluster/ca", "--if-due"];
     succeed(home, &renew);
+    assert!(succeed(home, &renew).contains("renewal due"));
     assert!(running.exit().await.success());
 }
 
@@ -80,15 +86,4 @@ async fn an_ended_instance_enrols_again_if_it_may_and_exits_otherwise() {
         is_accepted(home, "token").then_some(())
     })
     .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_development_cluster_starts_after_its_certificates_have_expired() {
-    let home = tempfile::tempdir().unwrap();
-    let home = home.path();
-    Dev::start_with(home, Some("cluster"), &shifted_clock(home, -100))
-        .await
-        .stop();
-    let _dev = Dev::start_with(home, Some("cluster"), &BTreeMap::new()).await;
-    assert!(run(home, &["whoami"]).status.success());
 }
