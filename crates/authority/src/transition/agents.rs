@@ -76,7 +76,6 @@ impl Transition<'_> {
         if self.state.is_removed(&spec.id) {
             self.unlink(Subject::Agent(spec.id.clone()), Linked::Removal);
         }
-        self.unlink_tombstones(&spec.id);
         let record = AgentRecord {
             spec: spec.in_order(),
             registered_at: self.revision,
@@ -210,6 +209,7 @@ impl Transition<'_> {
     pub(super) fn put_agent(&mut self, record: AgentRecord) {
         let id = record.id.clone();
         self.forget_removed_keys(&record.keys);
+        self.unlink_tombstones(&record);
         self.put(Row::Agent(Arc::new(record)));
         self.emit(Event::AgentChanged(id));
     }

@@ -153,14 +153,17 @@ impl Transition<'_> {
         }
     }
 
-    /// Removes the tombstones of an id that is registered again.
-    pub(super) fn unlink_tombstones(&mut self, agent: &SpiffeId) {
+    /// Removes the tombstones of an id that is registered again. Those of limits that still cover it
+    /// stay, or a registration that expires at once would clear them.
+    pub(super) fn unlink_tombstones(&mut self, agent: &AgentRecord) {
         if self.state.tables.links.is_empty() {
             return;
         }
-        for to in [Linked::expired(agent), Linked::limited(agent)] {
+        for to in [Linked::expired(&agent.id), Linked::limited(&agent.id)] {
             for subject in self.state.links_to(&to).cloned().collect::<Vec<_>>() {
-                self.unlink(subject, to.clone());
+                if matches!(to, Linked::Expired(_)) || !agent.subjects().any(|it| it == subject) {
+                    self.unlink(subject, to.clone());
+                }
             }
         }
     }

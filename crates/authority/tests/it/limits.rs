@@ -100,14 +100,22 @@ fn require_approval(world: &mut World) {
 
 #[test]
 fn a_team_takes_no_agent_out_of_an_owners_budget() {
-    for way in ["update", "removal", "expiry"] {
+    for way in ["update", "removal", "expiry", "short registration"] {
         for mut world in worlds() {
             world.must("rita", budget::put("owner:alice", "pay", 1));
             let mut command = Command::RegisterAgent(of("a", "bob"));
             match way {
                 "update" => command = update(of("a", "bob")),
                 "removal" => drop(world.must("tess", Command::RemoveAgent(agent_id("a")))),
-                _ => expire(&mut world),
+                "expiry" => expire(&mut world),
+                _ => {
+                    world.must("tess", Command::RemoveAgent(agent_id("a")));
+                    let mut spec = of("a", "alice");
+                    spec.expires_at = world.now_ms / 1_000 + 10;
+                    world.must("tess", Command::RegisterAgent(spec));
+                    world.pass_ms(20_000);
+                    world.must("node:1", Command::ExpireRegistrations);
+                }
             }
             let at_node = world
                 .state

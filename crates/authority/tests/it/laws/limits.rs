@@ -41,6 +41,7 @@ fn coverage(cluster: &Cluster) -> Coverage {
         .into_iter()
         .filter_map(|it| it.agent)
     {
+        let agent = cluster.state.agent(&agent.id).unwrap_or(&agent);
         all.entry(agent.id.clone())
             .or_default()
             .extend(agent.subjects());

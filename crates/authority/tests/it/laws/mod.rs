@@ -121,3 +121,13 @@ fn no_team_gets_around_a_budget_a_throttle_or_a_pending_change() {
         assert!(accepted.contains("SLOW_AGENT") && accepted.contains("PUT_BUDGET"));
     }
 }
+
+#[test]
+fn the_model_finds_that_version_13_breaks_the_law_of_limits() {
+    let start = Cluster::new(chancery_authority::LIMITS_SINCE - 1, false);
+    assert!((0..40).any(|history| {
+        let seeds = Vec::from_iter(history * 50..(history + 1) * 50);
+        let outcome = run(&start, &seeds, |it| it.team_steps(), &mut BTreeSet::new());
+        outcome.is_err_and(|law| law.contains("left the limit"))
+    }));
+}

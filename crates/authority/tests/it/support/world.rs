@@ -358,6 +358,7 @@ fn check_precheck(
                     | Reason::AlreadyBootstrapped
                     | Reason::AuthorisedAhead
                     | Reason::RequestsFull
+                    | Reason::PendingFull
             );
             let bootstrap = matches!(
                 stamped.command,
