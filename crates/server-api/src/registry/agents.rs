@@ -308,10 +308,10 @@ impl AgentService for Agents {
         };
         // An instance that has ended only loses its tokens, and gets no suspension.
         let has_ended = !is_known && matches!(&subject, Subject::GrantSet(it) if it.is_reserved());
-        let is_suspended =
-            (self.replica.consensus).read_state(|state| state.is_suspended(&subject));
+        let is_lifted =
+            |state: &State| state.revision() > done.revision && !state.is_suspended(&subject);
         Ok(Response::new(v1::SuspendResponse {
-            resumed: !is_suspended && !has_ended,
+            resumed: self.replica.consensus.read_state(is_lifted) && !has_ended,
             derived_agents,
             unknown: !is_known,
             committed: Some(self.replica.committed(&done)),

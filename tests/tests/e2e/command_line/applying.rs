@@ -236,10 +236,13 @@ async fn diff_refuses_what_apply_would_refuse_and_changes_nothing() {
             String::from_utf8(output.stderr).unwrap(),
         )
     };
+    succeed(
+        &home,
+        &command(&["grant-set", "put", "s", "--grant", "files read"]),
+    );
     for line in [
         "agent key k",
         "owner add a --profile profile",
-        "grant-set put s --grant files --profile profile",
         "agent register one --owner a --grant-set s --public-key k/identity.pub --profile profile",
         "operator key audit --profile profile",
         "operator add audit --role auditor --public-key audit/identity.pub --profile profile",

@@ -276,3 +276,20 @@ async fn a_client_of_an_older_release_takes_no_condition_from_a_grant() {
     }
     assert_eq!(json(&home, &get), before);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn diff_and_apply_work_with_nodes_of_older_releases() {
+    for released in [Release::BEFORE_GATEWAYS, Release::LATEST]
+        .into_iter()
+        .filter_map(Release::build)
+    {
+        let cluster = Cluster::found_with(released, Network::loopback(), &SETTINGS, |_| {}).await;
+        let home = cluster.path();
+        succeed(&home, &["agent", "key", "k"]);
+        let text = "[owner.a]\n[agent.one]\nowners=['a']\npublic-keys=['k/identity.pub']\n";
+        fs::write(home.join("r.toml"), text).unwrap();
+        for verb in ["diff", "apply"] {
+            succeed(&home, &[verb, "-f", "r.toml", "--profile", "profile"]);
+        }
+    }
+}

@@ -1,14 +1,13 @@
 //! Has a node try a plan, so that `diff` fails where `apply` would.
 
 use chancery_client::{
-    Client, Error,
+    Client,
     v1::{self, registry_change::Kind},
 };
 use prost::Message as _;
-use tonic::Code;
 
 use super::plan::{Change, Planned};
-use crate::{failure::Failure, output::Output};
+use crate::{command::connection::is_unsupported, failure::Failure, output::Output};
 
 /// What fits into one request.
 const MAX_CHANGES: usize = 10_000;
@@ -38,7 +37,7 @@ pub async fn check(client: &Client, planned: &[Planned], output: Output) -> Resu
         };
         let answer = match client.dry_run(request).await {
             Ok(answer) => answer,
-            Err(Error::Refused(refusal)) if refusal.code == Code::Unimplemented => {
+            Err(error) if is_unsupported(&error) => {
                 output
                     .note("the changes were not validated, because the node runs an older release");
                 return Ok(());

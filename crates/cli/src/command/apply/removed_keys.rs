@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use chancery_client::{Client, Error, v1};
-use tonic::Code;
+use chancery_client::{Client, v1};
 
 use super::plan::Planned;
-use crate::failure::Failure;
+use crate::{command::connection::is_unsupported, failure::Failure};
 
 /// How many keys one request may name.
 const BATCH: usize = 1_000;
@@ -24,7 +23,7 @@ pub async fn mark(client: &Client, planned: &mut [Planned]) -> Result<(), Failur
         let found = match client.find_removed_keys(request).await {
             Ok(found) => found.keys,
             // Nodes of earlier releases remember no keys.
-            Err(Error::Refused(refusal)) if refusal.code == Code::Unimplemented => break,
+            Err(error) if is_unsupported(&error) => break,
             Err(error) => return Err(error.into()),
         };
         removed.extend(found.into_iter().map(|it| (it.key_thumbprint, it.agent)));
