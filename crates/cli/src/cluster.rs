@@ -40,6 +40,9 @@ pub struct ClusterArgs {
     /// Whether clients also call nodes of another cluster than the profile's.
     #[arg(skip)]
     is_unpinned: bool,
+    /// What [`Self::refreshed`] found. It includes another member if the first seed is down.
+    #[arg(skip)]
+    reached: Vec<String>,
 }
 
 /// The default of `--timeout`.
@@ -55,6 +58,7 @@ impl ClusterArgs {
             identity: None,
             timeout: Some(timeout),
             is_unpinned: false,
+            reached: Vec::new(),
         }
     }
 
@@ -75,6 +79,7 @@ impl ClusterArgs {
             identity: identity.or_else(|| default(profile::IDENTITY_FILE)),
             timeout: None,
             is_unpinned: false,
+            reached: Vec::new(),
         }
     }
 
@@ -99,6 +104,15 @@ impl ClusterArgs {
     /// The addresses of the nodes.
     pub fn endpoints(&self) -> Result<Vec<String>, Failure> {
         Ok(self.effective()?.endpoints)
+    }
+
+    /// The same cluster with its current nodes, for commands that call each node themselves.
+    pub async fn refreshed(&self) -> Result<Self, Failure> {
+        let mut refreshed = self.clone();
+        if self.profile_of_endpoints().is_some() {
+            refreshed.reached = self.client()?.current_endpoints().await;
+        }
+        Ok(refreshed)
     }
 
     /// A client for one node, which need not be in the profile.
@@ -258,6 +272,13 @@ impl ClusterArgs {
         let mut profile = self.configured()?;
         if let Some(directory) = self.profile_of_endpoints() {
             profile.endpoints = profile.current_endpoints(&directory);
+            for address in &self.reached {
+                // A profile may give an endpoint as a URL.
+                let is_same = |it: &String| it.split('/').any(|part| part.trim() == address);
+                if !profile.endpoints.iter().any(is_same) {
+                    profile.endpoints.push(address.clone());
+                }
+            }
         }
         Ok(profile)
     }

@@ -57,7 +57,7 @@ where
         unknown: AtomicBool::new(idempotence == Idempotence::Repeated),
         ..Tries::default()
     };
-    endpoints.track_membership();
+    let is_tracking = endpoints.track_membership();
     endpoints.counters.call_began();
     let outcome = tokio::time::timeout(
         policy.deadline,
@@ -70,6 +70,8 @@ where
     });
     if let Err(Error::Unavailable { .. } | Error::Unknown { .. }) = &answer {
         endpoints.counters.gave_up();
+    } else if is_tracking {
+        endpoints.membership.first_poll().await;
     }
     answer
 }

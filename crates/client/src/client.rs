@@ -154,10 +154,14 @@ impl Client {
             endpoints.counters.call_began();
             endpoints.counters.gave_up();
         })?;
+        if endpoints.mint_limit.is_lowered() {
+            // An overloaded node still signs an abandoned request, so an early retry doubles its work.
+            retry.try_timeout = retry.try_timeout.saturating_mul(2);
+        }
         let mint = |node: Arc<Node>, _| {
             let (request, trace) = (request.clone(), trace.clone());
             async move {
-                let answer = endpoints.mint_at(&node, request, trace, retry.try_timeout);
+                let answer = endpoints.mint_at(&node, request, trace, self.retry.try_timeout);
                 answer.await.map(Response::new)
             }
         };

@@ -179,7 +179,7 @@ impl Endpoints {
     }
 
     /// A node with a new connection, which opens at its first call. `None` for an invalid address.
-    pub(crate) fn connect(&self, address: &str) -> Option<Arc<Node>> {
+    fn connect(&self, address: &str) -> Option<Arc<Node>> {
         let channel = connection::channel(address, self.tls.clone()?, &self.identity).ok()?;
         Some(Node::new(address, channel))
     }
@@ -203,14 +203,19 @@ impl Endpoints {
         }
     }
 
-    /// Sends later calls over the connection of `node`, if its address is in the list.
-    pub(crate) fn prefer(&self, node: Arc<Node>) {
+    /// The node at `address`. Its connection is temporary if calls do not use that address.
+    pub(crate) fn node(&self, address: &str) -> Option<Arc<Node>> {
+        let nodes = self.nodes.read();
+        let listed = nodes.list.iter().find(|node| node.address == address);
+        let node = listed.cloned().or_else(|| self.connect(address))?;
+        node.is_used.store(true, Ordering::Relaxed);
+        Some(node)
+    }
+
+    /// Sends later calls to `address`, if it is in the list.
+    pub(crate) fn prefer(&self, address: &str) {
         let mut nodes = self.nodes.write();
-        if let Some(position) = nodes.position(&node.address)
-            && let Some(entry) = nodes.list.get_mut(position)
-        {
-            node.is_used.store(true, Ordering::Relaxed);
-            *entry = node;
+        if let Some(position) = nodes.position(address) {
             nodes.preference.prefer(position);
         }
     }

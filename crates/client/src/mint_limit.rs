@@ -74,7 +74,7 @@ impl MintLimit {
             return Ok(Slot(self));
         }
         let began = SystemClock::boot();
-        let longest = retry.deadline - retry.try_timeout.min(retry.deadline / 2);
+        let longest = retry.deadline - retry.try_timeout.saturating_mul(2).min(retry.deadline / 2);
         let Ok(Ok(permit)) = tokio::time::timeout(longest, self.slots.acquire()).await else {
             return Err(Error::Unavailable {
                 last: "the mint was not sent, because earlier ones are still waiting for an \
@@ -90,7 +90,8 @@ impl MintLimit {
 
     /// Whether the client has seen overload recently.
     pub(crate) fn is_lowered(&self) -> bool {
-        self.state.lock().lowered_at.is_some()
+        let lowered_at = self.state.lock().lowered_at;
+        lowered_at.is_some_and(|at| SystemClock::elapsed(at) < RECOVERY)
     }
 
     /// Runs one attempt, and adjusts the limit to its outcome.

@@ -69,7 +69,7 @@ pub async fn run(args: &ConsoleArgs, output: Output) -> Result<(), Failure> {
         None => own_address().map_err(Failure::local)?,
     };
     let client = args.cluster.client()?;
-    let nodes = args.cluster.client_per_node(TIMEOUT)?;
+    let nodes = args.cluster.refreshed().await?.client_per_node(TIMEOUT)?;
     let stopped = signals::until_stopped().map_err(Failure::local)?;
     let listener = TcpListener::bind(at).await.map_err(|error| {
         Failure::local(format_args!("cannot listen on `{at}`: {error}"))

@@ -120,6 +120,7 @@ async fn prove(
     token: TokenId,
     output: Output,
 ) -> Result<TlogProof, Failure> {
+    let cluster = &cluster.refreshed().await?;
     let nodes = cluster.client_per_node(TIMEOUT)?;
     let found = find(&nodes, &cluster.patient_client_per_node(SEARCH)?, token).await?;
     let wanted = CheckpointQuery {

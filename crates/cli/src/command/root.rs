@@ -104,7 +104,13 @@ fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
 /// neither would the operator who is to renew it.
 async fn check_nodes(args: &RetireArgs) -> Result<(), Failure> {
     let present = args.ca.join(ROOT_CERTIFICATE_FILE);
-    for (node, client) in args.cluster.trusting(present).client_per_node(TIMEOUT)? {
+    for (node, client) in args
+        .cluster
+        .refreshed()
+        .await?
+        .trusting(present)
+        .client_per_node(TIMEOUT)?
+    {
         let answer = client.status(v1::StatusRequest::default()).await;
         if let Err(error @ (Error::Unavailable { .. } | Error::Unknown { .. })) = answer {
             return Err(Failure::refused(format_args!(

@@ -87,7 +87,7 @@ const COLUMNS: [Column; 12] = [
 ];
 
 pub async fn run(args: &TopArgs, output: Output) -> Result<(), Failure> {
-    let clients = args.cluster.client_per_node(TIMEOUT)?;
+    let clients = args.cluster.refreshed().await?.client_per_node(TIMEOUT)?;
     let is_live = io::stdout().is_terminal() && !output.is_json();
     let stopped = signals::until_stopped().map_err(Failure::local)?;
     tokio::pin!(stopped);

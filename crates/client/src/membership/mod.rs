@@ -23,8 +23,20 @@ pub use self::list::MEMBERS_FILE;
 use self::{list::MemberList, tracker::Tracker};
 use crate::{client::Client, endpoints::Endpoints, profile::Profile};
 
-/// How long a new verifier waits for the choice of a node. After that, it subscribes at a seed.
-const CHOICE_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a client's first call or subscription may wait for the tracker.
+const START_TIMEOUT: Duration = Duration::from_millis(300);
+/// Long enough to give up on the first seed, and to reach another node.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How far a new tracker has come.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Progress {
+    Started,
+    /// It has learned and saved the members, or is no longer worth waiting for.
+    Asked,
+    /// It has probed the members, and chosen one.
+    Chosen,
+}
 
 #[derive(Clone)]
 enum Mode {
@@ -40,7 +52,7 @@ pub(crate) struct Membership {
     /// Set by the first call; `None` for fixed endpoints.
     tracker: OnceLock<Option<AbortHandle>>,
     refresh: Arc<Notify>,
-    has_chosen: watch::Sender<bool>,
+    progress: watch::Sender<Progress>,
 }
 
 impl Membership {
@@ -54,13 +66,31 @@ impl Membership {
             seeds,
             tracker: OnceLock::new(),
             refresh: Arc::default(),
-            has_chosen: watch::Sender::new(false),
+            progress: watch::Sender::new(Progress::Started),
         }
     }
 
     /// Makes the tracker look for members before its next regular poll.
     pub(crate) fn refresh(&self) {
         self.refresh.notify_one();
+    }
+
+    /// Waits briefly for the first poll, which runs beside the first call. A program that exits
+    /// after that call would otherwise never save the members.
+    pub(crate) async fn first_poll(&self) {
+        if *self.progress.borrow() < Progress::Asked {
+            Box::pin(self.reached(Progress::Asked, START_TIMEOUT)).await;
+            self.advance(Progress::Asked);
+        }
+    }
+
+    fn advance(&self, to: Progress) {
+        self.progress.send_modify(|it| *it = to.max(*it));
+    }
+
+    async fn reached(&self, wanted: Progress, within: Duration) {
+        let mut progress = self.progress.subscribe();
+        let _ = tokio::time::timeout(within, progress.wait_for(|it| *it >= wanted)).await;
     }
 }
 
@@ -92,8 +122,9 @@ impl Endpoints {
     pub(crate) async fn node_chosen(self: &Arc<Self>) {
         if self.track_membership() {
             self.membership.refresh();
-            let mut has_chosen = self.membership.has_chosen.subscribe();
-            let _ = tokio::time::timeout(CHOICE_TIMEOUT, has_chosen.wait_for(|it| *it)).await;
+            self.membership
+                .reached(Progress::Chosen, START_TIMEOUT)
+                .await;
         }
     }
 }
@@ -109,6 +140,19 @@ impl Client {
     pub fn following_membership(self, directory: Option<&Path>) -> Self {
         *self.endpoints().membership.mode.lock() = Mode::Following(directory.map(Path::to_owned));
         self
+    }
+
+    /// The endpoints that this client fails over to. A new client that follows the membership
+    /// first asks for the members and saves them, for at most two seconds.
+    pub async fn current_endpoints(&self) -> Vec<String> {
+        let endpoints = self.endpoints();
+        if endpoints.track_membership() {
+            endpoints
+                .membership
+                .reached(Progress::Asked, LOOKUP_TIMEOUT)
+                .await;
+        }
+        endpoints.addresses()
     }
 
     /// Calls only the configured endpoints, in their order. The setting applies to all clones, and

@@ -16,7 +16,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::list::{Member, MemberList};
+use super::{
+    Progress,
+    list::{Member, MemberList},
+};
 use crate::{
     call::jitter,
     clock::SystemClock,
@@ -24,9 +27,12 @@ use crate::{
     error::reason_of,
 };
 
-/// The longest and the shortest pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The first and the longest pause between the polls that failed calls cause.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(8);
+/// How long a new client waits for its first seed before it probes the other nodes too.
+const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Short-lived programs exit before the first probes, which cost a TLS handshake each.
 const PROBE_DELAY: Duration = Duration::from_secs(2);
@@ -84,22 +90,31 @@ impl Tracker {
     }
 
     pub(super) async fn run(mut self, endpoints: Weak<Endpoints>, refresh: Arc<Notify>) {
-        let mut pause = Duration::ZERO;
         if let Some(endpoints) = endpoints.upgrade()
-            && self.poll(&endpoints).await.is_some()
+            && !matches!(
+                timeout(FIRST_POLL_TIMEOUT, self.poll(&endpoints)).await,
+                Ok(Some(_))
+            )
         {
-            pause = PROBE_DELAY;
+            self.probe_members(&endpoints, true).await;
+            endpoints.membership.advance(Progress::Asked);
         }
+        let (mut pause, mut backoff) = (PROBE_DELAY, MIN_INTERVAL);
         loop {
-            let _ = timeout(pause, refresh.notified()).await;
+            if timeout(pause, refresh.notified()).await.is_err() {
+                backoff = MIN_INTERVAL;
+            }
             let Some(endpoints) = endpoints.upgrade() else {
                 return;
             };
             self.update(&endpoints).await;
-            endpoints.membership.has_chosen.send_replace(true);
+            endpoints.membership.advance(Progress::Chosen);
             drop(endpoints);
-            sleep(MIN_INTERVAL).await;
-            pause = (POLL_INTERVAL - MIN_INTERVAL) * (768 + u32::from(jitter())) / 1024;
+            // While calls keep failing, polls must not add to the cluster's load.
+            let spread = |time: Duration| time * (768 + u32::from(jitter())) / 1024;
+            sleep(spread(backoff)).await;
+            pause = spread(POLL_INTERVAL - backoff);
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
@@ -111,15 +126,16 @@ impl Tracker {
         if current.is_some() && self.report() != reported {
             self.poll(endpoints).await;
         }
-        self.choose(endpoints, current.as_deref()).await;
-        endpoints.disconnect_unused();
+        if self.choose(endpoints, current.as_deref()).await || current.is_some() {
+            endpoints.disconnect_unused();
+        }
     }
 
     /// Asks the preferred node for the members. Returns its address if it serves.
     async fn poll(&mut self, endpoints: &Endpoints) -> Option<String> {
         let node = endpoints.preferred()?;
         let reply = ask(&node, self.report()).await;
-        // Probes would add handshakes to an overloaded node.
+        // Probes would add handshakes to an overloaded cluster.
         if !matches!(reply, Reply::TimedOut) {
             self.record(endpoints, &node.address, reply);
         }
@@ -129,7 +145,7 @@ impl Tracker {
     /// Probes the members that are not known to be reachable, and `with_seeds` the seeds too.
     async fn probe_members(&mut self, endpoints: &Endpoints, with_seeds: bool) {
         let mut due: Vec<_> = self.members().map(|it| it.address.clone()).collect();
-        if with_seeds && self.list.is_some() {
+        if with_seeds {
             due.extend(self.seeds.iter().cloned());
         }
         due.sort();
@@ -140,7 +156,7 @@ impl Tracker {
         });
         let mut probes = FuturesUnordered::new();
         for address in due {
-            let (node, report) = (endpoints.connect(&address), self.report());
+            let (node, report) = (endpoints.node(&address), self.report());
             probes.push(async move { (address, probe(node, report).await) });
         }
         while let Some((address, reply)) = probes.next().await {
@@ -149,22 +165,24 @@ impl Tracker {
     }
 
     /// Moves the client to the first candidate that is ready, unless it is at a better one.
-    async fn choose(&mut self, endpoints: &Endpoints, current: Option<&str>) {
+    /// Returns whether it has moved.
+    async fn choose(&mut self, endpoints: &Endpoints, current: Option<&str>) -> bool {
         for address in self.candidates() {
             if current == Some(&address) {
-                return;
+                break;
             }
-            let node = endpoints.connect(&address);
-            let Some(node) = node.filter(|_| !endpoints.has_problem(&address)) else {
+            if endpoints.has_problem(&address) {
                 continue;
-            };
-            let reply = probe(Some(node.clone()), self.report()).await;
+            }
+            let reply = probe(endpoints.node(&address), self.report()).await;
             let is_ready = matches!(&reply, Reply::Members(response, _) if response.ready);
             self.record(endpoints, &address, reply);
             if is_ready && self.is_reachable(&address) {
-                return endpoints.prefer(node);
+                endpoints.prefer(&address);
+                return true;
             }
         }
+        false
     }
 
     /// The addresses to prefer, best first. Leading seeds that are not voters were chosen on
@@ -206,6 +224,9 @@ impl Tracker {
         (self.contacts).insert(address.to_owned(), (contact, SystemClock::boot()));
         endpoints.set_addresses(&self.usable(&endpoints.addresses()));
         self.save();
+        if self.is_reachable(address) {
+            endpoints.membership.advance(Progress::Asked);
+        }
     }
 
     /// Keeps `list` if it is newer than the known one. Returns whether it is of the client's cluster.
@@ -289,7 +310,7 @@ async fn probe(node: Option<Arc<Node>>, report: v1::ListMembersRequest) -> Reply
         return Reply::Failed;
     };
     match ask(&node, report.clone()).await {
-        Reply::Members(..) => ask(&node, report).await,
+        Reply::Members(response, _) if response.serving => ask(&node, report).await,
         other => other,
     }
 }

@@ -1,6 +1,6 @@
 //! `MembershipService`: the members' addresses for clients, and the clients that depend on a node.
 
-use std::{cmp::Reverse, sync::Arc, time::Duration};
+use std::{cmp::Reverse, ops::Range, sync::Arc, time::Duration};
 
 use chancery_authority::{NodeRecord, State};
 use chancery_credential::{NodeNumber, Revision};
@@ -89,7 +89,7 @@ impl ThisNode {
             let report = client.report.lock().clone();
             // Any other address may be that of a load balancer, which finds the other members.
             let is_direct = (client.authority.get()?).eq_ignore_ascii_case(&others.own_address);
-            let cause = others.cause(report, registered).filter(|_| is_direct)?;
+            let cause = others.cause(report, &registered).filter(|_| is_direct)?;
             Some(v1::DependentClient {
                 principal,
                 address: address.to_string(),
@@ -106,20 +106,22 @@ impl ThisNode {
     }
 }
 
-/// A principal's name, and the revision at which it was registered. `None` for operators, whose
-/// commands do not stay connected.
-fn describe(state: &State, identity: &Identity) -> Option<(String, Revision)> {
+/// A principal's name, and the revisions at which its endpoints may have been configured. `None`
+/// for operators, whose commands do not stay connected.
+fn describe(state: &State, identity: &Identity) -> Option<(String, Vec<Revision>)> {
     match identity {
         Identity::Anyone | Identity::Operator { .. } => None,
         Identity::Service { name } => Some(match state.gateway(name) {
-            Some(gateway) => (format!("gateway:{name}"), gateway.added_at),
-            None => (identity.to_string(), state.service(name)?.added_at),
+            Some(gateway) => (format!("gateway:{name}"), vec![gateway.added_at]),
+            None => (identity.to_string(), vec![state.service(name)?.added_at]),
         }),
         Identity::Agent { id, instance } => {
+            // An instance gets its endpoints from a file that may be as old as its agent or template.
+            let agents = [id].into_iter().chain(&state.agent(id)?.templates);
+            let registered = agents.filter_map(|id| Some(state.agent(id)?.registered_at));
             // An instance's number is the revision of its enrolment.
             let enrolled = instance.map(|number| Revision(number.0));
-            let registered = enrolled.or_else(|| Some(state.agent(id)?.registered_at))?;
-            Some((identity.to_string(), registered))
+            Some((identity.to_string(), registered.chain(enrolled).collect()))
         }
     }
 }
@@ -128,8 +130,9 @@ fn describe(state: &State, identity: &Identity) -> Option<(String, Revision)> {
 struct OtherMembers {
     own_address: String,
     numbers: Vec<NodeNumber>,
-    /// The earliest revision at which the cluster had one of their addresses.
-    since: Revision,
+    /// The revisions at which the cluster had this node's address, but none of theirs. A client
+    /// from before then has evidently been updated.
+    not_yet_joined: Range<Revision>,
 }
 
 impl OtherMembers {
@@ -138,19 +141,26 @@ impl OtherMembers {
         let can_take_over =
             |it: &NodeRecord| it.number != own && takes_clients(it) && !it.check_only;
         let others: Vec<_> = state.nodes().filter(|it| can_take_over(it)).collect();
-        let at_their_addresses = (state.nodes())
-            .filter(|node| others.iter().any(|it| it.api_address == node.api_address));
+        let known_since = |member: &NodeRecord| {
+            let at_its_address = state
+                .nodes()
+                .filter(|it| it.api_address == member.api_address);
+            at_its_address.map(|it| it.admitted_at).min()
+        };
+        let own = state.node(own)?;
         Some(Self {
-            own_address: state.node(own)?.api_address.clone(),
-            since: at_their_addresses.map(|it| it.admitted_at).min()?,
+            own_address: own.api_address.clone(),
+            not_yet_joined: known_since(own)?
+                ..others.iter().filter_map(|it| known_since(it)).min()?,
             numbers: others.iter().map(|it| it.number).collect(),
         })
     }
 
     /// Why a client depends on this node, if it does.
-    fn cause(&self, report: Option<MembershipReport>, registered: Revision) -> Option<Cause> {
+    fn cause(&self, report: Option<MembershipReport>, registered: &[Revision]) -> Option<Cause> {
         let Some(report) = report else {
-            return Some(match registered < self.since {
+            let is_outdated = registered.iter().any(|it| self.not_yet_joined.contains(it));
+            return Some(match is_outdated {
                 true => Cause::OutdatedEndpoints,
                 false => Cause::FixedEndpoints,
             });
@@ -180,7 +190,7 @@ mod tests {
         let others = OtherMembers {
             own_address: String::new(),
             numbers: numbers(&[4, 5]),
-            since: Revision(50),
+            not_yet_joined: Revision(20)..Revision(50),
         };
         let following = |reachable: &[u64], unreachable: &[u64]| {
             let report = MembershipReport {
@@ -188,17 +198,17 @@ mod tests {
                 reachable: numbers(reachable),
                 unreachable: numbers(unreachable),
             };
-            others.cause(Some(report), Revision(1))
+            others.cause(Some(report), &[])
         };
         assert_eq!(following(&[3, 5], &[4]), None);
         assert_eq!(following(&[2, 3], &[4]), Some(Cause::Learning));
         assert_eq!(following(&[3], &[4, 5]), Some(Cause::OthersUnreachable));
         assert_eq!(
-            others.cause(None, Revision(49)),
+            others.cause(None, &[Revision(49), Revision(60)]),
             Some(Cause::OutdatedEndpoints)
         );
         assert_eq!(
-            others.cause(None, Revision(51)),
+            others.cause(None, &[Revision(19), Revision(51)]),
             Some(Cause::FixedEndpoints)
         );
     }

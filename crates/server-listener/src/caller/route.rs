@@ -386,7 +386,7 @@ pub const ROUTES: &[Route] = &[
     route(
         "/chancery.v1.MembershipService/ListDependentClients",
         &[ReadRegistry],
-        Pages,
+        Urgent,
     ),
     // Suspended agents follow the membership too. The service lists members only for registered keys.
     route(

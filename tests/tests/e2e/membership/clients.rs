@@ -1,6 +1,8 @@
 //! Clients follow the membership, and operators learn which ones do not.
 
-use std::{collections::BTreeSet, fs, future::ready, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeSet, fs, future::ready, path::PathBuf, process::Command, time::Duration,
+};
 
 use chancery_client::{Client, Identity, MEMBERS_FILE, Verifier, VerifierConfig, v1};
 use chancery_tests::{
@@ -30,8 +32,8 @@ fn succeed(cluster: &Cluster, line: &str) -> String {
 }
 
 /// A copy of the operator's profile, which no command edits.
-fn second_profile(cluster: &Cluster) -> PathBuf {
-    let copy = cluster.path().join("second");
+fn copy_profile(cluster: &Cluster, name: &str) -> PathBuf {
+    let copy = cluster.path().join(name);
     fs::create_dir(&copy).unwrap();
     for entry in fs::read_dir(cluster.path().join("profile")).unwrap() {
         let entry = entry.unwrap();
@@ -51,6 +53,7 @@ async fn node_of(client: &Client) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_outlive_their_only_seed_even_while_suspended_or_restarted() {
     let mut cluster = Cluster::of(1).await;
+    let cluster_home = cluster.path();
     let agent = Agent::register(&cluster, "steady").await;
     let minting = agent.at(&cluster, &[0]).following_membership(None);
     mint(&minting).await.unwrap();
@@ -58,7 +61,8 @@ async fn clients_outlive_their_only_seed_even_while_suspended_or_restarted() {
     let service = service.at(&cluster, &[0]).following_membership(None);
     let verifier = Verifier::follow(&service, VerifierConfig::default());
     verifier.ready(Duration::from_secs(60)).await.unwrap();
-    let profile = second_profile(&cluster);
+    let profile = copy_profile(&cluster, "second");
+    copy_profile(&cluster, "nightly");
     fs::write(profile.join(MEMBERS_FILE), "damaged = [").unwrap();
     succeed(&cluster, "stop steady");
 
@@ -79,6 +83,13 @@ async fn clients_outlive_their_only_seed_even_while_suspended_or_restarted() {
     node_of(&before_restart).await;
     saved(cluster.nodes[new].api()).await;
     drop(before_restart);
+    let nightly = |line: &str| {
+        let line = format!("{line} --profile nightly");
+        let output = run(&cluster_home, &Vec::from_iter(line.split(' ')));
+        assert!(output.status.success(), "{line}: {output:?}");
+    };
+    assert!(run(&cluster_home, &["backup", "key"]).status.success());
+    nightly("backup create first.age --for backup.pub");
     succeed(&cluster, "node remove 1");
     cluster.nodes[0].kill();
 
@@ -105,6 +116,8 @@ async fn clients_outlive_their_only_seed_even_while_suspended_or_restarted() {
         .with_retry(patient());
     assert_eq!(node_of(&restarted).await, 2);
     saved(format!("removed = [{:?}]", cluster.nodes[0].api())).await;
+
+    nightly("backup create second.age --for backup.pub");
 
     // Commands that call each node skip the removed seed, but `--endpoint` means exactly that node.
     let status = run(&cluster.path(), &["node", "status", "--profile", "second"]);
@@ -155,7 +168,20 @@ async fn doctor_and_node_remove_name_the_clients_that_would_be_stranded() {
         code == 6 && text.contains(stranded) && !text.contains("/late"),
         "{text}"
     );
-    let (code, text) = operate(&cluster, "node remove 1");
+    let at_terminal = Command::new("script")
+        .args([
+            "-qec",
+            "\"$CHANCERY\" node remove 1 --profile profile",
+            "/dev/null",
+        ])
+        .env("CHANCERY", cluster.build.path())
+        .current_dir(cluster.path())
+        .output()
+        .unwrap();
+    let (code, text) = (
+        at_terminal.status.code().unwrap(),
+        String::from_utf8_lossy(&at_terminal.stdout),
+    );
     assert!(
         code == 3 && text.contains(stranded) && text.contains("--force"),
         "{text}"
@@ -166,7 +192,27 @@ async fn doctor_and_node_remove_name_the_clients_that_would_be_stranded() {
     );
     mint(&early).await.unwrap();
 
-    let text = succeed(&cluster, "node remove 1 --force");
+    let report = v1::ListMembersRequest {
+        reachable: Vec::new(),
+        unreachable: vec![cluster.nodes[new].api()],
+    };
+    let at_first = Agent::register(&cluster, "firewalled")
+        .await
+        .at(&cluster, &[0]);
+    at_first
+        .who_am_i(v1::WhoAmIRequest::default())
+        .await
+        .unwrap();
+    at_first.list_members(report.clone()).await.unwrap();
+    let (code, text) = operate(&cluster, "node remove 1 --wait 1s");
+    assert!(code == 3 && text.contains("/firewalled"), "{text}");
+    let reached = v1::ListMembersRequest {
+        reachable: report.unreachable,
+        unreachable: Vec::new(),
+    };
+    at_first.list_members(reached).await.unwrap();
+
+    let text = succeed(&cluster, "node remove 1");
     assert!(text.contains(stranded), "{text}");
     mint(&late).await.unwrap();
     mint(&early.with_retry(impatient())).await.unwrap_err();

@@ -76,9 +76,10 @@ pub async fn run(args: &CreateArgs, output: Output) -> Result<(), Failure> {
                  `chancery backup key` creates such a file",
         )
     })?;
+    let cluster = args.cluster.refreshed().await?;
     let mut failure = None;
     for first in 0..TRIES {
-        match attempt(args, &args.cluster.client_at(first)?).await {
+        match attempt(args, &cluster.client_at(first)?).await {
             Ok(view) if args.place == BackupLocation::Standard => {
                 output.note(&format!(
                     "backed up {} rows at revision {} ({} bytes)",

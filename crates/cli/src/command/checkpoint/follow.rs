@@ -73,8 +73,8 @@ const COLUMNS: [Column; 2] = [("log", "/log"), ("what", "/what")];
 
 pub async fn run(args: &FollowArgs, output: Output) -> Result<(), Failure> {
     create_private_directory(&args.dir)?;
-    let nodes = args.cluster.client_per_node(TIMEOUT)?;
     loop {
+        let nodes = args.cluster.refreshed().await?.client_per_node(TIMEOUT)?;
         match follow(&args.dir, &nodes, output).await {
             Ok(seen) => output.event(&seen, &COLUMNS)?,
             // An outage passes; a contradiction does not.

@@ -50,7 +50,7 @@ impl CheckpointCommand {
 }
 
 async fn keys(args: &KeysArgs, output: Output) -> Result<(), Failure> {
-    let nodes = args.cluster.client_per_node(TIMEOUT)?;
+    let nodes = args.cluster.refreshed().await?.client_per_node(TIMEOUT)?;
     let signed = signing::signed_by_all(&nodes, signing::CheckpointQuery::default()).await?;
     let keys = keys_of_all(&signed)?.to_string();
     match output.is_json() {

@@ -62,7 +62,7 @@ const COLUMNS: [Column; 4] = [
 ];
 
 pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
-    let clients = args.cluster.client_per_node(TIMEOUT)?;
+    let clients = args.cluster.refreshed().await?.client_per_node(TIMEOUT)?;
     let asked = clients
         .iter()
         .map(|(endpoint, client)| NodeReport::ask(endpoint, client));
@@ -113,7 +113,8 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
             return Err(failure.next(examination::RENEW_EXPIRED));
         }
         return Err(failure.next(
-            "start the nodes; if a majority of the voters have lost their disks, see `chancery \
+            "start the nodes, or update `endpoints` in the profile's client.toml if they were \
+             replaced; if a majority of the voters have lost their disks, see `chancery \
              recover --help`",
         ));
     }

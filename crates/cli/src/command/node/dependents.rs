@@ -1,6 +1,9 @@
 //! The clients that the removal of a node would strand, for `node remove` and `doctor`.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::{IsTerminal as _, stdin},
+    time::{Duration, Instant},
+};
 
 use chancery_client::{
     Client,
@@ -37,7 +40,7 @@ impl Dependents {
             (Cause::OthersUnreachable, "cannot reach any other member"),
             (
                 Cause::OutdatedEndpoints,
-                "fixed endpoints, and registered before any other member joined",
+                "fixed endpoints that list no other member, unless you have updated them",
             ),
         ];
         let named = |(cause, why)| Some(format!("{} ({why})", self.names(cause)?));
@@ -79,13 +82,14 @@ pub(super) async fn check(
     let dependents = loop {
         let dependents = match Dependents::of(client, node).await {
             Ok(dependents) => dependents,
+            // The removal itself reports an unknown or unreachable node.
+            Err(failure) if failure.reason == "MEMBER_UNREACHABLE" => return Ok(()),
             Err(failure) => {
-                if is_from_older_release(&failure) {
-                    output.note(
-                        "the node's clients were not checked, because not all nodes are upgraded",
-                    );
-                }
-                // The removal itself reports an unknown or unreachable node.
+                let why = match is_from_older_release(&failure) {
+                    true => "not all nodes are upgraded",
+                    false => &failure.message,
+                };
+                output.note(&format!("the node's clients were not checked: {why}"));
                 return Ok(());
             }
         };
@@ -111,7 +115,9 @@ pub(super) async fn check(
         return Ok(());
     };
     let what = format!("removing node {node} would strand {stranded}");
-    if force {
+    // Outdated endpoints are an inference, which must not fail a correct script.
+    let is_certain = dependents.names(Cause::OthersUnreachable).is_some();
+    if force || !(is_certain || stdin().is_terminal()) {
         output.note_always(&what);
         return Ok(());
     }

@@ -101,7 +101,7 @@ pub async fn run(args: &RenewArgs, output: Output) -> Result<(), Failure> {
 async fn all(args: &RenewArgs, root: &Root, output: Output) -> Result<(), Failure> {
     let mut outcomes = Vec::new();
     let mut answering = None;
-    for (endpoint, client) in args.cluster.client_per_node(TIMEOUT)? {
+    for (endpoint, client) in args.cluster.refreshed().await?.client_per_node(TIMEOUT)? {
         let outcome = renew(root, &client, None).await;
         if outcome.is_ok() {
             answering = Some(client);

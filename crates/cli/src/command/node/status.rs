@@ -112,7 +112,7 @@ const COLUMNS: [Column; 16] = [
 ];
 
 pub async fn run(args: &StatusArgs, output: Output) -> Result<(), Failure> {
-    let clients = args.cluster.client_per_node(TIMEOUT)?;
+    let clients = args.cluster.refreshed().await?.client_per_node(TIMEOUT)?;
     let requests = clients
         .iter()
         .map(|(endpoint, client)| ask(endpoint, client));
