@@ -167,7 +167,9 @@ impl Endpoints {
         if let Some(position) = nodes.position(&node.address) {
             nodes.preference.avoid(position, problem, now);
         }
-        if problem == Problem::Failed || nodes.preference.position() != before {
+        let is_news = problem == Problem::Failed || nodes.preference.position() != before;
+        // An overloaded cluster gets no extra polls.
+        if is_news && !self.mint_limit.is_lowered() {
             self.membership.refresh();
         }
     }

@@ -46,9 +46,18 @@ struct Queues {
     singles: u32,
 }
 
+/// What a permit is needed for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Work {
+    /// A single request, which the node may shed.
+    Single,
+    /// A few requests of a stream. Like single requests, many of these are served together.
+    SmallBatch,
+    Other,
+}
+
 struct Waiter {
-    /// Whether it is a single request, which needs its permit for one signature.
-    is_single: bool,
+    work: Work,
     sender: oneshot::Sender<Grant>,
 }
 
@@ -105,6 +114,8 @@ impl FairScheduler {
     const BEFORE_YIELD: u32 = 16;
     /// What a single request costs.
     const ONE: Duration = Duration::from_micros(32);
+    /// The most requests in a [`Work::SmallBatch`].
+    const SMALL_BATCH: usize = 4;
     /// The most that are served together.
     const MOST_TOGETHER: usize = 1_024;
 
@@ -137,7 +148,7 @@ impl FairScheduler {
             return Permit(Some(self.clone()));
         }
         let came = SystemClock::boot();
-        let permit = match self.take_or_wait(QuotaKey::of(caller), true) {
+        let permit = match self.take_or_wait(QuotaKey::of(caller), Work::Single) {
             Ok(permit) => self.after_others(permit).await,
             Err(waiter) => self.granted(waiter.await),
         };
@@ -149,11 +160,23 @@ impl FairScheduler {
     /// Waits for a permit of `holder`, which must not wait for anything else while it has the
     /// permit.
     pub async fn take(&self, holder: QuotaKey) -> Permit {
-        let permit = match self.take_or_wait(holder, false) {
+        let permit = match self.take_or_wait(holder, Work::Other) {
             Ok(permit) => permit,
             Err(waiter) => self.granted(waiter.await),
         };
         self.after_others(permit).await
+    }
+
+    /// Waits for a permit of `holder`, for so many requests of a stream. If each small batch needed
+    /// a permit of its own, a busy node would sign only a few for each round of all its tasks.
+    pub async fn take_batch(&self, holder: QuotaKey, requests: usize) -> Permit {
+        if requests > Self::SMALL_BATCH {
+            return self.take(holder).await;
+        }
+        match self.take_or_wait(holder, Work::SmallBatch) {
+            Ok(permit) => self.after_others(permit).await,
+            Err(waiter) => self.granted(waiter.await),
+        }
     }
 
     async fn after_others(&self, permit: Permit) -> Permit {
@@ -195,14 +218,14 @@ impl FairScheduler {
     fn take_or_wait(
         &self,
         holder: QuotaKey,
-        is_single: bool,
+        work: Work,
     ) -> Result<Permit, oneshot::Receiver<Grant>> {
         let mut queues = self.0.lock();
         if queues.take_free() {
             return Ok(Permit(Some(self.clone())));
         }
         let (sender, receiver) = oneshot::channel();
-        queues.push(holder, Waiter { is_single, sender });
+        queues.push(holder, Waiter { work, sender });
         Err(receiver)
     }
 
@@ -225,7 +248,7 @@ impl FairScheduler {
             }
         }
         let mut others = queues.together.saturating_sub(1);
-        while others > 0 && queues.is_single_next() {
+        while others > 0 && queues.is_small_next() {
             let Some(next) = queues.pop() else { return };
             let permit = Permit(None);
             // One that was cancelled costs nothing.
@@ -261,7 +284,7 @@ impl Queues {
 
     fn push(&mut self, holder: QuotaKey, waiter: Waiter) {
         self.waiters += 1;
-        self.singles += u32::from(waiter.is_single);
+        self.singles += u32::from(waiter.work == Work::Single);
         let queue = self.waiting.entry(holder.clone()).or_default();
         if queue.is_empty() {
             self.rotation.push_back(holder);
@@ -271,17 +294,17 @@ impl Queues {
             queue.retain(|waiter| {
                 let is_cancelled = waiter.sender.is_closed();
                 self.waiters -= u32::from(is_cancelled);
-                self.singles -= u32::from(is_cancelled && waiter.is_single);
+                self.singles -= u32::from(is_cancelled && waiter.work == Work::Single);
                 !is_cancelled
             });
         }
         queue.push_back(waiter);
     }
 
-    fn is_single_next(&self) -> bool {
+    fn is_small_next(&self) -> bool {
         let next = self.rotation.front().and_then(|it| self.waiting.get(it));
         next.and_then(VecDeque::front)
-            .is_some_and(|waiter| waiter.is_single)
+            .is_some_and(|waiter| waiter.work != Work::Other)
     }
 
     /// The first request of the next queue, which goes to the end of the rotation.
@@ -299,7 +322,7 @@ impl Queues {
             }
             if let Some(waiter) = &first {
                 self.waiters -= 1;
-                self.singles -= u32::from(waiter.is_single);
+                self.singles -= u32::from(waiter.work == Work::Single);
                 return first;
             }
         }
@@ -329,185 +352,4 @@ async fn yield_to_others() {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::pin::pin;
-
-    use super::*;
-
-    fn identity(name: &str) -> Identity {
-        Identity::Agent {
-            id: format!("spiffe://example.org/{name}").parse().unwrap(),
-            instance: None,
-        }
-    }
-
-    fn agent(name: &str) -> QuotaKey {
-        QuotaKey::of(&identity(name))
-    }
-
-    /// The order in which principals are served when their requests come in the order of
-    /// `asking`.
-    async fn served(at_once: usize, asking: impl Iterator<Item = &'static str>) -> Vec<String> {
-        let scheduler = FairScheduler::new(at_once);
-        let order = Arc::new(Mutex::new(Vec::new()));
-        let tasks: Vec<_> = asking
-            .map(|name| {
-                let (scheduler, order) = (scheduler.clone(), order.clone());
-                tokio::spawn(async move {
-                    let _permit = scheduler.take(agent(name)).await;
-                    order.lock().push(name.to_owned());
-                })
-            })
-            .collect();
-        for task in tasks {
-            task.await.unwrap();
-        }
-        assert_eq!(scheduler.0.lock().free, at_once, "every permit came back");
-        assert!(scheduler.0.lock().waiting.is_empty());
-        order.lock().clone()
-    }
-
-    /// Of a flood, only the requests are served first that had a permit already, and one more.
-    #[tokio::test]
-    async fn one_request_does_not_wait_behind_the_flood_of_another_principal() {
-        for at_once in [1, 2, 8] {
-            let flood = std::iter::repeat_n("flood", 1_000);
-            let order = served(at_once, flood.chain(["single"])).await;
-            assert_eq!(order.len(), 1_001);
-            let place = order.iter().position(|name| name == "single").unwrap();
-            assert!(place <= at_once + 1, "{place} of {at_once} at once");
-        }
-    }
-
-    #[tokio::test]
-    async fn a_single_request_gets_a_free_permit_at_once_until_others_have_to_run() {
-        let (scheduler, shedding) = (FairScheduler::new(1), Shedding::default());
-        let caller = identity("a");
-        for _ in 0..FairScheduler::BEFORE_YIELD {
-            assert!(futures::poll!(pin!(scheduler.take_one(&caller, &shedding))).is_ready());
-        }
-        let mut next = pin!(scheduler.take_one(&caller, &shedding));
-        assert!(futures::poll!(next.as_mut()).is_pending());
-        drop(next.await);
-        assert!(futures::poll!(pin!(scheduler.take_one(&caller, &shedding))).is_ready());
-    }
-
-    /// Each request is done when it is served, so that there is never more than one in
-    /// progress.
-    #[tokio::test]
-    async fn a_single_request_waits_for_few_of_a_flood_of_single_requests() {
-        let (scheduler, order) = (FairScheduler::new(1), Arc::new(Mutex::new(Vec::new())));
-        let flood = std::iter::repeat_n("flood", 1_000);
-        let tasks: Vec<_> = (flood.chain(["single"]))
-            .map(|name| {
-                let (scheduler, order) = (scheduler.clone(), order.clone());
-                tokio::spawn(async move {
-                    let _permit = scheduler
-                        .take_one(&identity(name), &Shedding::default())
-                        .await;
-                    order.lock().push(name);
-                })
-            })
-            .collect();
-        for task in tasks {
-            task.await.unwrap();
-        }
-        let place = order.lock().iter().position(|name| *name == "single");
-        assert!(
-            place.unwrap() <= FairScheduler::BEFORE_YIELD as usize + 2,
-            "{place:?}"
-        );
-    }
-
-    #[tokio::test]
-    async fn principals_that_ask_for_much_are_served_in_turn() {
-        let floods = ["a", "b", "c"].into_iter();
-        let floods = floods.flat_map(|name| std::iter::repeat_n(name, 200));
-        let order = served(1, floods).await;
-        for names in order.get(3..303).unwrap().chunks(3) {
-            let mut names = names.to_vec();
-            names.sort();
-            assert_eq!(names, ["a", "b", "c"]);
-        }
-    }
-
-    #[tokio::test]
-    async fn within_a_principal_the_first_is_first() {
-        let scheduler = FairScheduler::new(1);
-        let held = scheduler.take(agent("a")).await;
-        let places: Vec<_> = (0..5)
-            .map(|_| scheduler.take_or_wait(agent("a"), false))
-            .collect();
-        drop(held);
-        for place in places {
-            // Each request is served once the one before it is done, and not earlier.
-            let mut place = place.err().unwrap();
-            drop(place.try_recv().unwrap().permit);
-        }
-        assert_eq!(scheduler.0.lock().free, 1);
-    }
-
-    #[tokio::test]
-    async fn a_cancelled_request_keeps_no_permit() {
-        let scheduler = FairScheduler::new(1);
-        let held = scheduler.take(agent("a")).await;
-        let gone = scheduler.take_or_wait(agent("b"), false).err().unwrap();
-        let mut waits = scheduler.take_or_wait(agent("c"), false).err().unwrap();
-        drop(gone);
-        drop(held);
-        let permit = waits.try_recv().unwrap().permit;
-        // The request is cancelled after it was given the permit.
-        let given = scheduler.take_or_wait(agent("d"), false).err().unwrap();
-        drop(permit);
-        drop(given);
-        assert_eq!(scheduler.0.lock().free, 1);
-    }
-
-    #[tokio::test]
-    async fn small_pieces_share_a_permit_and_no_more_than_it_covers() {
-        let scheduler = FairScheduler::new(1);
-        let mut series = scheduler.series(agent("a"));
-        series.acquire(1).await;
-        let mut waits = scheduler.take_or_wait(agent("b"), false).err().unwrap();
-        series.acquire(PermitBudget::PIECES - 1).await;
-        assert!(waits.try_recv().is_err(), "the permit is not used up");
-        tokio::join!(series.acquire(1), async { drop(waits.await.unwrap()) });
-        series.pause();
-        assert_eq!(scheduler.0.lock().free, 1);
-    }
-
-    /// Requests that are cancelled again and again while none is served.
-    #[tokio::test]
-    async fn cancelled_requests_take_no_memory() {
-        let scheduler = FairScheduler::new(1);
-        let held = scheduler.take(agent("a")).await;
-        let _waits = scheduler.take_or_wait(agent("b"), false).err().unwrap();
-        for _ in 0..10_000 {
-            drop(scheduler.take_or_wait(agent("b"), false));
-        }
-        let longest = scheduler.0.lock().waiting.values().map(VecDeque::len).max();
-        assert!(longest.unwrap() <= 8, "{longest:?}");
-        drop(held);
-    }
-
-    #[test]
-    fn a_queue_of_stream_requests_does_not_get_single_requests_shed() {
-        let scheduler = FairScheduler::new(1);
-        let join = |is_single| scheduler.take_or_wait(QuotaKey::UnknownKeys, is_single);
-        let reported_ms = || {
-            scheduler
-                .0
-                .lock()
-                .caused_by_singles(Duration::from_secs(1))
-                .as_millis()
-        };
-        let permit = join(false);
-        let streams: Vec<_> = (0..99).map(|_| join(false)).collect();
-        assert_eq!(reported_ms(), 10);
-        drop(streams);
-        let singles: Vec<_> = (0..200).map(|_| join(true)).collect();
-        assert_eq!(reported_ms(), 1_000);
-        drop((singles, permit));
-        assert_eq!(scheduler.0.lock().waiters, 0);
-    }
-}
+mod tests;

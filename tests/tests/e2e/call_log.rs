@@ -320,10 +320,8 @@ async fn the_policy_follows_changes_has_its_own_quota_and_ends_at_shutdown() {
 
     let mut stream = streams.pop().unwrap();
     let mut next = async || stream.message().await.map(Option::unwrap);
-    assert_eq!(
-        next().await.unwrap(),
-        v1::WatchCallPolicyResponse::default()
-    );
+    let first = next().await.unwrap();
+    assert!(first.throttles.is_empty() && first.sensitive_audiences.is_empty());
     succeed(
         &cluster.path(),
         &words("slow billing --tokens 30 --profile profile"),

@@ -23,8 +23,6 @@ use chancery_tests::{
 };
 use futures::future::join_all;
 
-/// A client's mint costs more than the node's, so the node gets a fraction of one core.
-const QUOTA_US: u32 = 1_500;
 const PERIOD_US: u32 = 10_000;
 const AGENTS: usize = 1_000;
 /// Longer than a call's deadline, so that queues have reached their final length.
@@ -36,17 +34,18 @@ const STOPS: u32 = 5;
 struct CpuQuota(PathBuf);
 
 impl CpuQuota {
-    fn create() -> Option<Self> {
+    fn create(percent: u32) -> Option<Self> {
+        let quota_us = PERIOD_US * percent / 100;
         let v1 = PathBuf::from("/sys/fs/cgroup/cpu");
         let parent = if v1.is_dir() { &v1 } else { v1.parent()? };
-        let group = Self(parent.join(format!("chancery-bench-{}", std::process::id())));
+        let group = Self(parent.join(format!("chancery-bench-{}-{percent}", std::process::id())));
         fs::create_dir(&group.0).ok()?;
         let set = |file: &str, value: String| fs::write(group.0.join(file), value).ok();
         if v1.is_dir() {
             set("cpu.cfs_period_us", PERIOD_US.to_string())?;
-            set("cpu.cfs_quota_us", QUOTA_US.to_string())?;
+            set("cpu.cfs_quota_us", quota_us.to_string())?;
         } else {
-            set("cpu.max", format!("{QUOTA_US} {PERIOD_US}"))?;
+            set("cpu.max", format!("{quota_us} {PERIOD_US}"))?;
         }
         Some(group)
     }
@@ -59,13 +58,14 @@ impl Drop for CpuQuota {
 }
 
 pub async fn at_twice_the_capacity() -> Vec<Ratio> {
-    let Some(quota) = CpuQuota::create() else {
+    // A mint costs a client more than it costs the node, so the node gets a fraction of one core.
+    let Some((for_fleet, for_busy)) = CpuQuota::create(30).zip(CpuQuota::create(15)) else {
         println!("  overload is skipped: limiting a node's CPU time needs root");
         return Vec::new();
     };
     raise_file_limit();
-    let (fleet, fleet_stop) = measure(&quota, AGENTS, 64).await;
-    let (busy, busy_stop) = measure(&quota, 8, 512).await;
+    let (fleet, fleet_stop) = measure(&for_fleet, AGENTS, 24).await;
+    let (busy, busy_stop) = measure(&for_busy, 8, 512).await;
     vec![
         Ratio::of(
             "overload_fleet_goodput",
@@ -99,12 +99,15 @@ async fn measure(quota: &CpuQuota, count: usize, in_flight: usize) -> (f64, Dura
     let node = cluster.nodes[0].pid().unwrap();
     fs::write(quota.0.join("cgroup.procs"), node.to_string()).unwrap();
 
-    let (began, turn) = (Instant::now(), std::cell::Cell::new(0));
+    let turn = std::cell::Cell::new(0);
     let next = || async {
         let client = &clients[turn.replace(turn.get() + 1) % count];
         mint(client).await.unwrap();
     };
-    let minted = join_all((0..in_flight).map(|_| repeat(began + MEASURED, next))).await;
+    let mint_until = |end| join_all((0..in_flight).map(move |_| repeat(end, next)));
+    mint_until(Instant::now() + WARM_UP / 2).await;
+    let began = Instant::now();
+    let minted = mint_until(began + MEASURED).await;
     let capacity = minted.concat().len() as f64 / began.elapsed().as_secs_f64();
 
     let from = Instant::now() + WARM_UP;

@@ -191,7 +191,8 @@ impl Tokens {
             Vec::new()
         }
         .into_iter();
-        let turn = self.0.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let holder = QuotaKey::of(&caller.identity);
+        let turn = self.0.scheduler.take_batch(holder, requests.len()).await;
         let mut answers = Vec::with_capacity(requests.len());
         let mut listed = Vec::new();
         for request in requests {

@@ -11,7 +11,7 @@ use chancery_credential::{KeyThumbprint, NodeNumber};
 use chancery_revocation::BootTime;
 use parking_lot::Mutex;
 
-use super::{Callers, Connection, Identity};
+use super::{Callers, Connection, Identity, route::METRICS_PATH};
 
 /// The longest `host:port`.
 const MAX_AUTHORITY: usize = 259;
@@ -33,9 +33,11 @@ pub struct ConnectedClient {
 }
 
 impl ConnectedClient {
+    /// Ignores scrapes of metrics, which are meant for one particular node.
     pub(crate) fn note_request(&self, uri: &http::Uri) {
         if let Some(authority) = uri.authority().map(http::uri::Authority::as_str)
             && authority.len() <= MAX_AUTHORITY
+            && uri.path() != METRICS_PATH
         {
             self.authority.get_or_init(|| authority.to_owned());
         }

@@ -30,10 +30,13 @@ const FORGOTTEN_US: u64 = 1_000_000;
 /// The share that stands for all requests, and the smallest.
 const ALL: u32 = 1_024;
 const LEAST: u32 = 16;
+const SHORTEST_PAUSE_MS: u32 = 250;
+const PAUSE_STEP_MS: u32 = 50;
 
-/// The refusals, encoded once. The retry delay doubles each time the accepted share halves.
-static OVERLOADED: LazyLock<[Overloaded; 5]> =
-    LazyLock::new(|| [250, 500, 1_000, 2_000, 4_000].map(Overloaded::new));
+/// The refusals with each retry delay up to four seconds, encoded once.
+static OVERLOADED: LazyLock<[Overloaded; 81]> = LazyLock::new(|| {
+    std::array::from_fn(|steps| Overloaded::new(steps as u64 * u64::from(PAUSE_STEP_MS)))
+});
 
 /// The refusal of a request that is shed.
 pub(super) struct Overloaded {
@@ -102,8 +105,8 @@ impl Shedding {
         }
         metrics::counter!("chancery_requests_shed_total").increment(1);
         let [shorter @ .., longest] = &*OVERLOADED;
-        let halvings = (ALL / share.max(1)).max(1).ilog2();
-        Err(shorter.get(halvings as usize).unwrap_or(longest))
+        let steps = (SHORTEST_PAUSE_MS * ALL / share.max(1)).div_ceil(PAUSE_STEP_MS);
+        Err(shorter.get(steps as usize).unwrap_or(longest))
     }
 
     /// A request had to wait so long for its turn.
