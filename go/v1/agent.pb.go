@@ -1484,6 +1484,9 @@ type SuspendResponse struct {
 	// The number of agents that are also suspended because they were created with the subject as
 	// their template.
 	DerivedAgents uint64 `protobuf:"varint,3,opt,name=derived_agents,json=derivedAgents,proto3" json:"derived_agents,omitempty"`
+	// True if the subject is no longer suspended. That happens when a request is repeated under its
+	// request id after a resumption. To suspend the subject again, use a new request id.
+	Resumed       bool `protobuf:"varint,4,opt,name=resumed,proto3" json:"resumed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1537,6 +1540,13 @@ func (x *SuspendResponse) GetDerivedAgents() uint64 {
 		return x.DerivedAgents
 	}
 	return 0
+}
+
+func (x *SuspendResponse) GetResumed() bool {
+	if x != nil {
+		return x.Resumed
+	}
+	return false
 }
 
 // The request of `AgentService.Resume`.
@@ -1964,11 +1974,12 @@ const file_chancery_v1_agent_proto_rawDesc = "" +
 	"\x16no_longer_suspended_by\x18\x04 \x03(\v2\x14.chancery.v1.SubjectR\x13noLongerSuspendedBy\"n\n" +
 	"\x0eSuspendRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12.\n" +
-	"\asubject\x18\x02 \x01(\v2\x14.chancery.v1.SubjectR\asubject\"\x88\x01\n" +
+	"\asubject\x18\x02 \x01(\v2\x14.chancery.v1.SubjectR\asubject\"\xa2\x01\n" +
 	"\x0fSuspendResponse\x124\n" +
 	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\x12\x18\n" +
 	"\aunknown\x18\x02 \x01(\bR\aunknown\x12%\n" +
-	"\x0ederived_agents\x18\x03 \x01(\x04R\rderivedAgents\"\x87\x01\n" +
+	"\x0ederived_agents\x18\x03 \x01(\x04R\rderivedAgents\x12\x18\n" +
+	"\aresumed\x18\x04 \x01(\bR\aresumed\"\x87\x01\n" +
 	"\rResumeRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12.\n" +
 	"\asubject\x18\x02 \x01(\v2\x14.chancery.v1.SubjectR\asubject\x12\x18\n" +

@@ -869,8 +869,10 @@ type WatchCallPolicyResponse struct {
 	Throttles []*CallThrottle `protobuf:"bytes,1,rep,name=throttles,proto3" json:"throttles,omitempty"`
 	// Patterns of the sensitive audiences. Report each call to them separately.
 	SensitiveAudiences []string `protobuf:"bytes,2,rep,name=sensitive_audiences,json=sensitiveAudiences,proto3" json:"sensitive_audiences,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The consistency token of a state that has these throttles.
+	ConsistencyToken string `protobuf:"bytes,3,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *WatchCallPolicyResponse) Reset() {
@@ -915,6 +917,13 @@ func (x *WatchCallPolicyResponse) GetSensitiveAudiences() []string {
 		return x.SensitiveAudiences
 	}
 	return nil
+}
+
+func (x *WatchCallPolicyResponse) GetConsistencyToken() string {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return ""
 }
 
 // Limits the calls with tokens that name an agent as their subject or as an actor.
@@ -1044,10 +1053,11 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\x04R\x05count\x12\x1a\n" +
 	"\breporter\x18\x04 \x01(\tR\breporter\x12\x14\n" +
 	"\x05cause\x18\x05 \x01(\tR\x05cause\"\x18\n" +
-	"\x16WatchCallPolicyRequest\"\x83\x01\n" +
+	"\x16WatchCallPolicyRequest\"\xb0\x01\n" +
 	"\x17WatchCallPolicyResponse\x127\n" +
 	"\tthrottles\x18\x01 \x03(\v2\x19.chancery.v1.CallThrottleR\tthrottles\x12/\n" +
-	"\x13sensitive_audiences\x18\x02 \x03(\tR\x12sensitiveAudiences\"U\n" +
+	"\x13sensitive_audiences\x18\x02 \x03(\tR\x12sensitiveAudiences\x12+\n" +
+	"\x11consistency_token\x18\x03 \x01(\tR\x10consistencyToken\"U\n" +
 	"\fCallThrottle\x12\x14\n" +
 	"\x05agent\x18\x01 \x01(\tR\x05agent\x12\x14\n" +
 	"\x05calls\x18\x02 \x01(\x04R\x05calls\x12\x19\n" +

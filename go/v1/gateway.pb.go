@@ -1462,8 +1462,8 @@ func (x *AwaitGatewaysRequest) GetWaitAtMost() *durationpb.Duration {
 type AwaitGatewaysResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Whether the change is enforced on every node and at every gateway. Each gateway has either
-	// closed the upstream connections of the revoked tokens, or forwards nothing because its view is
-	// stale.
+	// applied the change and closed the upstream connections that it forbids, or forwards nothing
+	// because its view is stale.
 	Enforced bool `protobuf:"varint,1,opt,name=enforced,proto3" json:"enforced,omitempty"`
 	// Whether the cluster has gateways. If not, `enforced` covers only the nodes.
 	HasGateways bool `protobuf:"varint,2,opt,name=has_gateways,json=hasGateways,proto3" json:"has_gateways,omitempty"`
@@ -1520,6 +1520,264 @@ func (x *AwaitGatewaysResponse) GetHasGateways() bool {
 func (x *AwaitGatewaysResponse) GetAtMost() *durationpb.Duration {
 	if x != nil {
 		return x.AtMost
+	}
+	return nil
+}
+
+// The request of `GatewayService.AuthorizeStreams`.
+type AuthorizeStreamsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consistency token of the gateway's view. The response reflects that revision or a later one.
+	MinRevision string `protobuf:"bytes,1,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	// The streams.
+	Streams       []*OpenStream `protobuf:"bytes,2,rep,name=streams,proto3" json:"streams,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuthorizeStreamsRequest) Reset() {
+	*x = AuthorizeStreamsRequest{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuthorizeStreamsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuthorizeStreamsRequest) ProtoMessage() {}
+
+func (x *AuthorizeStreamsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuthorizeStreamsRequest.ProtoReflect.Descriptor instead.
+func (*AuthorizeStreamsRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *AuthorizeStreamsRequest) GetMinRevision() string {
+	if x != nil {
+		return x.MinRevision
+	}
+	return ""
+}
+
+func (x *AuthorizeStreamsRequest) GetStreams() []*OpenStream {
+	if x != nil {
+		return x.Streams
+	}
+	return nil
+}
+
+// A request, response or WebSocket that a gateway is forwarding.
+type OpenStream struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The token that the gateway verified when the stream began. The node does not verify the signature
+	// again, because the signing key may have expired since.
+	Token string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	// The last revision at which the gateway knew that nothing had revoked the stream.
+	ValidAtRevision uint64 `protobuf:"varint,2,opt,name=valid_at_revision,json=validAtRevision,proto3" json:"valid_at_revision,omitempty"`
+	// The `owners` of the stream's previous authorization, if it had one.
+	Owners []string `protobuf:"bytes,3,rep,name=owners,proto3" json:"owners,omitempty"`
+	// The `grant_sets` of the stream's previous authorization, if it had one.
+	GrantSets     []string `protobuf:"bytes,4,rep,name=grant_sets,json=grantSets,proto3" json:"grant_sets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenStream) Reset() {
+	*x = OpenStream{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenStream) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenStream) ProtoMessage() {}
+
+func (x *OpenStream) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenStream.ProtoReflect.Descriptor instead.
+func (*OpenStream) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *OpenStream) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *OpenStream) GetValidAtRevision() uint64 {
+	if x != nil {
+		return x.ValidAtRevision
+	}
+	return 0
+}
+
+func (x *OpenStream) GetOwners() []string {
+	if x != nil {
+		return x.Owners
+	}
+	return nil
+}
+
+func (x *OpenStream) GetGrantSets() []string {
+	if x != nil {
+		return x.GrantSets
+	}
+	return nil
+}
+
+// The response of `GatewayService.AuthorizeStreams`.
+type AuthorizeStreamsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consistency token of the state that the decisions reflect. The gateway applies later
+	// watermarks itself, and all revocations of token ids and signing keys.
+	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	// One decision for each stream, in the order of the request.
+	Authorizations []*StreamAuthorization `protobuf:"bytes,2,rep,name=authorizations,proto3" json:"authorizations,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *AuthorizeStreamsResponse) Reset() {
+	*x = AuthorizeStreamsResponse{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuthorizeStreamsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuthorizeStreamsResponse) ProtoMessage() {}
+
+func (x *AuthorizeStreamsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuthorizeStreamsResponse.ProtoReflect.Descriptor instead.
+func (*AuthorizeStreamsResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *AuthorizeStreamsResponse) GetConsistencyToken() string {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return ""
+}
+
+func (x *AuthorizeStreamsResponse) GetAuthorizations() []*StreamAuthorization {
+	if x != nil {
+		return x.Authorizations
+	}
+	return nil
+}
+
+// The decision about an open stream.
+type StreamAuthorization struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How long the stream may continue, in milliseconds from when the request was sent. 0 if it is refused.
+	ValidForMs uint64 `protobuf:"varint,1,opt,name=valid_for_ms,json=validForMs,proto3" json:"valid_for_ms,omitempty"`
+	// Why the stream is refused, for the gateway's log.
+	Refusal string `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	// The owners that the token does not name, and whose revocation now also ends the stream.
+	Owners []string `protobuf:"bytes,3,rep,name=owners,proto3" json:"owners,omitempty"`
+	// The same for grant sets and templates.
+	GrantSets     []string `protobuf:"bytes,4,rep,name=grant_sets,json=grantSets,proto3" json:"grant_sets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StreamAuthorization) Reset() {
+	*x = StreamAuthorization{}
+	mi := &file_chancery_v1_gateway_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StreamAuthorization) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StreamAuthorization) ProtoMessage() {}
+
+func (x *StreamAuthorization) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_gateway_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StreamAuthorization.ProtoReflect.Descriptor instead.
+func (*StreamAuthorization) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *StreamAuthorization) GetValidForMs() uint64 {
+	if x != nil {
+		return x.ValidForMs
+	}
+	return 0
+}
+
+func (x *StreamAuthorization) GetRefusal() string {
+	if x != nil {
+		return x.Refusal
+	}
+	return ""
+}
+
+func (x *StreamAuthorization) GetOwners() []string {
+	if x != nil {
+		return x.Owners
+	}
+	return nil
+}
+
+func (x *StreamAuthorization) GetGrantSets() []string {
+	if x != nil {
+		return x.GrantSets
 	}
 	return nil
 }
@@ -1622,7 +1880,27 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x15AwaitGatewaysResponse\x12\x1a\n" +
 	"\benforced\x18\x01 \x01(\bR\benforced\x12!\n" +
 	"\fhas_gateways\x18\x02 \x01(\bR\vhasGateways\x122\n" +
-	"\aat_most\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06atMost2\xe1\x05\n" +
+	"\aat_most\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06atMost\"o\n" +
+	"\x17AuthorizeStreamsRequest\x12!\n" +
+	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\x121\n" +
+	"\astreams\x18\x02 \x03(\v2\x17.chancery.v1.OpenStreamR\astreams\"\x85\x01\n" +
+	"\n" +
+	"OpenStream\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\x12*\n" +
+	"\x11valid_at_revision\x18\x02 \x01(\x04R\x0fvalidAtRevision\x12\x16\n" +
+	"\x06owners\x18\x03 \x03(\tR\x06owners\x12\x1d\n" +
+	"\n" +
+	"grant_sets\x18\x04 \x03(\tR\tgrantSets\"\x91\x01\n" +
+	"\x18AuthorizeStreamsResponse\x12+\n" +
+	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12H\n" +
+	"\x0eauthorizations\x18\x02 \x03(\v2 .chancery.v1.StreamAuthorizationR\x0eauthorizations\"\x88\x01\n" +
+	"\x13StreamAuthorization\x12 \n" +
+	"\fvalid_for_ms\x18\x01 \x01(\x04R\n" +
+	"validForMs\x12\x18\n" +
+	"\arefusal\x18\x02 \x01(\tR\arefusal\x12\x16\n" +
+	"\x06owners\x18\x03 \x03(\tR\x06owners\x12\x1d\n" +
+	"\n" +
+	"grant_sets\x18\x04 \x03(\tR\tgrantSets2\xc2\x06\n" +
 	"\x0eGatewayService\x12M\n" +
 	"\n" +
 	"PutGateway\x12\x1e.chancery.v1.PutGatewayRequest\x1a\x1f.chancery.v1.PutGatewayResponse\x12V\n" +
@@ -1632,7 +1910,8 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x0fListConnections\x12#.chancery.v1.ListConnectionsRequest\x1a$.chancery.v1.ListConnectionsResponse\x12a\n" +
 	"\x10WatchConnections\x12$.chancery.v1.WatchConnectionsRequest\x1a%.chancery.v1.WatchConnectionsResponse0\x01\x12V\n" +
 	"\rAwaitGateways\x12!.chancery.v1.AwaitGatewaysRequest\x1a\".chancery.v1.AwaitGatewaysResponse\x12V\n" +
-	"\rMintAssertion\x12!.chancery.v1.MintAssertionRequest\x1a\".chancery.v1.MintAssertionResponseB8\n" +
+	"\rMintAssertion\x12!.chancery.v1.MintAssertionRequest\x1a\".chancery.v1.MintAssertionResponse\x12_\n" +
+	"\x10AuthorizeStreams\x12$.chancery.v1.AuthorizeStreamsRequest\x1a%.chancery.v1.AuthorizeStreamsResponseB8\n" +
 	"\vchancery.v1B\x11GatewayOuterClassZ\x16chancery/v1;chanceryv1b\x06proto3"
 
 var (
@@ -1647,7 +1926,7 @@ func file_chancery_v1_gateway_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_gateway_proto_rawDescData
 }
 
-var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_chancery_v1_gateway_proto_goTypes = []any{
 	(*Gateway)(nil),                  // 0: chancery.v1.Gateway
 	(*ConnectionSpec)(nil),           // 1: chancery.v1.ConnectionSpec
@@ -1673,10 +1952,14 @@ var file_chancery_v1_gateway_proto_goTypes = []any{
 	(*MintAssertionResponse)(nil),    // 21: chancery.v1.MintAssertionResponse
 	(*AwaitGatewaysRequest)(nil),     // 22: chancery.v1.AwaitGatewaysRequest
 	(*AwaitGatewaysResponse)(nil),    // 23: chancery.v1.AwaitGatewaysResponse
-	(*CommandMeta)(nil),              // 24: chancery.v1.CommandMeta
-	(*Committed)(nil),                // 25: chancery.v1.Committed
-	(*Budget)(nil),                   // 26: chancery.v1.Budget
-	(*durationpb.Duration)(nil),      // 27: google.protobuf.Duration
+	(*AuthorizeStreamsRequest)(nil),  // 24: chancery.v1.AuthorizeStreamsRequest
+	(*OpenStream)(nil),               // 25: chancery.v1.OpenStream
+	(*AuthorizeStreamsResponse)(nil), // 26: chancery.v1.AuthorizeStreamsResponse
+	(*StreamAuthorization)(nil),      // 27: chancery.v1.StreamAuthorization
+	(*CommandMeta)(nil),              // 28: chancery.v1.CommandMeta
+	(*Committed)(nil),                // 29: chancery.v1.Committed
+	(*Budget)(nil),                   // 30: chancery.v1.Budget
+	(*durationpb.Duration)(nil),      // 31: google.protobuf.Duration
 }
 var file_chancery_v1_gateway_proto_depIdxs = []int32{
 	4,  // 0: chancery.v1.ConnectionSpec.upstreams:type_name -> chancery.v1.Upstream
@@ -1685,43 +1968,47 @@ var file_chancery_v1_gateway_proto_depIdxs = []int32{
 	5,  // 3: chancery.v1.Upstream.header:type_name -> chancery.v1.HeaderCredential
 	1,  // 4: chancery.v1.Connection.spec:type_name -> chancery.v1.ConnectionSpec
 	6,  // 5: chancery.v1.Connection.secret:type_name -> chancery.v1.SealedSecret
-	24, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	25, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
-	24, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	25, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
-	24, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	28, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	29, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
+	28, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	29, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
+	28, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
 	1,  // 11: chancery.v1.PutConnectionRequest.spec:type_name -> chancery.v1.ConnectionSpec
 	6,  // 12: chancery.v1.PutConnectionRequest.secret:type_name -> chancery.v1.SealedSecret
-	25, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
-	24, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
-	25, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
+	29, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
+	28, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	29, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
 	7,  // 16: chancery.v1.ListConnectionsResponse.connections:type_name -> chancery.v1.Connection
 	0,  // 17: chancery.v1.ListConnectionsResponse.gateways:type_name -> chancery.v1.Gateway
 	7,  // 18: chancery.v1.WatchConnectionsResponse.connections:type_name -> chancery.v1.Connection
-	26, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
-	27, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
-	27, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
-	8,  // 22: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
-	10, // 23: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
-	12, // 24: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
-	14, // 25: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
-	16, // 26: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
-	18, // 27: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
-	22, // 28: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
-	20, // 29: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
-	9,  // 30: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
-	11, // 31: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
-	13, // 32: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
-	15, // 33: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
-	17, // 34: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
-	19, // 35: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
-	23, // 36: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
-	21, // 37: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
-	30, // [30:38] is the sub-list for method output_type
-	22, // [22:30] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	30, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
+	31, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
+	31, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
+	25, // 22: chancery.v1.AuthorizeStreamsRequest.streams:type_name -> chancery.v1.OpenStream
+	27, // 23: chancery.v1.AuthorizeStreamsResponse.authorizations:type_name -> chancery.v1.StreamAuthorization
+	8,  // 24: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
+	10, // 25: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
+	12, // 26: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
+	14, // 27: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
+	16, // 28: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
+	18, // 29: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
+	22, // 30: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
+	20, // 31: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
+	24, // 32: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
+	9,  // 33: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
+	11, // 34: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
+	13, // 35: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
+	15, // 36: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
+	17, // 37: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
+	19, // 38: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
+	23, // 39: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
+	21, // 40: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
+	26, // 41: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
+	33, // [33:42] is the sub-list for method output_type
+	24, // [24:33] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_gateway_proto_init() }
@@ -1742,7 +2029,7 @@ func file_chancery_v1_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_gateway_proto_rawDesc), len(file_chancery_v1_gateway_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,6 +27,7 @@ const (
 	GatewayService_WatchConnections_FullMethodName = "/chancery.v1.GatewayService/WatchConnections"
 	GatewayService_AwaitGateways_FullMethodName    = "/chancery.v1.GatewayService/AwaitGateways"
 	GatewayService_MintAssertion_FullMethodName    = "/chancery.v1.GatewayService/MintAssertion"
+	GatewayService_AuthorizeStreams_FullMethodName = "/chancery.v1.GatewayService/AuthorizeStreams"
 )
 
 // GatewayServiceClient is the client API for GatewayService service.
@@ -57,6 +58,9 @@ type GatewayServiceClient interface {
 	// Trades an agent's token for a connection for an assertion, which the connection's provider
 	// exchanges for a short-lived credential. Only gateways may call it.
 	MintAssertion(ctx context.Context, in *MintAssertionRequest, opts ...grpc.CallOption) (*MintAssertionResponse, error)
+	// Says whether open streams may continue after their tokens have expired, or after a change to other
+	// grants has revoked these tokens. It issues no credential. Only gateways may call it.
+	AuthorizeStreams(ctx context.Context, in *AuthorizeStreamsRequest, opts ...grpc.CallOption) (*AuthorizeStreamsResponse, error)
 }
 
 type gatewayServiceClient struct {
@@ -156,6 +160,16 @@ func (c *gatewayServiceClient) MintAssertion(ctx context.Context, in *MintAssert
 	return out, nil
 }
 
+func (c *gatewayServiceClient) AuthorizeStreams(ctx context.Context, in *AuthorizeStreamsRequest, opts ...grpc.CallOption) (*AuthorizeStreamsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AuthorizeStreamsResponse)
+	err := c.cc.Invoke(ctx, GatewayService_AuthorizeStreams_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // GatewayServiceServer is the server API for GatewayService service.
 // All implementations must embed UnimplementedGatewayServiceServer
 // for forward compatibility.
@@ -184,6 +198,9 @@ type GatewayServiceServer interface {
 	// Trades an agent's token for a connection for an assertion, which the connection's provider
 	// exchanges for a short-lived credential. Only gateways may call it.
 	MintAssertion(context.Context, *MintAssertionRequest) (*MintAssertionResponse, error)
+	// Says whether open streams may continue after their tokens have expired, or after a change to other
+	// grants has revoked these tokens. It issues no credential. Only gateways may call it.
+	AuthorizeStreams(context.Context, *AuthorizeStreamsRequest) (*AuthorizeStreamsResponse, error)
 	mustEmbedUnimplementedGatewayServiceServer()
 }
 
@@ -217,6 +234,9 @@ func (UnimplementedGatewayServiceServer) AwaitGateways(context.Context, *AwaitGa
 }
 func (UnimplementedGatewayServiceServer) MintAssertion(context.Context, *MintAssertionRequest) (*MintAssertionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MintAssertion not implemented")
+}
+func (UnimplementedGatewayServiceServer) AuthorizeStreams(context.Context, *AuthorizeStreamsRequest) (*AuthorizeStreamsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AuthorizeStreams not implemented")
 }
 func (UnimplementedGatewayServiceServer) mustEmbedUnimplementedGatewayServiceServer() {}
 func (UnimplementedGatewayServiceServer) testEmbeddedByValue()                        {}
@@ -376,6 +396,24 @@ func _GatewayService_MintAssertion_Handler(srv interface{}, ctx context.Context,
 	return interceptor(ctx, in, info, handler)
 }
 
+func _GatewayService_AuthorizeStreams_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AuthorizeStreamsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GatewayServiceServer).AuthorizeStreams(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: GatewayService_AuthorizeStreams_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GatewayServiceServer).AuthorizeStreams(ctx, req.(*AuthorizeStreamsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // GatewayService_ServiceDesc is the grpc.ServiceDesc for GatewayService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -410,6 +448,10 @@ var GatewayService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "MintAssertion",
 			Handler:    _GatewayService_MintAssertion_Handler,
+		},
+		{
+			MethodName: "AuthorizeStreams",
+			Handler:    _GatewayService_AuthorizeStreams_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -31,7 +31,7 @@ type Platform struct {
 	Issuer string `protobuf:"bytes,2,opt,name=issuer,proto3" json:"issuer,omitempty"`
 	// The audience (`aud`) that the provider's tokens must have. The default is the cluster's issuer
 	// URL. A token that enrols a workload must have no other audience. A person's token may have
-	// others if its `azp` claim has this value.
+	// others if its `azp` claim has this value, or if the matching rule for people requires its `azp`.
 	Audience string `protobuf:"bytes,3,opt,name=audience,proto3" json:"audience,omitempty"`
 	// The source of the provider's public keys. If neither field is set, nodes read the JWKS URL from
 	// the issuer's metadata.

@@ -1318,7 +1318,9 @@ type WatchResponse struct {
 	//	*WatchResponse_Delta
 	//	*WatchResponse_Terms
 	//	*WatchResponse_Pong
-	Event         isWatchResponse_Event `protobuf_oneof:"event"`
+	Event isWatchResponse_Event `protobuf_oneof:"event"`
+	// Set on every event after the initial terms.
+	Policy        *PolicyRevisions `protobuf:"bytes,5,opt,name=policy,proto3" json:"policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1396,6 +1398,13 @@ func (x *WatchResponse) GetPong() *Pong {
 	return nil
 }
 
+func (x *WatchResponse) GetPolicy() *PolicyRevisions {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
 type isWatchResponse_Event interface {
 	isWatchResponse_Event()
 }
@@ -1428,6 +1437,63 @@ func (*WatchResponse_Terms) isWatchResponse_Event() {}
 
 func (*WatchResponse_Pong) isWatchResponse_Event() {}
 
+// The revisions of the policies that have streams of their own. A verifier that enforces one of them
+// applies the event only once it has that policy at this revision or a later one. Its pings and its
+// freshness then cover the policy too.
+type PolicyRevisions struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The throttles of `CallService.WatchCallPolicy`.
+	Throttles uint64 `protobuf:"varint,1,opt,name=throttles,proto3" json:"throttles,omitempty"`
+	// The connections and budgets of `GatewayService.WatchConnections`.
+	Connections   uint64 `protobuf:"varint,2,opt,name=connections,proto3" json:"connections,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PolicyRevisions) Reset() {
+	*x = PolicyRevisions{}
+	mi := &file_chancery_v1_revocation_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PolicyRevisions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PolicyRevisions) ProtoMessage() {}
+
+func (x *PolicyRevisions) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_revocation_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PolicyRevisions.ProtoReflect.Descriptor instead.
+func (*PolicyRevisions) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *PolicyRevisions) GetThrottles() uint64 {
+	if x != nil {
+		return x.Throttles
+	}
+	return 0
+}
+
+func (x *PolicyRevisions) GetConnections() uint64 {
+	if x != nil {
+		return x.Connections
+	}
+	return 0
+}
+
 // The parameters that a verifier needs to validate tokens. They are the first event of a stream,
 // and are sent again whenever one changes. New values apply to all later events.
 type Terms struct {
@@ -1455,7 +1521,7 @@ type Terms struct {
 
 func (x *Terms) Reset() {
 	*x = Terms{}
-	mi := &file_chancery_v1_revocation_proto_msgTypes[18]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1467,7 +1533,7 @@ func (x *Terms) String() string {
 func (*Terms) ProtoMessage() {}
 
 func (x *Terms) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_revocation_proto_msgTypes[18]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1480,7 +1546,7 @@ func (x *Terms) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Terms.ProtoReflect.Descriptor instead.
 func (*Terms) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{18}
+	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Terms) GetMaxAgeMs() uint64 {
@@ -1556,7 +1622,7 @@ type Pong struct {
 
 func (x *Pong) Reset() {
 	*x = Pong{}
-	mi := &file_chancery_v1_revocation_proto_msgTypes[19]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1568,7 +1634,7 @@ func (x *Pong) String() string {
 func (*Pong) ProtoMessage() {}
 
 func (x *Pong) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_revocation_proto_msgTypes[19]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1581,7 +1647,7 @@ func (x *Pong) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pong.ProtoReflect.Descriptor instead.
 func (*Pong) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{19}
+	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Pong) GetSent() uint64 {
@@ -1626,7 +1692,7 @@ type ListChangesRequest struct {
 
 func (x *ListChangesRequest) Reset() {
 	*x = ListChangesRequest{}
-	mi := &file_chancery_v1_revocation_proto_msgTypes[20]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1638,7 +1704,7 @@ func (x *ListChangesRequest) String() string {
 func (*ListChangesRequest) ProtoMessage() {}
 
 func (x *ListChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_revocation_proto_msgTypes[20]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1651,7 +1717,7 @@ func (x *ListChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChangesRequest.ProtoReflect.Descriptor instead.
 func (*ListChangesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{20}
+	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListChangesRequest) GetSince() string {
@@ -1686,7 +1752,7 @@ type ListChangesResponse struct {
 
 func (x *ListChangesResponse) Reset() {
 	*x = ListChangesResponse{}
-	mi := &file_chancery_v1_revocation_proto_msgTypes[21]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1698,7 +1764,7 @@ func (x *ListChangesResponse) String() string {
 func (*ListChangesResponse) ProtoMessage() {}
 
 func (x *ListChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_revocation_proto_msgTypes[21]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1711,7 +1777,7 @@ func (x *ListChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChangesResponse.ProtoReflect.Descriptor instead.
 func (*ListChangesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{21}
+	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListChangesResponse) GetResync() bool {
@@ -1775,7 +1841,7 @@ type ViewSnapshot struct {
 
 func (x *ViewSnapshot) Reset() {
 	*x = ViewSnapshot{}
-	mi := &file_chancery_v1_revocation_proto_msgTypes[22]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1787,7 +1853,7 @@ func (x *ViewSnapshot) String() string {
 func (*ViewSnapshot) ProtoMessage() {}
 
 func (x *ViewSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_revocation_proto_msgTypes[22]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1800,7 +1866,7 @@ func (x *ViewSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewSnapshot.ProtoReflect.Descriptor instead.
 func (*ViewSnapshot) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{22}
+	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ViewSnapshot) GetChanges() []*ViewChange {
@@ -1849,7 +1915,7 @@ type ViewDelta struct {
 
 func (x *ViewDelta) Reset() {
 	*x = ViewDelta{}
-	mi := &file_chancery_v1_revocation_proto_msgTypes[23]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1861,7 +1927,7 @@ func (x *ViewDelta) String() string {
 func (*ViewDelta) ProtoMessage() {}
 
 func (x *ViewDelta) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_revocation_proto_msgTypes[23]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1874,7 +1940,7 @@ func (x *ViewDelta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewDelta.ProtoReflect.Descriptor instead.
 func (*ViewDelta) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{23}
+	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ViewDelta) GetPrevious() uint64 {
@@ -1925,7 +1991,7 @@ type ViewChange struct {
 
 func (x *ViewChange) Reset() {
 	*x = ViewChange{}
-	mi := &file_chancery_v1_revocation_proto_msgTypes[24]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1937,7 +2003,7 @@ func (x *ViewChange) String() string {
 func (*ViewChange) ProtoMessage() {}
 
 func (x *ViewChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_revocation_proto_msgTypes[24]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1950,7 +2016,7 @@ func (x *ViewChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewChange.ProtoReflect.Descriptor instead.
 func (*ViewChange) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{24}
+	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ViewChange) GetChange() isViewChange_Change {
@@ -2117,7 +2183,7 @@ type IssuerOpened struct {
 
 func (x *IssuerOpened) Reset() {
 	*x = IssuerOpened{}
-	mi := &file_chancery_v1_revocation_proto_msgTypes[25]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2195,7 @@ func (x *IssuerOpened) String() string {
 func (*IssuerOpened) ProtoMessage() {}
 
 func (x *IssuerOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_revocation_proto_msgTypes[25]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2208,7 @@ func (x *IssuerOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuerOpened.ProtoReflect.Descriptor instead.
 func (*IssuerOpened) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{25}
+	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *IssuerOpened) GetNumber() uint32 {
@@ -2200,7 +2266,7 @@ type IssuerRetired struct {
 
 func (x *IssuerRetired) Reset() {
 	*x = IssuerRetired{}
-	mi := &file_chancery_v1_revocation_proto_msgTypes[26]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2212,7 +2278,7 @@ func (x *IssuerRetired) String() string {
 func (*IssuerRetired) ProtoMessage() {}
 
 func (x *IssuerRetired) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_revocation_proto_msgTypes[26]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2225,7 +2291,7 @@ func (x *IssuerRetired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuerRetired.ProtoReflect.Descriptor instead.
 func (*IssuerRetired) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{26}
+	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *IssuerRetired) GetNumber() uint32 {
@@ -2255,7 +2321,7 @@ type Watermark struct {
 
 func (x *Watermark) Reset() {
 	*x = Watermark{}
-	mi := &file_chancery_v1_revocation_proto_msgTypes[27]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2267,7 +2333,7 @@ func (x *Watermark) String() string {
 func (*Watermark) ProtoMessage() {}
 
 func (x *Watermark) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_revocation_proto_msgTypes[27]
+	mi := &file_chancery_v1_revocation_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2280,7 +2346,7 @@ func (x *Watermark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watermark.ProtoReflect.Descriptor instead.
 func (*Watermark) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{27}
+	return file_chancery_v1_revocation_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Watermark) GetSubject() *Subject {
@@ -2389,13 +2455,17 @@ const file_chancery_v1_revocation_proto_rawDesc = "" +
 	"\x04ping\x18\x03 \x01(\v2\x11.chancery.v1.PingR\x04ping\"6\n" +
 	"\x04Ping\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\x06R\x04sent\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xd6\x01\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\x8c\x02\n" +
 	"\rWatchResponse\x127\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x19.chancery.v1.ViewSnapshotH\x00R\bsnapshot\x12.\n" +
 	"\x05delta\x18\x02 \x01(\v2\x16.chancery.v1.ViewDeltaH\x00R\x05delta\x12*\n" +
 	"\x05terms\x18\x03 \x01(\v2\x12.chancery.v1.TermsH\x00R\x05terms\x12'\n" +
-	"\x04pong\x18\x04 \x01(\v2\x11.chancery.v1.PongH\x00R\x04pongB\a\n" +
-	"\x05event\"\xe5\x01\n" +
+	"\x04pong\x18\x04 \x01(\v2\x11.chancery.v1.PongH\x00R\x04pong\x124\n" +
+	"\x06policy\x18\x05 \x01(\v2\x1c.chancery.v1.PolicyRevisionsR\x06policyB\a\n" +
+	"\x05event\"Q\n" +
+	"\x0fPolicyRevisions\x12\x1c\n" +
+	"\tthrottles\x18\x01 \x01(\x04R\tthrottles\x12 \n" +
+	"\vconnections\x18\x02 \x01(\x04R\vconnections\"\xe5\x01\n" +
 	"\x05Terms\x12\x1c\n" +
 	"\n" +
 	"max_age_ms\x18\x01 \x01(\x04R\bmaxAgeMs\x12\x1f\n" +
@@ -2480,7 +2550,7 @@ func file_chancery_v1_revocation_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_revocation_proto_rawDescData
 }
 
-var file_chancery_v1_revocation_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_chancery_v1_revocation_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_chancery_v1_revocation_proto_goTypes = []any{
 	(*RevokeRequest)(nil),         // 0: chancery.v1.RevokeRequest
 	(*RevokeResponse)(nil),        // 1: chancery.v1.RevokeResponse
@@ -2500,72 +2570,74 @@ var file_chancery_v1_revocation_proto_goTypes = []any{
 	(*WatchRequest)(nil),          // 15: chancery.v1.WatchRequest
 	(*Ping)(nil),                  // 16: chancery.v1.Ping
 	(*WatchResponse)(nil),         // 17: chancery.v1.WatchResponse
-	(*Terms)(nil),                 // 18: chancery.v1.Terms
-	(*Pong)(nil),                  // 19: chancery.v1.Pong
-	(*ListChangesRequest)(nil),    // 20: chancery.v1.ListChangesRequest
-	(*ListChangesResponse)(nil),   // 21: chancery.v1.ListChangesResponse
-	(*ViewSnapshot)(nil),          // 22: chancery.v1.ViewSnapshot
-	(*ViewDelta)(nil),             // 23: chancery.v1.ViewDelta
-	(*ViewChange)(nil),            // 24: chancery.v1.ViewChange
-	(*IssuerOpened)(nil),          // 25: chancery.v1.IssuerOpened
-	(*IssuerRetired)(nil),         // 26: chancery.v1.IssuerRetired
-	(*Watermark)(nil),             // 27: chancery.v1.Watermark
-	(*CommandMeta)(nil),           // 28: chancery.v1.CommandMeta
-	(*Committed)(nil),             // 29: chancery.v1.Committed
-	(Wait)(0),                     // 30: chancery.v1.Wait
-	(*durationpb.Duration)(nil),   // 31: google.protobuf.Duration
-	(*Enforcement)(nil),           // 32: chancery.v1.Enforcement
-	(*Subject)(nil),               // 33: chancery.v1.Subject
-	(*Refusal)(nil),               // 34: chancery.v1.Refusal
+	(*PolicyRevisions)(nil),       // 18: chancery.v1.PolicyRevisions
+	(*Terms)(nil),                 // 19: chancery.v1.Terms
+	(*Pong)(nil),                  // 20: chancery.v1.Pong
+	(*ListChangesRequest)(nil),    // 21: chancery.v1.ListChangesRequest
+	(*ListChangesResponse)(nil),   // 22: chancery.v1.ListChangesResponse
+	(*ViewSnapshot)(nil),          // 23: chancery.v1.ViewSnapshot
+	(*ViewDelta)(nil),             // 24: chancery.v1.ViewDelta
+	(*ViewChange)(nil),            // 25: chancery.v1.ViewChange
+	(*IssuerOpened)(nil),          // 26: chancery.v1.IssuerOpened
+	(*IssuerRetired)(nil),         // 27: chancery.v1.IssuerRetired
+	(*Watermark)(nil),             // 28: chancery.v1.Watermark
+	(*CommandMeta)(nil),           // 29: chancery.v1.CommandMeta
+	(*Committed)(nil),             // 30: chancery.v1.Committed
+	(Wait)(0),                     // 31: chancery.v1.Wait
+	(*durationpb.Duration)(nil),   // 32: google.protobuf.Duration
+	(*Enforcement)(nil),           // 33: chancery.v1.Enforcement
+	(*Subject)(nil),               // 34: chancery.v1.Subject
+	(*Refusal)(nil),               // 35: chancery.v1.Refusal
 }
 var file_chancery_v1_revocation_proto_depIdxs = []int32{
-	28, // 0: chancery.v1.RevokeRequest.meta:type_name -> chancery.v1.CommandMeta
-	29, // 1: chancery.v1.RevokeResponse.committed:type_name -> chancery.v1.Committed
+	29, // 0: chancery.v1.RevokeRequest.meta:type_name -> chancery.v1.CommandMeta
+	30, // 1: chancery.v1.RevokeResponse.committed:type_name -> chancery.v1.Committed
 	2,  // 2: chancery.v1.RevokeResponse.issuer:type_name -> chancery.v1.TokenIssuer
-	30, // 3: chancery.v1.AwaitEnforcedRequest.wait:type_name -> chancery.v1.Wait
-	31, // 4: chancery.v1.AwaitEnforcedRequest.wait_at_most:type_name -> google.protobuf.Duration
-	32, // 5: chancery.v1.AwaitEnforcedResponse.enforcement:type_name -> chancery.v1.Enforcement
-	28, // 6: chancery.v1.RevokeHeldRequest.meta:type_name -> chancery.v1.CommandMeta
-	33, // 7: chancery.v1.RevokeHeldRequest.subject:type_name -> chancery.v1.Subject
-	29, // 8: chancery.v1.RevokeHeldResponse.committed:type_name -> chancery.v1.Committed
+	31, // 3: chancery.v1.AwaitEnforcedRequest.wait:type_name -> chancery.v1.Wait
+	32, // 4: chancery.v1.AwaitEnforcedRequest.wait_at_most:type_name -> google.protobuf.Duration
+	33, // 5: chancery.v1.AwaitEnforcedResponse.enforcement:type_name -> chancery.v1.Enforcement
+	29, // 6: chancery.v1.RevokeHeldRequest.meta:type_name -> chancery.v1.CommandMeta
+	34, // 7: chancery.v1.RevokeHeldRequest.subject:type_name -> chancery.v1.Subject
+	30, // 8: chancery.v1.RevokeHeldResponse.committed:type_name -> chancery.v1.Committed
 	7,  // 9: chancery.v1.CheckRequest.facts:type_name -> chancery.v1.TokenFacts
 	11, // 10: chancery.v1.CheckStreamRequest.credentials:type_name -> chancery.v1.Credential
 	7,  // 11: chancery.v1.Credential.facts:type_name -> chancery.v1.TokenFacts
 	13, // 12: chancery.v1.CheckStreamResponse.batch:type_name -> chancery.v1.CheckedBatch
-	34, // 13: chancery.v1.CheckStreamResponse.refusal:type_name -> chancery.v1.Refusal
+	35, // 13: chancery.v1.CheckStreamResponse.refusal:type_name -> chancery.v1.Refusal
 	14, // 14: chancery.v1.CheckedBatch.results:type_name -> chancery.v1.Checked
-	34, // 15: chancery.v1.Checked.refusal:type_name -> chancery.v1.Refusal
+	35, // 15: chancery.v1.Checked.refusal:type_name -> chancery.v1.Refusal
 	16, // 16: chancery.v1.WatchRequest.ping:type_name -> chancery.v1.Ping
-	22, // 17: chancery.v1.WatchResponse.snapshot:type_name -> chancery.v1.ViewSnapshot
-	23, // 18: chancery.v1.WatchResponse.delta:type_name -> chancery.v1.ViewDelta
-	18, // 19: chancery.v1.WatchResponse.terms:type_name -> chancery.v1.Terms
-	19, // 20: chancery.v1.WatchResponse.pong:type_name -> chancery.v1.Pong
-	24, // 21: chancery.v1.ListChangesResponse.changes:type_name -> chancery.v1.ViewChange
-	24, // 22: chancery.v1.ViewSnapshot.changes:type_name -> chancery.v1.ViewChange
-	24, // 23: chancery.v1.ViewDelta.changes:type_name -> chancery.v1.ViewChange
-	25, // 24: chancery.v1.ViewChange.issuer_opened:type_name -> chancery.v1.IssuerOpened
-	26, // 25: chancery.v1.ViewChange.issuer_retired:type_name -> chancery.v1.IssuerRetired
-	27, // 26: chancery.v1.ViewChange.watermark:type_name -> chancery.v1.Watermark
-	33, // 27: chancery.v1.Watermark.subject:type_name -> chancery.v1.Subject
-	0,  // 28: chancery.v1.RevocationService.Revoke:input_type -> chancery.v1.RevokeRequest
-	5,  // 29: chancery.v1.RevocationService.RevokeHeld:input_type -> chancery.v1.RevokeHeldRequest
-	3,  // 30: chancery.v1.RevocationService.AwaitEnforced:input_type -> chancery.v1.AwaitEnforcedRequest
-	8,  // 31: chancery.v1.RevocationService.Check:input_type -> chancery.v1.CheckRequest
-	10, // 32: chancery.v1.RevocationService.CheckStream:input_type -> chancery.v1.CheckStreamRequest
-	15, // 33: chancery.v1.RevocationService.Watch:input_type -> chancery.v1.WatchRequest
-	20, // 34: chancery.v1.RevocationService.ListChanges:input_type -> chancery.v1.ListChangesRequest
-	1,  // 35: chancery.v1.RevocationService.Revoke:output_type -> chancery.v1.RevokeResponse
-	6,  // 36: chancery.v1.RevocationService.RevokeHeld:output_type -> chancery.v1.RevokeHeldResponse
-	4,  // 37: chancery.v1.RevocationService.AwaitEnforced:output_type -> chancery.v1.AwaitEnforcedResponse
-	9,  // 38: chancery.v1.RevocationService.Check:output_type -> chancery.v1.CheckResponse
-	12, // 39: chancery.v1.RevocationService.CheckStream:output_type -> chancery.v1.CheckStreamResponse
-	17, // 40: chancery.v1.RevocationService.Watch:output_type -> chancery.v1.WatchResponse
-	21, // 41: chancery.v1.RevocationService.ListChanges:output_type -> chancery.v1.ListChangesResponse
-	35, // [35:42] is the sub-list for method output_type
-	28, // [28:35] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	23, // 17: chancery.v1.WatchResponse.snapshot:type_name -> chancery.v1.ViewSnapshot
+	24, // 18: chancery.v1.WatchResponse.delta:type_name -> chancery.v1.ViewDelta
+	19, // 19: chancery.v1.WatchResponse.terms:type_name -> chancery.v1.Terms
+	20, // 20: chancery.v1.WatchResponse.pong:type_name -> chancery.v1.Pong
+	18, // 21: chancery.v1.WatchResponse.policy:type_name -> chancery.v1.PolicyRevisions
+	25, // 22: chancery.v1.ListChangesResponse.changes:type_name -> chancery.v1.ViewChange
+	25, // 23: chancery.v1.ViewSnapshot.changes:type_name -> chancery.v1.ViewChange
+	25, // 24: chancery.v1.ViewDelta.changes:type_name -> chancery.v1.ViewChange
+	26, // 25: chancery.v1.ViewChange.issuer_opened:type_name -> chancery.v1.IssuerOpened
+	27, // 26: chancery.v1.ViewChange.issuer_retired:type_name -> chancery.v1.IssuerRetired
+	28, // 27: chancery.v1.ViewChange.watermark:type_name -> chancery.v1.Watermark
+	34, // 28: chancery.v1.Watermark.subject:type_name -> chancery.v1.Subject
+	0,  // 29: chancery.v1.RevocationService.Revoke:input_type -> chancery.v1.RevokeRequest
+	5,  // 30: chancery.v1.RevocationService.RevokeHeld:input_type -> chancery.v1.RevokeHeldRequest
+	3,  // 31: chancery.v1.RevocationService.AwaitEnforced:input_type -> chancery.v1.AwaitEnforcedRequest
+	8,  // 32: chancery.v1.RevocationService.Check:input_type -> chancery.v1.CheckRequest
+	10, // 33: chancery.v1.RevocationService.CheckStream:input_type -> chancery.v1.CheckStreamRequest
+	15, // 34: chancery.v1.RevocationService.Watch:input_type -> chancery.v1.WatchRequest
+	21, // 35: chancery.v1.RevocationService.ListChanges:input_type -> chancery.v1.ListChangesRequest
+	1,  // 36: chancery.v1.RevocationService.Revoke:output_type -> chancery.v1.RevokeResponse
+	6,  // 37: chancery.v1.RevocationService.RevokeHeld:output_type -> chancery.v1.RevokeHeldResponse
+	4,  // 38: chancery.v1.RevocationService.AwaitEnforced:output_type -> chancery.v1.AwaitEnforcedResponse
+	9,  // 39: chancery.v1.RevocationService.Check:output_type -> chancery.v1.CheckResponse
+	12, // 40: chancery.v1.RevocationService.CheckStream:output_type -> chancery.v1.CheckStreamResponse
+	17, // 41: chancery.v1.RevocationService.Watch:output_type -> chancery.v1.WatchResponse
+	22, // 42: chancery.v1.RevocationService.ListChanges:output_type -> chancery.v1.ListChangesResponse
+	36, // [36:43] is the sub-list for method output_type
+	29, // [29:36] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_revocation_proto_init() }
@@ -2597,7 +2669,7 @@ func file_chancery_v1_revocation_proto_init() {
 		(*WatchResponse_Terms)(nil),
 		(*WatchResponse_Pong)(nil),
 	}
-	file_chancery_v1_revocation_proto_msgTypes[24].OneofWrappers = []any{
+	file_chancery_v1_revocation_proto_msgTypes[25].OneofWrappers = []any{
 		(*ViewChange_IssuerOpened)(nil),
 		(*ViewChange_IssuerRetired)(nil),
 		(*ViewChange_IssuerExpired)(nil),
@@ -2613,7 +2685,7 @@ func file_chancery_v1_revocation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_revocation_proto_rawDesc), len(file_chancery_v1_revocation_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

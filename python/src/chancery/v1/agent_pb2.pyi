@@ -797,6 +797,7 @@ class SuspendResponse(_message.Message):
     COMMITTED_FIELD_NUMBER: _builtins.int
     UNKNOWN_FIELD_NUMBER: _builtins.int
     DERIVED_AGENTS_FIELD_NUMBER: _builtins.int
+    RESUMED_FIELD_NUMBER: _builtins.int
     unknown: _builtins.bool
     """True if no subject with this name exists yet. If one is registered later, it starts out
     suspended.
@@ -804,6 +805,10 @@ class SuspendResponse(_message.Message):
     derived_agents: _builtins.int
     """The number of agents that are also suspended because they were created with the subject as
     their template.
+    """
+    resumed: _builtins.bool
+    """True if the subject is no longer suspended. That happens when a request is repeated under its
+    request id after a resumption. To suspend the subject again, use a new request id.
     """
     @_builtins.property
     def committed(self) -> _consistency_pb2.Committed:
@@ -815,10 +820,11 @@ class SuspendResponse(_message.Message):
         committed: _consistency_pb2.Committed | None = ...,
         unknown: _builtins.bool = ...,
         derived_agents: _builtins.int = ...,
+        resumed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed", "derived_agents", b"derived_agents", "unknown", b"unknown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed", "derived_agents", b"derived_agents", "resumed", b"resumed", "unknown", b"unknown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -454,6 +454,9 @@ class WatchCallPolicyResponse(_message.Message):
 
     THROTTLES_FIELD_NUMBER: _builtins.int
     SENSITIVE_AUDIENCES_FIELD_NUMBER: _builtins.int
+    CONSISTENCY_TOKEN_FIELD_NUMBER: _builtins.int
+    consistency_token: _builtins.str
+    """The consistency token of a state that has these throttles."""
     @_builtins.property
     def throttles(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallThrottle]:
         """The throttles in force. If an agent has several, the lowest limit applies."""
@@ -467,10 +470,11 @@ class WatchCallPolicyResponse(_message.Message):
         *,
         throttles: _abc.Iterable[Global___CallThrottle] | None = ...,
         sensitive_audiences: _abc.Iterable[_builtins.str] | None = ...,
+        consistency_token: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["sensitive_audiences", b"sensitive_audiences", "throttles", b"throttles"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consistency_token", b"consistency_token", "sensitive_audiences", b"sensitive_audiences", "throttles", b"throttles"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

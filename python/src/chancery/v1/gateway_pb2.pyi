@@ -763,8 +763,8 @@ class AwaitGatewaysResponse(_message.Message):
     AT_MOST_FIELD_NUMBER: _builtins.int
     enforced: _builtins.bool
     """Whether the change is enforced on every node and at every gateway. Each gateway has either
-    closed the upstream connections of the revoked tokens, or forwards nothing because its view is
-    stale.
+    applied the change and closed the upstream connections that it forbids, or forwards nothing
+    because its view is stale.
     """
     has_gateways: _builtins.bool
     """Whether the cluster has gateways. If not, `enforced` covers only the nodes."""
@@ -786,3 +786,139 @@ class AwaitGatewaysResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AwaitGatewaysResponse: _TypeAlias = AwaitGatewaysResponse  # noqa: Y015
+
+@_typing.final
+class AuthorizeStreamsRequest(_message.Message):
+    """The request of `GatewayService.AuthorizeStreams`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MIN_REVISION_FIELD_NUMBER: _builtins.int
+    STREAMS_FIELD_NUMBER: _builtins.int
+    min_revision: _builtins.str
+    """The consistency token of the gateway's view. The response reflects that revision or a later one."""
+    @_builtins.property
+    def streams(self) -> _containers.RepeatedCompositeFieldContainer[Global___OpenStream]:
+        """The streams."""
+
+    def __init__(
+        self,
+        *,
+        min_revision: _builtins.str = ...,
+        streams: _abc.Iterable[Global___OpenStream] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["min_revision", b"min_revision", "streams", b"streams"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AuthorizeStreamsRequest: _TypeAlias = AuthorizeStreamsRequest  # noqa: Y015
+
+@_typing.final
+class OpenStream(_message.Message):
+    """A request, response or WebSocket that a gateway is forwarding."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOKEN_FIELD_NUMBER: _builtins.int
+    VALID_AT_REVISION_FIELD_NUMBER: _builtins.int
+    OWNERS_FIELD_NUMBER: _builtins.int
+    GRANT_SETS_FIELD_NUMBER: _builtins.int
+    token: _builtins.str
+    """The token that the gateway verified when the stream began. The node does not verify the signature
+    again, because the signing key may have expired since.
+    """
+    valid_at_revision: _builtins.int
+    """The last revision at which the gateway knew that nothing had revoked the stream."""
+    @_builtins.property
+    def owners(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The `owners` of the stream's previous authorization, if it had one."""
+
+    @_builtins.property
+    def grant_sets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The `grant_sets` of the stream's previous authorization, if it had one."""
+
+    def __init__(
+        self,
+        *,
+        token: _builtins.str = ...,
+        valid_at_revision: _builtins.int = ...,
+        owners: _abc.Iterable[_builtins.str] | None = ...,
+        grant_sets: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["grant_sets", b"grant_sets", "owners", b"owners", "token", b"token", "valid_at_revision", b"valid_at_revision"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OpenStream: _TypeAlias = OpenStream  # noqa: Y015
+
+@_typing.final
+class AuthorizeStreamsResponse(_message.Message):
+    """The response of `GatewayService.AuthorizeStreams`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONSISTENCY_TOKEN_FIELD_NUMBER: _builtins.int
+    AUTHORIZATIONS_FIELD_NUMBER: _builtins.int
+    consistency_token: _builtins.str
+    """The consistency token of the state that the decisions reflect. The gateway applies later
+    watermarks itself, and all revocations of token ids and signing keys.
+    """
+    @_builtins.property
+    def authorizations(self) -> _containers.RepeatedCompositeFieldContainer[Global___StreamAuthorization]:
+        """One decision for each stream, in the order of the request."""
+
+    def __init__(
+        self,
+        *,
+        consistency_token: _builtins.str = ...,
+        authorizations: _abc.Iterable[Global___StreamAuthorization] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["authorizations", b"authorizations", "consistency_token", b"consistency_token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AuthorizeStreamsResponse: _TypeAlias = AuthorizeStreamsResponse  # noqa: Y015
+
+@_typing.final
+class StreamAuthorization(_message.Message):
+    """The decision about an open stream."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VALID_FOR_MS_FIELD_NUMBER: _builtins.int
+    REFUSAL_FIELD_NUMBER: _builtins.int
+    OWNERS_FIELD_NUMBER: _builtins.int
+    GRANT_SETS_FIELD_NUMBER: _builtins.int
+    valid_for_ms: _builtins.int
+    """How long the stream may continue, in milliseconds from when the request was sent. 0 if it is refused."""
+    refusal: _builtins.str
+    """Why the stream is refused, for the gateway's log."""
+    @_builtins.property
+    def owners(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The owners that the token does not name, and whose revocation now also ends the stream."""
+
+    @_builtins.property
+    def grant_sets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The same for grant sets and templates."""
+
+    def __init__(
+        self,
+        *,
+        valid_for_ms: _builtins.int = ...,
+        refusal: _builtins.str = ...,
+        owners: _abc.Iterable[_builtins.str] | None = ...,
+        grant_sets: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["grant_sets", b"grant_sets", "owners", b"owners", "refusal", b"refusal", "valid_for_ms", b"valid_for_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StreamAuthorization: _TypeAlias = StreamAuthorization  # noqa: Y015

@@ -77,6 +77,11 @@ class GatewayServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.MintAssertionRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_gateway__pb2.MintAssertionResponse.FromString,
                 _registered_method=True)
+        self.AuthorizeStreams = channel.unary_unary(
+                '/chancery.v1.GatewayService/AuthorizeStreams',
+                request_serializer=chancery_dot_v1_dot_gateway__pb2.AuthorizeStreamsRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_gateway__pb2.AuthorizeStreamsResponse.FromString,
+                _registered_method=True)
 
 
 class GatewayServiceServicer(object):
@@ -145,6 +150,14 @@ class GatewayServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AuthorizeStreams(self, request, context):
+        """Says whether open streams may continue after their tokens have expired, or after a change to other
+        grants has revoked these tokens. It issues no credential. Only gateways may call it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_GatewayServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -187,6 +200,11 @@ def add_GatewayServiceServicer_to_server(servicer, server):
                     servicer.MintAssertion,
                     request_deserializer=chancery_dot_v1_dot_gateway__pb2.MintAssertionRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_gateway__pb2.MintAssertionResponse.SerializeToString,
+            ),
+            'AuthorizeStreams': grpc.unary_unary_rpc_method_handler(
+                    servicer.AuthorizeStreams,
+                    request_deserializer=chancery_dot_v1_dot_gateway__pb2.AuthorizeStreamsRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_gateway__pb2.AuthorizeStreamsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -408,6 +426,33 @@ class GatewayService(object):
             '/chancery.v1.GatewayService/MintAssertion',
             chancery_dot_v1_dot_gateway__pb2.MintAssertionRequest.SerializeToString,
             chancery_dot_v1_dot_gateway__pb2.MintAssertionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AuthorizeStreams(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.GatewayService/AuthorizeStreams',
+            chancery_dot_v1_dot_gateway__pb2.AuthorizeStreamsRequest.SerializeToString,
+            chancery_dot_v1_dot_gateway__pb2.AuthorizeStreamsResponse.FromString,
             options,
             channel_credentials,
             insecure,

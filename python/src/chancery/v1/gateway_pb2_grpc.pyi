@@ -60,6 +60,10 @@ class GatewayServiceStub:
     """Trades an agent's token for a connection for an assertion, which the connection's provider
     exchanges for a short-lived credential. Only gateways may call it.
     """
+    AuthorizeStreams: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.AuthorizeStreamsRequest, _gateway_pb2.AuthorizeStreamsResponse]
+    """Says whether open streams may continue after their tokens have expired, or after a change to other
+    grants has revoked these tokens. It issues no credential. Only gateways may call it.
+    """
 
 @_typing.type_check_only
 class GatewayServiceAsyncStub(GatewayServiceStub):
@@ -92,6 +96,10 @@ class GatewayServiceAsyncStub(GatewayServiceStub):
     MintAssertion: _aio.UnaryUnaryMultiCallable[_gateway_pb2.MintAssertionRequest, _gateway_pb2.MintAssertionResponse]  # type: ignore[assignment]
     """Trades an agent's token for a connection for an assertion, which the connection's provider
     exchanges for a short-lived credential. Only gateways may call it.
+    """
+    AuthorizeStreams: _aio.UnaryUnaryMultiCallable[_gateway_pb2.AuthorizeStreamsRequest, _gateway_pb2.AuthorizeStreamsResponse]  # type: ignore[assignment]
+    """Says whether open streams may continue after their tokens have expired, or after a change to other
+    grants has revoked these tokens. It issues no credential. Only gateways may call it.
     """
 
 class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -170,6 +178,16 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_gateway_pb2.MintAssertionResponse, _abc.Awaitable[_gateway_pb2.MintAssertionResponse]]:
         """Trades an agent's token for a connection for an assertion, which the connection's provider
         exchanges for a short-lived credential. Only gateways may call it.
+        """
+
+    @_abc_1.abstractmethod
+    def AuthorizeStreams(
+        self,
+        request: _gateway_pb2.AuthorizeStreamsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_gateway_pb2.AuthorizeStreamsResponse, _abc.Awaitable[_gateway_pb2.AuthorizeStreamsResponse]]:
+        """Says whether open streams may continue after their tokens have expired, or after a change to other
+        grants has revoked these tokens. It issues no credential. Only gateways may call it.
         """
 
 def add_GatewayServiceServicer_to_server(servicer: GatewayServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

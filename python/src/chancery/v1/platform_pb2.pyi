@@ -42,7 +42,7 @@ class Platform(_message.Message):
     audience: _builtins.str
     """The audience (`aud`) that the provider's tokens must have. The default is the cluster's issuer
     URL. A token that enrols a workload must have no other audience. A person's token may have
-    others if its `azp` claim has this value.
+    others if its `azp` claim has this value, or if the matching rule for people requires its `azp`.
     """
     keys_url: _builtins.str
     """The URL of the provider's JWKS, which each node fetches. If neither this nor `key_set` is

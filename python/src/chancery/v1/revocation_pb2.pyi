@@ -651,6 +651,7 @@ class WatchResponse(_message.Message):
     DELTA_FIELD_NUMBER: _builtins.int
     TERMS_FIELD_NUMBER: _builtins.int
     PONG_FIELD_NUMBER: _builtins.int
+    POLICY_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def snapshot(self) -> Global___ViewSnapshot:
         """One part of a snapshot of the revocation state."""
@@ -667,6 +668,10 @@ class WatchResponse(_message.Message):
     def pong(self) -> Global___Pong:
         """The reply to a ping."""
 
+    @_builtins.property
+    def policy(self) -> Global___PolicyRevisions:
+        """Set on every event after the initial terms."""
+
     def __init__(
         self,
         *,
@@ -674,16 +679,46 @@ class WatchResponse(_message.Message):
         delta: Global___ViewDelta | None = ...,
         terms: Global___Terms | None = ...,
         pong: Global___Pong | None = ...,
+        policy: Global___PolicyRevisions | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["delta", b"delta", "event", b"event", "pong", b"pong", "snapshot", b"snapshot", "terms", b"terms"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["delta", b"delta", "event", b"event", "policy", b"policy", "pong", b"pong", "snapshot", b"snapshot", "terms", b"terms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delta", b"delta", "event", b"event", "pong", b"pong", "snapshot", b"snapshot", "terms", b"terms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delta", b"delta", "event", b"event", "policy", b"policy", "pong", b"pong", "snapshot", b"snapshot", "terms", b"terms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_event: _TypeAlias = _typing.Literal["snapshot", "delta", "terms", "pong"]  # noqa: Y015
     _WhichOneofArgType_event: _TypeAlias = _typing.Literal["event", b"event"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_event) -> _WhichOneofReturnType_event | None: ...
 
 Global___WatchResponse: _TypeAlias = WatchResponse  # noqa: Y015
+
+@_typing.final
+class PolicyRevisions(_message.Message):
+    """The revisions of the policies that have streams of their own. A verifier that enforces one of them
+    applies the event only once it has that policy at this revision or a later one. Its pings and its
+    freshness then cover the policy too.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    THROTTLES_FIELD_NUMBER: _builtins.int
+    CONNECTIONS_FIELD_NUMBER: _builtins.int
+    throttles: _builtins.int
+    """The throttles of `CallService.WatchCallPolicy`."""
+    connections: _builtins.int
+    """The connections and budgets of `GatewayService.WatchConnections`."""
+    def __init__(
+        self,
+        *,
+        throttles: _builtins.int = ...,
+        connections: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["connections", b"connections", "throttles", b"throttles"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PolicyRevisions: _TypeAlias = PolicyRevisions  # noqa: Y015
 
 @_typing.final
 class Terms(_message.Message):
