@@ -18,6 +18,8 @@ const SLOW_SYNC: Duration = Duration::from_millis(50);
 const SYNCS: u32 = 3;
 /// Limits the delay of an election after a disk has hung.
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
+/// A write waits for at most two syncs, so a longer one means that syncs take well over a second.
+const MAX_WRITE: Duration = Duration::from_secs(3);
 
 pub(crate) struct ElectionBackoff {
     clocks: Arc<dyn Clocks>,
@@ -58,6 +60,11 @@ impl ElectionBackoff {
             let backoff = state.last_sync.saturating_mul(SYNCS).min(MAX_BACKOFF);
             state.until = state.until.max(Some(self.clocks.boot().plus(backoff)));
         }
+    }
+
+    /// Whether the last write took longer than elections allow for.
+    pub(crate) fn is_disk_too_slow(&self) -> bool {
+        self.state.lock().last_sync > MAX_WRITE
     }
 
     pub(crate) fn is_active(&self) -> bool {

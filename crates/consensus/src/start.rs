@@ -232,6 +232,7 @@ impl Consensus {
                 dialer: dialer.clone(),
                 clocks: options.clocks,
                 turn: tokio::sync::Mutex::new(()),
+                transferred: Mutex::default(),
                 departures: Departures::default(),
                 skew,
                 flushed: log.flushed().clone(),

@@ -150,6 +150,9 @@ impl Members {
                 Ok(Plan::Remove(_)) if lost && waited < ANSWER_LIMIT => under_way(),
                 Ok(plan) if self.is_decided() => return Ok(plan),
                 Ok(_) => under_way(),
+                Err(refusal) if refusal.may_be_premature() && self.is_leader_changing() => {
+                    ChangeError::NotLeader(None)
+                }
                 Err(refusal) if refusal.may_be_premature() => refusal.into(),
                 Err(refusal) => return Err(refusal.into()),
             };

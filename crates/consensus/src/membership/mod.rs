@@ -44,7 +44,7 @@ use crate::{
         dialer::{Dialer, Lane},
     },
     published::Published,
-    raft::Raft,
+    raft::{Raft, Vote},
     skew::Skew,
     status::leader_of,
 };
@@ -96,6 +96,8 @@ pub(crate) struct Members {
     /// Held during a change, so that changes made by this node wait for each other, both steps of
     /// each included.
     pub(crate) turn: tokio::sync::Mutex<()>,
+    /// The last term in which this node began to transfer its leadership.
+    pub(crate) transferred: parking_lot::Mutex<Option<Vote>>,
     pub(crate) departures: Departures,
     pub(crate) skew: Arc<Skew>,
     /// The index through which this node's log is on its disk.

@@ -55,11 +55,23 @@ impl Members {
             })
     }
 
+    /// Whether this leader is handing over, or has not yet applied an entry of its own term. Voters
+    /// may then be silent only because they are syncing their votes.
+    pub(super) fn is_leader_changing(&self) -> bool {
+        let Metrics {
+            vote, last_applied, ..
+        } = metrics_of(&self.raft);
+        *self.transferred.lock() == Some(vote)
+            || last_applied.is_none_or(|id| id.leader_id != vote.leader_id)
+    }
+
     /// Tells `node` to start an election, if this node is the leader.
     pub(crate) async fn start_transfer(&self, node: NodeNumber) -> Result<(), ChangeError> {
         let vote = metrics_of(&self.raft).vote;
         if vote.committed && vote.leader_id.node_id == self.own.0 {
-            tokio::spawn(resign_if_stuck(self.raft.clone(), vote, node));
+            if self.transferred.lock().replace(vote) != Some(vote) {
+                tokio::spawn(resign_if_stuck(self.raft.clone(), vote, node));
+            }
             let sent = self.raft.trigger().transfer_leader(node.0).await;
             sent.map_err(|error| ChangeError::Unknown(error.to_string()))?;
         }

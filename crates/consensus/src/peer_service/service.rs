@@ -216,11 +216,13 @@ impl PeerService for Peers {
             .map_err(move |status| *refusal.lock() = Some(status))
             .take_while(|request| futures::future::ready(request.is_ok()))
             .filter_map(|request| futures::future::ready(request.ok()));
-        let answers = receive_appends::respond(self.raft.clone(), requests).map(|answer| {
-            answer
-                .map(|result| peer_codec::appended(&result))
-                .map_err(stopped)
-        });
+        let answers =
+            receive_appends::respond(self.raft.clone(), self.election_backoff.clone(), requests)
+                .map(|answer| {
+                    answer
+                        .map(|result| peer_codec::appended(&result))
+                        .map_err(stopped)
+                });
         let last = futures::stream::once(async move { refused.lock().take() })
             .filter_map(|status| futures::future::ready(status.map(Err)));
         Ok(Response::new(Box::pin(answers.chain(last))))

@@ -3,7 +3,7 @@
 //! openraft answers a heartbeat only when all earlier entries are synced. On slow disks, every
 //! write would therefore cost the leader its lease, and then its leadership.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt as _, stream};
 use openraft::{
@@ -11,7 +11,10 @@ use openraft::{
     raft::{AppendEntriesRequest, StreamAppendResult},
 };
 
-use crate::raft::{Raft, Types};
+use crate::{
+    election_backoff::ElectionBackoff,
+    raft::{Raft, Types},
+};
 
 /// How long openraft has to answer by itself, which is cheaper.
 const GRACE: Duration = Duration::from_millis(20);
@@ -23,28 +26,36 @@ type Response = Result<StreamAppendResult<Types>, Fatal<Types>>;
 /// their own, so a stream is left to openraft's pipeline from its first entry on.
 pub(crate) fn respond(
     raft: Raft,
+    backoff: Arc<ElectionBackoff>,
     requests: impl Stream<Item = Request> + Send + 'static,
 ) -> impl Stream<Item = Response> + Send {
-    let parts = stream::unfold(Some((raft, requests.boxed())), |state| async move {
-        let (raft, mut requests) = state?;
-        let request = requests.next().await?;
-        if !request.entries.is_empty() {
-            let rest = raft.stream_append(stream::iter([request]).chain(requests));
-            return Some((rest.boxed().left_stream(), None));
-        }
-        let response = heartbeat(&raft, request).await;
-        let next = matches!(response, Ok(Ok(_))).then_some((raft, requests));
-        Some((stream::iter([response]).right_stream(), next))
-    });
+    let parts = stream::unfold(
+        Some((raft, backoff, requests.boxed())),
+        |state| async move {
+            let (raft, backoff, mut requests) = state?;
+            let request = requests.next().await?;
+            if !request.entries.is_empty() {
+                let rest = raft.stream_append(stream::iter([request]).chain(requests));
+                return Some((rest.boxed().left_stream(), None));
+            }
+            let response = heartbeat(&raft, &backoff, request).await;
+            let next = matches!(response, Ok(Ok(_))).then_some((raft, backoff, requests));
+            Some((stream::iter([response]).right_stream(), next))
+        },
+    );
     parts.flatten()
 }
 
 /// An accepted heartbeat states that the log is durable through `prev_log_id`, and that this node
 /// had voted for no later leader when the heartbeat arrived. Later entries affect neither.
-async fn heartbeat(raft: &Raft, request: Request) -> Response {
+async fn heartbeat(raft: &Raft, backoff: &ElectionBackoff, request: Request) -> Response {
     let (vote, previous) = (request.vote, request.prev_log_id);
     let is_acceptable = async {
         tokio::time::sleep(GRACE).await;
+        // A disk that could not store a suspension in time must not help to renew read leases.
+        if backoff.is_disk_too_slow() {
+            return false;
+        }
         let is_current = raft.with_raft_state(move |state| *state.vote_ref() == vote);
         // What was flushed under this leader's vote is a prefix of this leader's log.
         matches!(is_current.await, Ok(true))

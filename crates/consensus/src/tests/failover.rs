@@ -95,8 +95,15 @@ async fn a_leader_is_elected_again_after_a_transfer_that_nobody_can_complete() {
     cluster.stop(successor).await;
     // This node can vote, but cannot request votes.
     cluster.board.cut(other, leader);
+    let term = cluster.nodes[&leader].status().term;
     let members = &cluster.nodes[&leader].inner.members;
     members.start_transfer(NodeNumber(successor)).await.unwrap();
+    eventually("elected again", async || {
+        let status = cluster.nodes[&leader].status();
+        status.term > term && status.leader == Some(status.node)
+    })
+    .await;
+    cluster.board.heal();
     cluster.add_owner(leader, "afterwards").await;
     cluster.end().await;
 }
