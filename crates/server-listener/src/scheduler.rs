@@ -116,6 +116,9 @@ impl FairScheduler {
     const ONE: Duration = Duration::from_micros(32);
     /// The most requests in a [`Work::SmallBatch`].
     const SMALL_BATCH: usize = 4;
+    /// The most small batches that are served together. More would move the queue into the runtime,
+    /// where a suspension waits behind it.
+    const MOST_BATCHES: usize = 8;
     /// The most that are served together.
     const MOST_TOGETHER: usize = 1_024;
 
@@ -248,12 +251,14 @@ impl FairScheduler {
             }
         }
         let mut others = queues.together.saturating_sub(1);
-        while others > 0 && queues.is_small_next() {
+        let mut batches = Self::MOST_BATCHES;
+        while others > 0 && batches > 0 && queues.is_small_next() {
             let Some(next) = queues.pop() else { return };
             let permit = Permit(None);
             // One that was cancelled costs nothing.
             if next.sender.send(Grant { permit, at }).is_ok() {
                 others -= 1;
+                batches -= usize::from(next.work == Work::SmallBatch);
             }
         }
     }

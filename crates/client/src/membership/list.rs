@@ -97,7 +97,9 @@ impl MemberList {
         let text = toml::to_string(self).map_err(io::Error::other)?;
         let unique = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
         let temporary = path.with_extension(format!("{unique:016x}.tmp"));
-        let written = fs::write(&temporary, text).and_then(|()| fs::rename(&temporary, path));
+        let written = fs::write(&temporary, text)
+            .and_then(|()| fs::File::open(&temporary)?.sync_all())
+            .and_then(|()| fs::rename(&temporary, path));
         if written.is_err() {
             let _ = fs::remove_file(&temporary);
         }
