@@ -288,7 +288,9 @@ sim-hunt: simulation ## Inject each deliberate bug, and search for a simulation 
 build-sim-smoke: setup
 	@$(BUILD_SIMULATOR) -p chancery-features --bin chancery-simulation --config tests/simulation/smoke.toml
 
+# In seed 67, the log of a node with a slow disk passes the snapshot that the node is receiving.
 sim-smoke: build-sim-smoke
+	@"$(TARGET)/debug/chancery-simulation" run --seed 67
 	@"$(TARGET)/debug/chancery-simulation" same --seconds 6 1 2 3
 	@"$(TARGET)/debug/chancery-simulation" soak --seeds 8 --seconds 15 --hours 0.1
 

@@ -289,9 +289,7 @@ impl PeerService for Peers {
                 .await?;
         tracing::info!(%from, meta = %snapshot.meta, "a snapshot was received");
         let held = snapshot.meta.last_log_id.map(|last| last.index);
-        let response = self
-            .raft
-            .install_full_snapshot(vote, snapshot)
+        let response = receive_snapshot::install(&self.raft, vote, snapshot)
             .await
             .map_err(stopped)?;
         self.wait_until_stored(held, response.vote == vote).await?;

@@ -6,6 +6,10 @@ use std::{io, sync::Arc, time::Duration};
 use chancery_credential::{Lineage, NodeNumber};
 use chancery_storage::{Row, StagedState, StateStore, Tally};
 use chancery_wire::peer as pb;
+use openraft::{
+    errors::{Fatal, RaftError},
+    raft::{AppendEntriesRequest, SnapshotResponse},
+};
 use tokio_stream::{Stream, StreamExt};
 use tonic::Status;
 
@@ -13,7 +17,7 @@ use super::send_snapshot::bytes_of;
 use crate::{
     codec::{AppliedRecord, peer as codec},
     disk_work::on_a_thread,
-    raft::{Snapshot, Vote},
+    raft::{Raft, Snapshot, Types, Vote},
     state_machine::{Received, SnapshotSource, applied_of},
     transfers::{Transfer, Transfers},
 };
@@ -79,6 +83,36 @@ pub(crate) async fn receive(
             None => return Err(out_of_order("a snapshot must end with its trailer")),
         }
     }
+}
+
+/// Hands a received snapshot to Raft.
+///
+/// On a slow disk, the log can pass the snapshot while that is being stored. Installing it would
+/// then move openraft's record of submitted writes backwards. Its entries are committed from the
+/// log instead, after which openraft ignores it.
+pub(crate) async fn install(
+    raft: &Raft,
+    vote: Vote,
+    snapshot: Snapshot,
+) -> Result<SnapshotResponse<Types>, Fatal<Types>> {
+    let last = snapshot.meta.last_log_id;
+    let is_overtaken = raft.with_raft_state(move |state| {
+        let log = &state.log_ids;
+        last.is_some_and(|last| log.get(last.index) == Some(last) && log.last() > Some(&last))
+    });
+    if is_overtaken.await? {
+        let commit = AppendEntriesRequest {
+            vote,
+            prev_log_id: last,
+            entries: Vec::new(),
+            leader_commit: last,
+        };
+        // If the vote is outdated, the snapshot is refused too.
+        if let Err(RaftError::Fatal(fatal)) = raft.append_entries(commit).await {
+            return Err(fatal);
+        }
+    }
+    raft.install_full_snapshot(vote, snapshot).await
 }
 
 async fn next(
