@@ -28,31 +28,31 @@ const (
 	// Not set.
 	DependentClient_CAUSE_UNSPECIFIED DependentClient_Cause = 0
 	// The client does not follow the membership. Its configuration may list other members.
-	DependentClient_FIXED_ENDPOINTS DependentClient_Cause = 1
+	DependentClient_CAUSE_FIXED_ENDPOINTS DependentClient_Cause = 1
 	// The client follows the membership, but has not tried the other members yet.
-	DependentClient_LEARNING DependentClient_Cause = 2
+	DependentClient_CAUSE_LEARNING DependentClient_Cause = 2
 	// The client does not follow the membership, and all other members joined after it was
 	// registered. Its configuration lists none of them, unless it has been updated.
-	DependentClient_OUTDATED_ENDPOINTS DependentClient_Cause = 3
+	DependentClient_CAUSE_OUTDATED_ENDPOINTS DependentClient_Cause = 3
 	// The client follows the membership, but cannot reach any other member.
-	DependentClient_OTHERS_UNREACHABLE DependentClient_Cause = 4
+	DependentClient_CAUSE_OTHERS_UNREACHABLE DependentClient_Cause = 4
 )
 
 // Enum value maps for DependentClient_Cause.
 var (
 	DependentClient_Cause_name = map[int32]string{
 		0: "CAUSE_UNSPECIFIED",
-		1: "FIXED_ENDPOINTS",
-		2: "LEARNING",
-		3: "OUTDATED_ENDPOINTS",
-		4: "OTHERS_UNREACHABLE",
+		1: "CAUSE_FIXED_ENDPOINTS",
+		2: "CAUSE_LEARNING",
+		3: "CAUSE_OUTDATED_ENDPOINTS",
+		4: "CAUSE_OTHERS_UNREACHABLE",
 	}
 	DependentClient_Cause_value = map[string]int32{
-		"CAUSE_UNSPECIFIED":  0,
-		"FIXED_ENDPOINTS":    1,
-		"LEARNING":           2,
-		"OUTDATED_ENDPOINTS": 3,
-		"OTHERS_UNREACHABLE": 4,
+		"CAUSE_UNSPECIFIED":        0,
+		"CAUSE_FIXED_ENDPOINTS":    1,
+		"CAUSE_LEARNING":           2,
+		"CAUSE_OUTDATED_ENDPOINTS": 3,
+		"CAUSE_OTHERS_UNREACHABLE": 4,
 	}
 )
 
@@ -472,17 +472,17 @@ const file_chancery_v1_membership_proto_rawDesc = "" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\"p\n" +
 	"\x1cListDependentClientsResponse\x126\n" +
 	"\aclients\x18\x01 \x03(\v2\x1c.chancery.v1.DependentClientR\aclients\x12\x18\n" +
-	"\aomitted\x18\x02 \x01(\x04R\aomitted\"\xf6\x01\n" +
+	"\aomitted\x18\x02 \x01(\x04R\aomitted\"\x8f\x02\n" +
 	"\x0fDependentClient\x12\x1c\n" +
 	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x128\n" +
-	"\x05cause\x18\x03 \x01(\x0e2\".chancery.v1.DependentClient.CauseR\x05cause\"q\n" +
+	"\x05cause\x18\x03 \x01(\x0e2\".chancery.v1.DependentClient.CauseR\x05cause\"\x89\x01\n" +
 	"\x05Cause\x12\x15\n" +
-	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x13\n" +
-	"\x0fFIXED_ENDPOINTS\x10\x01\x12\f\n" +
-	"\bLEARNING\x10\x02\x12\x16\n" +
-	"\x12OUTDATED_ENDPOINTS\x10\x03\x12\x16\n" +
-	"\x12OTHERS_UNREACHABLE\x10\x042\xd2\x01\n" +
+	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15CAUSE_FIXED_ENDPOINTS\x10\x01\x12\x12\n" +
+	"\x0eCAUSE_LEARNING\x10\x02\x12\x1c\n" +
+	"\x18CAUSE_OUTDATED_ENDPOINTS\x10\x03\x12\x1c\n" +
+	"\x18CAUSE_OTHERS_UNREACHABLE\x10\x042\xd2\x01\n" +
 	"\x11MembershipService\x12P\n" +
 	"\vListMembers\x12\x1f.chancery.v1.ListMembersRequest\x1a .chancery.v1.ListMembersResponse\x12k\n" +
 	"\x14ListDependentClients\x12(.chancery.v1.ListDependentClientsRequest\x1a).chancery.v1.ListDependentClientsResponseB1\n" +

@@ -185,15 +185,15 @@ class DependentClient(_message.Message):
         DESCRIPTOR: _descriptor.EnumDescriptor
         CAUSE_UNSPECIFIED: DependentClient._Cause.ValueType  # 0
         """Not set."""
-        FIXED_ENDPOINTS: DependentClient._Cause.ValueType  # 1
+        CAUSE_FIXED_ENDPOINTS: DependentClient._Cause.ValueType  # 1
         """The client does not follow the membership. Its configuration may list other members."""
-        LEARNING: DependentClient._Cause.ValueType  # 2
+        CAUSE_LEARNING: DependentClient._Cause.ValueType  # 2
         """The client follows the membership, but has not tried the other members yet."""
-        OUTDATED_ENDPOINTS: DependentClient._Cause.ValueType  # 3
+        CAUSE_OUTDATED_ENDPOINTS: DependentClient._Cause.ValueType  # 3
         """The client does not follow the membership, and all other members joined after it was
         registered. Its configuration lists none of them, unless it has been updated.
         """
-        OTHERS_UNREACHABLE: DependentClient._Cause.ValueType  # 4
+        CAUSE_OTHERS_UNREACHABLE: DependentClient._Cause.ValueType  # 4
         """The client follows the membership, but cannot reach any other member."""
 
     class Cause(_Cause, metaclass=_CauseEnumTypeWrapper):
@@ -201,15 +201,15 @@ class DependentClient(_message.Message):
 
     CAUSE_UNSPECIFIED: DependentClient.Cause.ValueType  # 0
     """Not set."""
-    FIXED_ENDPOINTS: DependentClient.Cause.ValueType  # 1
+    CAUSE_FIXED_ENDPOINTS: DependentClient.Cause.ValueType  # 1
     """The client does not follow the membership. Its configuration may list other members."""
-    LEARNING: DependentClient.Cause.ValueType  # 2
+    CAUSE_LEARNING: DependentClient.Cause.ValueType  # 2
     """The client follows the membership, but has not tried the other members yet."""
-    OUTDATED_ENDPOINTS: DependentClient.Cause.ValueType  # 3
+    CAUSE_OUTDATED_ENDPOINTS: DependentClient.Cause.ValueType  # 3
     """The client does not follow the membership, and all other members joined after it was
     registered. Its configuration lists none of them, unless it has been updated.
     """
-    OTHERS_UNREACHABLE: DependentClient.Cause.ValueType  # 4
+    CAUSE_OTHERS_UNREACHABLE: DependentClient.Cause.ValueType  # 4
     """The client follows the membership, but cannot reach any other member."""
 
     PRINCIPAL_FIELD_NUMBER: _builtins.int
