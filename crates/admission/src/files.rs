@@ -2,19 +2,20 @@
 //! never overwritten by accident.
 
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown},
+    fs,
+    io::Write,
+    os::unix::fs::{MetadataExt, PermissionsExt, fchown},
     path::{Path, PathBuf},
 };
 
+pub use chancery_files::durable::rename as rename_durably;
+use chancery_files::durable::{self, PRIVATE};
 use zeroize::Zeroizing;
 
 use super::error::AdmissionError;
 
 /// The maximum size of a file. Chancery writes no larger request, admission, key or certificate.
 const MAX_FILE_BYTES: usize = 4 << 20;
-const PRIVATE: u32 = 0o600;
 const PUBLIC: u32 = 0o644;
 
 /// Makes a directory that only its owner can enter, with its parents. An existing
@@ -23,11 +24,7 @@ const PUBLIC: u32 = 0o644;
 /// # Errors
 /// [`AdmissionError::Write`].
 pub fn create_private_directory(path: &Path) -> Result<(), AdmissionError> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)
-        .map_err(|error| AdmissionError::write(path, &error))
+    durable::create_private_directory(path).map_err(|error| AdmissionError::write(path, &error))
 }
 
 /// Writes a secret to a new file that only its owner can read (0600).
@@ -52,18 +49,8 @@ pub fn write_new_public(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError>
 /// # Errors
 /// [`AdmissionError::Write`].
 pub fn replace_public(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError> {
-    let staged = staged_beside(path);
-    let written = (|| {
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(PUBLIC)
-            .open(&staged)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        rename_durably(&staged, path)
-    })();
+    let staged = staged_beside(path, ".new");
+    let written = durable::replace(path, &staged, PUBLIC, |file| file.write_all(bytes)).map(drop);
     written.map_err(|error| AdmissionError::write(path, &error))
 }
 
@@ -72,35 +59,18 @@ pub fn replace_public(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError> {
 /// # Errors
 /// [`AdmissionError::Write`].
 pub fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), AdmissionError> {
-    let written = (|| {
-        let former = fs::metadata(path)?;
-        let mut file = tempfile::Builder::new()
-            .permissions(fs::Permissions::from_mode(PRIVATE))
-            .tempfile_in(directory_of(path))?;
+    let staged = staged_beside(path, &format!(".{}.new", std::process::id()));
+    let written = durable::replace(path, &staged, PRIVATE, |file| {
+        let (old, new) = (fs::metadata(path)?, file.metadata()?);
         file.write_all(bytes)?;
-        let made = file.as_file().metadata()?;
-        if (made.uid(), made.gid()) != (former.uid(), former.gid()) {
-            chown(file.path(), Some(former.uid()), Some(former.gid()))?;
+        if (new.uid(), new.gid()) != (old.uid(), old.gid()) {
+            fchown(&*file, Some(old.uid()), Some(old.gid()))?;
         }
-        file.as_file().set_permissions(former.permissions())?;
-        file.as_file().sync_all()?;
-        file.persist(path).map_err(|error| error.error)?;
-        sync_directory_of(path)
-    })();
-    written.map_err(|error| AdmissionError::write(path, &error))
-}
-
-/// Renames a file or a directory, and syncs both parents so that a power failure cannot undo it.
-///
-/// # Errors
-/// The system's error.
-pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    sync_directory_of(to)?;
-    if directory_of(from) != directory_of(to) {
-        sync_directory_of(from)?;
-    }
-    Ok(())
+        file.set_permissions(old.permissions())
+    });
+    written
+        .map(drop)
+        .map_err(|error| AdmissionError::write(path, &error))
 }
 
 /// Reads a private key, unless other users can read it too.
@@ -124,31 +94,19 @@ fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), AdmissionError>
     let written = (|| {
         let mut file = tempfile::Builder::new()
             .permissions(fs::Permissions::from_mode(mode))
-            .tempfile_in(directory_of(path))?;
+            .tempfile_in(durable::parent(path))?;
         file.write_all(bytes)?;
         file.as_file().sync_all()?;
         file.persist_noclobber(path).map_err(|error| error.error)?;
-        sync_directory_of(path)
+        durable::sync_parent(path)
     })();
     written.map_err(|error| AdmissionError::write(path, &error))
 }
 
-fn staged_beside(path: &Path) -> PathBuf {
+fn staged_beside(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".new");
+    name.push(suffix);
     path.with_file_name(name)
-}
-
-fn directory_of(path: &Path) -> &Path {
-    let parent = path
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty());
-    parent.unwrap_or(Path::new("."))
-}
-
-/// Without this, a power cut could lose the directory entry of a new file.
-fn sync_directory_of(path: &Path) -> io::Result<()> {
-    File::open(directory_of(path))?.sync_all()
 }
 
 #[cfg(test)]

@@ -2,14 +2,14 @@
 //! start, and stores it in the same way as its server key: in a plain file, with a passphrase, or
 //! in the same token.
 
-use std::{fmt, path::Path};
+use std::{fmt, io::Write as _, path::Path};
 
 use chancery_credential::PeerPublicKey;
+use chancery_files::durable;
 use chancery_keystore::{CertificateKey, KeyStorage, StoredKey};
 
 use super::{
     error::AdmissionError,
-    files::{rename_durably, write_new_private},
     node_keys::{SERVER_KEY_FILE, signer},
     root::random_serial,
 };
@@ -56,10 +56,10 @@ impl IssuingCaKey {
         let made = keeping.role(&name).generate()?;
         let path = directory.join(ISSUING_CA_KEY_FILE);
         let next = directory.join(format!("{ISSUING_CA_KEY_FILE}.new"));
-        // Left by a process that was killed.
-        let _ = std::fs::remove_file(&next);
-        write_new_private(&next, made.file.as_bytes())?;
-        rename_durably(&next, &path).map_err(|error| AdmissionError::write(&path, &error))?;
+        durable::replace(&path, &next, durable::PRIVATE, |file| {
+            file.write_all(made.file.as_bytes())
+        })
+        .map_err(|error| AdmissionError::write(&path, &error))?;
         Self::load_or_create(directory)
     }
 

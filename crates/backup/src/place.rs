@@ -8,6 +8,7 @@ use std::{
     str::FromStr,
 };
 
+use chancery_files::durable;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 
@@ -207,10 +208,7 @@ impl NewFile {
         let written = (self.output.flush())
             .and_then(|()| self.output.get_ref().sync_all())
             .and_then(|()| self.give_name())
-            .and_then(|()| {
-                let parent = self.path.parent().filter(|it| *it != Path::new(""));
-                File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
-            });
+            .and_then(|()| durable::sync_parent(&self.path));
         written.map_err(|error| at(&self.path, &error))?;
         Ok(self.path.display().to_string())
     }

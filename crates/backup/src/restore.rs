@@ -1,7 +1,7 @@
 //! Verifies a complete backup, and restores it under a new cluster ID.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::{self, BufRead, Read},
     path::{Path, PathBuf},
 };
@@ -10,6 +10,7 @@ use chancery_consensus::{
     DirectoryIdentity, FirstNode, Inheritance, Restoration, Restored, Survivor,
 };
 use chancery_credential::{KeyThumbprint, Lineage};
+use chancery_files::durable;
 use chancery_wire::v1::BackupHead;
 
 use crate::{
@@ -252,10 +253,7 @@ fn put_in_place(from: &Path, to: &Path) -> Result<(), BackupError> {
     if to.symlink_metadata().is_ok() {
         return Err(exists(to));
     }
-    let parent = to.parent().filter(|it| *it != Path::new(""));
-    let renamed = fs::rename(from, to)
-        .and_then(|()| File::open(parent.unwrap_or(Path::new(".")))?.sync_all());
-    renamed.map_err(|source| BackupError::Path {
+    durable::rename(from, to).map_err(|source| BackupError::Path {
         path: to.to_owned(),
         source,
     })

@@ -2,6 +2,8 @@
 
 use std::{fs, io, path::Path};
 
+use chancery_files::durable;
+
 use crate::{
     files::{self, segment_path},
     segment::{self, Hash, Header},
@@ -27,7 +29,7 @@ pub struct Archived {
 /// cannot be read or written.
 pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
     let present = files::segments(from)?;
-    files::create_directory(to)?;
+    durable::create_private_directory(to)?;
     if fs::canonicalize(from)? == fs::canonicalize(to)? {
         return Err(conflict("the destination is the call log's own directory"));
     }

@@ -1,11 +1,12 @@
 //! The files in a call log's directory.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
+    fs::{self, File},
     io::{self, Read as _, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
+
+use chancery_files::durable;
 
 /// Several times the size of the largest file that a node writes.
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -44,16 +45,10 @@ pub fn has_segments(directory: &Path) -> io::Result<bool> {
     Ok(!segments(directory)?.is_empty())
 }
 
-pub(crate) fn create_directory(directory: &Path) -> io::Result<()> {
-    let mut builder = DirBuilder::new();
-    builder.recursive(true).mode(0o700).create(directory)
-}
-
 /// Reads a file; `None` if it does not exist.
 pub(crate) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    let file = match File::open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        file => file?,
+    let Some(file) = durable::if_present(File::open(path))? else {
+        return Ok(None);
     };
     let mut bytes = Vec::new();
     if file.take(MAX_FILE_BYTES).read_to_end(&mut bytes)? as u64 == MAX_FILE_BYTES {
@@ -66,25 +61,13 @@ pub(crate) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 /// Writes a file atomically and durably, and returns it for appending.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> io::Result<File> {
     let staged = path.with_file_name("staged.tmp");
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let mut file = options.open(&staged)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&staged, path)?;
-    if let Some(directory) = path.parent() {
-        File::open(directory)?.sync_all()?;
-    }
-    Ok(file)
+    durable::replace(path, &staged, durable::PRIVATE, |file| {
+        file.write_all(bytes)
+    })
 }
 
 /// Deletes a segment and its index.
 pub(crate) fn remove(directory: &Path, segment: u64) -> io::Result<()> {
-    for path in [index_path, segment_path] {
-        match fs::remove_file(path(directory, segment)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-    }
-    Ok(())
+    durable::remove_if_present(&index_path(directory, segment))?;
+    durable::remove_if_present(&segment_path(directory, segment))
 }

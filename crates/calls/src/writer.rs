@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use chancery_files::durable;
 use chancery_machine::{Disk, DiskSpace};
 use metrics::{counter, gauge};
 use parking_lot::RwLock;
@@ -124,7 +125,7 @@ impl Writer {
     /// Reads the summaries of all segments, and closes those that a crash left open.
     fn load(&mut self) -> io::Result<()> {
         self.open = None;
-        files::create_directory(&self.directory)?;
+        durable::create_private_directory(&self.directory)?;
         let summary = |number| (number, summary_of(&self.directory, number));
         let numbers = files::segments(&self.directory)?;
         let closed = numbers.into_iter().map(summary).collect();

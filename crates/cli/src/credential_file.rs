@@ -1,10 +1,13 @@
 //! Files with a token, a key or a certificate, which are replaced on renewal. A file with any other
 //! content is never replaced or removed.
 
-use std::{fs, io::ErrorKind, path::Path};
+use std::{
+    fs,
+    io::{ErrorKind, Write as _},
+    path::Path,
+};
 
-use chancery_admission::{write_new_private, write_new_public};
-use chancery_files::{MAX_KEY_FILE, PrivateKey, certificates};
+use chancery_files::{MAX_KEY_FILE, PrivateKey, certificates, durable};
 use zeroize::Zeroizing;
 
 use crate::failure::Failure;
@@ -46,14 +49,15 @@ impl CredentialFile {
         self.check(path)?;
         let random = getrandom::u64().map_err(Failure::local)?;
         let staged = path.with_file_name(format!(".chancery-{random:016x}"));
-        match self {
-            Self::Token | Self::PrivateKey => write_new_private(&staged, content.as_bytes())?,
-            Self::Certificates => write_new_public(&staged, content.as_bytes())?,
-        }
-        chancery_admission::rename_durably(&staged, path).map_err(|error| {
-            let _ = fs::remove_file(&staged);
-            failed(path, &error)
+        let mode = match self {
+            Self::Token | Self::PrivateKey => durable::PRIVATE,
+            Self::Certificates => 0o644,
+        };
+        durable::replace(path, &staged, mode, |file| {
+            file.write_all(content.as_bytes())
         })
+        .map(drop)
+        .map_err(|error| failed(path, &error))
     }
 
     /// Removes the file, if it contains a credential of this kind.

@@ -10,11 +10,13 @@
 //! - [`PrivateKey`]: any form of private key, as PKCS#8.
 //! - [`certificates`]: the certificates in a PEM text.
 //! - [`certificate_places`]: the paths at which the certificate of a key is looked for.
+//! - [`durable`]: atomic file replacement, for every crate that writes files.
 
 #![forbid(unsafe_code)]
 
 mod access;
 mod certificate;
+pub mod durable;
 mod file;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]

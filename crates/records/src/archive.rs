@@ -1,15 +1,16 @@
 //! Copies a node's issuance log to a long-term archive.
 
 use std::{
-    fs::{self, DirBuilder, File},
+    fs::{self, File},
     io::{self, Read, Write},
-    os::unix::fs::DirBuilderExt,
     path::Path,
     time::SystemTime,
 };
 
+use chancery_files::durable;
+
 use super::{
-    files::{self, create, put},
+    files,
     format::{Ending, sealed_path, segment_path},
     inherited::{InheritedLog, LogFile, expired_through},
     read::{Opening, SegmentReader, Step},
@@ -43,7 +44,7 @@ pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
     if present.is_empty() {
         return Err(io::Error::new(io::ErrorKind::NotFound, NO_SEGMENTS));
     }
-    DirBuilder::new().recursive(true).mode(0o700).create(to)?;
+    durable::create_private_directory(to)?;
     if fs::canonicalize(from)? == fs::canonicalize(to)? {
         let why = "the destination is the issuance log's own directory";
         return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
@@ -78,13 +79,12 @@ pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
     }
     archived.bytes += copy_rollups(from, to)?;
     let staged = to.join("copied.tmp");
-    let mut marker = create(&staged)?;
-    marker.write_all(now.as_bytes())?;
-    marker.sync_all()?;
-    put(&staged, &to.join(COPIED))?;
+    durable::replace(&to.join(COPIED), &staged, durable::PRIVATE, |file| {
+        file.write_all(now.as_bytes())
+    })?;
     for (log, receipt) in InheritedLog::list(from)? {
         let copy = InheritedLog::of(to, log.node);
-        (DirBuilder::new().recursive(true).mode(0o700)).create(&copy.directory)?;
+        durable::create_private_directory(&copy.directory)?;
         if log.has_segments()? {
             let inherited = archive(&log.directory, &copy.directory)?;
             archived.segments += inherited.segments;
@@ -101,7 +101,7 @@ pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
 fn copy_rollups(from: &Path, to: &Path) -> io::Result<u64> {
     let bytes = sums::copy(from, to)?;
     if let Some(expired) = expired_through(from)? {
-        create(&LogFile::Expired(expired).path(to))?;
+        files::create_marker(&LogFile::Expired(expired).path(to))?;
     }
     Ok(bytes)
 }
@@ -158,7 +158,7 @@ fn check_same(from: &Path, to: &Path, had: u64, last: u64) -> io::Result<()> {
 /// Whether a segment begins with what was copied of it.
 fn is_continued(from: &Path, to: &Path, segment: u64) -> io::Result<bool> {
     // If retention has just deleted it, the copying reports what was missed.
-    let Some((mut now, _)) = files::if_present(files::open(from, segment))? else {
+    let Some((mut now, _)) = durable::if_present(files::open(from, segment))? else {
         return Ok(true);
     };
     let (mut before, _) = files::open(to, segment)?;
@@ -192,7 +192,7 @@ fn copy_segment(from: &Path, to: &Path, segment: u64) -> io::Result<Option<u64>>
             Ok(bytes) => {
                 let other = [segment_path(to, segment), sealed_path(to, segment)];
                 for former in other.iter().filter(|other| **other != target) {
-                    files::remove_one(former)?;
+                    durable::remove_if_present(former)?;
                 }
                 return Ok(Some(bytes));
             }
@@ -207,11 +207,10 @@ fn copy_segment(from: &Path, to: &Path, segment: u64) -> io::Result<Option<u64>>
 pub(super) fn copy(from: &Path, to: &Path) -> io::Result<u64> {
     let mut input = File::open(from)?;
     let staged = to.with_extension("tmp");
-    let mut output = create(&staged)?;
-    let bytes = io::copy(&mut input, &mut output)?;
-    output.sync_all()?;
-    put(&staged, to)?;
-    Ok(bytes)
+    let output = durable::replace(to, &staged, durable::PRIVATE, |file| {
+        io::copy(&mut input, file).map(drop)
+    })?;
+    Ok(output.metadata()?.len())
 }
 
 /// Whether two files have the same size.

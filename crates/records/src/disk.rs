@@ -1,14 +1,15 @@
 //! The writer's file operations, behind traits, so that tests can make them fail.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
+    fs::{self, File},
     io::{self, Write},
-    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use chancery_credential::NodeNumber;
+use chancery_files::durable;
 use chancery_machine::DiskSpace;
 
 use super::{
@@ -78,10 +79,9 @@ impl Directory {
     /// # Errors
     /// The system's error.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+        durable::create_private_directory(path)?;
         // The directory's own entry has to survive a power loss, too.
-        let above = path.parent().filter(|above| !above.as_os_str().is_empty());
-        File::open(above.unwrap_or(Path::new(".")))?.sync_all()?;
+        durable::sync_parent(path)?;
         Ok(Self(path.to_owned()))
     }
 
@@ -119,10 +119,6 @@ impl Directory {
         Ok(ended)
     }
 
-    fn sync(&self) -> io::Result<()> {
-        File::open(&self.0)?.sync_all()
-    }
-
     /// Refuses to use the disk space that is reserved for suspensions and revocations.
     fn check_room(&self) -> io::Result<()> {
         match DiskSpace::at(&self.0)? {
@@ -147,16 +143,10 @@ impl Disk for Directory {
     fn create(&self, segment: u64, beginning: &[u8]) -> io::Result<Arc<dyn SegmentFile>> {
         self.check_room()?;
         let staged = self.0.join("next.tmp");
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&staged)?;
-        file.write_all(beginning)?;
-        file.sync_all()?;
-        fs::rename(&staged, segment_path(&self.0, segment))?;
-        self.sync()?;
+        let path = segment_path(&self.0, segment);
+        let file = durable::replace(&path, &staged, durable::PRIVATE, |file| {
+            file.write_all(beginning)
+        })?;
         Ok(Arc::new(Segment {
             file,
             directory: self.clone(),

@@ -2,12 +2,13 @@
 
 use std::{
     fmt,
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, BufReader, Read},
-    os::unix::fs::OpenOptionsExt,
+    os::unix::fs::OpenOptionsExt as _,
     path::Path,
 };
 
+use chancery_files::durable::{self, remove_if_present};
 use zstd::{Decoder, Encoder, zstd_safe};
 
 use super::format::{sealed_path, segment_path};
@@ -96,45 +97,43 @@ pub(super) fn seal(directory: &Path, segment: u64) -> io::Result<u64> {
         Err(error) => return Err(error),
     };
     let length = input.metadata()?.len();
-    let bytes = compress(&mut input, length, &staged)?;
-    put(&staged, &sealed)?;
+    let bytes = compress(&mut input, length, &sealed, &staged)?;
     match fs::remove_file(&plain) {
         // Deleted for its age, or for the size of all.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            remove_one(&sealed)?;
+            remove_if_present(&sealed)?;
             Ok(0)
         }
         removed => removed.map(|()| bytes),
     }
 }
 
-/// Compresses `length` bytes into a new file, which survives a power loss then. Returns its size.
+/// Compresses `length` bytes into the file `to`, atomically and durably. Returns the file's size.
 ///
 /// # Errors
 /// The system's error.
-pub(super) fn compress(input: &mut impl Read, length: u64, to: &Path) -> io::Result<u64> {
-    let mut encoder = Encoder::new(create(to)?, LEVEL)?;
-    encoder.set_pledged_src_size(Some(length))?;
-    encoder.include_contentsize(true)?;
-    encoder.include_checksum(true)?;
-    io::copy(input, &mut encoder)?;
-    let output = encoder.finish()?;
-    output.sync_all()?;
+pub(super) fn compress(
+    input: &mut impl Read,
+    length: u64,
+    to: &Path,
+    staged: &Path,
+) -> io::Result<u64> {
+    let output = durable::replace(to, staged, durable::PRIVATE, |file| {
+        let mut encoder = Encoder::new(file, LEVEL)?;
+        encoder.set_pledged_src_size(Some(length))?;
+        encoder.include_contentsize(true)?;
+        encoder.include_checksum(true)?;
+        io::copy(input, &mut encoder)?;
+        encoder.finish().map(drop)
+    })?;
     Ok(output.metadata()?.len())
 }
 
-/// Creates a file that only its owner reads, or empties it.
-pub(super) fn create(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    options.open(path)
-}
-
-/// Gives a synced file its name, for good.
-pub(super) fn put(staged: &Path, path: &Path) -> io::Result<()> {
-    fs::rename(staged, path)?;
-    let directory = path.parent().filter(|above| !above.as_os_str().is_empty());
-    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+/// Creates an empty private file whose name carries the information.
+pub(super) fn create_marker(path: &Path) -> io::Result<()> {
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true);
+    options.mode(durable::PRIVATE).open(path).map(drop)
 }
 
 /// Deletes a segment. A missing file is not an error.
@@ -142,22 +141,6 @@ pub(super) fn put(staged: &Path, path: &Path) -> io::Result<()> {
 /// # Errors
 /// The system's error.
 pub(super) fn remove(directory: &Path, segment: u64) -> io::Result<()> {
-    remove_one(&segment_path(directory, segment))?;
-    remove_one(&sealed_path(directory, segment))
-}
-
-/// Deletes a file. A missing one is not an error.
-pub(super) fn remove_one(path: &Path) -> io::Result<()> {
-    if_present(fs::remove_file(path)).map(drop)
-}
-
-/// `None` if the file does not exist, for example because retention has just deleted it.
-///
-/// # Errors
-/// Any other error.
-pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
+    remove_if_present(&segment_path(directory, segment))?;
+    remove_if_present(&sealed_path(directory, segment))
 }

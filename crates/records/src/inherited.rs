@@ -2,13 +2,13 @@
 //! directory of the log of the node that keeps it.
 
 use std::{
-    fs::{self, DirBuilder},
+    fs,
     io::{self, Write as _},
-    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
 
 use chancery_credential::NodeNumber;
+use chancery_files::durable;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -127,12 +127,13 @@ impl InheritedLog {
     /// # Errors
     /// The system's error.
     pub fn write_receipt(&self, receipt: &Receipt) -> io::Result<()> {
-        (DirBuilder::new().recursive(true).mode(0o700)).create(&self.directory)?;
+        durable::create_private_directory(&self.directory)?;
         let staged = self.directory.join("handover.tmp");
-        let mut file = files::create(&staged)?;
-        file.write_all(&serde_json::to_vec(receipt)?)?;
-        file.sync_all()?;
-        files::put(&staged, &self.directory.join(RECEIPT))
+        let (path, json) = (self.directory.join(RECEIPT), serde_json::to_vec(receipt)?);
+        durable::replace(&path, &staged, durable::PRIVATE, |file| {
+            file.write_all(&json)
+        })
+        .map(drop)
     }
 
     /// Whether it has records to search.
@@ -166,8 +167,8 @@ impl InheritedLog {
         summing.secure(present.last().copied().unwrap_or(0))?;
         let previous = expired_through(directory)?.unwrap_or(0);
         let marker = |segment| LogFile::Expired(segment).path(directory);
-        files::create(&marker(previous))?;
-        files::put(&marker(previous), &marker(through.max(previous)))?;
+        files::create_marker(&marker(previous))?;
+        durable::rename(&marker(previous), &marker(through.max(previous)))?;
         (present.range(..=through)).try_for_each(|segment| files::remove(directory, *segment))
     }
 }
@@ -180,7 +181,7 @@ pub(crate) fn expired_through(directory: &Path) -> io::Result<Option<u64>> {
 /// The numbers of the entries that are named by a number and `suffix`, in ascending order.
 fn numbered(directory: &Path, suffix: &str) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
-    for entry in files::if_present(fs::read_dir(directory))?
+    for entry in durable::if_present(fs::read_dir(directory))?
         .into_iter()
         .flatten()
     {
@@ -195,7 +196,7 @@ fn numbered(directory: &Path, suffix: &str) -> io::Result<Vec<u64>> {
 
 /// A damaged receipt is read as a gap, until the node copies an intact one.
 fn receipt(directory: &Path) -> io::Result<Option<Receipt>> {
-    let bytes = files::if_present(fs::read(directory.join(RECEIPT)))?;
+    let bytes = durable::if_present(fs::read(directory.join(RECEIPT)))?;
     Ok(bytes.map(|bytes| {
         serde_json::from_slice(&bytes).unwrap_or(Receipt {
             complete: false,

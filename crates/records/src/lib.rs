@@ -68,7 +68,6 @@ mod writer;
 pub use archive::{Archived, archive, copied_at};
 pub use boot::BootId;
 pub use chancery_authority::{RecordsHead, SumsHead};
-pub use files::if_present;
 pub use find::{Filter, Found, find, is_agent};
 pub use format::{Cause, Gap};
 pub use inherited::{InheritedLog, LogFile, Receipt, inherited_directory, inherited_nodes};

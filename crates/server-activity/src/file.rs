@@ -2,14 +2,14 @@
 //! No token's validity depends on it.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, BufWriter, Write},
-    os::unix::fs::OpenOptionsExt,
     path::Path,
 };
 
 use chancery_activity::AgentActivity;
 use chancery_credential::SpiffeId;
+use chancery_files::durable;
 use chancery_machine::DiskSpace;
 use chancery_wire::peer as pb;
 use prost::Message;
@@ -39,25 +39,19 @@ pub(crate) fn save(
     pages: Pages<'_>,
 ) -> io::Result<()> {
     let staged = directory.join(STAGED);
-    let saved = write(&staged, directory, times, pages).and_then(|()| {
-        fs::rename(&staged, directory.join(FILE))?;
-        File::open(directory)?.sync_all()
-    });
-    if saved.is_err() {
-        let _ = fs::remove_file(&staged);
-    }
-    saved
+    durable::replace(&directory.join(FILE), &staged, durable::PRIVATE, |file| {
+        write(file, directory, times, pages)
+    })
+    .map(drop)
 }
 
 fn write(
-    staged: &Path,
+    file: &mut File,
     directory: &Path,
     times: &pb::ActivityTimes,
     pages: Pages<'_>,
 ) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let mut out = BufWriter::new(options.open(staged)?);
+    let mut out = BufWriter::new(file);
     out.write_all(&times.encode_length_delimited_to_vec())?;
     let mut after = None;
     loop {
@@ -73,7 +67,7 @@ fn write(
         };
         after = Some(last);
     }
-    out.into_inner()?.sync_all()
+    out.flush()
 }
 
 /// Reads the file; nothing if there is none.

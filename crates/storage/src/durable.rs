@@ -80,19 +80,9 @@ pub(crate) fn exists(path: &Path) -> bool {
 /// Replaces a file by `content`: temporary file, sync, rename, sync of the directory.
 pub(crate) fn replace_file(path: &Path, content: &[u8]) -> Result<()> {
     let temporary = path.with_extension("new");
-    let written = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(FILE_MODE)
-        .open(&temporary)
-        .and_then(|mut file| {
-            file.write_all(content)?;
-            file.sync_all()
-        });
-    written.map_err(Error::io(&temporary, "write"))?;
-    fs::rename(&temporary, path).map_err(Error::io(path, "move the file into place"))?;
-    sync_directory(path.parent().unwrap_or(path))
+    chancery_files::durable::replace(path, &temporary, FILE_MODE, |file| file.write_all(content))
+        .map(drop)
+        .map_err(Error::io(path, "write"))
 }
 
 /// The content of a small file; `None` when the file does not exist.

@@ -1,12 +1,12 @@
 //! The members that a client has learned, and the file that keeps them across restarts.
 
 use std::{
-    fs, io,
+    io::{self, Write as _},
     path::{Path, PathBuf},
 };
 
 use chancery_credential::ConsistencyToken;
-use chancery_files::{MAX_KEY_FILE, read};
+use chancery_files::{MAX_KEY_FILE, durable, read};
 use chancery_wire::v1;
 use serde::{Deserialize, Serialize};
 
@@ -97,13 +97,10 @@ impl MemberList {
         let text = toml::to_string(self).map_err(io::Error::other)?;
         let unique = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
         let temporary = path.with_extension(format!("{unique:016x}.tmp"));
-        let written = fs::write(&temporary, text)
-            .and_then(|()| fs::File::open(&temporary)?.sync_all())
-            .and_then(|()| fs::rename(&temporary, path));
-        if written.is_err() {
-            let _ = fs::remove_file(&temporary);
-        }
-        written
+        durable::replace(path, &temporary, 0o666, |file| {
+            file.write_all(text.as_bytes())
+        })
+        .map(drop)
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::{
     collections::BTreeSet,
-    fs::{self, DirBuilder, File},
+    fs::{self, File},
     io::{self, BufReader, Read},
-    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
 
 use chancery_authority::SumsHead;
+use chancery_files::durable::{self, if_present};
 use zstd::Decoder;
 
 use super::{
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     Damage, NotedHead, archive,
-    files::{compress, if_present, put},
+    files::compress,
     format::{Chain, Hash, Kind, NameKind, NameTable, Names, Piece, SumRow, SumsHeader},
 };
 
@@ -152,10 +152,9 @@ pub(super) fn write(directory: &Path, header: &SumsHeader, sums: &Sums) -> io::R
     let (bytes, hash) = encode(header, sums);
     let to = path(directory, header.file);
     let within = directory.join(SUMS_DIRECTORY);
-    (DirBuilder::new().recursive(true).mode(0o700)).create(&within)?;
+    durable::create_private_directory(&within)?;
     let staged = within.join("next.tmp");
-    compress(&mut bytes.as_slice(), bytes.len() as u64, &staged)?;
-    put(&staged, &to)?;
+    compress(&mut bytes.as_slice(), bytes.len() as u64, &to, &staged)?;
     Ok(SumsHead {
         file: header.file,
         hash,
@@ -214,8 +213,8 @@ fn row(sum: &HourSum, requests: u64, names: &mut NameTable) -> SumRow {
 pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<u64> {
     let numbers = numbers(from)?;
     if !numbers.is_empty() {
-        let within = to.join(SUMS_DIRECTORY);
-        (DirBuilder::new().recursive(true).mode(0o700)).create(within)?;
+        let within = to.join(ROLLUPS_DIRECTORY);
+        durable::create_private_directory(&within)?;
     }
     let mut bytes = 0;
     for number in numbers {

@@ -11,6 +11,8 @@ use std::{
     path::Path,
 };
 
+use chancery_files::durable::if_present;
+
 #[cfg(test)]
 pub(crate) use self::file::encode as encode_sums;
 pub use self::summing::ROLLUPS_KEEP_MS;
@@ -21,7 +23,7 @@ pub(super) use self::{
 };
 use super::{
     Damage,
-    files::{exists, if_present},
+    files::exists,
     walk::{NO_SEGMENTS, segments},
 };
 

@@ -3,9 +3,9 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, DirBuilder, File},
+    fs::{self, File},
     io::{self, Read as _, Seek as _, SeekFrom},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
@@ -13,9 +13,10 @@ use std::{
 
 use chancery_calls::{CALLS_DIRECTORY, CallLimits, LogCopy};
 use chancery_credential::NodeNumber;
+use chancery_files::durable::{self, if_present};
 use chancery_records::{
-    InheritedLog, LogFile, RECORDS_DIRECTORY, Receipt, RecordLimits, if_present,
-    inherited_directory, inherited_nodes,
+    InheritedLog, LogFile, RECORDS_DIRECTORY, Receipt, RecordLimits, inherited_directory,
+    inherited_nodes,
 };
 use chancery_wire::peer::{self, log_file::Kind};
 use parking_lot::Mutex;
@@ -225,7 +226,7 @@ impl LogStore {
                 LogFile::Segment(file.number).path(parent(&path)?),
             ))?;
         }
-        File::open(parent(&path)?)?.sync_all()?;
+        durable::sync_parent(&path)?;
         if file.kind() == Kind::Calls {
             self.call_log(node)?.add(file.number);
         }
@@ -252,6 +253,6 @@ fn create_directory(directory: &Path) -> io::Result<()> {
         return Ok(());
     }
     create_directory(parent(directory)?)?;
-    (DirBuilder::new().recursive(true).mode(0o700)).create(directory)?;
-    File::open(parent(directory)?)?.sync_all()
+    durable::create_private_directory(directory)?;
+    durable::sync_parent(directory)
 }

@@ -1,7 +1,8 @@
 //! The encrypted file of a persistent signing key. The key-encryption key is never stored with it.
 
 use std::{
-    fs, io,
+    fs,
+    io::{self, Write as _},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -11,8 +12,8 @@ use aws_lc_rs::{
     error::Unspecified,
     hkdf::{HKDF_SHA256, Salt},
 };
-use chancery_admission::{create_private_directory, rename_durably, write_new_private};
 use chancery_credential::{KeyId, Lineage, NodeNumber};
+use chancery_files::durable;
 use thiserror::Error;
 
 const DIRECTORY: &str = "lasting-issuers";
@@ -152,14 +153,13 @@ impl Files {
 
     /// Replaces the file of a key.
     pub(super) fn write(&self, key: KeyId, sealed: &[Sealed]) -> io::Result<()> {
-        create_private_directory(&self.0).map_err(io::Error::other)?;
-        let next = self.0.join("next.pem");
-        // Left by a process that was killed.
-        let _ = fs::remove_file(&next);
-        write_new_private(&next, to_pem(sealed).as_bytes()).map_err(io::Error::other)?;
-        rename_durably(&next, &self.path(key))?;
+        durable::create_private_directory(&self.0)?;
+        let staged = self.0.join("next.pem");
+        durable::replace(&self.path(key), &staged, durable::PRIVATE, |file| {
+            file.write_all(to_pem(sealed).as_bytes())
+        })?;
         // The directory itself may be new.
-        fs::File::open(self.0.join(".."))?.sync_all()
+        durable::sync_parent(&self.0)
     }
 
     /// Removes the files of other keys than these.

@@ -123,7 +123,7 @@ fn set_key_aside(home: &Path) -> Result<(), Failure> {
     for file in profiles.iter().chain([&key]).chain(&others) {
         let mut former = file.clone().into_os_string();
         former.push(".former");
-        match std::fs::rename(file, &former) {
+        match chancery_files::durable::rename(file, Path::new(&former)) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Err(
                     Failure::local(format_args!("`{}`: {error}", file.display()))
