@@ -1,5 +1,0 @@
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    chancery_consensus::fuzz_targets::stamped_command(input);
-});

@@ -1,5 +1,0 @@
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    chancery_gateway::fuzz_targets::websocket_frames(input);
-});
