@@ -227,22 +227,15 @@ mod tests {
     use std::{collections::BTreeSet, sync::Arc};
 
     use chancery_wire::v1::instance_service_server::{InstanceService, InstanceServiceServer};
-    use futures::StreamExt;
-    use hyper_util::rt::TokioIo;
     use parking_lot::Mutex;
-    use tokio::sync::mpsc;
-    use tokio_stream::wrappers::ReceiverStream;
-    use tonic::{
-        Request, Response, Status,
-        transport::{Channel, Endpoint, Server},
-    };
+    use tonic::{Request, Response, Status, service::Routes};
 
     use super::*;
-    use crate::endpoints::Endpoints;
+    use crate::fake_node::FakeNode;
 
     /// A node whose answers are lost, up to the last.
     #[derive(Clone, Default)]
-    struct FakeNode {
+    struct LossyInstances {
         /// The request ids of all tries.
         tries: Arc<Mutex<Vec<Vec<u8>>>>,
     }
@@ -251,7 +244,7 @@ mod tests {
     const LOST: usize = 10;
 
     #[tonic::async_trait]
-    impl InstanceService for FakeNode {
+    impl InstanceService for LossyInstances {
         async fn enrol(
             &self,
             request: Request<v1::EnrolRequest>,
@@ -269,68 +262,47 @@ mod tests {
             &self,
             _: Request<v1::EnrolByPlatformRequest>,
         ) -> Result<Response<v1::EnrolResponse>, Status> {
-            Err(Status::unimplemented("not of a test"))
+            Err(Status::unimplemented("not mocked"))
         }
 
         async fn add_enrolment(
             &self,
             _: Request<v1::AddEnrolmentRequest>,
         ) -> Result<Response<v1::AddEnrolmentResponse>, Status> {
-            Err(Status::unimplemented("not of a test"))
+            Err(Status::unimplemented("not mocked"))
         }
 
         async fn list(
             &self,
             _: Request<v1::ListInstancesRequest>,
         ) -> Result<Response<v1::ListInstancesResponse>, Status> {
-            Err(Status::unimplemented("not of a test"))
+            Err(Status::unimplemented("not mocked"))
         }
 
         async fn begin_run(
             &self,
             _: Request<v1::BeginRunRequest>,
         ) -> Result<Response<v1::BeginRunResponse>, Status> {
-            Err(Status::unimplemented("not of a test"))
+            Err(Status::unimplemented("not mocked"))
         }
 
         async fn end(
             &self,
             _: Request<v1::EndInstanceRequest>,
         ) -> Result<Response<v1::EndInstanceResponse>, Status> {
-            Err(Status::unimplemented("not of a test"))
+            Err(Status::unimplemented("not mocked"))
         }
-    }
-
-    /// A connection within this process.
-    fn channel(node: &FakeNode) -> Channel {
-        let (connections, accepted) = mpsc::channel(1);
-        let incoming = ReceiverStream::new(accepted).map(Ok::<_, std::io::Error>);
-        let service = InstanceServiceServer::new(node.clone());
-        tokio::spawn(
-            Server::builder()
-                .add_service(service)
-                .serve_with_incoming(incoming),
-        );
-        let connect = tower::service_fn(move |_| {
-            let connections = connections.clone();
-            async move {
-                let (ours, theirs) = tokio::io::duplex(1 << 16);
-                let accepted = connections.send(theirs).await;
-                accepted.map_err(std::io::Error::other)?;
-                Ok::<_, std::io::Error>(TokioIo::new(ours))
-            }
-        });
-        Endpoint::from_static("http://node").connect_with_connector_lazy(connect)
     }
 
     #[tokio::test]
     async fn an_enrolment_that_may_be_carried_out_is_repeated_under_one_request_id() {
-        let node = FakeNode::default();
+        let node = LossyInstances::default();
         let retry = RetryPolicy {
             deadline: Duration::from_millis(30),
             ..RetryPolicy::default()
         };
-        let client = Client::over(Endpoints::over(vec![channel(&node)]), retry);
+        let routes = Routes::new(InstanceServiceServer::new(node.clone()));
+        let client = FakeNode::serve(routes).client(retry);
         client.enrol(&drawn(), "a pod").await.unwrap();
         let tries = node.tries.lock();
         let ids: BTreeSet<_> = tries.iter().collect();

@@ -51,6 +51,8 @@ mod endpoints;
 mod enrolment;
 mod error;
 mod exchange;
+#[cfg(test)]
+mod fake_node;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 #[allow(

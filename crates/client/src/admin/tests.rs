@@ -10,13 +10,10 @@ use chancery_wire::{
 use parking_lot::Mutex;
 use prost::Message;
 use prost_types::FileDescriptorSet;
-use tonic::{
-    Request, Response, Status,
-    transport::{Endpoint, Server, server::TcpIncoming},
-};
+use tonic::{Request, Response, Status, service::Routes};
 
 use super::{agents, audit, cluster, gateways, principals, tokens};
-use crate::{Client, Error, Idempotence, RetryPolicy, draw_request_id, endpoints::Endpoints};
+use crate::{Client, Error, Idempotence, RetryPolicy, draw_request_id, fake_node::FakeNode};
 
 /// The RPCs that `methods!` does not declare, and the part of the SDK that calls each.
 const CALLED_ELSEWHERE: [(&str, &str); 15] = [
@@ -94,22 +91,18 @@ fn every_public_rpc_has_a_typed_call_of_its_messages() {
 
 /// A node that loses its first answers.
 #[derive(Clone)]
-struct FakeNode {
+struct LossyAudiences {
     lost: usize,
     /// The metadata of each request, and whether it said that it was sent before.
     received: Arc<Mutex<Vec<(v1::CommandMeta, bool)>>>,
 }
 
-impl FakeNode {
+impl LossyAudiences {
     fn losing(lost: usize) -> (Self, Client) {
         let received = Arc::default();
         let node = Self { lost, received };
-        let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let address = format!("http://{}", incoming.local_addr().unwrap());
-        let server = Server::builder().add_service(AudienceServiceServer::new(node.clone()));
-        tokio::spawn(server.serve_with_incoming(incoming));
-        let channel = Endpoint::from_shared(address).unwrap().connect_lazy();
-        let client = Client::over(Endpoints::over(vec![channel]), RetryPolicy::default());
+        let routes = Routes::new(AudienceServiceServer::new(node.clone()));
+        let client = FakeNode::serve(routes).client(RetryPolicy::default());
         (node, client)
     }
 
@@ -133,7 +126,7 @@ impl FakeNode {
 }
 
 #[tonic::async_trait]
-impl AudienceService for FakeNode {
+impl AudienceService for LossyAudiences {
     async fn put(
         &self,
         request: Request<v1::PutAudienceRequest>,
@@ -165,7 +158,7 @@ impl AudienceService for FakeNode {
 
 #[tokio::test]
 async fn a_read_is_retried_and_returns_the_response() {
-    let (_, client) = FakeNode::losing(1);
+    let (_, client) = LossyAudiences::losing(1);
     let min_revision = "echo".to_owned();
     let listed = client.list_audiences(v1::ListAudiencesRequest { min_revision });
     assert_eq!(listed.await.unwrap().audiences[0].audience, "echo");
@@ -173,7 +166,7 @@ async fn a_read_is_retried_and_returns_the_response() {
 
 #[tokio::test]
 async fn each_command_draws_one_request_id_for_all_its_retries() {
-    let (node, client) = FakeNode::losing(1);
+    let (node, client) = LossyAudiences::losing(1);
     for _ in 0..2 {
         client.put_audience(Default::default()).await.unwrap();
     }
@@ -187,7 +180,7 @@ async fn each_command_draws_one_request_id_for_all_its_retries() {
 
 #[tokio::test]
 async fn the_metadata_of_the_caller_is_kept_and_options_override_it() {
-    let (node, client) = FakeNode::losing(0);
+    let (node, client) = LossyAudiences::losing(0);
     let meta = crate::meta("in the request").unwrap();
     let request = v1::PutAudienceRequest {
         meta: meta.clone(),
@@ -218,7 +211,7 @@ async fn the_metadata_of_the_caller_is_kept_and_options_override_it() {
 
 #[tokio::test]
 async fn a_repeated_command_says_so_in_its_first_try() {
-    let (node, client) = FakeNode::losing(0);
+    let (node, client) = LossyAudiences::losing(0);
     let id = draw_request_id().unwrap();
     let command = client.put_audience(Default::default());
     command.repeat(id.clone()).await.unwrap();
@@ -228,7 +221,7 @@ async fn a_repeated_command_says_so_in_its_first_try() {
 
 #[tokio::test]
 async fn a_command_keeps_its_request_id_until_it_is_answered() {
-    let (node, client) = FakeNode::losing(1);
+    let (node, client) = LossyAudiences::losing(1);
     let call = crate::Call::from(client.put_audience(Default::default()));
     let mut failed_rounds = 0;
     let waits = |error: &Error| {

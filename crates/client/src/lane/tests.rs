@@ -15,15 +15,10 @@ use chancery_wire::v1::{
     token_service_server::{TokenService, TokenServiceServer},
 };
 use futures::{Stream, StreamExt, future::join_all};
-use hyper_util::rt::TokioIo;
-use tokio::sync::{Semaphore, mpsc};
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{
-    Code, Request, Response, Status, Streaming,
-    transport::{Endpoint, Server},
-};
+use tokio::sync::Semaphore;
+use tonic::{Code, Request, Response, Status, Streaming, service::Routes};
 
-use crate::{error::reason_of, lane::Lane};
+use crate::{error::reason_of, fake_node::FakeNode, lane::Lane};
 
 /// What an audience may ask the node to do instead of minting.
 const REFUSE: &str = "refuse";
@@ -31,7 +26,7 @@ const END: &str = "end";
 const SWAP: &str = "swap";
 
 #[derive(Clone)]
-struct FakeNode {
+struct MockTokens {
     alone: Arc<AtomicUsize>,
     streams: Arc<AtomicUsize>,
     /// Answers that may be given over streams.
@@ -39,7 +34,7 @@ struct FakeNode {
     takes_streams: bool,
 }
 
-impl FakeNode {
+impl MockTokens {
     /// A node that answers at once, and a lane to it.
     fn ready(takes_streams: bool) -> (Self, Arc<Lane>) {
         Self::answering(Semaphore::MAX_PERMITS, takes_streams)
@@ -52,24 +47,8 @@ impl FakeNode {
             answers: Arc::new(Semaphore::new(answers)),
             takes_streams,
         };
-        let (connections, accepted) = mpsc::channel(1);
-        let incoming = ReceiverStream::new(accepted).map(Ok::<_, std::io::Error>);
-        let service = TokenServiceServer::new(node.clone());
-        tokio::spawn(
-            Server::builder()
-                .add_service(service)
-                .serve_with_incoming(incoming),
-        );
-        let endpoint = Endpoint::from_static("http://node");
-        let channel = endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            let connections = connections.clone();
-            async move {
-                let (ours, theirs) = tokio::io::duplex(1 << 16);
-                let accepted = connections.send(theirs).await;
-                accepted.map_err(std::io::Error::other)?;
-                Ok::<_, std::io::Error>(TokioIo::new(ours))
-            }
-        }));
+        let routes = Routes::new(TokenServiceServer::new(node.clone()));
+        let channel = FakeNode::serve(routes).channel();
         (node, Arc::new(Lane::over(channel)))
     }
 
@@ -113,7 +92,7 @@ fn minted(audience: &str) -> MintResponse {
 }
 
 #[tonic::async_trait]
-impl TokenService for FakeNode {
+impl TokenService for MockTokens {
     async fn mint(&self, request: Request<MintRequest>) -> Result<Response<MintResponse>, Status> {
         self.alone.fetch_add(1, Ordering::Relaxed);
         Ok(Response::new(minted(&request.get_ref().audience)))
@@ -141,19 +120,19 @@ impl TokenService for FakeNode {
         &self,
         _: Request<ExchangeRequest>,
     ) -> Result<Response<MintResponse>, Status> {
-        Err(Status::unimplemented("not of a test"))
+        Err(Status::unimplemented("not mocked"))
     }
 
     async fn nonce(&self, _: Request<NonceRequest>) -> Result<Response<NonceResponse>, Status> {
-        Err(Status::unimplemented("not of a test"))
+        Err(Status::unimplemented("not mocked"))
     }
 
     async fn redeem(&self, _: Request<RedeemRequest>) -> Result<Response<VerifyResponse>, Status> {
-        Err(Status::unimplemented("not of a test"))
+        Err(Status::unimplemented("not mocked"))
     }
 
     async fn verify(&self, _: Request<VerifyRequest>) -> Result<Response<VerifyResponse>, Status> {
-        Err(Status::unimplemented("not of a test"))
+        Err(Status::unimplemented("not mocked"))
     }
 }
 
@@ -183,7 +162,7 @@ async fn begin(
 
 #[tokio::test]
 async fn a_mint_that_is_alone_opens_no_stream() {
-    let (node, lane) = FakeNode::ready(true);
+    let (node, lane) = MockTokens::ready(true);
     for _ in 0..3 {
         assert_eq!(mint(&lane, "a").await.unwrap(), "a");
     }
@@ -192,7 +171,7 @@ async fn a_mint_that_is_alone_opens_no_stream() {
 
 #[tokio::test]
 async fn the_mints_of_many_tasks_share_a_few_streams_and_each_gets_its_own_answer() {
-    let (node, lane) = FakeNode::ready(true);
+    let (node, lane) = MockTokens::ready(true);
     for _ in 0..3 {
         let audiences: Vec<String> = (0..2_000).map(|number| number.to_string()).collect();
         let mints = audiences.iter().map(|audience| mint(&lane, audience));
@@ -213,7 +192,7 @@ async fn the_mints_of_many_tasks_share_a_few_streams_and_each_gets_its_own_answe
 
 #[tokio::test]
 async fn a_refusal_answers_its_request_and_ends_nothing() {
-    let (node, lane) = FakeNode::ready(true);
+    let (node, lane) = MockTokens::ready(true);
     let audiences = ["a", "b", REFUSE, "c", REFUSE, "d"];
     for _ in 0..3 {
         let answers = join_all(audiences.map(|audience| mint(&lane, audience))).await;
@@ -232,7 +211,7 @@ async fn a_refusal_answers_its_request_and_ends_nothing() {
 
 #[tokio::test]
 async fn who_gives_up_disturbs_nobody() {
-    let (node, lane) = FakeNode::answering(0, true);
+    let (node, lane) = MockTokens::answering(0, true);
     // A first request in flight, so that all others share a stream.
     let mut waiting = vec![("first", begin(&lane, "first").await)];
     for audience in ["a", "b", "c", "d"] {
@@ -258,7 +237,7 @@ async fn who_gives_up_disturbs_nobody() {
 
 #[tokio::test]
 async fn a_stream_that_is_lost_loses_what_waits_and_the_next_is_opened() {
-    let (node, lane) = FakeNode::ready(true);
+    let (node, lane) = MockTokens::ready(true);
     let audiences = ["a", "b", END, "c"];
     let answers = join_all(audiences.map(|audience| mint(&lane, audience))).await;
     let codes: Vec<Code> = answers
@@ -275,7 +254,7 @@ async fn a_stream_that_is_lost_loses_what_waits_and_the_next_is_opened() {
 
 #[tokio::test]
 async fn a_node_that_answers_out_of_order_is_not_believed() {
-    let (_, lane) = FakeNode::ready(true);
+    let (_, lane) = MockTokens::ready(true);
     let audiences = ["a", SWAP, "b"];
     let answers = join_all(audiences.map(|audience| mint(&lane, audience))).await;
     assert_eq!(answers[0].as_ref().unwrap(), "a");
@@ -287,7 +266,7 @@ async fn a_node_that_answers_out_of_order_is_not_believed() {
 
 #[tokio::test]
 async fn where_no_stream_is_to_be_had_each_mint_goes_alone() {
-    let (node, lane) = FakeNode::ready(false);
+    let (node, lane) = MockTokens::ready(false);
     for _ in 0..2 {
         let answers = join_all((0..50).map(|_| mint(&lane, "a"))).await;
         assert!(answers.iter().all(Result::is_ok));

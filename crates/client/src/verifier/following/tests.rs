@@ -7,14 +7,12 @@ use std::{
 
 use chancery_credential::{Claims, ConsistencyToken, Lineage, Revision};
 use futures::{Stream, StreamExt, stream};
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status, Streaming, transport::Endpoint};
+use tonic::{Request, Response, Status, Streaming, service::Routes};
 
 use crate::{
     endpoints::Endpoints,
+    fake_node::FakeNode,
     retry::RetryPolicy,
     verifier::{
         fixture::{AUDIENCE, claims, token},
@@ -32,7 +30,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A node of a cluster whose issuer 1 was opened at revision 5.
 #[derive(Default)]
-struct FakeNode {
+struct MockFeed {
     revision: AtomicU64,
     /// When the connections last changed.
     connections: AtomicU64,
@@ -46,7 +44,7 @@ struct FakeNode {
     since: Mutex<String>,
 }
 
-impl FakeNode {
+impl MockFeed {
     fn at(revision: u64) -> Arc<Self> {
         let node = Self::default();
         node.revision.store(revision, Ordering::SeqCst);
@@ -112,7 +110,7 @@ impl FakeNode {
     }
 }
 
-struct Service(Arc<FakeNode>);
+struct Service(Arc<MockFeed>);
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -192,24 +190,12 @@ impl RevocationService for Service {
 }
 
 /// A connection within this process.
-fn channel(node: &Arc<FakeNode>) -> tonic::transport::Channel {
-    let (connections, accepted) = mpsc::channel::<std::io::Result<tokio::io::DuplexStream>>(4);
-    let server = tonic::transport::Server::builder()
-        .add_service(RevocationServiceServer::new(Service(node.clone())))
-        .serve_with_incoming(ReceiverStream::new(accepted));
-    tokio::spawn(server);
-    Endpoint::from_static("http://fake").connect_with_connector_lazy(tower::service_fn(move |_| {
-        let connections = connections.clone();
-        async move {
-            let (near, far) = tokio::io::duplex(64 * 1024);
-            let sent = connections.send(Ok(far)).await;
-            sent.map_err(|_| std::io::Error::other("the node is gone"))?;
-            Ok::<_, std::io::Error>(TokioIo::new(near))
-        }
-    }))
+fn channel(node: &Arc<MockFeed>) -> tonic::transport::Channel {
+    let service = RevocationServiceServer::new(Service(node.clone()));
+    FakeNode::serve(Routes::new(service)).channel()
 }
 
-fn verifier(nodes: &[Arc<FakeNode>]) -> Verifier {
+fn verifier(nodes: &[Arc<MockFeed>]) -> Verifier {
     let channels = nodes.iter().map(channel).collect();
     let endpoints = Arc::new(Endpoints::over(channels));
     let config = VerifierConfig {
@@ -242,7 +228,7 @@ fn minted_at(revision: u64) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_follows_a_node_that_answers_judges_by_itself() {
-    let node = FakeNode::at(20);
+    let node = MockFeed::at(20);
     let verifier = verifier(std::slice::from_ref(&node));
     verifier.ready(PATIENCE).await.unwrap();
     let ledger = Expectations::of(AUDIENCE.parse().unwrap());
@@ -269,7 +255,7 @@ async fn who_follows_a_node_that_answers_judges_by_itself() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_from_another_node_waits_for_a_node_that_lags() {
-    let node = FakeNode::at(20);
+    let node = MockFeed::at(20);
     let verifier = verifier(std::slice::from_ref(&node));
     verifier.ready(PATIENCE).await.unwrap();
     node.is_cut_off.store(true, Ordering::SeqCst);
@@ -290,7 +276,7 @@ async fn a_token_from_another_node_waits_for_a_node_that_lags() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_node_hears_goodbye_only_after_the_last_hold_is_dropped() {
-    let node = FakeNode::at(20);
+    let node = MockFeed::at(20);
     let verifier = verifier(std::slice::from_ref(&node));
     verifier.ready(PATIENCE).await.unwrap();
     let ledger = Expectations::of(AUDIENCE.parse().unwrap());
@@ -311,7 +297,7 @@ async fn the_node_hears_goodbye_only_after_the_last_hold_is_dropped() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_goes_back_is_left_and_counted() {
-    let nodes = [FakeNode::at(20), FakeNode::at(20)];
+    let nodes = [MockFeed::at(20), MockFeed::at(20)];
     let verifier = verifier(&nodes);
     verifier.ready(PATIENCE).await.unwrap();
     let [goes_back, other] = &nodes;
@@ -327,7 +313,7 @@ async fn a_node_that_goes_back_is_left_and_counted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_falls_silent_is_left_for_one_that_answers() {
-    let nodes = [FakeNode::at(20), FakeNode::at(20)];
+    let nodes = [MockFeed::at(20), MockFeed::at(20)];
     let verifier = verifier(&nodes);
     verifier.ready(PATIENCE).await.unwrap();
     let [silent, other] = &nodes;
@@ -353,7 +339,7 @@ async fn a_node_that_falls_silent_is_left_for_one_that_answers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_verifier_that_lacks_a_policy_does_not_acknowledge_it_and_goes_stale() {
-    let node = FakeNode::at(20);
+    let node = MockFeed::at(20);
     let verifier = verifier(std::slice::from_ref(&node));
     let gate = verifier.connections_gate();
     gate.set_applied(node.state().1.parse().ok());
