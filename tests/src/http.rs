@@ -1,44 +1,53 @@
-//! Plain HTTP requests, as programs on a node's own machine send them.
+//! Blocking plain-HTTP requests to local listeners, such as a node's admin port.
 
-use std::{
-    io::{BufRead, BufReader, Read, Write},
-    net::TcpStream,
-    time::Duration,
-};
+use std::{sync::mpsc, time::Duration};
 
-/// How long an answer may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+use reqwest::{Client, ClientBuilder, Method, redirect::Policy};
 
-/// Status and body of `GET path`; `None` without an answer.
+use crate::background::BACKGROUND;
+
+/// How long a response may take on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// An HTTP/1.1 client that uses no proxy, follows no redirect and reuses no connection.
+pub(crate) fn client() -> ClientBuilder {
+    Client::builder()
+        .no_proxy()
+        .http1_only()
+        .redirect(Policy::none())
+        .pool_max_idle_per_host(0)
+}
+
+/// The status and body of `GET path`, or `None` if the server does not respond.
 #[must_use]
 pub fn get(address: &str, path: &str) -> Option<(u16, String)> {
     send(address, &format!("GET {path}"), "")
 }
 
-/// Status and body of a request such as `POST path`, with a JSON text; `None` without an answer.
+/// Like [`get`], for a request such as `POST /path` with a JSON body, which may be empty.
 #[must_use]
 pub fn send(address: &str, request: &str, body: &str) -> Option<(u16, String)> {
-    let mut stream = TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
-    let mut request = format!("{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n");
+    let (method, path) = request.split_once(' ').unwrap();
+    let method: Method = method.parse().unwrap();
+    // An empty trust store avoids loading the system's certificates for each request.
+    let client = client()
+        .tls_certs_only([])
+        .timeout(TIMEOUT)
+        .build()
+        .unwrap();
+    let mut request = client.request(method, format!("http://{address}{path}"));
     if !body.is_empty() {
-        let length = body.len();
-        request += &format!("content-type: application/json\r\ncontent-length: {length}\r\n");
+        request = request
+            .header("content-type", "application/json")
+            .body(body.to_owned());
     }
-    request += &format!("\r\n{body}");
-    stream.write_all(request.as_bytes()).ok()?;
-    let mut answer = BufReader::new(stream);
-    let mut head = String::new();
-    while answer.read_line(&mut head).ok()? > 2 {}
-    let status = head.split(' ').nth(1)?.parse().ok()?;
-    let length = head.lines().find_map(|line| {
-        let (name, value) = line.split_once(':')?;
-        let is_length = name.eq_ignore_ascii_case("content-length");
-        is_length.then(|| value.trim().parse().ok())?
+    // `block_on` would panic when the caller is an async test.
+    let (sender, receiver) = mpsc::channel();
+    BACKGROUND.spawn(async move {
+        let response = request.send().await.ok()?;
+        let status = response.status().as_u16();
+        let body = response.text().await.ok()?;
+        sender.send((status, body)).ok()
     });
-    let mut body = String::new();
-    // Some servers keep the connection open, whatever they are asked.
-    let mut rest = answer.take(length.unwrap_or(u64::MAX));
-    rest.read_to_string(&mut body).ok()?;
-    Some((status, body))
+    receiver.recv().ok()
 }

@@ -1,12 +1,15 @@
-//! Fetches a page of a node over HTTPS, as any program would: trusting the root, with or without a
-//! client certificate.
+//! HTTPS requests to a node, with or without a client certificate.
+//!
+//! Ordinary requests use reqwest. Incomplete, pipelined and benchmarked requests are written
+//! directly to the TLS stream.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{net::IpAddr, sync::Arc};
 
 use chancery_client::Identity;
+use reqwest::{ClientBuilder, RequestBuilder};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
-    net::{TcpSocket, TcpStream},
+    net::TcpStream,
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
@@ -24,8 +27,8 @@ pub struct Answer {
 
 /// `GET path` at `api`.
 pub async fn get(api: &str, root: &str, identity: Option<&Identity>, path: &str) -> Answer {
-    let request = format!("GET {path} HTTP/1.0\r\nhost: {api}\r\n\r\n");
-    exchange(api, root, identity, &request).await
+    let client = client(root, identity).build().unwrap();
+    send(client.get(format!("https://{api}{path}"))).await
 }
 
 /// Posts a form to `path` at `api`.
@@ -47,21 +50,39 @@ pub async fn post_with(
     (path, headers): (&str, &str),
     form: &str,
 ) -> Answer {
-    exchange(
-        api,
-        root,
-        identity,
-        &form_request(api, (path, headers), form),
-    )
-    .await
+    let mut request = form_request(client(root, identity), api, path, form);
+    for header in headers.lines() {
+        let (name, value) = header.split_once(':').unwrap();
+        request = request.header(name, value.trim());
+    }
+    send(request).await
 }
 
-fn form_request(api: &str, (path, headers): (&str, &str), form: &str) -> String {
-    let length = form.len();
-    format!(
-        "POST {path} HTTP/1.0\r\nhost: {api}\r\ncontent-type: application/x-www-form-urlencoded\r\n\
-         content-length: {length}\r\n{headers}\r\n{form}"
-    )
+fn client(root: &str, identity: Option<&Identity>) -> ClientBuilder {
+    let config = Arc::unwrap_or_clone(tls::config(root, identity, &[]));
+    crate::http::client().tls_backend_preconfigured(config)
+}
+
+fn form_request(client: ClientBuilder, api: &str, path: &str, form: &str) -> RequestBuilder {
+    let request = client.build().unwrap().post(format!("https://{api}{path}"));
+    request
+        .header("content-type", "application/x-www-form-urlencoded")
+        .header("content-length", form.len())
+        .body(form.to_owned())
+}
+
+async fn send(request: RequestBuilder) -> Answer {
+    let response = request.send().await.unwrap();
+    let headers: Vec<_> = response
+        .headers()
+        .iter()
+        .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()))
+        .collect();
+    Answer {
+        status: response.status().as_u16(),
+        headers: headers.join("\r\n"),
+        body: String::from_utf8(response.bytes().await.unwrap().into()).unwrap(),
+    }
 }
 
 /// Announces a form of so many bytes and never sends it. Returns the answer.
@@ -174,43 +195,19 @@ pub async fn post_from(
     identity: Option<&Identity>,
     (path, form): (&str, &str),
 ) -> Answer {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind(SocketAddr::new(from, 0)).unwrap();
-    let tcp = socket.connect(api.parse().unwrap()).await.unwrap();
-    let request = form_request(api, (path, ""), form);
-    exchange_on(tcp, api, root, identity, &request).await
+    let client = client(root, identity).local_address(from);
+    send(form_request(client, api, path, form)).await
 }
 
 async fn connect(api: &str, root: &str, identity: Option<&Identity>) -> TlsStream<TcpStream> {
     let tcp = TcpStream::connect(api).await.unwrap();
-    secure(tcp, api, root, identity).await
-}
-
-async fn secure(
-    tcp: TcpStream,
-    api: &str,
-    root: &str,
-    identity: Option<&Identity>,
-) -> TlsStream<TcpStream> {
     let connector = TlsConnector::from(tls::config(root, identity, &[]));
     connector.connect(tls::name(api), tcp).await.unwrap()
 }
 
 /// Sends a request as it stands: HTTP/1.0, so that the answer ends with the connection.
 pub async fn exchange(api: &str, root: &str, identity: Option<&Identity>, request: &str) -> Answer {
-    let tcp = TcpStream::connect(api).await.unwrap();
-    exchange_on(tcp, api, root, identity, request).await
-}
-
-async fn exchange_on(
-    tcp: TcpStream,
-    api: &str,
-    root: &str,
-    identity: Option<&Identity>,
-    request: &str,
-) -> Answer {
-    let mut stream = secure(tcp, api, root, identity).await;
-    // HTTP/1.0: the body ends with the connection, unchunked.
+    let mut stream = connect(api, root, identity).await;
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = Vec::new();
     // This does not test whether the server closes TLS properly.

@@ -6,6 +6,7 @@
 
 pub mod agent;
 pub mod attacks;
+mod background;
 pub mod browser;
 pub mod bucket;
 pub mod calls;

@@ -1,10 +1,11 @@
-//! A TLS client configuration, with or without a certificate.
+//! TLS configurations for test clients and mock servers.
 
 use std::sync::Arc;
 
 use chancery_client::Identity;
+use rcgen::{Certificate, KeyPair};
 use rustls::{
-    ClientConfig, RootCertStore,
+    ClientConfig, RootCertStore, ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
 };
 
@@ -32,7 +33,28 @@ pub fn config(root: &str, identity: Option<&Identity>, protocols: &[&[u8]]) -> A
     Arc::new(config)
 }
 
-/// HTTP/2, RFC 9113 section 3.2.
+/// A mock server's configuration, which offers `protocols` (ALPN) in order of preference.
+pub(crate) fn server_config(
+    certificate: &Certificate,
+    key: &KeyPair,
+    protocols: &[&[u8]],
+) -> Arc<ServerConfig> {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.der().clone()], key)
+        .unwrap();
+    config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
+    Arc::new(config)
+}
+
+/// The ALPN identifier of HTTP/1.1.
+pub(crate) const HTTP1: &[u8] = b"http/1.1";
+
+/// The ALPN identifier of HTTP/2, RFC 9113 section 3.2.
 pub const HTTP2: &[u8] = b"h2";
 
 /// The name that a node's certificate must have: its address.

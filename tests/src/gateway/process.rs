@@ -15,8 +15,11 @@ use chancery_testing::free_port;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 
-use super::{BACKGROUND, Caller, read_to_end};
-use crate::{chancery::Build, cluster::Cluster, http::get, network::Proxies, until::until};
+use super::{Caller, read_to_end};
+use crate::{
+    background::BACKGROUND, chancery::Build, cluster::Cluster, http::get, network::Proxies,
+    until::until,
+};
 
 /// The number under which [`Proxies`] know all nodes, and that of any other process.
 const NODES: u8 = 1;

@@ -19,7 +19,7 @@ use hyper_util::{
 };
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
-use rustls::{ServerConfig, pki_types::PrivateKeyDer, server::Acceptor};
+use rustls::{ServerConfig, server::Acceptor};
 use tokio::{
     net::{TcpListener, TcpSocket, TcpStream},
     sync::watch,
@@ -29,10 +29,14 @@ use tokio_rustls::LazyConfigAcceptor;
 use tower::ServiceExt;
 
 use super::{
-    BACKGROUND, behaviour,
+    behaviour,
     socket::{Counted, Socket},
 };
-use crate::until::until;
+use crate::{
+    background::BACKGROUND,
+    tls::{HTTP1, HTTP2, server_config},
+    until::until,
+};
 
 /// The names that [`Upstream::flags`] maps to the server. They include every host of a preset, so
 /// that no test reaches a real provider.
@@ -152,26 +156,14 @@ impl Upstream {
         leaf.use_authority_key_identifier_extension = true;
         let certificate = leaf.signed_by(&key, &Issuer::new(ca, ca_key)).unwrap();
 
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let private_key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        let mut http1 = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_no_client_auth()
-            .with_single_cert(vec![certificate.der().clone()], private_key)
-            .unwrap();
-        let mut both = http1.clone();
-        http1.alpn_protocols = vec![b"http/1.1".to_vec()];
-        both.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-
         let _context = BACKGROUND.enter();
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let listener = socket.listen(4_096).unwrap();
         let state = Arc::<State>::default();
         let server = Server {
-            http1: http1.into(),
-            both: both.into(),
+            http1: server_config(&certificate, &key, &[HTTP1]),
+            both: server_config(&certificate, &key, &[HTTP2, HTTP1]),
             router,
             state: state.clone(),
         };
