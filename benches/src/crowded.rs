@@ -9,8 +9,8 @@ use chancery_tests::{
     agent::{OWNER, add_owner},
     chancery::succeed,
     cluster::{Cluster, TRUST_DOMAIN},
-    dice::Dice,
 };
+use fastrand::Rng;
 
 use crate::resident::resident_bytes;
 
@@ -82,11 +82,11 @@ impl Crowded {
 }
 
 fn crowd(agents: u32) -> impl Iterator<Item = AgentRecord> {
-    let mut dice = Dice::of(u64::from(agents));
+    let mut rng = Rng::with_seed(u64::from(agents));
     (0..agents).map(move |number| {
         let mut key = [0; 32];
         for part in key.chunks_mut(8) {
-            part.copy_from_slice(&dice.draw().to_be_bytes());
+            part.copy_from_slice(&rng.u64(..).to_be_bytes());
         }
         let path = format!("fleet/of-the-warehouse/worker-{number:08}");
         let id = format!("spiffe://{TRUST_DOMAIN}/{path}").parse().unwrap();

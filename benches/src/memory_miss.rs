@@ -2,7 +2,7 @@
 
 use std::{hint::black_box, time::Instant};
 
-use chancery_tests::dice::Dice;
+use fastrand::Rng;
 
 /// One cache line, which contains the position of the next read.
 #[repr(align(64))]
@@ -21,8 +21,9 @@ impl Walk {
     /// A walk through all lines, in an order that the processor cannot predict.
     #[must_use]
     pub fn new() -> Self {
-        let mut dice = Dice::of(1);
-        let order = dice.shuffled((0..LINES).collect());
+        let mut rng = Rng::with_seed(1);
+        let mut order: Vec<_> = (0..LINES).collect();
+        rng.shuffle(&mut order);
         let mut lines = vec![Line(0); order.len()];
         for (at, next) in order.iter().zip(order.iter().cycle().skip(1)) {
             lines[position(*at)] = Line(*next);

@@ -6,7 +6,7 @@ use chancery_credential::{Claims, IssuerNumber, KeyId, Revision, TokenId};
 use chancery_revocation::{
     Change, Facts, Limits, Verdict, View, judge_facts, judge_facts_together,
 };
-use chancery_tests::dice::Dice;
+use fastrand::Rng;
 
 use crate::{
     claims, key, now,
@@ -44,15 +44,15 @@ impl Revoked {
     #[must_use]
     pub fn of(count: u32) -> Self {
         let view = view(10_000);
-        let dice = || Dice::of(u64::from(count) + 1);
-        let mut first = dice();
+        let rng = || Rng::with_seed(u64::from(count) + 1);
+        let mut first = rng();
         // Made before the measurement begins, since these ids are not part of the view.
         let revoked = (0..count).take(TOKENS).map(|_| id(&mut first)).collect();
-        let mut dice = dice();
+        let mut rng = rng();
         settle();
         let before = resident_bytes("self");
         for at in 0..count {
-            let (revision, token) = (Revision(3 + u64::from(at)), id(&mut dice));
+            let (revision, token) = (Revision(3 + u64::from(at)), id(&mut rng));
             view.publish_changes(revision, &[Change::TokenRevoked(token)]);
         }
         view.publish_revision(Revision(3 + u64::from(count)));
@@ -63,7 +63,7 @@ impl Revoked {
             bytes_each: (grown + KEPT_FOR_WATCHERS) / f64::from(count.max(1)),
             key_id: key().public().key_id(),
             claims: [claims().rev, Revision(1)].map(|rev| Claims { rev, ..claims() }),
-            in_force: (0..TOKENS).map(|_| id(&mut dice)).collect(),
+            in_force: (0..TOKENS).map(|_| id(&mut rng)).collect(),
             revoked,
         }
     }
@@ -209,10 +209,10 @@ fn each(began: Instant) -> f64 {
     began.elapsed().as_secs_f64() * 1e9 / TOKENS as f64
 }
 
-fn id(dice: &mut Dice) -> TokenId {
+fn id(rng: &mut Rng) -> TokenId {
     let mut random = [0; 12];
     let (head, tail) = random.split_at_mut(8);
-    head.copy_from_slice(&dice.draw().to_be_bytes());
-    tail.copy_from_slice(&dice.draw().to_be_bytes()[..4]);
+    head.copy_from_slice(&rng.u64(..).to_be_bytes());
+    tail.copy_from_slice(&rng.u64(..).to_be_bytes()[..4]);
     TokenId::new(IssuerNumber(1), random)
 }

@@ -14,7 +14,6 @@ pub mod chancery;
 pub mod cluster;
 pub mod collector;
 pub mod delegation;
-pub mod dice;
 pub mod enrolment;
 pub mod flood;
 pub mod gateway;

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use crate::dice::Dice;
+use fastrand::Rng;
 
 /// A kind of fault. The affected nodes are chosen when it happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -156,23 +156,23 @@ pub struct Step {
 /// The faults of a round: one in rotation, so that each occurs, and others at random.
 #[must_use]
 pub fn plan(round: u64, steps: usize) -> Vec<Step> {
-    let mut dice = Dice::of(round);
+    let mut rng = Rng::with_seed(round);
     let in_rotation = FAULTS[usize::try_from(round % FAULTS.len() as u64).unwrap()];
     let mut faults = vec![in_rotation];
-    faults.extend((1..steps).map(|_| dice.one(&SHORT)));
-    let faults = dice.shuffled(faults);
+    faults.extend((1..steps).map(|_| rng.choice(SHORT).unwrap()));
+    rng.shuffle(&mut faults);
     faults
         .into_iter()
         .map(|fault| Step {
             fault,
             // A pause has to be longer than F.
-            hold: Duration::from_millis(2_500 + dice.below(2_500))
+            hold: Duration::from_millis(rng.u64(2_500..5_000))
                 + if fault.is_unfit() {
                     LONG
                 } else {
                     Duration::ZERO
                 },
-            rest: Duration::from_millis(500 + dice.below(1_500)),
+            rest: Duration::from_millis(rng.u64(500..2_000)),
         })
         .collect()
 }

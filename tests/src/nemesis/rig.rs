@@ -3,6 +3,7 @@
 use std::{io::Write, sync::Arc, time::Duration};
 
 use chancery_client::{Client, draw_request_id, v1};
+use fastrand::Rng;
 use futures::future::join_all;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -15,7 +16,6 @@ use super::{
 use crate::{
     agent::{Agent, OWNER, register},
     cluster::Cluster,
-    dice::Dice,
     network::Network,
     node::Node,
     preload::{SlowDisk, WallClock, compile},
@@ -97,10 +97,10 @@ impl Rig {
 
     /// Makes something fail for `hold`. Returns a description.
     pub async fn inflict(&mut self, fault: Fault, hold: Duration, seed: u64) -> String {
-        let mut dice = Dice::of(seed ^ ((fault as u64) << 32));
+        let mut rng = Rng::with_seed(seed ^ ((fault as u64) << 32));
         let all: Vec<usize> = (0..self.cluster.nodes.len()).collect();
         let leader = self.cluster.leader(&all).await;
-        let any = dice.one(&all);
+        let any = *rng.choice(&all).unwrap();
         self.recorder.disturbed();
         let description = match fault {
             Fault::LeaderCutOff => {
@@ -120,7 +120,7 @@ impl Rig {
                 self.hold_and_heal(any, hold).await
             }
             Fault::LinkCut => {
-                let other = (any + 1 + dice.position(all.len() - 1)) % all.len();
+                let other = (any + 1 + rng.usize(..all.len() - 1)) % all.len();
                 self.cut(any, other);
                 self.cut(other, any);
                 self.hold_and_heal(any, hold).await
@@ -134,26 +134,27 @@ impl Rig {
             Fault::DiskFull => self.disk_full(any, hold).await,
             Fault::ClockStepped => {
                 // From what the cluster tolerates to far beyond it.
-                let off = Duration::from_millis(dice.one(&[900, 2_500, 30_000, 7_200_000]));
-                self.clocks[any].set(off, dice.chance(50));
+                let off =
+                    Duration::from_millis(rng.choice([900, 2_500, 30_000, 7_200_000]).unwrap());
+                self.clocks[any].set(off, rng.bool());
                 self.hold_and_heal(any, hold).await
             }
             Fault::LeaderKilledInRotation => {
                 let operator = self.cluster.operator();
                 let rotating = tokio::spawn(async move { rotate(&operator).await });
-                tokio::time::sleep(Duration::from_millis(dice.below(120))).await;
+                tokio::time::sleep(Duration::from_millis(rng.u64(..120))).await;
                 let description = self.killed(leader, hold).await;
                 let _ = rotating.await;
                 description
             }
-            Fault::LeaderKilledInMembershipChange => self.membership(leader, hold, &mut dice).await,
+            Fault::LeaderKilledInMembershipChange => self.membership(leader, hold, &mut rng).await,
             Fault::LeaderKilledInSnapshotInstall => self.install(hold).await,
             Fault::LeaderLosesLargePackets => self.lose_large_packets(leader, hold).await,
             Fault::LeaderDiskHangs => self.disk_hangs(leader, hold).await,
             Fault::DisksSlow => self.disks_slow(hold).await,
             Fault::DisksFillTogether => self.disks_fill_together(hold).await,
             Fault::Flood => self.flood(hold).await,
-            Fault::ClocksStepped => self.most_clocks_stepped(hold, &mut dice).await,
+            Fault::ClocksStepped => self.most_clocks_stepped(hold, &mut rng).await,
         };
         self.recorder.disturbed();
         format!("{fault} ({description})")
@@ -280,12 +281,12 @@ impl Rig {
     }
 
     /// Makes the last node a voter or a learner, and kills the leader meanwhile.
-    async fn membership(&mut self, leader: usize, hold: Duration, dice: &mut Dice) -> String {
+    async fn membership(&mut self, leader: usize, hold: Duration, rng: &mut Rng) -> String {
         let number = self.cluster.nodes.len() as u64;
         let votes = self.votes(leader, number).await;
         let operator = self.cluster.operator();
         let changing = tokio::spawn(async move { change_seat(&operator, number, !votes).await });
-        tokio::time::sleep(Duration::from_millis(dice.below(200))).await;
+        tokio::time::sleep(Duration::from_millis(rng.u64(..200))).await;
         let description = self.killed(leader, hold).await;
         let _ = changing.await;
         let operator = self.cluster.operator();

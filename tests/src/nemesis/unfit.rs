@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use fastrand::Rng;
+
 use super::rig::{Rig, number};
-use crate::{dice::Dice, flood::Flood, network::Network, small_disk::SmallDisk};
+use crate::{flood::Flood, network::Network, small_disk::SmallDisk};
 
 /// Less than a node reserves for stops on a small disk.
 const LEFT_MIB: u64 = 20;
@@ -61,8 +63,8 @@ impl Rig {
         "all".to_owned()
     }
 
-    pub(super) async fn most_clocks_stepped(&self, hold: Duration, dice: &mut Dice) -> String {
-        let ahead = dice.chance(50);
+    pub(super) async fn most_clocks_stepped(&self, hold: Duration, rng: &mut Rng) -> String {
+        let ahead = rng.bool();
         for clock in &self.clocks[..2] {
             clock.set(HOUR, ahead);
         }

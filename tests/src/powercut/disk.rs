@@ -13,8 +13,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use fastrand::Rng;
+
 use super::journal::Call;
-use crate::dice::Dice;
 
 const SECTOR: usize = 512;
 const PAGE: usize = 4096;
@@ -293,10 +294,10 @@ impl Disk {
 
     /// Writes to `target`, which must not exist, what the disk could contain after a power loss
     /// now.
-    pub fn cut(&self, target: &Path, dice: &mut Dice) -> Lost {
+    pub fn cut(&self, target: &Path, rng: &mut Rng) -> Lost {
         let mut lost = Lost::default();
         let mut files = HashMap::new();
-        self.cut_directory(self.root, target, dice, &mut files, &mut lost);
+        self.cut_directory(self.root, target, rng, &mut files, &mut lost);
         lost
     }
 
@@ -304,7 +305,7 @@ impl Disk {
         &self,
         id: Id,
         target: &Path,
-        dice: &mut Dice,
+        rng: &mut Rng,
         files: &mut HashMap<Id, PathBuf>,
         lost: &mut Lost,
     ) {
@@ -312,7 +313,7 @@ impl Disk {
             unreachable!("only directories have names");
         };
         fs::create_dir(target).unwrap();
-        let kept = dice.position(names.pending.len() + 1);
+        let kept = rng.usize(..=names.pending.len());
         lost.names += names.pending.len() - kept;
         let mut left = names.durable.clone();
         for change in &names.pending[..kept] {
@@ -321,11 +322,11 @@ impl Disk {
         for (name, id) in left {
             let path = target.join(name);
             match &self.nodes[id] {
-                Node::Directory { .. } => self.cut_directory(id, &path, dice, files, lost),
+                Node::Directory { .. } => self.cut_directory(id, &path, rng, files, lost),
                 Node::File(file) => match files.get(&id) {
                     Some(other) => fs::hard_link(other, &path).unwrap(),
                     None => {
-                        fs::write(&path, cut_file(file, dice, lost)).unwrap();
+                        fs::write(&path, cut_file(file, rng, lost)).unwrap();
                         self.set_mode(id, &path);
                         files.insert(id, path);
                     }
@@ -341,13 +342,13 @@ impl Disk {
 }
 
 /// The durable bytes, with all, none or some of the later writes.
-fn cut_file(file: &WriteBack<Vec<u8>, Change>, dice: &mut Dice, lost: &mut Lost) -> Vec<u8> {
+fn cut_file(file: &WriteBack<Vec<u8>, Change>, rng: &mut Rng, lost: &mut Lost) -> Vec<u8> {
     let mut content = file.durable.clone();
     let pending = &file.pending;
-    let kept = match dice.below(4) {
+    let kept = match rng.u64(..4) {
         0 => 0,
         1 => pending.len(),
-        _ => dice.position(pending.len() + 1),
+        _ => rng.usize(..=pending.len()),
     };
     for change in &pending[..kept] {
         change.apply(&mut content);
@@ -355,23 +356,23 @@ fn cut_file(file: &WriteBack<Vec<u8>, Change>, dice: &mut Dice, lost: &mut Lost)
     if kept < pending.len() {
         lost.files += 1;
         lost.writes += pending.len() - kept;
-        tear(&pending[kept], &mut content, dice);
-        if dice.chance(30) {
-            extend(&pending[kept..], &mut content, dice);
+        tear(&pending[kept], &mut content, rng);
+        if rng.u8(..100) < 30 {
+            extend(&pending[kept..], &mut content, rng);
         }
     }
-    if dice.chance(30) {
-        punch(&file.durable, &mut content, dice, lost);
+    if rng.u8(..100) < 30 {
+        punch(&file.durable, &mut content, rng, lost);
     }
     content
 }
 
 /// Applies the first sectors of a write.
-fn tear(change: &Change, content: &mut Vec<u8>, dice: &mut Dice) {
+fn tear(change: &Change, content: &mut Vec<u8>, rng: &mut Rng) {
     let Change::Write { offset, bytes } = change else {
         return;
     };
-    let end = offset + dice.position(bytes.len() + 1);
+    let end = offset + rng.usize(..=bytes.len());
     let end = end / SECTOR * SECTOR;
     if end > *offset {
         put(content, *offset, &bytes[..end - offset]);
@@ -379,23 +380,23 @@ fn tear(change: &Change, content: &mut Vec<u8>, dice: &mut Dice) {
 }
 
 /// Extends the file with zeros: its size reached the disk, and its bytes did not.
-fn extend(missing: &[Change], content: &mut Vec<u8>, dice: &mut Dice) {
+fn extend(missing: &[Change], content: &mut Vec<u8>, rng: &mut Rng) {
     let sizes = missing.iter().map(|change| match change {
         Change::Write { offset, bytes } => offset + bytes.len(),
         Change::Size(size) => *size,
     });
     let most = sizes.max().unwrap_or(0);
     if most > content.len() {
-        let size = content.len() + dice.position(most - content.len() + 1);
+        let size = content.len() + rng.usize(..=most - content.len());
         content.resize(size, 0);
     }
 }
 
 /// Replaces some pages after the durable ones by zeros.
-fn punch(durable: &[u8], content: &mut [u8], dice: &mut Dice, lost: &mut Lost) {
+fn punch(durable: &[u8], content: &mut [u8], rng: &mut Rng, lost: &mut Lost) {
     let first = durable.len().div_ceil(PAGE);
     for page in first..content.len() / PAGE {
-        if dice.chance(15) {
+        if rng.u8(..100) < 15 {
             content[page * PAGE..(page + 1) * PAGE].fill(0);
             lost.holes += 1;
         }

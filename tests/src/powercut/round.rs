@@ -10,6 +10,7 @@ use std::{
 };
 
 use chancery_credential::TokenId;
+use fastrand::Rng;
 use futures::future::join_all;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,6 @@ use super::{Disk, Lost, journal};
 use crate::{
     chancery::run,
     cluster::Cluster,
-    dice::Dice,
     history::{Deed, History, Moment, Place, Violation},
     nemesis::{
         load::{Load, Pace},
@@ -195,22 +195,22 @@ impl Rig {
     pub async fn round(&mut self, round: u64) -> (Counts, Vec<Violation>) {
         self.round = round;
         let began = Moment::now();
-        let mut dice = Dice::of(round);
+        let mut rng = Rng::with_seed(round);
         let first = SESSIONS * u32::try_from(round % 1_000_000).unwrap();
         let before = self.history.operations.len();
         let recorder = Arc::new(Recorder::beginning_at(first));
         let name = format!("round-{round}/");
         let load = Load::set_up_named(&self.cluster, recorder.clone(), PACE, &name).await;
         let mut tasks = load.begin(round);
-        tokio::time::sleep(Duration::from_millis(1_500 + dice.below(3_500))).await;
+        tokio::time::sleep(Duration::from_millis(rng.u64(1_500..5_000))).await;
 
-        let all = dice.chance(70);
+        let all = rng.u8(..100) < 70;
         let cut = if all {
             (0..NODES).collect()
         } else {
-            vec![dice.position(NODES)]
+            vec![rng.usize(..NODES)]
         };
-        let lost = self.cut(&cut, &mut dice);
+        let lost = self.cut(&cut, &mut rng);
         if !all {
             // The other nodes are a majority.
             tokio::time::sleep(Duration::from_millis(500)).await;
@@ -250,7 +250,7 @@ impl Rig {
 
     /// Cuts the power of these nodes at the same time, and replaces their directories by what their
     /// disks then contain.
-    fn cut(&mut self, positions: &[usize], dice: &mut Dice) -> Lost {
+    fn cut(&mut self, positions: &[usize], rng: &mut Rng) -> Lost {
         for position in positions {
             self.cluster.nodes[*position].signal(Signal::KILL);
         }
@@ -263,7 +263,7 @@ impl Rig {
             }
             let directory = self.cluster.nodes[*position].directory();
             let target = directory.with_extension("cut");
-            lost.add(&self.disks[*position].cut(&target, dice));
+            lost.add(&self.disks[*position].cut(&target, rng));
             // Kept until the next power loss, to investigate a failure.
             let before = directory.with_extension("before");
             let _ = fs::remove_dir_all(&before);

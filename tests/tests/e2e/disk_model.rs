@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use chancery_tests::{
-    dice::Dice,
-    powercut::{Disk, Lost, journal::Call},
-};
+use chancery_tests::powercut::{Disk, Lost, journal::Call};
+use fastrand::Rng;
 use tempfile::TempDir;
 
 /// The number of simulated power losses in each test.
@@ -74,7 +72,7 @@ impl Rig {
         let mut found = BTreeSet::new();
         for seed in 0..SEEDS {
             let target = self.home.path().join(format!("cut-{seed}"));
-            let lost = self.disk.cut(&target, &mut Dice::of(seed));
+            let lost = self.disk.cut(&target, &mut Rng::with_seed(seed));
             found.insert(inspect(&target, lost));
             fs::remove_dir_all(&target).unwrap();
         }

@@ -15,10 +15,10 @@ use chancery_tests::{
     agent::{Agent, OWNER, mint, register},
     chancery::run,
     cluster::Cluster,
-    dice::Dice,
     history::Moment,
     trace::files,
 };
+use fastrand::Rng;
 use serde_json::Value;
 
 /// How long a process may take to refuse or to serve, on a busy machine.
@@ -212,7 +212,7 @@ fn flips() -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_never_serves_data_with_a_flipped_bit() {
     let mut rig = Rig::set_up().await;
-    let mut dice = Dice::of(4);
+    let mut rng = Rng::with_seed(4);
     let kinds = rig.kinds();
     for needed in [
         "log: WAL",
@@ -230,13 +230,13 @@ async fn a_node_never_serves_data_with_a_flipped_bit() {
     let mut silent = Vec::new();
     for (kind, files) in kinds {
         for _ in 0..flips() {
-            let below = &files[dice.position(files.len())];
+            let below = &files[rng.usize(..files.len())];
             let length = fs::metadata(rig.pristine.join(below)).unwrap().len();
             if length == 0 {
                 println!("{kind:24} {} is empty", below.display());
                 continue;
             }
-            let bit = usize::try_from(dice.below(length * 8)).unwrap();
+            let bit = usize::try_from(rng.u64(..length * 8)).unwrap();
             let reaction = rig.flip(below, bit).await;
             println!("{kind:24} {} bit {bit}: {reaction:?}", below.display());
             match reaction {

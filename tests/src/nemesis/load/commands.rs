@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_client::{draw_request_id, v1};
+use fastrand::Rng;
 use futures::stream::{FuturesUnordered, StreamExt};
 use v1::{
     agent_service_client::AgentServiceClient, revocation_service_client::RevocationServiceClient,
@@ -11,7 +12,6 @@ use v1::{
 use super::{FICKLE_OWNER, Load, MintedToken, push_bounded};
 use crate::{
     agent::{Agent, OWNER},
-    dice::Dice,
     history::{Deed, Operation, Outcome, Subject, Verb},
     nemesis::recorder::{Session, TimedCall, outcome},
 };
@@ -60,14 +60,14 @@ impl Load {
 
     /// Revokes single tokens, and now and then all tokens of a subject.
     pub(super) async fn revoke_on(self: Arc<Self>, seed: u64) {
-        let mut dice = Dice::of(seed);
-        let session = self.operator_over_all(dice.position(self.apis.len()));
+        let mut rng = Rng::with_seed(seed);
+        let session = self.operator_over_all(rng.usize(..self.apis.len()));
         let mut pace = Self::pace(self.pace.revoke * 2);
         while !self.recorder.is_over() {
             pace.tick().await;
             let token = self.in_force.lock().unwrap().pop_back();
             let Some(token) = token else { continue };
-            match dice.below(6) {
+            match rng.u64(..6) {
                 0 => {
                     let subject = Subject::Agent(token.agent.clone());
                     self.add_revoked(token);
@@ -224,9 +224,9 @@ impl Load {
         let caller = &self.fickle[position];
         let subject = Subject::Agent(caller.agent.id.clone());
         let session = self.operator_over_all(position);
-        let mut dice = Dice::of(seed ^ ((position as u64) << 8));
+        let mut rng = Rng::with_seed(seed ^ ((position as u64) << 8));
         while !self.recorder.is_over() {
-            pause(&mut dice).await;
+            pause(&mut rng).await;
             let request = v1::SuspendRequest {
                 meta: meta(v1::Wait::Nodes),
                 subject: wire(&subject),
@@ -240,7 +240,7 @@ impl Load {
             let suspended = outcome(&tried.answer, |answer| answer.committed.clone());
             let deed = (subject.clone(), Verb::Suspend, suspended);
             self.note_end(&session, tried, deed, v1::Wait::Nodes).await;
-            pause(&mut dice).await;
+            pause(&mut rng).await;
             let request = v1::ResumeRequest {
                 meta: meta(v1::Wait::Committed),
                 subject: wire(&subject),
@@ -261,8 +261,8 @@ impl Load {
     }
 }
 
-async fn pause(dice: &mut Dice) {
-    tokio::time::sleep(Duration::from_millis(100 + dice.below(900))).await;
+async fn pause(rng: &mut Rng) {
+    tokio::time::sleep(Duration::from_millis(rng.u64(100..1_000))).await;
 }
 
 fn meta(wait: v1::Wait) -> Option<v1::CommandMeta> {

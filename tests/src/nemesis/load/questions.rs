@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_client::{Error, v1};
+use fastrand::Rng;
 use v1::{
     agent_service_client::AgentServiceClient, cluster_service_client::ClusterServiceClient,
     revocation_service_client::RevocationServiceClient, token_service_client::TokenServiceClient,
@@ -12,7 +13,6 @@ use v1::{
 use super::{Load, MintedToken, PATIENT};
 use crate::{
     agent::AUDIENCE,
-    dice::Dice,
     history::{Deed, Registration, Report, Seen},
     nemesis::recorder::{Session, revision},
 };
@@ -20,23 +20,23 @@ use crate::{
 impl Load {
     pub(super) async fn check_on(self: Arc<Self>, position: usize, seed: u64) {
         let session = self.operator_at(position);
-        let mut dice = Dice::of(seed);
+        let mut rng = Rng::with_seed(seed);
         let mut pace = Self::pace(self.pace.check);
         while !self.recorder.is_over() {
             pace.tick().await;
-            if let Some(token) = self.choose(&mut dice) {
-                self.check(&session, token, dice.chance(50)).await;
+            if let Some(token) = self.choose(&mut rng) {
+                self.check(&session, token, rng.bool()).await;
             }
         }
     }
 
     /// One of the tokens revoked last, or any other.
-    pub(super) fn choose(&self, dice: &mut Dice) -> Option<MintedToken> {
+    pub(super) fn choose(&self, rng: &mut Rng) -> Option<MintedToken> {
         let pools = [&self.revoked, &self.in_force];
-        let pool = pools[usize::from(dice.chance(40))].lock().unwrap();
+        let pool = pools[usize::from(rng.u8(..100) < 40)].lock().unwrap();
         let last = pool.len().checked_sub(1)?;
         // The tokens revoked last are checked most often.
-        let back = dice.position(pool.len()).min(dice.position(pool.len()));
+        let back = rng.usize(..pool.len()).min(rng.usize(..pool.len()));
         pool.get(last - back).cloned()
     }
 

@@ -4,11 +4,11 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_client::{Expectations, Proof, Rejected, Verifier, VerifierConfig};
+use fastrand::Rng;
 
 use super::{IMPATIENT, Load};
 use crate::{
     agent::AUDIENCE,
-    dice::Dice,
     history::{Deed, Moment, Operation, Place, Seen},
 };
 
@@ -27,11 +27,11 @@ impl Load {
         let verifier = Verifier::follow(&client, config);
         let expected = Expectations::of(AUDIENCE.parse().unwrap());
         let session = self.recorder.session();
-        let mut dice = Dice::of(seed);
+        let mut rng = Rng::with_seed(seed);
         let mut pace = Self::pace(self.pace.check);
         while !self.recorder.is_over() {
             pace.tick().await;
-            let Some(token) = self.choose(&mut dice) else {
+            let Some(token) = self.choose(&mut rng) else {
                 continue;
             };
             let proof = Proof {

@@ -3,7 +3,8 @@
 use std::{fmt, time::Duration};
 
 use chancery_client::v1;
-use chancery_tests::{dice::Dice, history::Moment};
+use chancery_tests::history::Moment;
+use fastrand::Rng;
 use rustix::process::Signal;
 
 use crate::{
@@ -62,9 +63,9 @@ pub struct Measurements {
 pub async fn run(scene: &mut Scene, kind: Kind, count: usize) -> Measurements {
     let (mut last, mut in_verifiers, mut answers) = (Vec::new(), Vec::new(), Vec::new());
     let mut measured = Measurements::default();
-    let mut dice = Dice::of(kind as u64);
+    let mut rng = Rng::with_seed(kind as u64);
     for _ in 0..count {
-        let one = measure_one(scene, kind, &mut dice).await;
+        let one = measure_one(scene, kind, &mut rng).await;
         last.push(one.last.since(one.sent));
         in_verifiers.push(one.last_in_verifiers.since(one.sent));
         answers.push(one.answered.since(one.sent));
@@ -87,11 +88,11 @@ struct Measurement {
     enforced: bool,
 }
 
-async fn measure_one(scene: &mut Scene, kind: Kind, dice: &mut Dice) -> Measurement {
+async fn measure_one(scene: &mut Scene, kind: Kind, rng: &mut Rng) -> Measurement {
     let target = scene.aim().await;
     let all: Vec<usize> = (0..NODES).collect();
     let leader = scene.cluster.leader(&all).await;
-    let other = (leader + 1 + dice.position(NODES - 1)) % NODES;
+    let other = (leader + 1 + rng.usize(..NODES - 1)) % NODES;
     let operator = scene.operator();
     match kind {
         Kind::Healthy | Kind::LeaderKilled => {}
@@ -107,7 +108,7 @@ async fn measure_one(scene: &mut Scene, kind: Kind, dice: &mut Dice) -> Measurem
         match kind {
             Kind::Healthy | Kind::NodeCutOff => {}
             Kind::LeaderKilled => {
-                tokio::time::sleep(Duration::from_millis(dice.below(12))).await;
+                tokio::time::sleep(Duration::from_millis(rng.u64(..12))).await;
                 nodes[leader].kill();
             }
             Kind::NodePaused => {
