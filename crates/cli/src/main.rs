@@ -60,6 +60,11 @@ use crate::{
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// The abbreviated hash of the commit that this binary was built from, or `unknown`.
+const COMMIT: &str = env!("BUILD_COMMIT");
+/// What `--version` prints after the program's name.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILD_COMMIT"), ")");
+
 /// A replicated credential authority for AI agents and other machines
 ///
 /// To try it, run `chancery dev ./cluster`: it starts a local node and prints the next steps.
@@ -67,7 +72,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Commands find their cluster and their key in a profile: `--profile DIR`, CHANCERY_PROFILE, or
 /// `~/chancery/profile`, which `chancery start` creates.
 #[derive(Debug, Parser)]
-#[command(name = "chancery", version, after_help = EXIT_CODES, max_term_width = 100)]
+#[command(name = "chancery", version = VERSION, after_help = EXIT_CODES, max_term_width = 100)]
 struct Chancery {
     /// Print a table [default], or JSON for programs; errors are then JSON too, on standard error
     #[arg(
@@ -85,6 +90,7 @@ struct Chancery {
 }
 
 fn main() -> ExitCode {
+    chancery_server::set_build_commit(COMMIT);
     // A valid command line shows no help, so the examples are added only after an error.
     let with_help = |command| help::grouped(examples::with_examples(command));
     let chancery = match parse(|command| command).or_else(|_| parse(with_help)) {

@@ -33,7 +33,7 @@ pub use chancery_server_federation::fetch::Fetcher;
 pub use chancery_server_federation::identity_providers::escape_address;
 pub use chancery_server_minting::signing_keys::DrawSeed;
 pub use config::{Config, ConfigError, made_in};
-pub use metrics::MetricsError;
+pub use metrics::{MetricsError, set_build_commit};
 pub use node::{serve, serve_drawing, serve_error::ServeError};
 pub use process::{
     hardening::{HardeningError, forbid_dumps},

@@ -330,7 +330,10 @@ impl Command {
 fn version(output: Output) -> Result<(), Failure> {
     let version = env!("CARGO_PKG_VERSION");
     match output.is_json() {
-        true => output.record(&serde_json::json!({ "version": version }), &[]),
-        false => print(&format!("chancery {version}")),
+        true => output.record(
+            &serde_json::json!({ "version": version, "commit": crate::COMMIT }),
+            &[],
+        ),
+        false => print(&format!("chancery {}", crate::VERSION)),
     }
 }

@@ -70,9 +70,9 @@ const SERVICE: &[Metric] = &[
     metric(
         Gauge,
         "chancery_build_info",
-        "Always 1. The `version` label is the version of this node's build.",
+        "Always 1. The labels are the version and the commit of this node's build.",
     )
-    .by("version", &[]),
+    .by("version,commit", &[]),
     metric(
         Histogram,
         "chancery_request_seconds",

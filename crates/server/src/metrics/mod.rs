@@ -51,8 +51,19 @@ pub(crate) fn install() -> Result<PrometheusHandle, MetricsError> {
         .install_recorder()
         .map_err(|error| MetricsError(error.to_string()))?;
     descriptions::describe();
-    gauge!("chancery_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
+    let version = env!("CARGO_PKG_VERSION");
+    let commit = BUILD_COMMIT.get().copied().unwrap_or("unknown");
+    gauge!("chancery_build_info", "version" => version, "commit" => commit).set(1.0);
     Ok(handle)
+}
+
+static BUILD_COMMIT: std::sync::OnceLock<&str> = std::sync::OnceLock::new();
+
+/// Sets the `commit` label of `chancery_build_info`. Call it once, before the node starts.
+///
+/// The binary passes the commit in, so that a new commit does not recompile this crate.
+pub fn set_build_commit(commit: &'static str) {
+    BUILD_COMMIT.get_or_init(|| commit);
 }
 
 /// The sources of the gauges, which are read each time that the metrics are.
