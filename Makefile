@@ -17,7 +17,6 @@ TARGET := $(abspath $(CARGO_TARGET_DIR))
 export CHANCERY_RELEASED ?= $(TARGET)-released
 export CHANCERY_TOOLS := $(TARGET)-tools
 export PATH := $(PATH):$(CHANCERY_TOOLS)/bin
-export RUSTC_WRAPPER ?= $(CURDIR)/tests/rustc.sh
 # Python packages are installed without bytecode. Each module is compiled once, when it is first imported.
 export PYTHONPYCACHEPREFIX := $(TARGET)/pycache
 unexport PYTHONDONTWRITEBYTECODE
@@ -47,11 +46,6 @@ INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,instal
 SCRIPTED := beside:handbook beside:typescript python
 BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
 	oauth-clients examples conformance $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
-
-# Most processes of the tests are short-lived, and would clear huge pages that they hardly use.
-test test-crate: export MIMALLOC_ALLOW_THP ?= 0
-# See tests/rustc.sh.
-test: export CHANCERY_FIRST_TEST_BUILD := $(if $(filter-out %.d,$(wildcard $(TARGET)/debug/deps/e2e-*)),,1)
 
 test: setup ## Run the Rust tests, the commands in the docs, and the tests of the Python and TypeScript packages
 	@tests/steps.sh binary idle:build-tests install-test-tools $(SCRIPTED) wait test-rust test-docs
@@ -314,12 +308,8 @@ check-packages:
 check-clippy:
 	@$(CARGO) clippy --workspace --all-targets -- -D warnings
 
-# Rustdoc needs the metadata of each crate. With the variables that `cargo clippy` sets, Cargo reuses Clippy's.
-# Hence this step also fails on a lint in a library.
 check-docs:
-	@RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" \
-		CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__ \
-		RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps
+	@RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps
 
 deny: ## Check dependencies for licences, bans, sources and security advisories (needs the network)
 	@tests/tool.sh cargo-deny || { echo "cargo install --locked cargo-deny" >&2; exit 1; }

@@ -9,15 +9,14 @@ tier=$1 filter=$2
 shift 2
 
 if tests/tool.sh cargo-nextest; then
+    [ "$tier" = default ] || set -- "$@" --run-ignored only
     exec deploy/cargo-build.sh nextest run --profile "$tier" "$@" ${filter:+"$filter"}
 fi
 echo "cargo-nextest is not installed: using cargo test, which is slower" >&2
-# The modules of the second tier, as in .config/nextest.toml.
-extended='upgrades:: interop:: console::'
-# shellcheck disable=SC2086
 case $tier in
-default) selection="$filter $(printf -- '--skip %s ' $extended)" ;;
-extended) selection=${filter:-$extended} ;;
+default) selection=$filter ;;
+# The modules of the second tier, as in .config/nextest.toml.
+extended) selection="--ignored ${filter:-upgrades:: interop:: console::}" ;;
 esac
 # shellcheck disable=SC2086
 if [ -n "$filter" ]; then

@@ -97,18 +97,7 @@ pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os(MEASURED).filter(|path| !path.is_empty()) {
         return path.into();
     }
-    let mut path = std::env::current_exe().unwrap();
-    path.pop();
-    if path.ends_with("deps") {
-        path.pop();
-    }
-    path.push("chancery");
-    assert!(
-        path.exists(),
-        "`{}` is missing: run the tests with `make test`, which builds it first",
-        path.display()
-    );
-    path
+    chancery_testing::chancery_binary()
 }
 
 /// Runs a command of this build, and returns its output.

@@ -5,6 +5,7 @@
 mod generated;
 mod lease;
 mod process;
+mod programs;
 mod skip;
 
 pub use generated::{
@@ -12,6 +13,7 @@ pub use generated::{
 };
 pub use lease::{Lease, free_port};
 pub use process::in_own_process;
+pub use programs::{chancery_binary, example_binary, profile_directory};
 pub use skip::skip;
 
 /// The name of the running test, which the test harness gives to its thread.

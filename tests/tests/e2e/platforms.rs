@@ -269,6 +269,7 @@ mod interop {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs third-party programs: make test-extended"]
     async fn any_openid_connect_issuer_is_a_platform() {
         let cluster = cluster_on(&Platform::start().await).await;
         let issuer = Issuer::start(&cluster.path());

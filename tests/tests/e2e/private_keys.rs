@@ -108,6 +108,7 @@ mod interop {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs third-party programs: make test-extended"]
     async fn a_cluster_whose_roots_are_in_a_token_works_as_any_other() {
         let token = SoftToken::new("operators");
         let build = token.connected(Build::this());
@@ -149,6 +150,7 @@ mod interop {
     }
 
     #[test]
+    #[ignore = "needs third-party programs: make test-extended"]
     fn keys_that_another_tool_put_in_the_token_are_used_only_on_request() {
         let token = SoftToken::new("vendor");
         let build = token.connected(Build::this());
@@ -190,6 +192,7 @@ mod interop {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs third-party programs: make test-extended"]
     async fn a_node_keeps_its_keys_in_a_token_and_never_reads_them() {
         let token = SoftToken::new("rack 7");
         let uri = token.uri("rack%207");

@@ -10,6 +10,7 @@ use super::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn others_accept_an_agent_by_the_root_alone_and_refuse_it_once_the_list_names_it() {
     let cluster = certifying_cluster().await;
     let (bad, good) = (agent(&cluster, "bad").await, agent(&cluster, "good").await);
@@ -94,6 +95,7 @@ fn split(home: &Path, text: &str, name: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn linters_find_nothing_in_certificates_and_lists() {
     let cluster = certifying_cluster().await;
     let agent = agent(&cluster, "worker").await;

@@ -113,6 +113,7 @@ mod interop {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs third-party programs: make test-extended"]
     async fn only_the_mapped_agent_logs_in_and_not_with_a_revoked_certificate() {
         let cluster = Cluster::of(1).await;
         certify_nodes(&cluster, 1).await;

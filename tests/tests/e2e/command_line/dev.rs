@@ -259,9 +259,9 @@ async fn the_rust_example_of_the_quickstart_mints_and_verifies() {
     let script = format!("chancery owner add{register}");
     let output = run_script(home.path(), &script, Some("./cluster/profile"));
     assert!(output.status.success(), "{}", stderr(&output));
-    let example = binary().with_file_name("examples").join("mint_and_verify");
+    let example = chancery_testing::example_binary("mint_and_verify");
     let output = Command::new(example).current_dir(home.path()).output();
-    let output = output.expect("the example: `make test` builds it, and `cargo build --examples`");
+    let output = output.unwrap();
     let shown = String::from_utf8_lossy(&output.stdout);
     let expected = "spiffe://dev.internal/billing may ledger:read\n";
     assert_eq!(shown, expected, "{}", stderr(&output));

@@ -71,6 +71,7 @@ async fn see_a_provider_and_budgets(deployment: &Deployment, browser: &Browser, 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium: make test-extended"]
 async fn an_operator_sees_who_uses_a_connection_and_stops_an_agent_at_the_gateways() {
     if !Browser::is_installed() {
         return;
@@ -129,6 +130,7 @@ async fn an_operator_sees_who_uses_a_connection_and_stops_an_agent_at_the_gatewa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium: make test-extended"]
 async fn an_approver_sees_where_a_secret_goes_and_what_a_grant_allows() {
     if !Browser::is_installed() {
         return;

@@ -101,6 +101,7 @@ fn picture(browser: &Browser, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium: make test-extended"]
 async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alone() {
     if !Browser::is_installed() {
         return;
@@ -206,6 +207,7 @@ async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alon
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium: make test-extended"]
 async fn an_auditor_is_told_why_there_is_nothing_to_press_and_a_link_counts_once() {
     if !Browser::is_installed() {
         return;
@@ -248,6 +250,7 @@ async fn an_auditor_is_told_why_there_is_nothing_to_press_and_a_link_counts_once
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium: make test-extended"]
 async fn pages_are_quick_with_a_hundred_thousand_agents() {
     if !Browser::is_installed() {
         return;

@@ -101,6 +101,7 @@ async fn populated() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium: make test-extended"]
 async fn pages_show_states_and_past_calls_and_every_link_leads_to_a_page() {
     if !Browser::is_installed() {
         return;
@@ -210,6 +211,7 @@ async fn pages_show_states_and_past_calls_and_every_link_leads_to_a_page() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium: make test-extended"]
 async fn pages_work_with_a_release_that_has_no_call_log_and_no_gateways() {
     let Some(released) = Release::BEFORE_GATEWAYS
         .build()

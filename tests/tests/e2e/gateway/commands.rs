@@ -463,6 +463,7 @@ mod upgrades {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs a released binary: make test-extended"]
     async fn commands_work_against_a_release_without_gateways() {
         let Some(released) = Release::BEFORE_GATEWAYS.build() else {
             return;

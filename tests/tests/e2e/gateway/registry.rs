@@ -336,6 +336,7 @@ mod upgrades {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs a released binary: make test-extended"]
     async fn gateways_and_connections_wait_for_cluster_version_13() {
         let Some(released) = Release::BEFORE_GATEWAYS.build() else {
             return;

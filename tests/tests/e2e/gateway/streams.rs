@@ -153,6 +153,7 @@ mod upgrades {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs a released binary: make test-extended"]
     async fn at_a_released_node_a_stream_outlasts_its_token_and_any_revocation_cuts_it() {
         let Some(released) = Release::LATEST.build() else {
             return;

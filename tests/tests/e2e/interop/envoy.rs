@@ -100,6 +100,7 @@ async fn kept(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn no_good_token_is_refused_on_a_bad_day_and_none_passes_after_a_suspension() {
     let mut cluster = Cluster::of(3).await;
     let home = cluster.path();

@@ -22,6 +22,7 @@ use serde_json::json;
 const GUIDE: &str = include_str!("../../../../docs/guides/run-agents.md");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn the_documented_step_runs_a_program_as_the_agent() {
     let (github, cluster) = (Platform::start().await, Cluster::found(&[]).await);
     let home = cluster.path();

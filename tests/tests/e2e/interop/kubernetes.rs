@@ -91,6 +91,7 @@ impl Setup {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn pods_enrol_until_they_are_deleted() {
     let Some(kubernetes) = KubeApiServer::start().await else {
         return;

@@ -112,6 +112,7 @@ fn assert_succeeds(command: &mut Command) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn everything_works_when_a_proxy_is_the_only_way_out() {
     let Some(namespaces) = Namespaces::set_up() else {
         return chancery_testing::skip("no network namespaces here");

@@ -110,6 +110,7 @@ fn refused(home: &Path, arguments: &[&str]) -> (String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn a_team_signs_in_for_a_day_and_manages_its_own_agents() {
     let (cluster, issuer) = cluster().await;
     let home = cluster.path();
@@ -152,6 +153,7 @@ async fn a_team_signs_in_for_a_day_and_manages_its_own_agents() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn who_is_on_call_signs_in_by_a_code_and_signs_out() {
     let (cluster, issuer) = cluster().await;
     let home = cluster.path();
@@ -178,6 +180,7 @@ async fn who_is_on_call_signs_in_by_a_code_and_signs_out() {
 
 /// The client has a secret, its tokens have several audiences, and the address has `'` and `+`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn keycloak_signs_in_operators_and_identifies_people() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();

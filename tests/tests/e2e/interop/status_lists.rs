@@ -83,6 +83,7 @@ fn revoke(cluster: &Cluster, token: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn whatever_revokes_a_token_is_in_its_list_at_every_node() {
     let cluster = listing_cluster(3).await;
     let mut tokens = Vec::new();
@@ -138,6 +139,7 @@ async fn whatever_revokes_a_token_is_in_its_list_at_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn a_token_is_in_its_list_again_after_its_node_crashed() {
     let mut cluster = listing_cluster(3).await;
     let (bad, good) = (

@@ -91,6 +91,7 @@ fn json_output(output: &Output) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn grpcurl_can_call_the_api_with_a_certificate_and_little_without() {
     let cluster = one_node_and_an_agent().await;
     let home = cluster.path();
@@ -180,6 +181,7 @@ fn grpcio(cluster: &Cluster, profile: Option<&str>, calls: &[(&str, Value)]) -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn grpcio_can_call_the_api_with_a_certificate_and_little_without() {
     let cluster = one_node_and_an_agent().await;
     let whoami = ("chancery.v1.PrincipalService.WhoAmI", json!({}));
@@ -218,6 +220,7 @@ async fn grpcio_can_call_the_api_with_a_certificate_and_little_without() {
 }
 
 #[tokio::test]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn tools_for_openapi_accept_what_a_node_says_of_its_http_surface() {
     let cluster = Cluster::of(1).await;
     let api = cluster.nodes[0].api();

@@ -30,6 +30,7 @@ async fn streaming(deployment: &Deployment, name: &str) -> (Program, WebSocket) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn nodes_and_gateways_are_upgraded_while_agents_of_the_latest_release_keep_running() {
     let Some(released) = Release::LATEST.build() else {
         return;

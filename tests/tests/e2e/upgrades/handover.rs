@@ -12,6 +12,7 @@ use chancery_tests::{
 use super::files;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn inherited_logs_survive_a_rollback_and_a_released_node_leaves_a_gap() {
     for release in [Release::FIRST, Release::LATEST] {
         if let Some(released) = release.build() {
@@ -66,6 +67,7 @@ async fn remove_and_roll_back(released: &Build) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn a_removal_before_the_upgrade_is_a_gap_at_the_time_of_the_removal() {
     let Some(released) = Release::LATEST.build() else {
         return;

@@ -221,41 +221,49 @@ async fn replay_both_ways(release: Release) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn a_cluster_of_the_first_release_is_upgraded_under_load_without_a_failed_request() {
     roll_followers_first(Release::FIRST).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn a_cluster_from_before_gateways_is_upgraded_under_load_without_a_failed_request() {
     roll_followers_first(Release::BEFORE_GATEWAYS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn a_cluster_of_the_latest_release_is_upgraded_under_load_without_a_failed_request() {
     roll_followers_first(Release::LATEST).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn a_leader_of_the_first_release_is_upgraded_first_and_a_node_is_killed_in_between() {
     roll_leader_first_with_a_crash(Release::FIRST).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn a_leader_of_the_latest_release_is_upgraded_first_and_a_node_is_killed_in_between() {
     roll_leader_first_with_a_crash(Release::LATEST).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn the_first_release_and_this_build_replay_a_log_to_the_same_state() {
     replay_both_ways(Release::FIRST).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn the_latest_release_and_this_build_replay_a_log_to_the_same_state() {
     replay_both_ways(Release::LATEST).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn a_client_of_an_older_release_takes_no_condition_from_a_grant() {
     let Some(released) = Release::FIRST.build() else {
         return;
@@ -278,6 +286,7 @@ async fn a_client_of_an_older_release_takes_no_condition_from_a_grant() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn diff_and_apply_work_with_nodes_of_older_releases() {
     for released in [Release::BEFORE_GATEWAYS, Release::LATEST]
         .into_iter()

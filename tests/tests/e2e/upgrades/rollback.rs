@@ -281,22 +281,26 @@ async fn roll_back_and_forth(release: Release) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn every_kind_of_file_survives_a_rollback_to_the_first_release() {
     roll_back_and_forth(Release::FIRST).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn every_kind_of_file_survives_a_rollback_to_the_latest_release() {
     roll_back_and_forth(Release::LATEST).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn every_kind_of_file_survives_a_rollback_to_the_release_before_gateways() {
     roll_back_and_forth(Release::BEFORE_GATEWAYS).await;
 }
 
 /// `def14724` writes its own format at cluster version 1, which the first cannot read.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn records_that_a_rollback_between_the_releases_set_aside_are_read_again() {
     let (Some(first), Some(later)) = (Release::FIRST.build(), Release::BEFORE_GATEWAYS.build())
     else {

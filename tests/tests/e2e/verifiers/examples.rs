@@ -17,7 +17,7 @@ use chancery_client::{
 use chancery_testing::free_port;
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, add_owner, mint, register, wanted},
-    chancery::{binary, run, succeed},
+    chancery::{run, succeed},
     cluster::{Cluster, ISSUER},
     http,
     stop::suspend,
@@ -42,13 +42,13 @@ impl Example {
         add.extend(["--public-key", "shop/identity.pub", "--profile", "profile"]);
         succeed(&home, &add);
         let address = format!("127.0.0.1:{}", free_port());
-        let process = Command::new(binary().with_file_name("examples").join(name))
+        let process = Command::new(chancery_testing::example_binary(name))
             .arg(&address)
             .args(arguments)
             .arg("shop")
             .current_dir(home)
             .spawn()
-            .expect("the example: `make test` builds it, and `cargo build --examples`");
+            .unwrap();
         let example = Self { process, address };
         until("the example listened", || async {
             TcpStream::connect(&example.address).ok()

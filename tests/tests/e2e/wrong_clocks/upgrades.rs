@@ -74,6 +74,7 @@ impl Scenario {
 /// right again, all commands except stops have to wait for an hour, or until the cluster version is
 /// raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn stops_succeed_while_log_time_is_an_hour_ahead() {
     let Some(released) = Release::FIRST.build() else {
         return;
@@ -92,6 +93,7 @@ async fn stops_succeed_while_log_time_is_an_hour_ahead() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn no_command_waits_for_log_time_once_the_version_is_raised() {
     let Some(released) = Release::FIRST.build() else {
         return;
@@ -128,6 +130,7 @@ async fn no_command_waits_for_log_time_once_the_version_is_raised() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn one_upgraded_node_refuses_no_stop_beside_two_released_ones() {
     let Some(released) = Release::FIRST.build() else {
         return;

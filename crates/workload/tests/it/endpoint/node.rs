@@ -15,25 +15,6 @@ pub struct Node {
     home: TempDir,
 }
 
-/// The binary that `CHANCERY_BIN` names, or the one that was built with the tests.
-fn binary() -> PathBuf {
-    if let Some(named) = std::env::var_os("CHANCERY_BIN") {
-        return named.into();
-    }
-    let mut path = std::env::current_exe().unwrap();
-    path.pop();
-    if path.ends_with("deps") {
-        path.pop();
-    }
-    path.push("chancery");
-    assert!(
-        path.exists(),
-        "`{}` is missing: build it first, or name another in CHANCERY_BIN",
-        path.display()
-    );
-    path
-}
-
 impl Node {
     pub fn start() -> Self {
         let mut node = Self {
@@ -56,7 +37,7 @@ impl Node {
     /// Whether it serves.
     fn run(&mut self, ports: &[&str]) -> bool {
         let log = std::fs::File::create(self.path("log")).unwrap();
-        let process = Command::new(binary())
+        let process = Command::new(chancery_testing::chancery_binary())
             .args(["dev", "cluster"])
             .args(ports)
             .current_dir(self.home.path())
@@ -97,7 +78,7 @@ impl Node {
     }
 
     fn try_command(&self, arguments: &[&str]) -> Result<Value, String> {
-        let output = Command::new(binary())
+        let output = Command::new(chancery_testing::chancery_binary())
             .args(arguments)
             .args(["--output", "json"])
             .current_dir(self.home.path())

@@ -86,6 +86,7 @@ impl Mesh {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn a_request_with_a_token_in_force_passes_and_others_are_told_what_to_do() {
     let mesh = Mesh::start(SERVICE).await;
     let good = mesh.bearer(AUDIENCE, "ledger:read").await;
@@ -140,6 +141,7 @@ fn curl(mesh: &Mesh, certificate: &Path, token: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn a_token_that_is_bound_to_a_certificate_counts_with_that_one_only() {
     let mesh = Mesh::start(SERVICE).await;
     for directory in ["one", "two"] {
@@ -160,6 +162,7 @@ async fn a_token_that_is_bound_to_a_certificate_counts_with_that_one_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn a_mistake_in_envoys_configuration_lets_nobody_pass() {
     let wrong = SERVICE.replace("scope: ledger:read", "scopes: ledger:read");
     let mesh = Mesh::start(&wrong).await;
@@ -247,6 +250,7 @@ impl Write for Log {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn keys_rotate_and_a_node_restarts_unnoticed_and_a_suspension_counts_at_once() {
     // The log is that of the whole process.
     if !chancery_testing::in_own_process() {
@@ -318,6 +322,7 @@ async fn keys_rotate_and_a_node_restarts_unnoticed_and_a_suspension_counts_at_on
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn a_sidecar_of_istio_takes_the_audience_from_the_host() {
     let mesh = Mesh::start(include_str!("istio.yaml")).await;
     let good = mesh.bearer("http://ledger.prod", "ledger:read").await;

@@ -84,6 +84,7 @@ async fn authorities(socket: &Path, name: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn workloads_of_two_trust_domains_accept_each_other_until_one_is_removed() {
     let here = Node::start_in(HERE, free_port()).await;
     let there = Node::start_in(THERE, free_port()).await;
@@ -144,6 +145,7 @@ async fn workloads_of_two_trust_domains_accept_each_other_until_one_is_removed()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn a_bundle_endpoint_that_proves_itself_by_spiffe_outlives_its_root() {
     let port = free_port();
     let here = Node::start_in(HERE, port).await;
@@ -191,6 +193,7 @@ async fn a_bundle_endpoint_that_proves_itself_by_spiffe_outlives_its_root() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn envoy_accepts_the_other_trust_domain_and_nobody_takes_its_workload_for_an_agent() {
     let here = Node::start_in(HERE, free_port()).await;
     let there = Node::start_in(THERE, free_port()).await;

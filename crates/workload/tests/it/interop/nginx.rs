@@ -94,6 +94,7 @@ impl Drop for Nginx {
 }
 
 #[test]
+#[ignore = "needs third-party programs: make test-extended"]
 fn nginx_lets_only_agents_pass_that_may() {
     let mut node = Node::start();
     let (billing, ledger) = (

@@ -107,7 +107,7 @@ impl Node {
         self.stop();
         let log = std::fs::File::create(self.path("node.log")).unwrap();
         let [api, peers, admin] = &self.ports;
-        let mut command = Command::new(binary());
+        let mut command = Command::new(chancery_testing::chancery_binary());
         command
             .args(["dev", "cluster", "--api-port", api])
             .args(["--peer-port", peers, "--admin-port", admin])
@@ -154,7 +154,7 @@ impl Node {
     }
 
     fn command(&self, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
-        let mut command = Command::new(binary());
+        let mut command = Command::new(chancery_testing::chancery_binary());
         command
             .args(arguments)
             .current_dir(self.home.path())
@@ -272,14 +272,6 @@ pub async fn until<T, F: Future<Output = Option<T>>>(what: &str, look: impl Fn()
     };
     let found = tokio::time::timeout(Duration::from_secs(60), looking).await;
     found.unwrap_or_else(|_| panic!("it took a minute until {what}"))
-}
-
-/// The node's program: `CHANCERY_BIN`, or the one that was built with the tests.
-fn binary() -> PathBuf {
-    let named = std::env::var_os("CHANCERY_BIN").map(PathBuf::from);
-    let path = named.unwrap_or_else(|| target().join("chancery"));
-    assert!(path.exists(), "`{}` is missing: build it", path.display());
-    path
 }
 
 /// A client that `tools.sh` installed.

@@ -10,6 +10,7 @@ use super::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn two_envoys_talk_by_mutual_tls_while_their_certificates_are_replaced() {
     let node = Node::start().await;
     let short = |name: &str| format!("dns:{name}.internal certificate ttl=8s");

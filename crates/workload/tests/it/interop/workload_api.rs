@@ -34,6 +34,7 @@ pub async fn refusal(socket: &Path, question: &[&str]) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn programs_prove_themselves_and_get_a_new_certificate_in_time() {
     let node = Node::start().await;
     let grant = "dns:billing.internal certificate ttl=8s";
@@ -69,6 +70,7 @@ async fn programs_prove_themselves_and_get_a_new_certificate_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn a_program_that_asks_before_the_cluster_answers_waits_and_gets_its_certificate() {
     let node = Node::start().await;
     let agent = node.agent("billing", &[]);
@@ -90,6 +92,7 @@ async fn a_program_that_asks_before_the_cluster_answers_waits_and_gets_its_certi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn a_suspended_agent_is_told_so_and_another_instance_has_its_own_certificate() {
     let node = Node::start().await;
     let agent = node.agent("billing", &["dns:billing.internal certificate ttl=8s"]);
@@ -115,6 +118,7 @@ async fn a_suspended_agent_is_told_so_and_another_instance_has_its_own_certifica
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn a_jwt_svid_proves_an_agent_until_it_is_suspended_and_is_no_access_token() {
     let node = Node::start().await;
     let agent = node.agent("billing", &["https://ledger.example/* ledger:* bearer"]);

@@ -187,6 +187,7 @@ fn assert_secrets_stayed_in_the_gateway(
 }
 
 #[tokio::test]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn aws_clients_work_with_a_session_that_only_the_gateway_has() {
     if !is_isolated() {
         return;

@@ -124,6 +124,7 @@ const ANTHROPIC_REFUSAL: &[&str] = &["connection:anthropic GET /v1/models"];
 const MCP_REFUSALS: &[&str] = &["Chancery: ", "search", "erase"];
 
 #[tokio::test]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn real_clients_work_unmodified_and_no_secret_leaves_the_gateway() {
     if !is_isolated() {
         return;

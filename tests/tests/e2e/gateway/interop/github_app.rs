@@ -58,6 +58,7 @@ fn gh(clients: &mut Clients<'_>) {
 }
 
 #[tokio::test]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn gh_and_git_work_with_narrowed_installation_tokens() {
     if !is_isolated() {
         return;

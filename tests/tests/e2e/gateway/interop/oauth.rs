@@ -10,6 +10,7 @@ use chancery_tests::{
 use serde_json::Value;
 
 #[tokio::test]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn client_credentials_work_with_a_real_authorization_server() {
     let outside = tempfile::tempdir().unwrap();
     let (issuer, mut upstream) = (Issuer::start(outside.path()), Upstream::start());

@@ -13,6 +13,7 @@ use chancery_tests::{
 };
 
 #[tokio::test]
+#[ignore = "needs third-party programs: make test-extended"]
 async fn a_gateway_uses_the_proxy_in_its_environment() {
     let mut deployment = Deployment::start(&["--allow-network=127.0.0.0/8"]).await;
     let (home, port) = (deployment.cluster.path(), free_port());

@@ -41,7 +41,7 @@ pub fn is_isolated() -> bool {
     let mut test = unshare();
     test.arg(env::current_exe().unwrap()).env(ISOLATED, "1");
     test.args(["--exact", std::thread::current().name().unwrap()]);
-    let output = test.arg("--nocapture").output().unwrap();
+    let output = test.args(["--nocapture", "--ignored"]).output().unwrap();
     let (stdout, stderr) = (output.stdout, output.stderr);
     let text = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
     println!("{text}");
