@@ -1,11 +1,12 @@
 //! Three nodes of etcd on this machine: a comparison for durable writes.
 
 use std::{
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
+use chancery_testing::Process;
 use chancery_tests::until::until;
 use tempfile::TempDir;
 use tonic::{Status, transport::Channel};
@@ -24,17 +25,8 @@ const VALUE_BYTES: usize = 400;
 
 /// A cluster of three nodes. Stopped when this is dropped.
 pub struct Etcd {
-    members: Vec<Child>,
+    members: Vec<Process>,
     _home: TempDir,
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        for member in &mut self.members {
-            let _ = member.kill();
-            let _ = member.wait();
-        }
-    }
 }
 
 /// The needed fields of `etcdserverpb.PutRequest`.
@@ -89,7 +81,8 @@ impl Etcd {
                 .arg(data.join(&name))
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
-                .spawn();
+                .spawn()
+                .map(Process);
             started.members.push(process.ok()?);
         }
         Some(started)
@@ -104,7 +97,7 @@ impl Etcd {
         for member in (1..=3).cycle().take(CONNECTIONS) {
             clients.push((connected(member).await, batch));
         }
-        let members: Vec<_> = self.members.iter().map(Child::id).collect();
+        let members: Vec<_> = self.members.iter().map(|process| process.id()).collect();
         let sample = load(&members, &clients, CLIENTS / CONNECTIONS, span, write).await;
         sample.batched(batch)
     }

@@ -2,12 +2,12 @@
 
 use std::{fs, path::Path, process::Command};
 
-use chancery_tests::gateway::Running;
+use chancery_tests::gateway::Process;
 
 /// Starts it in `home`, with `servers` in its `http` block, and a certificate and key in PEM.
 /// `None` when it is not installed.
 #[must_use]
-pub fn start(home: &Path, certificate: &str, key: &str, servers: &str) -> Option<Running> {
+pub fn start(home: &Path, certificate: &str, key: &str, servers: &str) -> Option<Process> {
     fs::write(home.join("nginx.pem"), certificate).unwrap();
     fs::write(home.join("nginx.key"), key).unwrap();
     let directory = home.display();
@@ -34,5 +34,5 @@ pub fn start(home: &Path, certificate: &str, key: &str, servers: &str) -> Option
     let started = (command.args(["-e", "stderr", "-c"]))
         .arg(home.join("nginx.conf"))
         .spawn();
-    started.ok().map(Running)
+    started.ok().map(Process)
 }

@@ -2,10 +2,11 @@
 
 use std::{
     fs,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
 use chancery_client::Identity;
+use chancery_testing::Process;
 use chancery_tests::{
     tls::{self, HTTP2},
     until::until,
@@ -31,7 +32,7 @@ const TOKEN: &str = "identity/oidc/token/billing";
 /// A server with one workload. Stopped when this is dropped.
 pub struct OpenBao {
     name: &'static str,
-    server: Child,
+    server: Process,
     certificate: String,
     _home: TempDir,
 }
@@ -41,13 +42,6 @@ pub struct OpenBao {
 pub struct Session {
     connection: Channel,
     token: String,
-}
-
-impl Drop for OpenBao {
-    fn drop(&mut self) {
-        let _ = self.server.kill();
-        let _ = self.server.wait();
-    }
 }
 
 impl OpenBao {
@@ -85,7 +79,7 @@ disable_mlock = true
             let mut command = Command::new(program);
             command.arg("server").arg("-config").arg(&file);
             command.stdout(Stdio::null()).stderr(Stdio::null());
-            Some((name, command.spawn().ok()?))
+            Some((name, command.spawn().map(Process).ok()?))
         })?;
         Some(Self {
             name,

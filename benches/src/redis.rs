@@ -3,9 +3,10 @@
 
 use std::{
     net::TcpStream,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
+use chancery_testing::Process;
 use chancery_tests::until::until;
 use tempfile::TempDir;
 
@@ -28,15 +29,8 @@ const ASKED_ABOUT: &str = "2000000";
 
 /// A server without persistence. Stopped when this is dropped.
 pub struct Redis {
-    server: Child,
+    server: Process,
     _home: TempDir,
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.server.kill();
-        let _ = self.server.wait();
-    }
 }
 
 impl Redis {
@@ -49,6 +43,7 @@ impl Redis {
             .current_dir(home.path())
             .stdout(Stdio::null())
             .spawn()
+            .map(Process)
             .ok()?;
         let started = Self {
             server,

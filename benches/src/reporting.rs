@@ -5,12 +5,13 @@ use std::{
     io::{Read, Write},
     os::unix::net::UnixStream,
     path::{Path, PathBuf},
-    process::{Child, Command},
+    process::Command,
     sync::mpsc,
     time::Duration,
 };
 
 use chancery_client::{CallReporting, Client, Protect, Verifier, VerifierConfig, v1};
+use chancery_testing::Process;
 use chancery_tests::{
     agent::{AUDIENCE, Agent, add_owner, register_fleet, wanted},
     chancery::{binary, succeed},
@@ -35,7 +36,7 @@ pub(crate) struct Point {
     pub(crate) socket: PathBuf,
     /// The `/proc` directory of its process, or of its only thread.
     proc: PathBuf,
-    process: Option<Child>,
+    process: Option<Process>,
 }
 
 /// Compares `Protect` and the workload agent with and without reporting, in alternating rounds.
@@ -168,7 +169,7 @@ impl Point {
 
     /// Starts a program whose last argument is its socket.
     pub(crate) fn spawn(command: &mut Command, socket: PathBuf) -> Self {
-        let process = command.arg(&socket).spawn().unwrap();
+        let process = Process::start(command.arg(&socket));
         Self {
             socket,
             proc: format!("/proc/{}", process.id()).into(),
@@ -237,14 +238,5 @@ impl Point {
             text.split(' ').next()?.parse::<f64>().ok()
         };
         threads.iter().filter_map(of_thread).sum()
-    }
-}
-
-impl Drop for Point {
-    fn drop(&mut self) {
-        if let Some(process) = &mut self.process {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
     }
 }

@@ -2,10 +2,11 @@
 
 use std::{
     fs,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::Arc,
 };
 
+use chancery_testing::Process;
 use chancery_tests::{agent::AUDIENCE, tls::HTTP2, until::until};
 use futures::stream;
 use http::uri::PathAndQuery;
@@ -44,15 +45,8 @@ const ENTRY: &str = "billing";
 
 /// A server with one attested agent. Stopped when this is dropped.
 pub struct Spire {
-    server: Child,
+    server: Process,
     home: TempDir,
-}
-
-impl Drop for Spire {
-    fn drop(&mut self) {
-        let _ = self.server.kill();
-        let _ = self.server.wait();
-    }
 }
 
 impl Spire {
@@ -92,6 +86,7 @@ plugins {{
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
+            .map(Process)
             .ok()?;
         Some(Self { server, home })
     }

@@ -3,11 +3,12 @@
 use std::{
     collections::BTreeMap,
     ffi::OsString,
-    fs::File,
     net::Ipv4Addr,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
+
+use chancery_testing::Process;
 
 use crate::chancery::Build;
 
@@ -29,7 +30,7 @@ pub struct Node {
     pub build: Build,
     home: PathBuf,
     place: Place,
-    running: Option<Child>,
+    running: Option<Process>,
 }
 
 /// Where the processes of a node run.
@@ -179,11 +180,6 @@ impl Node {
     /// When it runs already.
     pub fn start_with(&mut self, options: &[&str]) {
         assert!(self.running.is_none(), "{} runs already", self.name);
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.log())
-            .unwrap();
         let mut command = match self.place.enter.split_first() {
             None => Command::new(self.build.path()),
             Some((enter, arguments)) => {
@@ -192,19 +188,15 @@ impl Node {
                 command
             }
         };
-        let child = command
+        command
             .envs(&self.place.environment)
             .envs(self.build.environment())
             .arg("serve")
             .arg("--config")
             .arg(self.configuration())
             .args(options)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        self.running = Some(child);
+            .stdin(Stdio::null());
+        self.running = Some(Process::start_logged(&mut command, &self.log()).unwrap());
     }
 
     /// Starts another program in place of the node, with the configuration, `arguments` and
@@ -214,26 +206,18 @@ impl Node {
     /// When it runs already.
     pub fn start_as(&mut self, program: &Path, arguments: &[&str], stdin: impl Into<Stdio>) {
         assert!(self.running.is_none(), "{} runs already", self.name);
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.log())
-            .unwrap();
-        let child = Command::new(program)
+        let mut command = Command::new(program);
+        command
             .arg(self.configuration())
             .args(arguments)
-            .stdin(stdin)
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        self.running = Some(child);
+            .stdin(stdin);
+        self.running = Some(Process::start_logged(&mut command, &self.log()).unwrap());
     }
 
     /// Its process id; `None` when it does not run.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
-        self.running.as_ref().map(Child::id)
+        self.running.as_ref().map(|process| process.id())
     }
 
     /// A field of its process's status that is in KiB, such as `VmRSS` (proc(5)).
@@ -259,10 +243,7 @@ impl Node {
 
     /// Kills the process with `kill -9`, and waits until it has ended.
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.running.take() {
-            let _ = child.kill();
-            child.wait().unwrap();
-        }
+        self.running = None;
     }
 
     /// Sends SIGTERM, and returns the exit code once the node has drained.
@@ -289,8 +270,7 @@ impl Node {
         let Some(child) = &self.running else {
             panic!("{} does not run", self.name);
         };
-        let pid = rustix::process::Pid::from_child(child);
-        rustix::process::kill_process(pid, signal).unwrap();
+        child.signal(signal);
     }
 }
 

@@ -2,16 +2,17 @@
 
 use std::{
     net::{SocketAddr, TcpListener},
-    path::PathBuf,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
 use chancery_client::{Client, Config, Identity, RetryPolicy, v1};
+use chancery_testing::Process;
 
 use crate::{
     Outcome,
     chancery::{Answer, Chancery, number},
-    process::NodeProcess,
     say,
 };
 
@@ -29,7 +30,7 @@ pub struct Node {
     pub api: String,
     name: String,
     directory: PathBuf,
-    process: Option<NodeProcess>,
+    process: Option<Process>,
     /// The operator's client, which calls only this node.
     operator: Client,
 }
@@ -153,7 +154,7 @@ impl Cluster {
         chancery.run(&["join", "--dir", &name, &admission]).await?;
         let directory = chancery.directory().join(&name);
         say::command(&["serve", "--config", &format!("{name}/node.toml")]);
-        let process = NodeProcess::start(&self.binary, &directory)?;
+        let process = serve(&self.binary, &directory)?;
         say::result(format!("{name} is process {}", process.id()));
         let number = number(&answer, "/node");
         if number != expected {
@@ -191,9 +192,10 @@ impl Cluster {
     pub fn kill(&mut self, number: u64) -> Outcome<u32> {
         let node = self.nodes.iter_mut().find(|node| node.number == number);
         let process = node.and_then(|node| node.process.take());
-        let process = process.ok_or_else(|| format!("node {number} is not running"))?;
+        let mut process = process.ok_or_else(|| format!("node {number} is not running"))?;
         let id = process.id();
         process.kill()?;
+        process.wait()?;
         Ok(id)
     }
 
@@ -204,7 +206,7 @@ impl Cluster {
         let killed = killed.ok_or("no node was killed")?;
         say::command(&["serve", "--config", &format!("{}/node.toml", killed.name)]);
         let began = Instant::now();
-        killed.process = Some(NodeProcess::start(&binary, &killed.directory)?);
+        killed.process = Some(serve(&binary, &killed.directory)?);
         let number = killed.number;
         self.wait_until_minting(number).await?;
         let status = self.status_of(number).await?;
@@ -251,7 +253,7 @@ impl Cluster {
             };
             let node = self.nodes.iter_mut().find(|node| node.number == number);
             let process = node.and_then(|node| node.process.as_mut());
-            if process.is_none_or(NodeProcess::has_ended) {
+            if process.is_none_or(Process::has_exited) {
                 return Err(format!("node {number} exited unexpectedly").into());
             }
             if Instant::now() > deadline {
@@ -260,6 +262,16 @@ impl Cluster {
             tokio::time::sleep(POLL_EVERY).await;
         }
     }
+}
+
+/// Starts `chancery serve` for the node in `directory`, logging to the file `log` there.
+fn serve(binary: &Path, directory: &Path) -> Outcome<Process> {
+    let mut command = Command::new(binary);
+    command
+        .args(["serve", "--config"])
+        .arg(directory.join("node.toml"))
+        .stdin(Stdio::null());
+    Ok(Process::start_logged(&mut command, &directory.join("log"))?)
 }
 
 /// Makes a learner a voter, which is refused until the learner has caught up.

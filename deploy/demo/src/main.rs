@@ -14,7 +14,6 @@ mod chancery;
 mod cluster;
 mod failover;
 mod load;
-mod process;
 mod refusals;
 mod say;
 

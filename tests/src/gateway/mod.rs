@@ -11,8 +11,9 @@ mod upstream;
 mod websocket;
 
 pub use caller::{Answer, Caller, next_chunk, read_to_end, text_body};
+pub use chancery_testing::Process;
 pub use deployment::{CONNECTION, Deployment, HOST, SECRET};
 pub use process::{Gateway, GatewayStatus};
-pub use program::{Program, Running};
+pub use program::Program;
 pub use upstream::{NAMES, Received, Seen, Upstream};
 pub use websocket::WebSocket;

@@ -2,17 +2,18 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, File},
+    fs::{self},
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     time::Duration,
 };
 
 use axum::body::Body;
 use chancery_client::{Identity, v1};
+use chancery_testing::Process;
 use chancery_testing::free_port;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use serde::Deserialize;
 
 use super::{Caller, read_to_end};
@@ -57,7 +58,7 @@ pub struct Gateway {
     pub build: Build,
     home: PathBuf,
     relays: Proxies,
-    running: Option<Child>,
+    running: Option<Process>,
 }
 
 impl Gateway {
@@ -111,10 +112,8 @@ impl Gateway {
     /// Runs `gateway run` with further flags, and waits until the gateway is ready.
     pub async fn start(&mut self, flags: &[impl AsRef<str>]) {
         assert!(self.running.is_none(), "{} runs already", self.name);
-        let mut options = File::options();
-        let log = options.create(true).append(true).open(self.log_file());
-        let log = log.unwrap();
-        let child = Command::new(self.build.path())
+        let mut command = Command::new(self.build.path());
+        command
             .args(["gateway", "run", &self.name])
             .arg(format!("--listen={}", self.address))
             .arg(format!("--health-listen={}", self.health))
@@ -124,10 +123,8 @@ impl Gateway {
             .env_clear()
             .envs(self.build.environment())
             .envs(self.environment.clone())
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn();
+            .stdin(Stdio::null());
+        let child = Process::start_logged(&mut command, &self.log_file());
         let child = self.running.insert(child.unwrap());
         let (health, name) = (self.health.to_string(), &self.name);
         until("the gateway listened", || {
@@ -200,12 +197,12 @@ impl Gateway {
     /// Its process id; `None` when it does not run.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
-        self.running.as_ref().map(Child::id)
+        self.running.as_ref().map(|process| process.id())
     }
 
     /// Sends a signal to its process.
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(self.running.as_ref().unwrap()), signal).unwrap();
+        self.running.as_ref().unwrap().signal(signal);
     }
 
     /// Sends SIGSTOP, and waits until every thread has stopped.
@@ -248,10 +245,7 @@ impl Gateway {
 
     /// Sends SIGKILL, and waits until the process has ended.
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.running.take() {
-            let _ = child.kill();
-            child.wait().unwrap();
-        }
+        self.running = None;
     }
 }
 

@@ -5,10 +5,11 @@ use std::{
     collections::BTreeMap,
     fs,
     io::{BufRead, BufReader},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use chancery_testing::Process;
 use tempfile::NamedTempFile;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -17,21 +18,11 @@ use tokio::{
 
 use super::{Caller, Deployment};
 
-/// A process that is killed when this is dropped.
-pub struct Running(pub Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// A running program.
 pub struct Program {
     /// Its environment.
     pub environment: BTreeMap<String, String>,
-    process: Running,
+    process: Process,
     errors: NamedTempFile,
 }
 
@@ -53,7 +44,7 @@ impl Program {
     pub fn start(command: &mut Command) -> Self {
         let errors = NamedTempFile::new().unwrap();
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut process = Running(command.stderr(errors.reopen().unwrap()).spawn().unwrap());
+        let mut process = Process(command.stderr(errors.reopen().unwrap()).spawn().unwrap());
         let lines = BufReader::new(process.0.stdout.as_mut().unwrap()).lines();
         let variables = lines.map_while(|line| {
             let line = line.unwrap();

@@ -1,13 +1,14 @@
-//! What the tests of any crate need to run side by side, as threads (`cargo test`) or as processes
-//! (nextest), to report that they cannot run, and to generate pages of the manual.
-//! It has no dependencies.
+//! Test support for every crate: child processes, machine-wide locks and ports, reports of skipped
+//! tests, and generated pages of the manual. It depends on no other Chancery crate.
 
+mod child;
 mod generated;
 mod lease;
 mod process;
 mod programs;
 mod skip;
 
+pub use child::Process;
 pub use generated::{
     assert_generated_file, assert_generated_section, markdown_line, markdown_table, repository_path,
 };

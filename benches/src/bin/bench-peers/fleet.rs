@@ -19,7 +19,7 @@ use chancery_testing::free_port;
 use chancery_tests::{
     agent::{Agent, OWNER, add_owner, register_fleet, wanted},
     cluster::Cluster,
-    gateway::Running,
+    gateway::Process,
     tls,
     until::until,
 };
@@ -103,7 +103,7 @@ impl Fleet {
         Self::connect(node.pid().unwrap(), &node.api(), Some(message), clients).await
     }
 
-    async fn of_nginx(beside: &Cluster, count: usize) -> Option<(Running, Arc<Self>)> {
+    async fn of_nginx(beside: &Cluster, count: usize) -> Option<(Process, Arc<Self>)> {
         let address = format!("127.0.0.1:{}", free_port());
         let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let (root, key) = (identity.cert.pem(), identity.signing_key.serialize_pem());

@@ -21,7 +21,7 @@ use chancery_connection::{GatewayStatus, audience};
 use chancery_tests::{
     agent::{Agent, OWNER, register_fleet},
     cluster::Cluster,
-    gateway::{Caller, Deployment, Gateway, HOST, Running, SECRET, Upstream},
+    gateway::{Caller, Deployment, Gateway, HOST, Process, SECRET, Upstream},
     nemesis::recorder::revision,
     until::until,
 };
@@ -99,11 +99,11 @@ pub async fn with_budgets() -> Vec<Ratio> {
 
 /// A gateway keeps an upstream socket for each agent. With a server process for each gateway, no
 /// process needs many more files than there are agents.
-async fn restart_with_own_upstream(gateway: &mut Gateway) -> Running {
+async fn restart_with_own_upstream(gateway: &mut Gateway) -> Process {
     let mut command = Command::new(env::current_exe().unwrap());
     command.arg(gateway.directory()).arg(UPSTREAM_PART);
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-    let mut server = Running(child.unwrap());
+    let mut server = Process(child.unwrap());
     let mut lines = BufReader::new(server.0.stdout.take().unwrap()).lines();
     let mut flags: Vec<String> = serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
     flags.push(format!("--max-connections={}", AGENTS + AGENTS / 2));

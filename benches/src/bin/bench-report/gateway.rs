@@ -20,7 +20,7 @@ use chancery_benches::{
 use chancery_testing::free_port;
 use chancery_tests::{
     agent::Agent,
-    gateway::{Answer, Caller, Deployment, Program, Running, SECRET, next_chunk, text_body},
+    gateway::{Answer, Caller, Deployment, Process, Program, SECRET, next_chunk, text_body},
     until::until,
 };
 use futures::future::join_all;
@@ -210,7 +210,7 @@ async fn per_request(deployment: &Deployment, agent: &Agent) -> Vec<Ratio> {
 }
 
 /// One process that keeps its connections, verifies the upstream, adds a key and logs nothing.
-fn start_nginx(deployment: &Deployment, address: SocketAddr) -> Running {
+fn start_nginx(deployment: &Deployment, address: SocketAddr) -> Process {
     let (home, upstream) = (deployment.cluster.path(), &deployment.upstream);
     let server = upstream.address;
     let servers = format!(

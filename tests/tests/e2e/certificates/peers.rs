@@ -6,11 +6,12 @@ use std::{
     io::{Read, Write},
     net::{Ipv4Addr, TcpStream},
     path::Path,
-    process::{Child, Command, Output, Stdio},
+    process::{Command, Output, Stdio},
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use chancery_testing::Process;
 use chancery_tests::{chancery::binary, interop::tool};
 use rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
@@ -94,16 +95,6 @@ fn by_rustls(home: &Path, _: Ipv4Addr) -> Result<(), String> {
     verified.map(|_| ()).map_err(|error| error.to_string())
 }
 
-/// Ends nginx when the test does.
-struct Nginx(Child);
-
-impl Drop for Nginx {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// The agent calls nginx, which has the same certificate. Each side verifies the other.
 fn nginx(home: &Path, address: Ipv4Addr) -> Result<(), String> {
     let listen = format!("{address}:8443");
@@ -141,7 +132,7 @@ fn nginx(home: &Path, address: Ipv4Addr) -> Result<(), String> {
     };
     let mut command = Command::new(program);
     command.arg("-p").arg(home).arg("-c").arg(&file);
-    let mut server = Nginx(command.stdin(Stdio::null()).spawn().unwrap());
+    let mut server = Process::start(command.stdin(Stdio::null()));
     let answer = get(home, &connect(&listen, &mut server));
     answer.and_then(|answer| match answer.starts_with("HTTP/1.1 200") {
         true => Ok(()),
@@ -149,7 +140,7 @@ fn nginx(home: &Path, address: Ipv4Addr) -> Result<(), String> {
     })
 }
 
-fn connect(listen: &str, server: &mut Nginx) -> TcpStream {
+fn connect(listen: &str, server: &mut Process) -> TcpStream {
     let began = Instant::now();
     loop {
         if let Ok(connected) = TcpStream::connect(listen) {

@@ -1,11 +1,8 @@
 //! A directory with an agent's key that is copied to another machine.
 
-use std::{
-    fs,
-    path::Path,
-    process::{Child, Command},
-};
+use std::{fs, path::Path, process::Command};
 
+use chancery_testing::Process;
 use chancery_tests::until::until;
 
 use super::{
@@ -15,23 +12,12 @@ use super::{
 };
 
 /// A program that goes on with the key of a directory until the test ends.
-struct Program(Child);
-
-impl Program {
-    fn start(home: &Path, directory: &str) -> Self {
-        let script = "echo >$0.started; while [ -e $0.started ]; do sleep 0.05; done";
-        let arguments = ["agent", "run", "billing", "--dir", directory, "--"];
-        let program = ["sh", "-c", script, directory];
-        let mut command = chancery(home, &[&arguments[..], &program].concat());
-        Self(command.env_remove("CHANCERY_PROFILE").spawn().unwrap())
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+fn start_program(home: &Path, directory: &str) -> Process {
+    let script = "echo >$0.started; while [ -e $0.started ]; do sleep 0.05; done";
+    let arguments = ["agent", "run", "billing", "--dir", directory, "--"];
+    let program = ["sh", "-c", script, directory];
+    let mut command = chancery(home, &[&arguments[..], &program].concat());
+    Process::start(command.env_remove("CHANCERY_PROFILE"))
 }
 
 fn enrol(home: &Path, directory: &str) {
@@ -72,11 +58,11 @@ async fn a_program_whose_key_was_copied_finds_the_copy() {
     enrol(home, "own");
     enrol(home, "neighbour");
     token(home, "own");
-    let _own = Program::start(home, "own");
+    let _own = start_program(home, "own");
     let first = until("the program had begun", || async { last_run(home, "own") }).await;
 
     // Another program with the same directory is no copy.
-    let other = Program::start(home, "own");
+    let other = start_program(home, "own");
     until("the other had begun", || async {
         last_run(home, "own").filter(|run| *run != first)
     })
@@ -85,7 +71,7 @@ async fn a_program_whose_key_was_copied_finds_the_copy() {
     assert!(is_accepted(home, "token"));
 
     copy(home);
-    let _copy = Program::start(home, "copy");
+    let _copy = start_program(home, "copy");
     file(home, "copy.started").await;
     until("the copy was found", || async {
         (!is_accepted(home, "token")).then_some(())
@@ -154,7 +140,7 @@ async fn the_first_call_with_a_copy_of_an_exclusive_key_stops_the_instance() {
         script,
     ];
     let arguments = [&arguments[..], &[binary.to_str().unwrap()]].concat();
-    let _own = Program(chancery(home, &arguments).spawn().unwrap());
+    let _own = Process::start(&mut chancery(home, &arguments));
     file(home, "copied").await;
 
     let thief = run(home, &["whoami", "--profile", "copy"]);
@@ -202,7 +188,7 @@ async fn an_exclusive_key_that_is_kept_serves_one_run_after_the_other_and_no_cop
     ];
     let script = "echo >running; while [ -e running ]; do sleep 0.05; done";
     let program = chancery(home, &[&arguments[..], &["sh", "-c", script]].concat());
-    let running = Program({ program }.spawn().unwrap());
+    let running = Process::start(&mut { program });
     file(home, "running").await;
     let second = run(home, &[&arguments[..], &["true"]].concat());
     assert!(

@@ -4,9 +4,10 @@ use std::{
     io::{Read, Write},
     os::unix::net::UnixStream,
     path::Path,
-    process::{Child, Command},
+    process::Command,
 };
 
+use chancery_testing::Process;
 use chancery_tests::until::until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -17,7 +18,7 @@ use super::{
 };
 
 /// An endpoint that serves until the test ends.
-struct Endpoint(Child);
+struct Endpoint(Process);
 
 impl Endpoint {
     fn start(home: &Path, directory: &str) -> Self {
@@ -25,19 +26,12 @@ impl Endpoint {
         let arguments = [
             "workload", "--agent", "billing", "--dir", directory, "--socket", &socket,
         ];
-        Self(chancery(home, &arguments).spawn().unwrap())
+        Self(Process::start(&mut chancery(home, &arguments)))
     }
 
     fn stop(mut self) {
         kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
         assert!(self.0.wait().unwrap().success());
-    }
-}
-
-impl Drop for Endpoint {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 
@@ -127,7 +121,7 @@ async fn a_program_gets_the_signals_of_its_endpoint() {
     let _dev: Dev = begin(home).await;
     let script = "trap 'echo tidy >end; exit 7' TERM; echo >began; while :; do sleep 0.1; done";
     let arguments = ["workload", "cluster/profile", "--", "sh", "-c", script];
-    let mut endpoint = Endpoint(chancery(home, &arguments).spawn().unwrap());
+    let mut endpoint = Endpoint(Process::start(&mut chancery(home, &arguments)));
     file(home, "began").await;
     kill_process(Pid::from_child(&endpoint.0), Signal::TERM).unwrap();
     assert_eq!(endpoint.0.wait().unwrap().code(), Some(7));

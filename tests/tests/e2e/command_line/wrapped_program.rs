@@ -5,9 +5,10 @@ use std::{
     io::Write,
     os::unix::process::ExitStatusExt,
     path::Path,
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{Command, ExitStatus, Stdio},
 };
 
+use chancery_testing::Process;
 use chancery_tests::{chancery::binary, until::until};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -26,7 +27,7 @@ const RECORDER: &str = r#"
     while test -e recorder; do sleep 0.05 & wait; done"#;
 
 /// A process that is killed if the test fails.
-pub struct Running(Child);
+pub struct Running(Process);
 
 impl Running {
     /// Runs a shell command in which `$CHANCERY` is the binary. Signals have their default actions,
@@ -45,7 +46,8 @@ impl Running {
             .current_dir(home)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            .spawn();
+            .spawn()
+            .map(Process);
         Self(child.unwrap())
     }
 
@@ -54,13 +56,6 @@ impl Running {
             std::future::ready(self.0.try_wait().unwrap())
         })
         .await
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

@@ -3,9 +3,10 @@
 use std::{
     io::{BufRead as _, BufReader, Lines},
     path::Path,
-    process::{Child, ChildStdout, Command, Stdio},
+    process::{ChildStdout, Command, Stdio},
 };
 
+use chancery_testing::Process;
 use chancery_tests::{
     browser::{Browser, ENTER, TAB},
     chancery::{binary, succeed},
@@ -18,7 +19,7 @@ const MOST_TABS: usize = 120;
 
 /// The console, which ends with this value.
 pub struct Console {
-    process: Child,
+    _process: Process,
     /// It ends when it cannot print any more.
     _prints: Lines<BufReader<ChildStdout>>,
     /// Lets one browser in.
@@ -34,6 +35,7 @@ impl Console {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
+            .map(Process)
             .unwrap();
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let link = lines.by_ref().map_while(Result::ok).find_map(|line| {
@@ -41,7 +43,7 @@ impl Console {
             Some(link.trim_end_matches('"').to_owned())
         });
         Self {
-            process,
+            _process: process,
             _prints: lines,
             link: link.expect("it prints a link"),
         }
@@ -51,13 +53,6 @@ impl Console {
     pub fn page(&self, path: &str) -> String {
         let (origin, _) = self.link.split_once("/open").unwrap();
         format!("{origin}{path}")
-    }
-}
-
-impl Drop for Console {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -1,7 +1,7 @@
 //! Envoy in front of services, under load, while the cluster that issues the tokens has a bad day.
 
 use std::{
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -9,7 +9,7 @@ use std::{
 };
 
 use chancery_client::{Client, v1};
-use chancery_testing::free_port;
+use chancery_testing::{Process, free_port};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, add_owner, register, wanted},
     chancery::{binary, json, run, succeed},
@@ -23,16 +23,6 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
 };
-
-/// A process that ends with the test.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// The status of a request with a token.
 async fn status(port: u16, token: &str) -> Option<u16> {
@@ -130,8 +120,12 @@ async fn no_good_token_is_refused_on_a_bad_day_and_none_passes_after_a_suspensio
         .arg(home.join("ledger"))
         .arg("--socket")
         .arg(&socket);
-    let endpoint = endpoint.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let _endpoint = Running(endpoint.unwrap());
+    let endpoint = endpoint
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .map(Process);
+    let _endpoint = endpoint.unwrap();
     let (by_key_set, by_endpoint) = (free_port(), free_port());
     let (_, keys) = jwks::fetch(&cluster.nodes[0].api(), &cluster.root()).await;
     let configuration = include_str!("envoy.yaml")
@@ -149,8 +143,11 @@ async fn no_good_token_is_refused_on_a_bad_day_and_none_passes_after_a_suspensio
         "--log-level",
         "error",
     ]);
-    let envoy = envoy.args(["--config-yaml", &configuration]).spawn();
-    let _envoy = Running(envoy.unwrap());
+    let envoy = envoy
+        .args(["--config-yaml", &configuration])
+        .spawn()
+        .map(Process);
+    let _envoy = envoy.unwrap();
     let any = cluster.client(&[0, 1, 2], Some(agent.identity()), patient());
     until("both let a token pass", || async {
         let token = any.mint(bearer()).await.ok()?.token;

@@ -8,11 +8,11 @@ use std::{
     io::{BufRead, BufReader, Write},
     net::{SocketAddr, TcpStream},
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
 use axum::Router;
-use chancery_testing::free_port;
+use chancery_testing::{Process, free_port};
 use chancery_tests::{
     agent::Agent,
     bucket::BucketServer,
@@ -32,30 +32,19 @@ const UNREACHABLE: &str = "Connection refused";
 /// Each is set to an empty value, which overrides the environment of the tests.
 const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "NO_PROXY"];
 
-struct Proxy(Child);
-
-impl Proxy {
-    async fn start(home: &Path, address: SocketAddr) -> Self {
-        let (host, port) = (address.ip(), address.port());
-        let configuration = format!("Listen {host}\nPort {port}\nBasicAuth test known\n");
-        fs::write(home.join("proxy.conf"), configuration).unwrap();
-        let mut command = Command::new("tinyproxy");
-        command.args(["-d", "-c", "proxy.conf"]).current_dir(home);
-        command.stdout(File::create(home.join("proxy.log")).unwrap());
-        let proxy = Self(command.spawn().unwrap());
-        until("the proxy listened", async || {
-            TcpStream::connect(address).ok()
-        })
-        .await;
-        proxy
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+async fn start_proxy(home: &Path, address: SocketAddr) -> Process {
+    let (host, port) = (address.ip(), address.port());
+    let configuration = format!("Listen {host}\nPort {port}\nBasicAuth test known\n");
+    fs::write(home.join("proxy.conf"), configuration).unwrap();
+    let mut command = Command::new("tinyproxy");
+    command.args(["-d", "-c", "proxy.conf"]).current_dir(home);
+    command.stdout(File::create(home.join("proxy.log")).unwrap());
+    let proxy = Process::start(&mut command);
+    until("the proxy listened", async || {
+        TcpStream::connect(address).ok()
+    })
+    .await;
+    proxy
 }
 
 struct Setup {
@@ -124,7 +113,7 @@ async fn everything_works_when_a_proxy_is_the_only_way_out() {
         node.place().environment.extend(empty);
     })
     .await;
-    let _proxy = Proxy::start(&cluster.path(), address).await;
+    let _proxy = start_proxy(&cluster.path(), address).await;
     let issuer = Issuer::start(&cluster.path());
     let proxy_url = format!("http://test:known@{address}");
     let mut setup = Setup {

@@ -4,10 +4,11 @@ use std::{
     fs::{self, File},
     io::{BufRead as _, BufReader, Write as _},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     time::Duration,
 };
 
+use chancery_testing::Process;
 use chancery_tests::{
     chancery::{Build, json, run, succeed},
     cluster::Cluster,
@@ -20,7 +21,7 @@ use serde_json::Value;
 
 /// A command that keeps running. It is killed when this is dropped.
 struct Running {
-    child: Child,
+    child: Process,
     log: PathBuf,
 }
 
@@ -38,6 +39,7 @@ impl Running {
             .stdout(Stdio::piped())
             .stderr::<File>(file)
             .spawn()
+            .map(Process)
             .unwrap();
         Self { child, log }
     }
@@ -74,13 +76,6 @@ impl Running {
         let said = self.said();
         assert_eq!(status.code(), Some(code), "{said}");
         assert!(said.contains(text), "{said}");
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
     }
 }
 

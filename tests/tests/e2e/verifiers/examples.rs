@@ -6,7 +6,7 @@ use std::{
     io::{Read, Write},
     net::TcpStream,
     path::Path,
-    process::{Child, Command},
+    process::Command,
     time::Duration,
 };
 
@@ -14,7 +14,7 @@ use chancery_client::{
     Client, DpopKey, Verifier, VerifierConfig, WorkloadRoots,
     v1::{self, subject::Subject},
 };
-use chancery_testing::free_port;
+use chancery_testing::{Process, free_port};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, add_owner, mint, register, wanted},
     chancery::{run, succeed},
@@ -28,7 +28,7 @@ use rustls::pki_types::{CertificateDer, pem::PemObject};
 
 /// A running example. It ends when this is dropped.
 struct Example {
-    process: Child,
+    _process: Process,
     address: String,
 }
 
@@ -75,13 +75,6 @@ impl Example {
         let mut response = String::new();
         stream.read_to_string(&mut response).unwrap();
         response
-    }
-}
-
-impl Drop for Example {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use chancery_tests::{bucket::BucketServer, cluster::ISSUER, gateway::Running, until::until};
+use chancery_tests::{bucket::BucketServer, cluster::ISSUER, gateway::Process, until::until};
 use serde_json::Value;
 
 use super::{REFUSED, UNWELL, USAGE, deploy, expect, json, text, words};
@@ -84,7 +84,7 @@ async fn a_test_fails_if_the_provider_issues_nothing_and_a_new_token_url_needs_c
 async fn the_keys_in_a_bucket_follow_a_revocation() {
     let ((d, _), bucket) = (deploy(1).await, BucketServer::start("issuer").await);
     let mut watch = d.command(&words("discovery publish s3://issuer/prod --watch"));
-    let _watch = Running(watch.envs(bucket.environment()).spawn().unwrap());
+    let _watch = Process(watch.envs(bucket.environment()).spawn().unwrap());
     let read = |name: &str| {
         let file = bucket.file("issuer", &format!("prod/.well-known/{name}"));
         serde_json::from_slice::<Value>(&fs::read(file).ok()?).ok()

@@ -14,7 +14,7 @@ use chancery_connection::assertion_audience;
 use chancery_testing::free_port;
 use chancery_tests::{
     cluster::{Cluster, ISSUER},
-    gateway::{Deployment, Program, Running, Upstream},
+    gateway::{Deployment, Process, Program, Upstream},
     interop::tool,
     until::until,
 };
@@ -37,7 +37,7 @@ const REFUSED: &str = "CREDENTIAL_CALL_REFUSED";
 
 /// `aws_server.py`. It trusts the documents in `published` in its directory.
 struct Moto {
-    _process: Running,
+    _process: Process,
     directory: tempfile::TempDir,
     port: u16,
 }
@@ -55,7 +55,7 @@ impl Moto {
         let mut command = python(directory.path(), "aws_server.py", port);
         command.args(["server.pem", "server.key", ISSUER]);
         command.args([&assertion_audience("aws"), "published"]);
-        let _process = Running(command.spawn().unwrap());
+        let _process = Process(command.spawn().unwrap());
         Self {
             _process,
             directory,
@@ -123,14 +123,14 @@ async fn deploy(upstream: Upstream, port: u16) -> Deployment {
 }
 
 /// Starts `discovery publish --watch`. `connection test` fails before that, and succeeds afterwards.
-async fn publish(deployment: &Deployment, moto: &Moto) -> Running {
+async fn publish(deployment: &Deployment, moto: &Moto) -> Process {
     let unpublished = deployment.run(&TEST);
     let printed = String::from_utf8([unpublished.stdout, unpublished.stderr].concat()).unwrap();
     assert!(!unpublished.status.success(), "{printed}");
     assert!(printed.contains("InvalidIdentityToken"), "{printed}");
     let published = moto.directory.path().join("published");
     let mut publish = deployment.command(&["discovery", "publish", text(&published), "--watch"]);
-    let publisher = Running(publish.spawn().unwrap());
+    let publisher = Process(publish.spawn().unwrap());
     let tested = until("moto accepted an assertion", || async {
         Some(deployment.run(&TEST)).filter(|it| it.status.success())
     });

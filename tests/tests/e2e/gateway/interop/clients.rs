@@ -15,7 +15,7 @@ use aho_corasick::AhoCorasick;
 use chancery_testing::{free_port, skip};
 use chancery_tests::{
     cluster::Cluster,
-    gateway::{Deployment, Program, Running, Upstream},
+    gateway::{Deployment, Process, Program, Upstream},
     interop::tool,
     until::until,
 };
@@ -35,13 +35,13 @@ const GRANTS: [&str; 5] = [
     "connection:docs tool=search(limit<=10)",
 ];
 
-fn start_mcp_server(directory: &Path, upstream: &Upstream, port: u16) -> Running {
+fn start_mcp_server(directory: &Path, upstream: &Upstream, port: u16) -> Process {
     fs::write(directory.join("server.pem"), &upstream.certificate).unwrap();
     fs::write(directory.join("server.key"), &upstream.key).unwrap();
     let mut command = Command::new(tool("gateway/python/bin/python"));
     command.arg(program("mcp_server.py")).current_dir(directory);
     command.args([&port.to_string(), "server.pem", "server.key"]);
-    let mut server = Running(command.stdin(Stdio::piped()).spawn().unwrap());
+    let mut server = Process(command.stdin(Stdio::piped()).spawn().unwrap());
     let mut input = server.0.stdin.take().unwrap();
     input.write_all(MCP_KEY.as_bytes()).unwrap();
     server

@@ -8,7 +8,7 @@ use std::{
 
 use chancery_testing::free_port;
 use chancery_tests::{
-    gateway::{Deployment, Running, SECRET},
+    gateway::{Deployment, Process, SECRET},
     until::until,
 };
 
@@ -22,7 +22,7 @@ async fn a_gateway_uses_the_proxy_in_its_environment() {
     let mut command = Command::new("tinyproxy");
     command.args(["-d", "-c", "proxy.conf"]).current_dir(&home);
     command.stdout(File::create(home.join("proxy.log")).unwrap());
-    let _proxy = Running(command.spawn().unwrap());
+    let _proxy = Process(command.spawn().unwrap());
     until("the proxy listened", || async {
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()
     })

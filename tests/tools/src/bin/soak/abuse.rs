@@ -4,9 +4,11 @@
 use std::{
     collections::BTreeMap,
     io::{BufRead, BufReader, Write},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     time::{Duration, Instant},
 };
+
+use chancery_testing::Process;
 
 use crate::{
     Run,
@@ -261,7 +263,7 @@ fn open_connections(nodes: &[Metrics]) -> String {
 }
 
 /// A running flood, in a process of its own.
-struct Flood(Child);
+struct Flood(Process);
 
 impl Flood {
     fn begin(kind: &Kind, plan: &Plan) -> Self {
@@ -273,6 +275,7 @@ impl Flood {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
+            .map(Process)
             .unwrap();
         Self(child)
     }
@@ -285,12 +288,5 @@ impl Flood {
         let _ = stdout.read_line(&mut counts);
         self.0.wait().unwrap();
         counts.trim().to_owned()
-    }
-}
-
-impl Drop for Flood {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
