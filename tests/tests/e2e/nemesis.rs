@@ -16,7 +16,7 @@ use chancery_tests::{
     network::Network,
 };
 
-/// Runs one round. Its faults follow from its number: here links that are cut, a kill and a pause.
+/// Runs one round, whose number seeds its faults.
 async fn round(round: u64, network: Network) -> Outcomes {
     let setup = Setup {
         steps: 2,
@@ -32,13 +32,13 @@ async fn round(round: u64, network: Network) -> Outcomes {
 /// The rounds follow one another, because two cores are too slow for two clusters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_under_faults_breaks_no_law() {
-    let tally = round(0, Network::that_can_be_cut()).await.tally;
+    let tally = round(1166, Network::that_can_be_cut()).await.tally;
     // Without any of these operations the round would show nothing.
     assert!(tally.accepted > 0 && tally.rejected > 0, "{tally}");
     assert!(tally.minted > 0 && tally.acknowledged > 0, "{tally}");
     assert!(tally.read > 0 && tally.faults == 2, "{tally}");
 
-    let tally = round(6, Network::of_proxies()).await.tally;
+    let tally = round(1040, Network::of_proxies()).await.tally;
     assert!(tally.accepted > 0 && tally.acknowledged > 0, "{tally}");
 }
 
@@ -67,6 +67,10 @@ fn a_reopened_ledger_counts_a_repeated_round_once() {
 
 #[test]
 fn plans_are_deterministic_and_cover_every_fault() {
+    // The two rounds that run above must keep covering a kill and both kinds of partition.
+    let pair = |round| [0, 1].map(|step| plan(round, 2)[step].fault);
+    assert_eq!(pair(1166), [Fault::NodeKilled, Fault::LeaderCutOff]);
+    assert_eq!(pair(1040), [Fault::NodeMute, Fault::NodeDeaf]);
     assert_eq!(plan(7, 3), plan(7, 3));
     assert_ne!(plan(7, 3), plan(23, 3));
     let faults = |round| plan(round, 3).into_iter().map(|step| step.fault);
