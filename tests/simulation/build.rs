@@ -1,4 +1,5 @@
-//! Libraries that look `getrandom` up by name have to find ours.
+//! Exports the simulator's `getrandom`, so that libraries that resolve the symbol at run time use
+//! it.
 
 fn main() {
     println!("cargo:rustc-link-arg-bins=-rdynamic");

@@ -1,5 +1,5 @@
 //! Creating a cluster: node 1 becomes its only voter, and the bootstrap command, which holds the
-//! cluster ID (lineage), is the first command of the log.
+//! cluster ID, is the first command of the log.
 
 use std::{collections::BTreeMap, time::Duration};
 

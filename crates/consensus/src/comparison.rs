@@ -10,9 +10,8 @@ use parking_lot::Mutex;
 
 /// A digest is recorded at each revision that is a multiple of this.
 const MARK_EVERY: u64 = 32;
-/// The number of digests that are kept: those of the last half a million entries, which are two
-/// minutes at 4,000 entries a second. Between the request for a digest and the entry with the
-/// majority's digest, a few proofs and one round of the log pass. 640 KiB.
+/// The number of digests kept (640 KiB). They cover the last half a million entries, or two minutes
+/// at 4,000 entries a second. A comparison takes only a few lease renewals and one commit.
 const MARKS_KEPT: usize = 16_384;
 
 /// The digests of this node's state at the revisions at which every node records one.
@@ -109,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_most_voters_say_counts_and_only_once_it_is_most() {
+    fn comparison_settles_only_once_a_majority_reports_the_same_digest() {
         let comparison = Comparison::default();
         comparison.begin(Revision(64));
         comparison.hear(NodeNumber(1), Revision(64), BAD);
@@ -126,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn half_is_not_most() {
+    fn half_of_the_voters_is_not_a_majority() {
         let comparison = Comparison::default();
         comparison.begin(Revision(32));
         for (node, digest) in [(1, GOOD), (2, GOOD), (3, BAD), (4, BAD)] {
@@ -136,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_are_taken_where_everybody_takes_them_and_the_old_go() {
+    fn digests_are_recorded_at_fixed_intervals_and_old_ones_are_dropped() {
         let marks = Marks::default();
         for revision in 1..=1_000_000 {
             marks.pass(Revision(revision), || [(revision / MARK_EVERY) as u8; 32]);
@@ -150,7 +149,7 @@ mod tests {
 
     /// However fast the log moves, an answer that comes a minute later finds its digest.
     #[test]
-    fn a_mark_stays_for_a_minute_of_the_fastest_log() {
+    fn digests_are_kept_for_a_minute_at_the_highest_write_rate() {
         const ENTRIES_A_MINUTE: u64 = 60 * 8_000;
         let marks = Marks::default();
         let first = Revision(MARK_EVERY);

@@ -36,8 +36,8 @@ const RELEASE_LIMIT: Duration = Duration::from_secs(10);
 /// How long each step of [`Consensus::give_back`] may take.
 const GIVE_BACK_LIMIT: Duration = Duration::from_millis(1_500);
 
-/// One node's part in the cluster. Cheap to clone; it ends with
-/// [`shutdown`](Self::shutdown), not with its last clone.
+/// A handle to this node's Raft instance. Cheap to clone. The node stops on
+/// [`shutdown`](Self::shutdown), not when the last clone is dropped.
 ///
 /// Large futures are boxed, so that they are compiled with this crate and not again in each crate
 /// that awaits them.
@@ -77,7 +77,7 @@ pub(crate) struct Inner {
     pub(crate) members: Arc<Members>,
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) enforcement_client: EnforcementClient,
-    /// The store that the history is read from. Dropped when this node stops.
+    /// The store that the audit log is read from. Dropped when this node stops.
     pub(crate) history: Mutex<Option<(StateStore, Hold)>>,
     pub(crate) readers: history::Readers,
     pub(crate) dialer: Arc<Dialer>,
@@ -91,8 +91,8 @@ pub(crate) struct Inner {
     pub(crate) running: Mutex<Option<Running>>,
 }
 
-/// Reports the end of the task that owns it, also after a panic: a node that proves no freshness,
-/// or that no peer can reach, must not go on.
+/// Reports the end of the task that owns it, also after a panic: a node that cannot renew its read
+/// lease, or that no peer can reach, must not go on.
 pub(crate) struct TaskGuard(pub(crate) watch::Sender<bool>);
 
 impl Drop for TaskGuard {
@@ -101,7 +101,7 @@ impl Drop for TaskGuard {
     }
 }
 
-/// What a shutdown has to end.
+/// The tasks and resources that a shutdown must stop and release.
 pub(crate) struct Running {
     pub(crate) tasks: Vec<JoinHandle<()>>,
     pub(crate) released: Released,
@@ -120,7 +120,8 @@ impl Consensus {
         &self.inner.published.directory
     }
 
-    /// The view: what is in force, at which revision, and how fresh that is.
+    /// The revocation view: the valid signing keys and revocations, with their revision and read
+    /// lease.
     pub fn view(&self) -> &Arc<View> {
         &self.inner.published.view
     }
@@ -150,7 +151,7 @@ impl Consensus {
         )
     }
 
-    /// Reads the history on this node's disk. Four reads run at a time, and others wait. A read
+    /// Reads the audit log on this node's disk. Four reads run at a time, and others wait. A read
     /// stops soon after its future was dropped.
     ///
     /// # Errors
@@ -197,7 +198,7 @@ impl Consensus {
         self.inner.log.read()
     }
 
-    /// Subscribes to the steps of the log from now on.
+    /// Subscribes to the state changes that are applied from now on.
     pub fn events(&self) -> Events {
         self.inner.published.events()
     }
@@ -212,8 +213,8 @@ impl Consensus {
         self.inner.proposer.leading_time_ms()
     }
 
-    /// The cluster version that can be put in force now. `None` unless this node leads and every
-    /// member has reported that it knows a newer version.
+    /// The cluster version that the cluster can be upgraded to now. `None` unless this node leads
+    /// and every member has reported that it knows a newer version.
     pub fn next_version(&self) -> Option<u32> {
         let present = self.read_state(State::version);
         let next = self.inner.proposer.common_version(present + 1);
@@ -249,9 +250,9 @@ impl Consensus {
         .boxed()
     }
 
-    /// Waits until the change at `revision`, a revision of this lineage, is enforced as far as
-    /// `wait` says, or until `within` has passed. Returns how far its enforcement has come. It
-    /// changes nothing, and can be called at any time on any node.
+    /// Waits until the change at `revision` is enforced to the level `wait`, or until `within` has
+    /// passed, and returns its enforcement state. The revision must belong to the current cluster
+    /// ID. This is read-only, and can be called at any time on any node.
     pub fn enforcement(
         &self,
         revision: Revision,
@@ -276,8 +277,8 @@ impl Consensus {
         self.inner.published.pass(revision).await;
     }
 
-    /// Requests a proof of freshness, and waits for one that begins after this call. Callers that
-    /// wait at the same time share it.
+    /// Requests a read lease, and waits for one that begins after this call. Callers that wait at
+    /// the same time share it.
     ///
     /// # Errors
     /// [`Unproved`] when none came within the time.
@@ -285,8 +286,8 @@ impl Consensus {
         async move { self.inner.prover.prove_now(within).await }.boxed()
     }
 
-    /// Waits for a proof of freshness that begins after this call: that of the next tick, or, if
-    /// the tick is long, one that is requested after a short wait.
+    /// Waits for a read lease that begins after this call: that of the next tick, or, if the tick
+    /// is long, one that is requested after a short wait.
     ///
     /// # Errors
     /// [`Unproved`] when none came within the time.
@@ -294,8 +295,8 @@ impl Consensus {
         async move { self.inner.prover.next_proof(within).await }.boxed()
     }
 
-    /// On the leader: starts to compare the nodes' states, at the newest revision with a digest.
-    /// A comparison that is still under way is dropped.
+    /// On the leader: starts to compare the nodes' states, at the newest revision with a digest. A
+    /// comparison that is still in progress is dropped.
     pub fn begin_comparison(&self) {
         self.inner.prover.begin_comparison();
     }
@@ -342,8 +343,8 @@ impl Consensus {
         .boxed()
     }
 
-    /// Resolves when this node's peers have reported that it was removed from the cluster for
-    /// good: under this number it never gets a proof of freshness again.
+    /// Resolves when this node's peers have reported that it was removed from the cluster for good:
+    /// under this number it never gets a read lease again.
     pub fn removed(&self) -> impl Future<Output = Removed> + Send + 'static {
         let inner = self.inner.clone();
         let mut dismissals = inner.dialer.dismissals().subscribe();
@@ -370,7 +371,8 @@ impl Consensus {
     /// the process must end then. It also resolves after a shutdown.
     pub fn fatal(&self) -> impl Future<Output = Ended> + Send + 'static {
         let raft = self.inner.raft.clone();
-        // Unlike all metrics together, these change seldom. They end with Raft.
+        // The server metrics change far less often than the full metrics. Their channel closes when
+        // Raft stops.
         let mut changes = raft.server_metrics();
         let failure = self.inner.failure.clone();
         let mut task_ended = self.inner.task_ended.subscribe();
@@ -393,10 +395,10 @@ impl Consensus {
         }
     }
 
-    /// Gives up what other nodes would have to wait for: first the leadership, if another voter
-    /// can take it, then this node's proofs of freshness. The node serves nothing from then on,
-    /// so call this when its requests are finished. The time is limited; what could not be given
-    /// up expires by itself.
+    /// Releases what other nodes would otherwise wait for: first the leadership, if another voter
+    /// can take it, then this node's read leases. The node serves nothing afterwards, so call this
+    /// once its requests have finished. Each step has a timeout; whatever is not released expires
+    /// by itself.
     pub fn give_back(&self) -> BoxFuture<'_, ()> {
         async move {
             self.inner

@@ -12,11 +12,11 @@ use crate::disk_work::on_a_thread;
 /// How often a node checks its disk.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// The room on this node's disk, and what peers have reported of theirs.
+/// The free space on this node's disk, and what peers have reported about theirs.
 pub(crate) struct DiskRoom {
     directory: PathBuf,
     own: Mutex<DiskSpace>,
-    /// Whether only the reserved room is left on each peer's disk.
+    /// Whether only the reserved space is left on each peer's disk.
     full: Mutex<BTreeMap<NodeNumber, bool>>,
 }
 
@@ -63,7 +63,7 @@ impl DiskRoom {
         }
     }
 
-    /// Whether only the reserved room is left on this node's disk.
+    /// Whether only the reserved space is left on this node's disk.
     pub(crate) fn is_full(&self) -> bool {
         *self.own.lock() == DiskSpace::Kept
     }
@@ -72,8 +72,8 @@ impl DiskRoom {
         self.full.lock().insert(from, is_full);
     }
 
-    /// Whether no majority of `voters` has room for changes that can wait. `own` is this node,
-    /// which may be one of them.
+    /// Whether no majority of `voters` has space for non-urgent changes. `own` is this node, which
+    /// may be one of them.
     pub(crate) fn is_short(
         &self,
         own: NodeNumber,
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_that_can_wait_need_room_on_most_disks() {
+    fn non_urgent_changes_need_free_space_on_a_majority_of_voters() {
         let room = DiskRoom::new(PathBuf::new());
         let own = NodeNumber(1);
         let is_short = || room.is_short(own, [1, 2, 3].into_iter().map(NodeNumber));

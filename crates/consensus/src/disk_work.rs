@@ -17,8 +17,7 @@ pub(crate) async fn on_a_thread<T: Send + 'static>(
         .map_err(io::Error::other)
 }
 
-/// A simulation has one thread, and disks that answer at once: what would have waited
-/// is done a moment later instead.
+/// Runs `work` inline after a short simulated delay, because the simulator has only one thread.
 ///
 /// # Errors
 /// None.

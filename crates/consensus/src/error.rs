@@ -3,19 +3,19 @@
 /// Consensus did not start. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data directory.
+    /// The data directory could not be opened or read.
     #[error(transparent)]
     Storage(#[from] chancery_storage::Error),
-    /// The content of the data directory.
+    /// The data directory holds data that cannot be used.
     #[error(
         "the data directory cannot be used: {0}. If the disk is damaged, use another disk and add \
          the node to the cluster again; it gets a new node number"
     )]
     State(#[from] std::io::Error),
-    /// Raft's timing.
+    /// Raft's timing settings are invalid.
     #[error("Raft cannot run with these timing settings ({0}): correct the settings")]
     Timing(String),
-    /// The peer key.
+    /// The peer key cannot be used for TLS.
     #[error("the peer key cannot be used ({0}): use the key file that belongs to this node")]
     PeerKey(#[from] rustls::Error),
     /// The cluster knows this node by another key.

@@ -8,10 +8,10 @@ use chancery_authority::Event;
 use chancery_credential::Revision;
 use tokio::sync::broadcast;
 
-/// One step of the state, sent after it was published.
+/// One change of the state, sent to subscribers after it was published.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// A command was carried out.
+    /// A command was applied.
     Applied {
         /// The last revision before this one that changed the view: a delta of the view continues
         /// from it.
@@ -21,7 +21,7 @@ pub enum Step {
         /// What it changed.
         events: Arc<[Event]>,
     },
-    /// The state was replaced by a snapshot: read the present state again.
+    /// The state was replaced by a snapshot: read the current state again.
     Replaced {
         /// The revision of the snapshot.
         revision: Revision,
@@ -31,7 +31,7 @@ pub enum Step {
 /// This subscriber was too slow and missed steps, or there will be no more steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Missed {
-    /// Read the present state again, then go on.
+    /// Read the current state again, then go on.
     #[error(
         "{0} changes from the Raft log were missed because they were read too slowly: read the \
          current state again"
@@ -42,7 +42,7 @@ pub enum Missed {
     Closed,
 }
 
-/// A subscription to the steps. Dropping it ends it.
+/// A subscription to state changes. Drop it to unsubscribe.
 #[derive(Debug)]
 pub struct Events(pub(crate) broadcast::Receiver<Step>);
 

@@ -16,14 +16,14 @@ use crate::{
     transparency_log,
 };
 
-/// What is known of a copy before its rows are read.
+/// The metadata of an export, available before its rows are read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportHead {
-    /// The lineage that the copy is of.
+    /// The cluster ID of the exported cluster.
     pub lineage: Lineage,
     /// The last revision in it.
     pub revision: Revision,
-    /// The calendar time at about that revision, milliseconds since the Unix epoch.
+    /// The cluster wall clock at about that revision, milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// The cluster version.
     pub version: u32,
@@ -31,7 +31,7 @@ pub struct ExportHead {
     pub next_node: u64,
     /// The trust domain.
     pub trust_domain: String,
-    /// About as many rows as it has.
+    /// The approximate number of rows.
     pub rows: u64,
 }
 
@@ -45,8 +45,8 @@ pub struct Export {
 }
 
 impl Consensus {
-    /// Makes a copy of the state as it is on this node's disk. To have all that was acknowledged in
-    /// it, wait for a proof of freshness before.
+    /// Exports the state on this node's disk. To include every acknowledged write, wait for a new
+    /// read lease first.
     ///
     /// # Errors
     /// The disk failed, or this node is stopping.
@@ -60,7 +60,7 @@ impl Consensus {
             let past = history::Writer::new(store, HistoryBounds::default())?.row_count();
             let mut head = head(&inner.published.state.read(), image.index())?;
             head.rows = head.rows.saturating_add(past);
-            // The state may be ahead of the image.
+            // Read this from the exported rows, because the in-memory state may be ahead of them.
             head.next_node = next_node(image.rows()?)?;
             Ok(Export {
                 head,
@@ -88,7 +88,7 @@ fn head(state: &State, index: u64) -> io::Result<ExportHead> {
     })
 }
 
-/// The number that the next node gets, by the rows themselves.
+/// Reads the next free node number from the exported rows.
 fn next_node(rows: Rows) -> io::Result<u64> {
     for row in rows {
         let row = row?;
@@ -102,7 +102,7 @@ fn next_node(rows: Rows) -> io::Result<u64> {
 }
 
 impl Export {
-    /// What is known before the rows are read.
+    /// The export's metadata.
     #[must_use]
     pub const fn head(&self) -> &ExportHead {
         &self.head
@@ -111,7 +111,7 @@ impl Export {
     /// The next rows, of about a mebibyte together; none at the end. Blocks on the disk.
     ///
     /// # Errors
-    /// The disk's. The copy is of no use then.
+    /// A disk I/O error. The copy is of no use then.
     pub fn next_rows(&mut self) -> io::Result<Vec<Row>> {
         let (mut chunk, mut bytes) = (Vec::new(), 0);
         while bytes < MAX_CHUNK_BYTES {
@@ -134,7 +134,7 @@ impl Export {
     }
 }
 
-/// Whether a lineage that begins with a copy has any use for the rows of a table.
+/// Whether a table belongs in a backup, because a restored cluster needs its rows.
 fn is_exported(table: u8) -> bool {
     let known = Table::ALL.into_iter().find(|known| *known as u8 == table);
     table != transparency_log::TABLE && known.is_none_or(Table::is_inherited)

@@ -1,12 +1,12 @@
-//! Read leases, called proofs of freshness in the code. A proof shows that this node's state is no
-//! older than a moment of the node's own clock.
+//! Read leases, which some identifiers call `proof`. A lease shows that this node's state was
+//! current at a given moment of the node's own clock.
 //!
 //! ```text
 //!  t0 = boot clock ──► ask the leader for a read index ──► wait until applied ──► fresh as of t0
 //!  (before anything is sent)        └ a quorum confirms that it still leads
 //! ```
 //!
-//! A proof's age is measured from its request, never from the response. Requests may overlap, and
+//! A lease's age is measured from its request, never from the response. Requests may overlap, and
 //! each has its own time limit. A heartbeat by itself proves nothing.
 
 mod ticks;
@@ -49,7 +49,7 @@ use crate::{
     versions::Versions,
 };
 
-/// How long a caller waits for the proof of the next tick before it requests one, and the pause
+/// How long a caller waits for the lease of the next tick before it requests one, and the pause
 /// after a request that failed.
 const PATIENCE: Duration = Duration::from_millis(100);
 /// The shortest tick, whatever the settings say.
@@ -59,7 +59,7 @@ const SHORTEST_TICK: Duration = Duration::from_millis(10);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const LOG_AFTER: Duration = Duration::from_secs(5);
 
-/// The leader's answer to a request for a proof.
+/// The leader's answer to a request for a lease.
 pub(crate) struct ReadIndex {
     pub(crate) read_index: LogId,
     pub(crate) freshness_ms: u64,
@@ -67,7 +67,7 @@ pub(crate) struct ReadIndex {
     pub(crate) compare_at: Option<Revision>,
 }
 
-/// Why there is no proof.
+/// Why there is no lease.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProofRefusal {
     /// Not at this moment; a later request may succeed.
@@ -78,7 +78,7 @@ pub(crate) enum ProofRefusal {
     NotThisNode(String),
 }
 
-/// No proof came within the time.
+/// No lease came within the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this node could not reach a leader with a quorum in time, so it has no read lease and its \
@@ -86,7 +86,7 @@ pub(crate) enum ProofRefusal {
 )]
 pub struct Unproved;
 
-/// Requests proofs for this node, and answers the requests of others while this node leads.
+/// Requests leases for this node, and answers the requests of others while this node leads.
 pub(crate) struct Prover {
     pub(crate) own: NodeNumber,
     pub(crate) enforcement: Arc<Enforcer>,
@@ -103,25 +103,25 @@ pub(crate) struct Prover {
     /// The revision whose state digest the leader asked for last.
     pub(crate) compare_at: Mutex<Option<Revision>>,
     pub(crate) default_tick: Duration,
-    /// When the latest successful proof was requested.
+    /// When the latest successful lease was requested.
     pub(crate) proved: watch::Sender<Option<BootTime>>,
-    /// The pause before the next request, unless a caller requests a proof.
+    /// The pause before the next request, unless a caller requests a lease.
     pub(crate) current_tick: watch::Sender<Duration>,
-    /// Notified when a caller requests a proof.
+    /// Notified when a caller requests a lease.
     pub(crate) requested: Arc<Notify>,
     /// Notified when a caller waits for the next tick.
     pub(crate) awaited: Arc<Notify>,
-    /// Why the last proof failed; `None` after one that succeeded.
+    /// Why the last lease failed; `None` after one that succeeded.
     pub(crate) last_failure: Mutex<Option<String>>,
     /// The greatest read index that a leader has answered: the log has at least that many
     /// entries.
     pub(crate) greatest_read_index: AtomicU64,
-    /// Whether this node has stopped requesting proofs, for good.
+    /// Whether this node has stopped requesting leases permanently.
     pub(crate) withdrawn: AtomicBool,
 }
 
 impl Prover {
-    /// Requests a proof on each tick, and at once when a caller requests one, until dropped.
+    /// Requests a lease on each tick, and at once when a caller requests one, until dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::join!(
             self.clone().on_each_tick(),
@@ -160,8 +160,8 @@ impl Prover {
         }
     }
 
-    /// Makes the proofs that callers request, one at a time: callers that come while one is under
-    /// way share the next.
+    /// Obtains the leases that callers request, one at a time. Callers that arrive during one
+    /// request share the next.
     async fn when_requested(&self) {
         loop {
             self.requested.notified().await;
@@ -171,13 +171,13 @@ impl Prover {
         }
     }
 
-    /// Stops requesting proofs, for good: this node serves nothing from now on.
+    /// Stops requesting leases permanently: this node serves nothing from now on.
     pub(crate) fn withdraw(&self) {
         self.withdrawn.store(true, Ordering::Release);
         self.published.view.withdraw();
     }
 
-    /// Returns whether the proof succeeded.
+    /// Returns whether the lease succeeded.
     async fn try_prove(&self, heartbeat_wait: Duration) -> bool {
         if self.withdrawn.load(Ordering::Acquire) {
             return false;
@@ -210,8 +210,8 @@ impl Prover {
             .max(SHORTEST_TICK)
     }
 
-    /// Makes one proof: sends the request, waits until the read index is applied here, and
-    /// publishes the proof.
+    /// Obtains one lease: sends the request, waits until the read index is applied here, and
+    /// publishes the lease.
     async fn prove(&self, heartbeat_wait: Duration) -> Result<(), ProofRefusal> {
         let asked_at = self.clocks.boot();
         let proof = async {
@@ -232,7 +232,7 @@ impl Prover {
             .map_err(|_| not_now("the read lease request timed out"))??;
         // The state that was just reached may say that this node is being removed.
         self.check_may_serve(self.own)?;
-        // The freshness F of the leader or of the state just reached, whichever is shorter.
+        // Use the shorter of the leader's lease duration and the one in the state just applied.
         let own_ms = self.freshness_ms().unwrap_or(freshness_ms);
         let bound = Duration::from_millis(freshness_ms.min(own_ms));
         self.published.view.prove_fresh(asked_at, bound);
@@ -328,7 +328,7 @@ impl Prover {
 
     /// The read index for node `from`, if this node leads and a quorum confirms that now.
     ///
-    /// Always by ReadIndex: a lease would rely on clocks that agree.
+    /// This always uses ReadIndex, because a Raft leader lease would rely on clocks that agree.
     pub(crate) async fn answer(
         &self,
         from: NodeNumber,
@@ -341,7 +341,7 @@ impl Prover {
             .freshness_ms()
             .ok_or_else(|| not_now("the cluster has not been created yet"))?;
         self.check_may_serve(from)?;
-        // Recorded first: every later change finds this proof in the ledger, and every earlier one
+        // Recorded first: every later change finds this lease in the ledger, and every earlier one
         // is covered by the read index.
         self.record(from, process, freshness_ms)?;
         let taken = if heartbeat_wait.is_zero() {
@@ -371,9 +371,8 @@ impl Prover {
             .map_err(|why| ProofRefusal::NotThisNode(format!("node {from}: {why}")))
     }
 
-    /// A node that is being removed gets no more proofs. So when the freshness expiry W has
-    /// passed since that was committed, the node serves nothing, and can be taken out of the
-    /// membership.
+    /// A node that is being removed gets no more leases. So when the lease expiry W has passed
+    /// since that was committed, the node serves nothing, and can be taken out of the membership.
     fn check_may_serve(&self, node: NodeNumber) -> Result<(), ProofRefusal> {
         let refused = |why: &str| Err(ProofRefusal::NotThisNode(format!("node {node} {why}")));
         match self.published.state.read().node(node) {
@@ -385,7 +384,7 @@ impl Prover {
         }
     }
 
-    /// A node whose clock is off gets no proof, this node included: it would check lifetimes
+    /// A node whose clock is off gets no lease, this node included: it would check lifetimes
     /// against the wrong time.
     fn check_clock(&self, from: NodeNumber, wall_ms: u64) -> Result<(), ProofRefusal> {
         let now = self.clocks.boot();
@@ -411,7 +410,7 @@ impl Prover {
         Some(settings.freshness_ms)
     }
 
-    /// Requests a proof, and waits for one that begins after this call. Callers that wait at the
+    /// Requests a lease, and waits for one that begins after this call. Callers that wait at the
     /// same time share it.
     pub(crate) async fn prove_now(&self, within: Duration) -> Result<(), Unproved> {
         let proof = self.proof_from_now_on(within);
@@ -419,9 +418,8 @@ impl Prover {
         proof.await
     }
 
-    /// Waits for a proof that begins after this call: that of the next tick or, if the tick is
-    /// long, one that is requested after [`PATIENCE`]. Callers that wait at the same time share
-    /// it.
+    /// Waits for a lease that begins after this call: that of the next tick or, if the tick is
+    /// long, one that is requested after [`PATIENCE`]. Callers that wait at the same time share it.
     pub(crate) fn next_proof(
         &self,
         within: Duration,
@@ -431,7 +429,7 @@ impl Prover {
         proof
     }
 
-    /// Waits for a proof that begins after this call, and requests one after [`PATIENCE`].
+    /// Waits for a lease that begins after this call, and requests one after [`PATIENCE`].
     fn proof_from_now_on(
         &self,
         within: Duration,

@@ -32,7 +32,7 @@ fn round_trips<T: PartialEq + Debug>(
     true
 }
 
-/// The same for a message between peers. Its values are compared by their encoding.
+/// Checks that a peer message round-trips. Values are compared by their encoding.
 fn message_round_trips<M: Message + Default + PartialEq, T, E: Debug>(
     input: &[u8],
     read: impl Fn(M) -> Result<T, E>,
@@ -91,7 +91,7 @@ pub fn applied_record(input: &[u8]) -> bool {
     round_trips(input, codec::decode_applied, codec::encode_applied)
 }
 
-/// An entry of the history.
+/// An entry of the audit log.
 pub fn history_entry(input: &[u8]) -> bool {
     round_trips(
         input,
@@ -100,7 +100,7 @@ pub fn history_entry(input: &[u8]) -> bool {
     )
 }
 
-/// How much a part of the history holds.
+/// The entry count and size of a partition of the audit log.
 pub fn history_amount(input: &[u8]) -> bool {
     round_trips(input, codec::decode_amount, |amount| {
         codec::encode_amount(*amount)
@@ -125,7 +125,7 @@ pub fn append(input: &[u8]) -> bool {
     })
 }
 
-/// A follower's answer to that.
+/// A follower's response to an append request.
 pub fn appended(input: &[u8]) -> bool {
     message_round_trips(input, peer::read_appended, |result| peer::appended(&result))
 }
@@ -151,7 +151,7 @@ pub fn transfer(input: &[u8]) -> bool {
     })
 }
 
-/// The answer to that.
+/// The response to a leadership transfer request.
 pub fn transferred(input: &[u8]) -> bool {
     message_round_trips(input, peer::read_transferred, |response| {
         peer::transferred(&response)

@@ -68,7 +68,7 @@ impl Heartbeats {
         }
     }
 
-    /// Sends none, so that another voter is elected, or sends them again.
+    /// Pauses or resumes heartbeats. Pausing lets another voter be elected.
     pub(crate) fn pause(&self, is_paused: bool) {
         self.raft.runtime_config().heartbeat(!is_paused);
         self.is_paused.store(is_paused, Ordering::Release);

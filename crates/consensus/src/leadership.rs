@@ -54,7 +54,7 @@ const ROUND_LIMIT: Duration = Duration::from_secs(1);
 /// The shortest time between the starts of two rounds: requests that come meanwhile share the
 /// next round.
 const GAP: Duration = Duration::from_millis(5);
-/// The most probes of one voter that are under way at once.
+/// The most probes of one voter that are in progress at once.
 const MAX_PROBES: usize = 8;
 /// How long a voter that could not be reached gets no probes.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);
@@ -74,8 +74,8 @@ pub(crate) enum NotLeading {
     Stalled(#[from] Stalled),
 }
 
-/// The leader accepts no commands and confirms no read index. It could not carry out a stop, so
-/// no node may continue to serve on an older state.
+/// The leader accepts no commands and confirms no read index. It could not apply a suspension or
+/// revocation, so no node may continue to serve on an older state.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error(
     "the leader has been unable to apply its Raft log entries for several seconds, so another node \
@@ -97,10 +97,10 @@ pub(crate) struct Leadership {
 /// The round that began last.
 #[derive(Default)]
 struct Last {
-    /// The number of requests when it began. It answers all of these.
+    /// The request count when the round began. The round answers all of those requests.
     serves: u64,
     round: Option<Round>,
-    /// The next round begins after this.
+    /// The timer that must elapse before the next round begins.
     gap: Option<Pin<Box<Sleep>>>,
 }
 
@@ -124,7 +124,7 @@ impl Leadership {
         self.is_stalled.load(Ordering::Acquire).then_some(Stalled)
     }
 
-    /// Sets whether entries wait that are not carried out.
+    /// Sets whether this leader is stalled: it has log entries that it fails to apply.
     pub(crate) fn set_stalled(&self, is_stalled: bool) {
         self.is_stalled.store(is_stalled, Ordering::Release);
     }
@@ -143,8 +143,9 @@ impl Leadership {
         served.unwrap_or(Err(NotLeading::NoQuorum))
     }
 
-    /// The same for a request that is in no hurry: for as long as `heartbeat_wait`, it waits for the next
-    /// heartbeats to confirm it, which costs no messages.
+    /// Like [`read_index`](Self::read_index), for a non-urgent request. It waits up to
+    /// `heartbeat_wait` for the regular heartbeats to confirm the leadership, which costs no extra
+    /// messages.
     ///
     /// # Errors
     /// [`NotLeading`], after `heartbeat_wait` and `limit` at most.
@@ -189,9 +190,9 @@ impl Leadership {
 /// The appends by which a quorum confirms that this node leads.
 #[derive(Clone, Copy)]
 enum Evidence {
-    /// Sent at once, for this.
+    /// Empty appends that are sent immediately for this round.
     Probes,
-    /// The next ones that openraft sends anyway.
+    /// The next regular heartbeats.
     Heartbeats,
 }
 
@@ -208,14 +209,14 @@ struct Electorate {
 #[derive(Default)]
 struct Probes {
     under_way: usize,
-    /// Those that are not in use, each with a stream that its last probe has left open.
+    /// Idle network clients, each with the stream that its last probe left open.
     networks: Vec<Network>,
     /// It could not be reached a moment ago, so it gets no probes.
     is_paused: bool,
 }
 
-/// Drops the probes of nodes that vote no more, but for those under way: such a node may vote again before
-/// they end, and is counted on.
+/// Drops the probe state of nodes that are no longer voters, unless a probe is in flight: the node
+/// may be promoted again before that probe ends, and the in-flight count must stay correct.
 fn forget_former(probes: &mut BTreeMap<u64, Probes>, votes: impl Fn(u64) -> bool) {
     probes.retain(|voter, probes| probes.under_way > 0 || votes(*voter));
 }

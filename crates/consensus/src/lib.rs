@@ -7,7 +7,7 @@
 //!            propose ─► leader ─► log ─► quorum ─┐
 //!  server ◄─────────────── answer ◄─ published ◄─ applied ◄─ flushed here
 //!     ▲                              │ directory, consumers, view, then the revision
-//!     └── view: fresh as of t0 ◄─────┴── proof: read index of the leader, each tick
+//!     └── view: fresh as of t0 ◄─────┴── lease: read index of the leader, each tick
 //! ```
 //!
 //! - [`Consensus`]: start, propose, read, prove, membership, shutdown;

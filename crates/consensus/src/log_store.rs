@@ -1,5 +1,5 @@
-//! Raft's log, on storage. Entries, votes and log ids go in and out as
-//! `chancery.log.v1`; order and durability are storage's.
+//! Adapts `chancery-storage` to openraft's log interface. Entries, votes and log ids are encoded as
+//! `chancery.log.v1`. The storage crate guarantees order and durability.
 
 use std::{
     fmt::Debug,
@@ -167,7 +167,7 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        // A former leader may still read, for a moment, what the new one has truncated. It gets
+        // A previous leader may still read, for a moment, what the new one has truncated. It gets
         // no entries then, and openraft stops reading. What was purged meanwhile cannot be read
         // either: `Network::stream_append` notices. A gap within the log is damage.
         let holds_start = |store: &Self| {

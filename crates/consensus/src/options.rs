@@ -20,7 +20,7 @@ use crate::{
 /// opens it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectoryIdentity {
-    /// The lineage of the cluster's log.
+    /// The cluster ID.
     pub lineage: Lineage,
     /// The number that the node got when it was admitted. Numbers are never reused.
     pub node: NodeNumber,
@@ -81,11 +81,11 @@ impl DirectoryIdentity {
 pub struct Timing {
     /// The interval of a leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// The shortest silence after which an election begins.
+    /// The lower bound of the election timeout.
     pub election_min_ms: u64,
-    /// The longest.
+    /// The upper bound of the election timeout.
     pub election_max_ms: u64,
-    /// The interval at which this node requests proofs of freshness.
+    /// The interval at which this node requests read leases.
     pub tick_ms: u64,
 }
 
@@ -100,12 +100,12 @@ impl Default for Timing {
     }
 }
 
-/// When snapshots are made and the log is cut.
+/// When snapshots are taken and the log is purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compaction {
     /// A snapshot after this many entries since the last one.
     pub entries_per_snapshot: u64,
-    /// Entries kept from before a snapshot, so that a node that was away for a moment needs no
+    /// Entries kept from before a snapshot, so that a node that was down for a moment needs no
     /// snapshot.
     pub entries_kept: u64,
     /// The fewest entries that are purged at once.
@@ -153,12 +153,11 @@ pub struct Options {
     pub consumers: Vec<Arc<dyn Consumer>>,
     /// Raft's timing until the replicated settings are known.
     pub timing: Timing,
-    /// How much of the history is kept.
+    /// How much of the audit log is kept.
     pub history: HistoryBounds,
     /// Snapshots and the length of the log.
     pub compaction: Compaction,
-    /// Steps that a slow follower of the events may be behind before it misses
-    /// some.
+    /// How many events a slow subscriber may fall behind before it misses some.
     pub event_capacity: usize,
 }
 
@@ -178,7 +177,8 @@ pub(crate) fn raft_config(
     } = timing;
     let config = Config {
         cluster_name: lineage.to_string(),
-        // How long openraft waits for an answer. Those that it does not send are sent by `heartbeats`.
+        // openraft also uses this as its response timeout, so it is set high. The `heartbeats`
+        // module sends the heartbeats in between.
         heartbeat_interval: election_min_ms / 4 * 3,
         election_timeout_min: election_min_ms,
         election_timeout_max: election_max_ms,
@@ -191,16 +191,16 @@ pub(crate) fn raft_config(
         max_in_snapshot_log_to_keep: compaction.entries_kept,
         purge_batch_size: compaction.entries_cut,
         max_payload_entries: 512,
-        // A voter whose disk went back in time breaks what is assumed (SECURITY.md). A leader that
-        // insists on what the voter had would send it nothing that it can use, and with another voter
-        // away it could commit nothing more. A test should notice instead.
+        // A voter whose disk was rolled back violates the assumptions in SECURITY.md. Release
+        // builds tolerate that: otherwise the leader would send the voter nothing usable, and could
+        // not commit while another voter is down. Debug builds do not, so that tests notice.
         allow_log_reversion: Some(!cfg!(debug_assertions)),
         ..Config::default()
     }
     .validate()
     .map_err(|error| StartError::Timing(error.to_string()))?;
-    // Without these settings a restarted leader could lead on in its old term without an
-    // election, although the proofs of that term rely on no other node having led.
+    // Without these settings a restarted leader could lead on in its old term without an election,
+    // although the leases of that term rely on no other node having led.
     if config.enable_leader_restore == Some(false) && config.enable_pre_vote == Some(true) {
         Ok(config)
     } else {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn the_marker_tells_the_lineage_again() {
+    fn the_cluster_id_is_read_back_from_the_directory_marker() {
         let lineage = Lineage {
             generation: 3,
             random: u64::MAX - 5,

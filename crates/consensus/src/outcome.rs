@@ -15,24 +15,24 @@ pub struct Proposal {
     pub evidence: Evidence,
     /// The revision at which the actor was authorized.
     pub authorised_at: Revision,
-    /// The reason that the caller gives, for the history.
+    /// The reason that the caller gives, for the audit log.
     pub reason: String,
     /// The request id: the same for each attempt at the same request.
     pub request: RequestId,
-    /// Whether an earlier attempt may still be on its way. All nodes then remember the outcome,
-    /// even of a rejection.
+    /// Whether an earlier attempt may still be in flight. All nodes then remember the outcome, even
+    /// of a rejection.
     pub retried: bool,
     /// Whether the caller waits until the change is enforced: nodes then report at once that they
     /// have applied it.
     pub awaited: bool,
 }
 
-/// The outcome of a command: it was carried out, or it was rejected.
+/// The outcome of a command: it was applied, or it was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// The revision that holds the change or the rejection. For a request that was carried out
-    /// before, it is the revision of that time; for a rejection that needed no entry, that of the
-    /// state by which it was decided.
+    /// The revision that holds the change or the rejection. For a request that was applied before,
+    /// it is the revision of that time; for a rejection that needed no entry, that of the state by
+    /// which it was decided.
     pub revision: Revision,
     /// The answer, or the reason of the rejection: final for this request either way.
     pub verdict: Result<Answer, Rejection>,
@@ -49,14 +49,14 @@ pub enum ProposeError {
     TooLarge {
         /// The size of the encoded command.
         bytes: usize,
-        /// The most that is accepted.
+        /// The maximum size, in bytes.
         limit: usize,
     },
     /// The leader does not accept the command from this node. Nothing was appended.
     #[error("the leader refused the command: {0}")]
     Refused(String),
-    /// The disks of most voters have only the room left that is reserved for stops. Nothing was
-    /// appended.
+    /// The disks of most voters have only the space left that is reserved for suspensions and
+    /// revocations. Nothing was appended.
     #[error(
         "the disks of most nodes are nearly full, and the remaining space is reserved for \
          suspensions and revocations: free some space on those disks"

@@ -7,19 +7,20 @@ use std::sync::Arc;
 use chancery_authority::{Actor, Command};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How much data of commands that can wait may be on its way into the log: enough to keep disks
-/// and links busy, and little enough to be sent quickly over a slow link.
+/// The in-flight limit for non-urgent commands: enough to keep disks and links busy, but small
+/// enough to drain quickly over a slow link.
 const BUDGET_KIB: u32 = 256;
 
 /// Whether a command goes before others.
 pub(crate) const fn goes_first(command: &Command, actor: &Actor) -> bool {
-    // That all nodes know the version is checked just before, so it must not wait.
+    // `RaiseVersion` must not queue, because the check that all nodes support the version happens
+    // just before.
     command.is_stop()
         || matches!(command, Command::RaiseVersion(_))
         || matches!(actor, Actor::Node(_) | Actor::Bootstrap)
 }
 
-/// A leader's budget for commands that can wait.
+/// A leader's budget for non-urgent commands.
 pub(crate) struct Budget(Arc<Semaphore>);
 
 impl Default for Budget {
@@ -47,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_that_can_wait_share_a_budget_and_the_largest_takes_it_all() {
+    fn non_urgent_commands_share_a_budget_and_an_oversized_one_takes_it_all() {
         let budget = Budget::default();
         let part = |bytes| budget.take(bytes).now_or_never().flatten();
         let small = part(300);

@@ -11,15 +11,15 @@
 //!             rejected, as the state is here? ── no ──► the log
 //!                 │ yes
 //!                 ▼
-//!             a proof of freshness, begun now ── none ► the log
+//!             a read lease, requested now ────── none ► the log
 //!                 │
 //!                 ▼
 //!             rejected still? ── yes ─────────────────► the rejection, not committed
 //! ```
 //!
-//! The proof (a read lease) makes the rejection reliable: the state that it is based on holds
-//! everything that was committed when the command came, even if this node no longer leads. The
-//! proofs are those that the node makes at each tick anyway.
+//! The read lease makes the rejection reliable: the state that it is based on holds everything that
+//! was committed when the command came, even if this node no longer leads. The leases are those
+//! that the node obtains at each tick anyway.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 
 use crate::{freshness::Prover, outcome::Outcome, published::Published};
 
-/// How long a proof is waited for: several ticks. Without one, the command goes into the log.
+/// How long a lease is waited for: several ticks. Without one, the command goes into the log.
 const PROOF_WAIT: Duration = Duration::from_millis(500);
 
 /// Rejections that are remembered, at about 300 bytes each.
@@ -56,7 +56,7 @@ pub(crate) struct InFlight {
 }
 
 impl InFlight {
-    /// Whether another copy is on its way: then this one must not be rejected here.
+    /// Whether another copy is in flight: then this one must not be rejected here.
     fn has_another(&self) -> bool {
         let copies = self.all.lock().get(&self.key).copied();
         copies.is_some_and(|copies| copies > 1)
@@ -89,7 +89,7 @@ impl Precheck {
         &self.prover
     }
 
-    /// Begins to count a request as on its way.
+    /// Begins to count a request as in flight.
     pub(crate) fn in_flight(&self, stamped: &Stamped) -> InFlight {
         let (key, all) = (key_of(stamped), self.in_flight.clone());
         let mut copies = all.lock();
@@ -178,10 +178,10 @@ fn decided(
     Outcome { revision, verdict }
 }
 
-/// Rejections that were answered without an entry in the log. A copy of such a request that
-/// arrives late, by another path, must not be carried out. Each is kept for as long as requests
-/// are remembered, while there is room. The first one answered is dropped first, whatever time
-/// its request id claims, so that no caller can push out the rejections of others.
+/// Rejections that were answered without an entry in the log. A copy of such a request that arrives
+/// late, by another path, must not be applied. Each is kept for as long as requests are remembered,
+/// while there is room. The first one answered is dropped first, whatever time its request id
+/// claims, so that no caller can push out the rejections of others.
 #[derive(Default)]
 struct UnloggedRejections {
     rejections: BTreeMap<RequestKey, ([u8; 32], Rejection)>,
@@ -195,7 +195,7 @@ impl UnloggedRejections {
         if *digest == stamped.meta.digest {
             return Some(rejection.clone());
         }
-        // As the log would answer: a request id belongs to one command.
+        // Reject a request id that is reused for another command, as the state machine would.
         let time_ms = stamped.meta.request.time_ms;
         Some(Rejection::new(Reason::RequestReused, time_ms))
     }

@@ -159,7 +159,8 @@ impl Published {
             Some(snapshot) => self.view.install_with(&snapshot, consumers)?,
             None => consumers(),
         }
-        // By itself a snapshot moves the view's calendar forward only.
+        // Installing a snapshot only moves the view's wall clock forward, so set the time
+        // explicitly.
         self.view.tell_time(self.state.read().announced_time_s());
         self.view.publish_revision(revision);
         self.applied.send_replace(revision);

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-/// How long one proof may take: two round trips to the other end of the world. Others begin meanwhile, so a
-/// lost request delays none of them.
+/// The timeout of a lease request: two intercontinental round trips. Requests overlap, so a lost
+/// one delays no other.
 pub(crate) const PROOF_LIMIT: Duration = Duration::from_secs(1);
-/// How long the first proof after an election takes at most where nodes are close to each other.
+/// How long the first lease after an election takes at most where nodes are close to each other.
 const NEXT_PROOF: Duration = Duration::from_millis(300);
-/// The longest pause between two proofs, unless the tick is longer.
+/// The longest pause between two leases, unless the tick is longer.
 const LONGEST_REST: Duration = Duration::from_millis(250);
 
-/// The longest pause after which a node whose leader is lost still gets its next proof in time: three elections,
-/// a tick and a proof later, the last one is not older than the freshness F. Never shorter than the tick, for
-/// which the settings leave room.
+/// The longest pause between lease renewals that still survives a failover: the lease must outlast
+/// the pause, three elections, a tick and one more renewal. It is never shorter than the tick,
+/// which the settings allow for.
 pub(crate) fn rest(tick: Duration, freshness_ms: u64, election_max_ms: u64) -> Duration {
     let elections = Duration::from_millis(election_max_ms.saturating_mul(3));
     let needed = elections + tick + NEXT_PROOF;
@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_rests_as_long_as_an_election_leaves_it_time_for_the_next_proof() {
+    fn the_renewal_pause_leaves_time_for_a_failover() {
         // The defaults: 2,000 - 3*500 - 50 - 300.
         assert_eq!(rest(ms(50), 2_000, 500), ms(150));
         assert_eq!(

@@ -43,7 +43,7 @@ pub(crate) struct OwnClock {
     pub(crate) boot: BootTime,
 }
 
-/// The latest reading of each peer's clock, sent with the peer's requests for proofs.
+/// The latest reading of each peer's clock, sent with the peer's requests for leases.
 #[derive(Default)]
 pub(crate) struct Skew {
     readings: Mutex<BTreeMap<NodeNumber, Reading>>,
@@ -55,7 +55,7 @@ impl Skew {
         self.readings.lock().insert(from, Reading { theirs_ms, at });
     }
 
-    /// Whether `from` has asked for a proof within `span` before `now`.
+    /// Whether `from` has asked for a lease within `span` before `now`.
     pub(crate) fn heard_within(&self, from: NodeNumber, span: Duration, now: BootTime) -> bool {
         let readings = self.readings.lock();
         let heard = readings
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_median_is_told_once_a_majority_is_known() {
+    fn the_median_is_available_once_a_majority_of_clocks_is_known() {
         let skew = Skew::default();
         let median = |skew: &Skew, own_ms| skew.median_ms(own(own_ms, 0), voters());
         assert_eq!(median(&skew, 7_000), None, "no clock is known");
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_goes_on_by_boottime_and_counts_while_it_is_heard_of() {
+    fn a_peers_clock_reading_advances_with_boot_time_until_it_expires() {
         let skew = Skew::default();
         skew.record(NodeNumber(2), 5_000, BootTime(0));
         skew.record(NodeNumber(3), 5_000, BootTime(0));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_off_when_a_majority_is_on_one_side_of_it() {
+    fn a_clock_is_skewed_when_a_majority_is_ahead_of_it_or_behind_it() {
         let skew = Skew::default();
         let off =
             |skew: &Skew, node, own_ms| skew.is_off(NodeNumber(node), own(own_ms, 0), voters());
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn of_three_clocks_that_all_differ_the_middle_one_is_right() {
+    fn the_median_of_three_differing_clocks_is_not_skewed() {
         let skew = Skew::default();
         skew.record(NodeNumber(2), 13_000, BootTime(0));
         skew.record(NodeNumber(3), 16_000, BootTime(0));

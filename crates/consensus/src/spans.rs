@@ -39,12 +39,12 @@ impl OpenSpan {
     }
 }
 
-/// Whether the present request is traced.
+/// Whether the current request is traced.
 pub(crate) fn is_traced() -> bool {
     Context::map_current(|context| context.span().span_context().is_sampled())
 }
 
-/// Runs `work` in a span of its own, within that of the present request.
+/// Runs `work` in a span of its own, within that of the current request.
 pub(crate) async fn within<T>(name: &'static str, work: impl Future<Output = T>) -> T {
     let open = OpenSpan::begin(&Context::current(), name, SpanKind::Internal);
     run(open, work).await
@@ -75,7 +75,7 @@ pub(crate) async fn run<T>(span: Option<OpenSpan>, work: impl Future<Output = T>
     }
 }
 
-/// The metadata of a call, as what carries a trace's context.
+/// Adapts gRPC metadata as a carrier of trace context.
 struct Headers<M>(M);
 
 impl Injector for Headers<&mut MetadataMap> {

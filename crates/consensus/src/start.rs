@@ -459,7 +459,7 @@ fn known_peers(published: &Published, own: NodeNumber) -> Vec<(NodeNumber, PeerR
 
 /// Checks that this node's key is the one that its peers have pinned: otherwise all of them would
 /// reject it, with a less helpful error. A node that was readmitted has another key than in the
-/// membership that it knows, but its admission file is newer than that.
+/// membership that it knows, but its join bundle is newer than that.
 fn check_own_key(options: &Options, membership: &StoredMembership) -> Result<(), StartError> {
     let node = options.identity.node;
     let changed_at = membership.log_id().map_or(0, |changed| changed.index);

@@ -46,7 +46,7 @@ pub struct Status {
     pub node: NodeNumber,
     /// The leader, as far as this node knows.
     pub leader: Option<NodeNumber>,
-    /// The present term.
+    /// The current term.
     pub term: u64,
     /// The last entry in this node's log.
     pub last_log: Revision,
@@ -64,7 +64,7 @@ pub struct Status {
     pub joint: bool,
     /// How long ago a quorum last confirmed this leader; known on the leader only.
     pub quorum_confirmed: Option<Duration>,
-    /// Why this node's last proof of freshness failed; `None` after one that succeeded.
+    /// Why this node's last read lease failed; `None` after one that succeeded.
     pub unproved: Option<String>,
     /// The number of entries that this node knows of and has not applied yet.
     pub behind: u64,

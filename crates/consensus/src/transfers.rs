@@ -25,7 +25,7 @@ pub struct SnapshotProgress {
     pub of_rows: u64,
 }
 
-/// All transfers that are under way at this node: one that it receives, and one to each peer.
+/// All transfers that are in progress at this node: one that it receives, and one to each peer.
 #[derive(Default)]
 pub(crate) struct Transfers {
     under_way: Mutex<BTreeMap<Direction, Arc<TransferCounts>>>,
@@ -43,7 +43,7 @@ struct TransferCounts {
     of_rows: u64,
 }
 
-/// One transfer, which is under way until this is dropped.
+/// One transfer, which is in progress until this is dropped.
 pub(crate) struct Transfer {
     transfers: Arc<Transfers>,
     direction: Direction,
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transfer_is_seen_while_it_lasts() {
+    fn progress_is_reported_only_during_a_transfer() {
         let transfers = Arc::new(Transfers::default());
         let coming = transfers.receive(NodeNumber(1), 10);
         let going = transfers.send(NodeNumber(2), 20);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_given_up_does_not_hide_the_next() {
+    fn an_abandoned_transfer_does_not_hide_the_next_one() {
         let transfers = Arc::new(Transfers::default());
         let given_up = transfers.send(NodeNumber(2), 20);
         let next = transfers.send(NodeNumber(2), 20);

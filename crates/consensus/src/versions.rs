@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 /// replaced by another build since.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
-/// The version that builds know which report none.
+/// The version assumed for builds that report none.
 const FIRST: u32 = 1;
 
 /// The versions that were reported to this node as the leader, and by the leader.
@@ -29,7 +29,7 @@ struct ReportedVersion {
 }
 
 impl Versions {
-    /// Records the newest version that the present process of a node knows; 0 from a build that
+    /// Records the newest version that the current process of a node knows; 0 from a build that
     /// cannot report it.
     pub(crate) fn hear(&self, node: NodeNumber, knows: u32, at: BootTime) {
         let knows = knows.max(FIRST);
@@ -38,13 +38,14 @@ impl Versions {
             .insert(node, ReportedVersion { knows, at });
     }
 
-    /// The process of a node ends: the next one may be of another build.
+    /// Forgets a node's version when its process exits, because the next process may be a different
+    /// build.
     pub(crate) fn forget(&self, node: NodeNumber) {
         self.reported.lock().remove(&node);
     }
 
-    /// The newest version that a node's build knows; `None` if its present process has not
-    /// reported it lately.
+    /// The newest version that a node's build knows; `None` if its current process has not reported
+    /// it lately.
     pub(crate) fn known_by(&self, node: NodeNumber, now: BootTime, tick: Duration) -> Option<u32> {
         let patience = HEARD_WITHIN.max(tick * 2);
         let reported = self.reported.lock().get(&node).copied()?;
@@ -81,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_believed_while_its_present_process_says_so() {
+    fn a_reported_version_is_valid_only_while_the_process_keeps_reporting_it() {
         let versions = Versions::default();
         assert_eq!(versions.known_by(NODE, at(1), TICK), None);
         versions.hear(NODE, 2, at(1));
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_does_not_know_or_is_away_holds_the_others_back() {
+    fn an_outdated_or_unreachable_member_blocks_the_version_upgrade() {
         let all = [(NodeNumber(1), Some(2)), (NODE, Some(2))];
         assert_eq!(common(all, 2), Ok(2));
         let away = [(NodeNumber(1), Some(2)), (NODE, None)];

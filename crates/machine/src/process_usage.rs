@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_takes_time_and_memory_takes_room() {
+    fn cpu_time_and_resident_memory_reflect_usage() {
         let (time, room) = (cpu_time(), resident_bytes().unwrap());
         let held = vec![7_u8; 64 << 20];
         let sum: u64 = std::hint::black_box(&held)

@@ -43,7 +43,7 @@ impl Disk {
         })
     }
 
-    /// How much room that is.
+    /// Classifies the disk's free space.
     #[must_use]
     pub fn room(self) -> DiskSpace {
         DiskSpace::classify(self.free, self.total)
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_disk_keeps_a_fixed_part_and_a_small_one_its_share() {
+    fn the_reserve_is_fixed_on_large_disks_and_proportional_on_small_ones() {
         const GIB: u64 = 1 << 30;
         assert_eq!(DiskSpace::classify(GIB, 100 * GIB), DiskSpace::Enough);
         assert_eq!(DiskSpace::classify(GIB / 2, 100 * GIB), DiskSpace::Scarce);

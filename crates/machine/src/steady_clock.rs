@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_an_hour_off_for_seconds_is_never_seen_to_be() {
+    fn a_brief_clock_step_is_ignored() {
         for step in [HOUR_MS.cast_signed(), -HOUR_MS.cast_signed()] {
             let clock = SteadyClock::new();
             assert_eq!(read(&clock, 1, 0), NOW_MS);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_stands_by_its_new_time_is_followed() {
+    fn a_clock_step_is_accepted_once_it_persists() {
         let clock = SteadyClock::new();
         read(&clock, 1, 0);
         assert_eq!(read(&clock, 2, 5_000), NOW_MS);
@@ -189,21 +189,21 @@ mod tests {
     }
 
     #[test]
-    fn a_step_to_the_time_of_the_others_is_followed_at_once() {
+    fn a_step_towards_log_time_is_accepted_immediately() {
         let clock = SteadyClock::new();
         // The machine stood still for a minute, and its clock was set afterwards.
         read(&clock, 1, -60_000);
         assert_eq!(read(&clock, 2, 0), NOW_MS - 60_000);
         clock.compare(NOW_MS + 1_200, at(2));
         assert_eq!(read(&clock, 3, 0), NOW_MS);
-        // A step away from log time is not.
+        // A step away from log time is not accepted immediately.
         assert_eq!(read(&clock, 4, -60_000), NOW_MS);
         clock.compare(NOW_MS + 3_200, at(4));
         assert_eq!(read(&clock, 5, -60_000), NOW_MS);
     }
 
     #[test]
-    fn a_step_is_accepted_although_both_clocks_run_at_rates_of_their_own() {
+    fn a_step_is_accepted_despite_drift_between_the_wall_and_boot_clocks() {
         let clock = SteadyClock::new();
         read(&clock, 1, 0);
         // Their rates differ by a tenth.

@@ -22,7 +22,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 const ANSWER_MARGIN: Duration = Duration::from_millis(100);
 /// How far a request id may be ahead of the cluster's time: half of what `apply` allows ahead of
 /// log time. With more, a copy that was rejected through another node as too far ahead could wait
-/// here until its time is acceptable, and be carried out after all.
+/// here until its time is acceptable, and be applied after all.
 const MOST_AHEAD_MS: u64 = 30_000;
 
 /// A committed command: its revision, its answer, and how far it is enforced.
@@ -48,7 +48,8 @@ impl Replica {
             .await
     }
 
-    /// The same for a caller that proved in its request who it is.
+    /// Like [`Self::command`], for a caller that authenticated as `actor` within the request
+    /// itself.
     pub async fn command_of(
         &self,
         caller: &Caller,
@@ -105,7 +106,7 @@ impl Replica {
         }
     }
 
-    /// The later of the calendar and this node's clock: either may be behind.
+    /// The later of the cluster wall clock and this node's clock: either may be behind.
     fn latest_time_ms(&self) -> u64 {
         let calendar_ms = self.consensus.read_state(State::calendar_ms);
         calendar_ms.max(SystemClock::wall_ms())
@@ -140,8 +141,8 @@ pub fn answered_within(caller: &Caller) -> Duration {
     left.unwrap_or_default().saturating_sub(ANSWER_MARGIN)
 }
 
-/// The id that a caller chose, checked when the time is `now_ms`. A stop may name any time: should
-/// the log reject that time, the stop is proposed again with log time.
+/// Validates a caller's request id against `now_ms`. A suspension or revocation may have any
+/// timestamp: if the log rejects it, the command is proposed again with log time.
 pub fn request_id(wire: &v1::RequestId, now_ms: u64) -> Result<RequestId, Status> {
     let random = wire
         .random

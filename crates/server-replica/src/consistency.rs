@@ -13,11 +13,11 @@ use tonic::{Code, Status};
 
 use crate::{Replica, parse};
 
-/// How long a call waits for a proof of freshness.
+/// How long a call waits for a read lease.
 const PROOF_WAIT: Duration = Duration::from_millis(1500);
 
 impl Replica {
-    /// The consistency token of `revision` in this lineage.
+    /// The consistency token of `revision` under the current cluster ID.
     pub fn token_for(&self, revision: Revision) -> String {
         ConsistencyToken {
             lineage: self.consensus.view().lineage(),
@@ -27,8 +27,8 @@ impl Replica {
     }
 
     /// Waits until this node's state includes the state that `min_revision` names, for at most one
-    /// proof of freshness that began after the call arrived: a revision that is unknown even then
-    /// was never committed, or not in this cluster.
+    /// read lease that began after the call arrived: a revision that is unknown even then was never
+    /// committed, or not in this cluster.
     pub async fn wait_for_min_revision(&self, min_revision: &str) -> Result<(), Status> {
         self.wait_for_token("min_revision", min_revision).await
     }
@@ -66,8 +66,8 @@ impl Replica {
         self.wait_for_revision(name, token.revision).await
     }
 
-    /// Waits until this node's state includes the revision, in this lineage, that the field `name`
-    /// names.
+    /// Waits until this node has applied `revision`, which came from the field `name` and belongs
+    /// to the current cluster ID.
     pub(crate) async fn wait_for_revision(
         &self,
         name: &str,
@@ -85,14 +85,14 @@ impl Replica {
         ))
     }
 
-    /// Waits until this node's state includes `revision`, or until a proof of freshness that began
-    /// after this call shows that the state is complete. It waits for the next proof that the node
-    /// makes anyway, so callers cost the leader nothing, however many they are.
+    /// Waits until this node's state includes `revision`, or until a read lease that began after
+    /// this call shows that the state is complete. It waits for the next lease that the node
+    /// obtains anyway, so callers cost the leader nothing, however many they are.
     pub async fn catch_up_to(&self, revision: Revision) -> Result<(), Status> {
         if revision <= self.consensus.view().revision() {
             return Ok(());
         }
-        // Boxed: few calls wait, and the future of every call would have room for the timers.
+        // Boxed, because few calls wait and the timers would otherwise enlarge every call's future.
         Box::pin(async {
             tokio::select! {
                 true = self.consensus.wait_revision(revision, PROOF_WAIT) => Ok(()),
@@ -103,13 +103,13 @@ impl Replica {
         .await
     }
 
-    /// Waits for the node's next proof of freshness that begins after this call.
+    /// Waits for the node's next read lease that begins after this call.
     pub async fn next_proof(&self) -> Result<(), Status> {
         let proof = self.consensus.next_proof(PROOF_WAIT);
         proof.await.map_err(|_| stale())
     }
 
-    /// Makes a proof of freshness now.
+    /// Requests a read lease now, and waits for it.
     pub async fn prove(&self) -> Result<(), Status> {
         self.consensus
             .prove_now(PROOF_WAIT)
@@ -140,11 +140,11 @@ impl Replica {
     }
 
     /// What `find` finds in this node's state. When it finds nothing, it is called again after a
-    /// proof of freshness that began after this call: callers take "not found" as final, so an old
-    /// state must not answer it.
+    /// read lease that began after this call: callers take "not found" as final, so an old state
+    /// must not answer it.
     ///
     /// # Errors
-    /// `STALE` without such a proof: another node may have the answer.
+    /// `STALE` without such a lease: another node may have the answer.
     pub async fn find<T>(&self, find: impl Fn() -> Option<T>) -> Result<Option<T>, Status> {
         if let Some(found) = find() {
             return Ok(Some(found));
@@ -153,7 +153,8 @@ impl Replica {
         Ok(find())
     }
 
-    /// The same for what an answer shows: see [`Self::read_state`].
+    /// Like [`Self::find`], but reads the replicated state with [`Self::read_state`] and also
+    /// returns its revision.
     pub async fn find_in_state<T>(
         &self,
         find: impl Fn(&State) -> Option<T>,
@@ -166,8 +167,8 @@ impl Replica {
         self.read_state(&find).await
     }
 
-    /// How old this node's state can be at most, in milliseconds; `None` before
-    /// the first proof of this process.
+    /// How old this node's state can be at most, in milliseconds; `None` before the first lease of
+    /// this process.
     pub fn age_ms(&self) -> Option<u64> {
         let proved = self.consensus.view().freshness()?;
         let age = SystemClock.now().boot.since(proved.as_of)?;

@@ -10,7 +10,8 @@ use tonic::{Status, body::Body};
 
 use crate::{Replica, parse};
 
-/// The calls that take part. Those of other protocols do not: some are open to any caller.
+/// The path prefix of the calls that use consistency headers. Other protocols are excluded, because
+/// some are open to any caller.
 const CALLS: &str = "/chancery.v1.";
 /// `Status` must answer even on a node that makes no progress.
 const STATUS: &str = "/chancery.v1.ClusterService/Status";

@@ -35,7 +35,7 @@ impl Replica {
             enforcement.state = EnforcementState::Committed;
         }
         if enforcement.state == EnforcementState::Committed && enforcement.waiting_for.is_empty() {
-            // No leader has said which ones: any node may still serve without the change.
+            // No leader has reported which nodes are outstanding, so assume that all are.
             enforcement.waiting_for = self.consensus.read_state(|state| {
                 let nodes = state.nodes().filter(|node| node.removed_at.is_none());
                 nodes.map(|node| node.number).collect()
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_ends_something_is_waited_for_on_all_nodes_and_what_only_adds_is_not() {
+    fn destructive_commands_wait_for_enforcement_by_default_and_additive_ones_do_not() {
         let suspend = Command::Suspend(chancery_credential::Subject::Everything);
         let unspecified = v1::Wait::Unspecified.into();
         assert_eq!(wait_of(unspecified, &suspend).unwrap(), Wait::Nodes);

@@ -8,8 +8,8 @@ use chancery_consensus::{Consensus, Proposal};
 use chancery_credential::InstanceNumber;
 use tracing::warn;
 
-/// How often the instances are looked through: more than once in an eighth of the shortest life
-/// (37.5 s), after which one that called is due.
+/// How often instances are checked for renewal. An active instance is due after an eighth of its
+/// lifetime, which is at least 37.5 s, so the interval must be shorter than that.
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
 
@@ -29,7 +29,7 @@ pub async fn run(consensus: Consensus) {
     }
 }
 
-/// An instance that is not renewed now is when it calls again.
+/// Proposes the renewal. If that fails, an instance is renewed after its next call.
 async fn renew(consensus: &Consensus, instances: &[InstanceNumber]) {
     let Ok(request) = consensus.new_request() else {
         return;

@@ -46,7 +46,7 @@ where
         .collect()
 }
 
-/// The same, of at most `most` entries.
+/// Like [`list`], but accepts at most `most` entries.
 pub fn short_list<T>(name: &str, texts: &[String], most: usize) -> Result<Vec<T>, Status>
 where
     T: FromStr,

@@ -9,8 +9,8 @@ use crate::parse;
 const LONGEST: usize = 512;
 const CUT_HERE: char = '…';
 
-/// The reason as it is recorded, and whether it was cut. A command that stops, resumes or removes
-/// something is never refused for the length of its reason.
+/// The reason as it is recorded, and whether it was cut. A command that suspends, revokes, resumes
+/// or removes something is never refused for the length of its reason.
 ///
 /// # Errors
 /// `INVALID_FIELD` when the reason of another command is too long.
@@ -59,7 +59,7 @@ mod tests {
     const STOP: Command = Command::Suspend(Subject::Everything);
 
     #[test]
-    fn a_stop_is_recorded_with_the_beginning_of_a_long_reason() {
+    fn a_long_reason_for_a_suspension_is_truncated() {
         let umlauts = "ü".repeat(300);
         let (reason, is_cut) = recorded(umlauts.clone(), &STOP).unwrap();
         assert!(is_cut && reason.len() <= LONGEST && reason.len() > LONGEST - 4);

@@ -149,7 +149,7 @@ impl StateFixture {
         self.node(Command::Tick)
     }
 
-    /// The numbers of the issuers that have not expired.
+    /// The numbers of the signing keys that have not expired.
     pub fn issuers(&self) -> Vec<IssuerNumber> {
         let issuers = self.state.issuers();
         issuers.map(|issuer| issuer.number).collect()
@@ -166,7 +166,7 @@ impl StateFixture {
         subject
     }
 
-    /// Opens an issuer of process 1 in the newest epoch. Returns its number and its key.
+    /// Opens a signing key of process 1 in the newest epoch. Returns its number and its key.
     pub fn open_issuer(&mut self) -> (IssuerNumber, SigningKey) {
         let (opened, _) = self.open_issuer_telling();
         opened

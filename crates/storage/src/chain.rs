@@ -15,7 +15,7 @@ use crate::{
     database::{Database, Durability, OWN, WriteBatch},
 };
 
-/// The key of a link is this, and then its number, big-endian.
+/// The prefix of a link's key, which is followed by the link's big-endian number.
 const LINK: [u8; 2] = [OWN, b'w'];
 const BEYOND_LINKS: [u8; 2] = [OWN, b'x'];
 /// The number of the link that is never deleted.

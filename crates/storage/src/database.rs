@@ -25,7 +25,7 @@ const IDENTITY: &[u8] = &[OWN, b'i'];
 /// What a write waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// The disk.
+    /// The write is synced to disk.
     Synced,
     /// The kernel: the write survives a crash of the process, but not of the machine.
     Written,
@@ -43,7 +43,7 @@ pub(crate) struct Database {
     _holds: Option<Box<dyn std::any::Any + Send + Sync>>,
 }
 
-/// The database's directory, which is removed on drop if the database is condemned.
+/// The database's directory, which is removed on drop if the database was marked for deletion.
 struct DatabaseFiles {
     path: PathBuf,
     condemned: AtomicBool,
@@ -122,8 +122,8 @@ impl Database {
         Ok(Self::new(raw, options, path))
     }
 
-    /// Takes a closed database back to what its tables hold. The newest write-ahead log goes first,
-    /// so that an interruption leaves no gap that was not there.
+    /// Rolls a closed database back to the content of its SST files. The newest write-ahead log is
+    /// deleted first, so that an interruption creates no new gap.
     pub(crate) fn remove_write_ahead_logs(path: &Path) -> Result<()> {
         let number = |file: &Path| {
             let name = file.file_name()?.to_str()?;
@@ -207,7 +207,7 @@ impl Database {
             .map_err(Error::rocksdb(self.path(), "read"))
     }
 
-    /// A number among the database's own records.
+    /// Reads a number from the database's metadata.
     pub(crate) fn get_number(&self, key: &[u8]) -> Result<Option<u64>> {
         let Some(value) = self.get(key)? else {
             return Ok(None);
@@ -277,8 +277,8 @@ impl Database {
         }
     }
 
-    /// Makes an image of the whole database, as it is at one moment, in a directory that must not
-    /// exist yet.
+    /// Makes a checkpoint of the whole database, as it is at one moment, in a directory that must
+    /// not exist yet.
     pub(crate) fn image(&self, path: &Path) -> Result<()> {
         checkpoint::Checkpoint::new(&self.raw)
             .and_then(|image| image.create_checkpoint(path))

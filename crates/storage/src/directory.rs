@@ -58,7 +58,7 @@ impl DataDirectory {
     /// refuses and that can be created again.
     ///
     /// # Errors
-    /// [`Error::AlreadyAMember`], [`Error::MarkerMissing`], [`Error::InUse`], or the disk's.
+    /// [`Error::AlreadyAMember`], [`Error::MarkerMissing`], [`Error::InUse`], or a disk I/O error.
     pub fn create(path: impl AsRef<Path>, marker: &Marker) -> Result<Self> {
         let path = path.as_ref();
         durable::make_directory(path)?;
@@ -101,7 +101,8 @@ impl DataDirectory {
     /// # Errors
     /// [`Error::InUse`], [`Error::NotAMember`], [`Error::CreationInterrupted`],
     /// [`Error::AnotherCluster`], [`Error::AnotherNode`], [`Error::LaterIncarnation`],
-    /// [`Error::DatabaseMissing`], [`Error::MarkerMissing`], [`Error::Damaged`], or the disk's.
+    /// [`Error::DatabaseMissing`], [`Error::MarkerMissing`], [`Error::Damaged`], or a disk I/O
+    /// error.
     pub fn open(path: impl AsRef<Path>, marker: &Marker) -> Result<Self> {
         let path = path.as_ref();
         if !durable::is_directory(path) {
@@ -149,7 +150,7 @@ impl DataDirectory {
     /// The marker of a directory, read without locking it; `None` when no node was created there.
     ///
     /// # Errors
-    /// [`Error::Damaged`], [`Error::LaterFormat`], or the disk's.
+    /// [`Error::Damaged`], [`Error::LaterFormat`], or a disk I/O error.
     pub fn marker_at(path: impl AsRef<Path>) -> Result<Option<Marker>> {
         let found = Marker::read(path.as_ref())?;
         Ok(found.and_then(|(marker, phase)| (phase != Phase::Creating).then_some(marker)))
@@ -178,8 +179,8 @@ impl DataDirectory {
         })
     }
 
-    /// Opens both stores, and checks that the state reflects all entries that the log has purged.
-    /// A state that lost writes in its midst goes back to before them, if the log still has them.
+    /// Opens both stores, and checks that the state reflects all entries that the log has purged. A
+    /// state with a gap in its writes is rolled back to before the gap, if the log still has them.
     /// A state that is refused stays as it is: opening it for writing would remove the tables that
     /// are missing from a damaged manifest.
     ///
@@ -202,10 +203,11 @@ impl DataDirectory {
         Ok((log, StateStore::open(self)?))
     }
 
-    /// Keeps every later process from using the directory: the node went on in another copy of it.
+    /// Marks the directory as outdated, so that no later process uses it, because the node has
+    /// continued from another copy.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk I/O error.
     pub fn give_up(&self) -> Result<()> {
         self.inner.marker.write(&self.inner.path, Phase::Outdated)
     }

@@ -43,7 +43,7 @@ pub enum Error {
         /// The node that the directory belongs to.
         node: u64,
     },
-    /// The node went on in another copy of the directory.
+    /// The node has since run from another copy of the directory.
     #[error(
         "{path}: is an older copy of the data of node {node}, which has since run from another \
          directory: start the node from that directory, and delete this copy; if that directory is \
@@ -92,7 +92,7 @@ pub enum Error {
         path: PathBuf,
         /// The format it is in.
         found: u16,
-        /// The latest that is known here.
+        /// The newest format that this build reads.
         known: u16,
     },
     /// The directory is another cluster's.
@@ -103,9 +103,9 @@ pub enum Error {
     AnotherCluster {
         /// The data directory.
         path: PathBuf,
-        /// Its cluster.
+        /// The cluster that the directory belongs to.
         found: ClusterName,
-        /// Ours.
+        /// This node's cluster.
         expected: ClusterName,
     },
     /// The directory is another node's.
@@ -116,9 +116,9 @@ pub enum Error {
     AnotherNode {
         /// The data directory, or the database in it.
         path: PathBuf,
-        /// Its node.
+        /// The node that the directory belongs to.
         found: u64,
-        /// Ours.
+        /// This node's number.
         expected: u64,
     },
     /// The directory belongs to a later incarnation of the node than the one that this process was
@@ -133,7 +133,7 @@ pub enum Error {
         path: PathBuf,
         /// The directory's incarnation.
         found: u64,
-        /// Ours.
+        /// The incarnation in this node's join bundle.
         expected: u64,
     },
     /// A member's database is missing.
@@ -146,7 +146,7 @@ pub enum Error {
         /// The database.
         path: PathBuf,
     },
-    /// The log does not reach what was synced before.
+    /// The log ends before the last batch that is known to have been synced.
     #[error(
         "{path}: synced writes are lost (batch {synced} was synced, but the Raft log ends at batch \
          {found}); the disk lost or changed data, or an old copy was restored: remove the node \
@@ -203,7 +203,7 @@ pub enum Error {
         /// What was found.
         why: String,
     },
-    /// The operating system refused.
+    /// A file system operation failed.
     #[error("{path}: cannot {doing}: {source}")]
     Io {
         /// The file or directory.
@@ -213,7 +213,7 @@ pub enum Error {
         /// The error that it reported.
         source: Arc<io::Error>,
     },
-    /// RocksDB refused.
+    /// A RocksDB operation failed.
     #[error("{path}: cannot {doing}: {why}")]
     Database {
         /// The database.
@@ -247,7 +247,7 @@ pub enum Error {
         /// The index that the caller gave.
         given: u64,
     },
-    /// There is nothing to take an image of.
+    /// No checkpoint can be taken, because no entry has been applied.
     #[error("no entry has been applied yet, so there is no state to snapshot")]
     NothingApplied,
     /// The rows that were received are not those that were sent.

@@ -1,8 +1,8 @@
-//! Finds the one kind of damage on which RocksDB neither opens a database nor fails.
+//! Detects the one kind of corruption that makes RocksDB hang when it opens a database.
 //!
 //! A manifest and a write-ahead log are blocks of records. One flipped bit can give a record a type
 //! that only recycled files have. RocksDB's reader (`Reader::ReadPhysicalRecord` in 11.8) then
-//! neither verifies the record's checksum nor moves past it, and reads it again for ever. These
+//! neither verifies the record's checksum nor moves past it, and reads it again forever. These
 //! databases recycle no files, so such a record is damage, and RocksDB is not given the file.
 
 use std::{fs::File, io::Read, path::Path};
@@ -23,7 +23,7 @@ pub(crate) fn must_be_readable(database: &Path) -> Result<()> {
         let number = name
             .strip_prefix("MANIFEST-")
             .or_else(|| name.strip_suffix(".log"));
-        // RocksDB reads nothing else that somebody has left there.
+        // Check only numbered manifests and write-ahead logs. RocksDB ignores other files.
         let has_records = number.is_some_and(|it| it.parse::<u64>().is_ok()) && path.is_file();
         if has_records && has_recycled_record(&path).map_err(Error::io(&path, "read"))? {
             let why = format!("a record in {name} has an invalid type");
@@ -58,7 +58,7 @@ fn after_whole_record(bytes: &[u8]) -> Option<&[u8]> {
     let (length, rest) = rest.split_first_chunk::<2>()?;
     let (type_and_content, rest) =
         rest.split_at_checked(1 + usize::from(u16::from_le_bytes(*length)))?;
-    // As RocksDB masks the checksums that it stores.
+    // Mask the checksum as RocksDB does before storing it.
     let checksum = crc32c::crc32c(type_and_content);
     let masked = checksum.rotate_right(15).wrapping_add(0xa282_ead8);
     (u32::from_le_bytes(*stored) == masked).then_some(rest)

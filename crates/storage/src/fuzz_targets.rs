@@ -78,8 +78,8 @@ pub fn state_number(input: &[u8]) -> bool {
     true
 }
 
-/// A block of a manifest or a write-ahead log: its beginning has the same records as far as it
-/// reaches, and it is accepted when RocksDB would get through it.
+/// Parses a block of a manifest or write-ahead log, and checks that a prefix of the block yields a
+/// prefix of its records. Accepts the block if RocksDB would not hang on it.
 pub fn record_block(input: &[u8]) -> bool {
     use crate::framing::{RECYCLED, parse_types};
     let types: Vec<u8> = parse_types(input).collect();

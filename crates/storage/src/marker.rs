@@ -30,7 +30,7 @@ pub(crate) enum Phase {
     Creating,
     /// The databases exist, and may hold a vote.
     Member,
-    /// The node went on in another copy, so this one lacks votes and entries.
+    /// The node has since run from another copy, so this one lacks votes and entries.
     Outdated,
 }
 

@@ -38,7 +38,7 @@
 //! [`crate::chain`] finds every gap. A log with a gap is refused. A state goes back to its tables if
 //! the log has every entry after them, and is refused otherwise.
 //!
-//! One flipped bit would keep RocksDB reading for ever: [`crate::framing`]. All other damage to
+//! One flipped bit would keep RocksDB reading forever: [`crate::framing`]. All other damage to
 //! tables and the manifest is found by RocksDB's checksums on every read.
 
 use rocksdb::{
@@ -46,7 +46,7 @@ use rocksdb::{
     statistics::StatsLevel,
 };
 
-/// Blocks of both databases, their indexes and filters included.
+/// The size of the block cache that both databases share, including indexes and filters.
 const BLOCK_CACHE: usize = 32 << 20;
 /// One memtable; a database has at most [`MEMTABLES`].
 const MEMTABLE: usize = 8 << 20;

@@ -35,7 +35,7 @@ impl Reached {
     /// Records durably that the node has applied the log through `index`.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk I/O error.
     pub fn note(&self, index: u64) -> Result<()> {
         let Some(path) = self.path() else {
             return Ok(());
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_that_ends_before_its_node_did_is_refused() {
+    fn a_directory_behind_the_recorded_applied_index_is_refused() {
         let home = tempfile::tempdir().unwrap();
         let marker = |node| Marker {
             cluster: [7; 16],

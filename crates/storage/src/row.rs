@@ -42,7 +42,7 @@ pub struct RowWrite {
 pub struct Tally {
     /// The number of rows.
     pub rows: u64,
-    /// Over each row's table, lengths, key and value.
+    /// The SHA-256 digest of each row's table, lengths, key and value.
     pub digest: [u8; 32],
 }
 

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_program_is_named_and_another_kind_refused() {
+    fn a_newer_format_version_and_a_wrong_file_kind_are_reported() {
         let path = Path::new("file");
         let later = Kind {
             name: b"TEST",

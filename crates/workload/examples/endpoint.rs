@@ -1,5 +1,5 @@
-//! A local endpoint of your own: `endpoint SOCKET PROFILE…`, with the profile of an agent, of a service, or
-//! of both.
+//! A minimal workload agent: `endpoint SOCKET PROFILE…`, with the profile of an agent, of a
+//! service, or of both.
 
 use std::error::Error;
 

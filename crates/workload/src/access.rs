@@ -5,22 +5,22 @@ use std::{collections::BTreeSet, io};
 use thiserror::Error;
 use tokio::net::UnixStream;
 
-/// The users whose processes are answered. The mode of the socket's file decides first.
+/// The user ids that may use the socket. The socket file's mode is checked first, by the kernel.
 #[derive(Clone, Debug)]
 pub struct Access(BTreeSet<u32>);
 
 impl Access {
-    /// Answers the processes of these users, by their ids; those of root and of this process's user always.
+    /// Allows these user ids, as well as root and this process's own user.
     #[must_use]
     pub fn of(users: impl IntoIterator<Item = u32>) -> Self {
         let own = rustix::process::geteuid().as_raw();
         Self(users.into_iter().chain([0, own]).collect())
     }
 
-    /// Whether the process at the other end may ask. The kernel says whose it is.
+    /// Checks the user id that the kernel reports for the peer process.
     ///
     /// # Errors
-    /// [`Refused`]: answer nothing but that.
+    /// [`Refused`]: send the peer this error and nothing else.
     pub fn admits(&self, peer: &UnixStream) -> Result<(), Refused> {
         let user = peer.peer_cred().map_err(Refused::Unknown)?.uid();
         if self.0.contains(&user) {
@@ -31,16 +31,16 @@ impl Access {
     }
 }
 
-/// Why a process is not answered.
+/// Why a process may not use the socket.
 #[derive(Debug, Error)]
 pub enum Refused {
-    /// It is of another user.
+    /// Its user is not allowed.
     #[error(
         "user id {0} may not use this workload agent: allow the user with `--user` when you start \
          the workload agent, or connect as an allowed user"
     )]
     User(u32),
-    /// Nobody knows whose it is.
+    /// Its user could not be determined.
     #[error("cannot determine the user of the connecting process: {0}")]
     Unknown(io::Error),
 }
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn other_users_are_refused_and_told_so() {
+    async fn other_users_are_refused_with_an_explanation() {
         let (one, _other) = UnixStream::pair().unwrap();
         assert!(
             Access::of([]).admits(&one).is_ok(),

@@ -12,37 +12,37 @@ use chancery_client::{Client, Error, Verifier, VerifierConfig, v1};
 use tokio::sync::watch;
 use tonic::Code;
 
-/// How often the cluster is asked what the agent may do. That also keeps an instance from ending, and
-/// bounds how long a revoked credential is served.
+/// How often the agent's identity and grants are refreshed. This also keeps an instance from
+/// expiring, and bounds how long a revoked credential is served.
 const ASK_EVERY: Duration = Duration::from_secs(10);
-/// The pause after a node did not answer. The client itself has tried for some time then.
+/// The retry delay when no node responds, in addition to the client's own retries.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// The identities of the endpoint. Each part of it that needs one that is missing says so.
+/// The workload agent's identities. A route that needs a missing identity returns an error.
 #[derive(Clone, Debug)]
 pub struct Identities {
     /// The agent whose tokens and certificates programs get. `None` until the cluster has answered. It changes
     /// with [`Agent::publish`].
     pub agent: watch::Receiver<Option<Arc<Agent>>>,
-    /// Judges the tokens and certificates that callers of a service present.
+    /// Validates the tokens and certificates that callers of a service present.
     pub verifier: Checking,
 }
 
-/// The verifier of an endpoint, from the moment that it is known to have the key of a service.
+/// Holds the verifier, which is set once a profile turns out to belong to a service.
 #[derive(Clone, Debug, Default)]
 pub struct Checking(Arc<State>);
 
 #[derive(Debug, Default)]
 struct State {
     verifier: OnceLock<Verifier>,
-    /// Profiles of which nobody has said yet whether they are those of services.
+    /// The number of profiles that may still turn out to belong to a service.
     unknown: AtomicUsize,
     /// Whether the verifier has reached a node.
     has_started: AtomicBool,
 }
 
 impl Checking {
-    /// For so many profiles, of which one may turn out to be that of a service.
+    /// An empty slot, to be filled if one of `profiles` unidentified profiles belongs to a service.
     #[must_use]
     pub fn awaited(profiles: usize) -> Self {
         Self(Arc::new(State {
@@ -57,7 +57,7 @@ impl Checking {
         self.0.verifier.get()
     }
 
-    /// Whether there may be one later.
+    /// Whether a verifier may still be set.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         self.0.unknown.load(Ordering::Relaxed) > 0
@@ -79,12 +79,12 @@ impl Checking {
         }
     }
 
-    /// Checks with this verifier from now on, unless there is one.
+    /// Sets the verifier, unless one is set already.
     pub fn begin(&self, verifier: Verifier) {
         let _ = self.0.verifier.set(verifier);
     }
 
-    /// One of the profiles is that of an agent.
+    /// Records that one profile belongs to an agent, and so will not provide a verifier.
     pub fn is_not_for_one(&self) {
         self.0.unknown.fetch_sub(1, Ordering::Relaxed);
     }
@@ -103,7 +103,7 @@ impl From<Option<Verifier>> for Checking {
 /// An agent, and what the cluster last said about it.
 #[derive(Debug)]
 pub struct Agent {
-    /// Calls as the agent.
+    /// A client that authenticates as the agent.
     pub client: Client,
     /// Its name, its instance and its grants.
     pub who: v1::WhoAmIResponse,
@@ -169,8 +169,8 @@ fn is_denial(error: &Error) -> bool {
 }
 
 impl Identities {
-    /// Those of an agent, of a service or of both, whose keys stay as they are. It does not wait for the
-    /// cluster. Call it within a Tokio runtime.
+    /// Creates the identities for an agent, a service or both, with fixed keys. It does not wait
+    /// for the cluster. Call it within a Tokio runtime.
     #[must_use]
     pub fn of(agent: Option<Client>, service: Option<&Client>) -> Self {
         let (sender, receiver) = watch::channel(None);
@@ -186,7 +186,7 @@ impl Identities {
     }
 }
 
-/// Asks who the agent is, until nobody wants to know.
+/// Polls `WhoAmI` and publishes the result, until all receivers are dropped.
 async fn keep_asking(client: Client, sender: watch::Sender<Option<Arc<Agent>>>) {
     loop {
         let asked = tokio::select! {

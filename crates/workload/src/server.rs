@@ -23,20 +23,21 @@ use crate::{
     spiffe::{self, AnyHost, Credentials},
 };
 
-/// The most connections at once. More wait. A service has one for each caller that it follows.
+/// The maximum number of concurrent connections; further ones wait. Each open `follow` request
+/// holds one.
 const MOST_CONNECTIONS: usize = 16_384;
 /// The most requests at once on one connection.
 const MOST_STREAMS: u32 = 16_384;
-/// How long a connection may have no request. The time for the head of a request is a part of it, and clients
-/// that keep connections do so for less.
+/// The idle timeout of a connection, including the time to send request headers. Clients'
+/// connection pools use shorter timeouts.
 const IDLE: Duration = Duration::from_secs(300);
-/// How long a process may stay that is told that it may not ask.
+/// How long a refused process may keep its connection while it receives the error.
 const REFUSED_WITHIN: Duration = Duration::from_secs(1);
-/// The longest head of a request, with two tokens and a proof in it.
+/// The maximum size of a request's headers, enough for two tokens and a DPoP proof.
 const LONGEST_HEAD: usize = 64 * 1024;
-/// The pause after the machine had no room for another connection.
+/// The pause after accepting a connection failed for lack of resources.
 const NO_ROOM: Duration = Duration::from_millis(100);
-/// How long the last calls may take to be reported.
+/// The timeout for reporting buffered calls at shutdown.
 const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 
 /// What an upgraded connection takes over from its HTTP connection.
@@ -45,10 +46,10 @@ pub(crate) struct ConnectionContext {
     _slot: Option<OwnedSemaphorePermit>,
 }
 
-/// Answers programs until `stop`. Requests that are under way are cut off then.
+/// Serves programs until `stop` is cancelled, which aborts requests in progress.
 ///
 /// # Errors
-/// When the socket can accept nobody any more.
+/// The socket can no longer accept connections.
 pub async fn serve(
     listener: UnixListener,
     access: Access,
@@ -85,7 +86,7 @@ pub async fn serve(
         if let Err(refused) = access.admits(&peer) {
             tracing::warn!(%refused, "refused a process that connected to the workload agent's socket");
             let service = TowerToHyperService::new(http::refusing(&refused));
-            // It takes no place from others.
+            // A refused connection does not count against the connection limit.
             tokio::spawn(async move {
                 let telling = server.serve_connection(TokioIo::new(AnyHost::of(peer)), service);
                 let _ = tokio::time::timeout(REFUSED_WITHIN, telling).await;
@@ -104,7 +105,7 @@ pub async fn serve(
             });
         let service = TowerToHyperService::new(service);
         tokio::spawn(async move {
-            // The limit of the server itself begins with the first octet.
+            // hyper's own timeout starts only with the first byte.
             if tokio::time::timeout(IDLE, peer.readable()).await.is_err() {
                 return;
             }
@@ -124,7 +125,7 @@ pub async fn serve(
     Ok(())
 }
 
-/// Everything that the endpoint answers.
+/// All routes of the workload agent.
 fn routes(identities: &Identities) -> Router {
     let credentials = Credentials::of(identities);
     Router::new()

@@ -48,69 +48,69 @@ macro_rules! mutations {
 }
 
 mutations! {
-    /// a batch of the log is called flushed before it is synced
+    /// a log batch is acknowledged before it is synced
     LogSync = "log-sync",
-    /// a vote is called saved before it is synced
+    /// a vote is acknowledged before it is synced
     VoteSync = "vote-sync",
-    /// the log forgets entries that the state is not synced through
+    /// log entries are purged before the state is synced through them
     PurgeSync = "purge-sync",
-    /// a received state is put in place without being synced
+    /// a received snapshot is installed without being synced
     StagedSync = "staged-sync",
     /// the revision is published before the changes
     RevisionFirst = "revision-first",
-    /// the proof counts from the answer, not from the question
+    /// a read lease is timed from the response, not from the request
     ProofFromAnswer = "proof-from-answer",
     /// a leader answers with its read index without asking a quorum
     NoQuorum = "no-quorum",
-    /// a read index rests on openraft's own count of who answered
+    /// a read index relies on openraft's own record of acknowledgements
     QuorumBorrowed = "quorum-borrowed",
-    /// a proof counts before this node has applied the read index
+    /// a read lease is used before the node has applied the read index
     NotApplied = "not-applied",
-    /// answers are given before the first proof, and after the last one ran out
+    /// a node serves before its first read lease, and after the last one expired
     ServeStale = "serve-stale",
-    /// an issuer's number is handed out again
+    /// a signing key's number is reused
     IssuerNumber = "issuer-number",
-    /// a watermark that is there is not raised
+    /// an existing watermark is not raised
     WatermarkKept = "watermark-kept",
-    /// a restarted process leaves the issuers of the one before open
+    /// a restarted node does not retire the signing keys of its previous process
     FormerOpen = "former-open",
-    /// a request that is repeated is carried out again
+    /// a retried request is applied again
     RequestTwice = "request-twice",
-    /// a node that is being removed is given proofs
+    /// a node that is being removed is granted read leases
     RetiringServes = "retiring-serves",
-    /// a node goes by its proof for W, not for F
+    /// a node uses its read lease for the drift-padded expiry W, not for its duration F
     BoundW = "bound-w",
-    /// a node gives its proof back and keeps it
+    /// a node releases its read lease but keeps serving
     DrainServes = "drain-serves",
-    /// a change is called in force as soon as it is committed
+    /// a change is reported as enforced as soon as it is committed
     FenceUnwaited = "fence-unwaited",
-    /// a holder is taken down after the read index was asked for
+    /// a lease holder is recorded only after the read index is taken
     RecordLate = "record-late",
-    /// a proof is waited out for F by the leader's clock, not for F times kappa
+    /// the leader does not allow for clock drift when it waits for a lease to expire
     NoKappa = "no-kappa",
-    /// a new leader counts on nobody holding a proof of the former one's
+    /// a new leader assumes that no node holds a lease from the previous leader
     TermForgets = "term-forgets",
     /// a node reports what it has appended as applied
     ReportAppended = "report-appended",
     /// a snapshot is installed without its view
     SnapshotView = "snapshot-view",
-    /// a verifier's ping is answered before it was told every change
+    /// a verifier's ping is answered before all earlier changes are sent
     PongEarly = "pong-early",
-    /// a verifier is reckoned with for V by the node's clock, not for V times kappa
+    /// a node does not allow for clock drift when it tracks a verifier's lease
     RowNoKappa = "row-no-kappa",
-    /// a restarted process counts on nobody going by what the one before answered
+    /// a restarted node assumes that no verifier relies on its previous process
     YoungKnows = "young-knows",
-    /// a verifier counts as of its ping, however old the state that answered was
+    /// a verifier ignores the age of the state that answered its ping
     PongAgeless = "pong-ageless",
-    /// a leader that gets nothing done is never found to be stalled
+    /// a leader that makes no progress is never detected as stalled
     StallUnseen = "stall-unseen",
-    /// the request id of a stop that was refused for its time is not drawn anew
+    /// a suspension that was refused for its timestamp is not retried with a new one
     StopRefused = "stop-refused",
-    /// an exchanged token does not name the tokens that it comes from
+    /// an exchanged token does not list its ancestors
     ChainForgets = "chain-forgets",
-    /// a token that counts once is accepted again for another use
+    /// a single-use token is accepted twice
     UseAgain = "use-again",
-    /// a process accepts a token that counts once and that it does not know
+    /// a process accepts a single-use token that it does not know
     VoidAccepted = "void-accepted",
     /// a gateway returns a part of its slice of a budget and keeps spending it
     SliceKept = "slice-kept",

@@ -118,7 +118,7 @@ impl Board {
         state.admitted_at = state.admitted_at.max(at.0);
     }
 
-    /// What a new admission file contains.
+    /// What a new join bundle contains.
     pub fn admission(&self) -> (Vec<(NodeNumber, PeerRecord)>, Revision) {
         let state = self.0.lock();
         let peers = state

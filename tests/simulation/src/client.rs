@@ -24,7 +24,7 @@ pub struct Client {
     pub board: Board,
     pub oracle: Arc<Mutex<Oracle>>,
     pub random: fastrand::Rng,
-    /// By which factor its pauses are longer.
+    /// The factor by which this client's pauses are lengthened.
     pub pace: u64,
 }
 
@@ -33,7 +33,7 @@ pub struct Client {
 const AHEAD_MS: u64 = 1_500;
 const BEHIND_MS: u64 = 50_000;
 
-/// How long a process may take after its start until its first proof of freshness.
+/// How long a process may take after its start until its first read lease.
 const RETURNING_US: u64 = 800_000;
 /// The timeout of one attempt.
 const ATTEMPT: Duration = Duration::from_secs(3);
@@ -58,10 +58,10 @@ impl Client {
         self.random.choice(up)
     }
 
-    /// The time in a request's id. Clients have the right time, and the calendar may differ after
-    /// most nodes had a wrong one. Commands that stop something are sent with the right time
-    /// nevertheless. Others would be refused until the two agree again, so they are sent with a
-    /// time near the calendar.
+    /// The timestamp for a request id. Clients have the correct time, but the cluster wall clock
+    /// may differ after most nodes' clocks were wrong. Suspensions and revocations use the correct
+    /// time regardless. Other commands would be refused until the two agree, so they use a time
+    /// near the cluster wall clock.
     fn asked_ms(&self, command: &Command) -> u64 {
         let wall_ms = SystemClock::wall_ms();
         if command.is_stop() {
@@ -129,7 +129,7 @@ impl Client {
         None
     }
 
-    /// Checks that no command that stops something is refused for the time of its request.
+    /// Checks that no suspension or revocation is refused because of its request's timestamp.
     fn check_refusal(&self, command: &Command, outcome: &Outcome) {
         if let Err(rejection) = &outcome.verdict
             && matches!(
@@ -160,7 +160,7 @@ impl Client {
             self.oracle.lock().note(format_args!("unknown: {short}"));
             return None;
         };
-        // A version that is in effect already needs no entry: the answer then names the present
+        // A version that is in effect already needs no entry: the answer then names the current
         // state, which may be that of the write before.
         let repeats = raises && self.oracle.lock().has_answered(outcome.revision.0);
         if !repeats {
@@ -176,7 +176,7 @@ impl Client {
         Some(outcome.verdict)
     }
 
-    /// Sends a command until it is carried out, or the trial is over.
+    /// Sends a command until it is applied, or the fault phase is over.
     pub async fn insist(&mut self, command: Command) {
         while self.board.is_before_healing() {
             if matches!(self.order(command.clone(), None, 5).await, Some(Ok(_))) {
@@ -237,7 +237,7 @@ impl Client {
         matches!(verdict, Some(Ok(_)))
     }
 
-    /// Sends commands until the trial is over.
+    /// Sends commands until the fault phase is over.
     pub async fn work(mut self, agents: usize) {
         while self.board.phase() == Phase::Trial {
             self.rest(2..250).await;
@@ -263,7 +263,7 @@ impl Client {
     }
 
     /// Revokes something every few milliseconds while a node comes back, since the node may get a
-    /// proof of freshness at that moment.
+    /// read lease at that moment.
     pub async fn revoke_while_nodes_return(mut self, agents: usize) {
         while self.board.phase() == Phase::Trial {
             self.rest(2..15).await;

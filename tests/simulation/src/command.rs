@@ -183,7 +183,7 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
 struct Sums {
     seeds: u64,
     simulated_us: u64,
-    /// In clusters with the default durations.
+    /// The simulated time in clusters with the default durations.
     at_defaults_us: u64,
     faults: u64,
     checks: u64,

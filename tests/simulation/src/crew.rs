@@ -102,7 +102,7 @@ impl ProcessPool {
         std::thread::spawn(move || {
             let stdout = read_all(stdout);
             let stderr = said.join().unwrap_or_default();
-            // Nobody receives it after the pool was stopped.
+            // Sending fails only if the pool was stopped.
             let _ = written.send((turn, stdout, stderr));
         });
         self.under_way.insert(turn, (seed, child));

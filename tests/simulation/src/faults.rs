@@ -12,7 +12,7 @@ pub enum Fault {
     Crash(u64, Crash, u64),
     /// A process ends, and after its restart all links to its node are slow.
     Limp(u64, u64, Impairment),
-    /// A machine loses power the next time that this moment occurs on its disk.
+    /// A machine loses power the next time that this event occurs on its disk.
     Ambush(u64, Moment, u64),
     /// All machines crash at the same time.
     Blackout(Crash, u64),
@@ -249,7 +249,7 @@ impl Fault {
             HOUR_MS
         };
         let by = if random.bool() { by } else { -by };
-        // Corrected before the nodes trust the wrong time, or not.
+        // The step may or may not be corrected before the nodes accept the wrong time.
         let span = if random.bool() {
             100_000..5_000_000
         } else {

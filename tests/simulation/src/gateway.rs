@@ -17,7 +17,7 @@ const MAX_WAITING: u32 = 8;
 /// Each fault of a report or of a response happens once in this many times.
 const FAULT_ODDS: u8 = 8;
 
-/// Runs one process of a gateway after another, until the trial is over.
+/// Runs one process of a gateway after another, until the fault phase is over.
 pub async fn run(mut client: Client, gateway: usize) {
     while client.board.is_before_healing() {
         let lifetime = Duration::from_millis(client.random.u64(2_000..20_000) * client.pace);

@@ -14,8 +14,8 @@ const AGENT: usize = 0;
 const LASTS_MS: u64 = 600_000;
 const RENEWAL: Duration = Duration::from_secs(2);
 
-/// Enrols, renews, runs and ends instances until the trial is over. Until the cluster version is raised
-/// there are none.
+/// Enrols, renews, runs and ends instances until the fault phase is over. Until the cluster version
+/// is raised there are none.
 pub async fn work(mut client: Client) {
     while client.board.phase() == Phase::Trial {
         client.rest(100..2_000).await;
@@ -87,8 +87,8 @@ async fn run(client: &mut Client, instance: InstanceNumber, key: KeyThumbprint) 
     }
 }
 
-/// Says that a run begins. If the outcome is not known, the program starts again, with the number and the
-/// request id that it has kept.
+/// Sends the command that starts a run of the instance. If the outcome is unknown, the program
+/// restarts and retries with its saved run number and request id.
 async fn begin_run(
     client: &mut Client,
     instance: InstanceNumber,
@@ -115,7 +115,7 @@ async fn begin_run(
     None
 }
 
-/// Lets a node say that it has heard of the instance.
+/// Has a node renew the instance.
 async fn renew(client: &mut Client, number: InstanceNumber) {
     let Some(node) = client.some_node() else {
         return;

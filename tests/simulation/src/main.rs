@@ -1,6 +1,7 @@
 //! Simulates a whole cluster on one thread and in simulated time, from a seed: the real consensus,
-//! authority, maintenance, issuers and judge, on a network, disks and clocks that fail.
-//! `docs/internals/simulation.md` says what is simulated, what is not, and how to replay a run.
+//! authority, maintenance, signing keys and token validation, on a network, disks and clocks that
+//! fail. `docs/internals/simulation.md` says what is simulated, what is not, and how to replay a
+//! run.
 //!
 //! Only a build with `--cfg simulation`, which `make sim` makes, has any of this.
 

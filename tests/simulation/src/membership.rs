@@ -28,7 +28,7 @@ pub async fn make(client: &mut Client, voters: usize) {
     }
 }
 
-/// Changes the membership from time to time, until the trial is over.
+/// Changes the membership from time to time, until the fault phase is over.
 pub async fn work(mut client: Client) {
     let mut away = BTreeSet::new();
     while client.board.phase() == Phase::Trial {

@@ -1,5 +1,5 @@
-//! The process of a node: the real consensus, the server's maintenance and issuer manager, and a
-//! service that mints and checks.
+//! The process of a node: the real consensus, the server's maintenance and signing key manager, and
+//! a service that mints and checks.
 
 use std::{
     future::Future,
@@ -96,7 +96,7 @@ pub async fn run(setup: Setup) {
             return;
         }
     };
-    // It was not set before.
+    // Cannot fail: the view is set only here.
     let _ = watcher.view.set(consensus.view().clone());
     let since = BootTime(setup.clock.boot_ns());
     followers

@@ -1,6 +1,6 @@
 //! Checks that the cluster keeps its promises. Nodes and clients report what they do; the oracle
 //! also knows the true time. The outcome of a write without an answer is unknown: it may have been
-//! carried out or not.
+//! applied or not.
 
 mod budgets;
 mod in_force;
@@ -24,7 +24,7 @@ use crate::{
     truth::{Decided, Truth},
 };
 
-/// Freshness (F) in a cluster with the default durations, milliseconds.
+/// Lease duration (F) in a cluster with the default durations, milliseconds.
 pub const FRESHNESS_MS: u64 = 2_000;
 /// The max age (V) of verifiers in such a cluster, milliseconds.
 pub const V_MS: u64 = 3_000;
@@ -33,8 +33,7 @@ const SLACK_US: u64 = 8_000;
 /// The inaccuracy of the time at which a leader was observed.
 const LATE_US: u64 = 50_000;
 
-/// How long a duration can last in true time, when a clock measures it that is as slow as it may
-/// be.
+/// The longest real time that `bound_ms` can take on the slowest permitted clock.
 const fn longest_us(bound_ms: u64) -> u64 {
     bound_ms * 1_000 * 10 / 9 + SLACK_US
 }
@@ -42,13 +41,14 @@ const fn longest_us(bound_ms: u64) -> u64 {
 /// The greatest allowed durations, microseconds.
 #[derive(Default)]
 struct Bounds {
-    /// How long a node serves after a proof of freshness, in true time.
+    /// How long a node serves after a read lease, in true time.
     serves: u64,
-    /// How long a verifier without a V of its own relies on an answer, in true time.
+    /// How long a verifier without a max age of its own relies on an answer, in true time.
     verifies: u64,
-    /// W, by the clock of the node that waits.
+    /// How long a leader waits for a lease to expire (W), by its own clock.
     waits: u64,
-    /// V·κ, by the clock of the node that waits.
+    /// How long a leader waits for verifiers (their max age times the drift factor κ), by its own
+    /// clock.
     waits_for_verifiers: u64,
 }
 /// The number of tokens that are checked repeatedly.
@@ -66,12 +66,13 @@ pub struct Minted {
     pub token: Option<String>,
     /// The token that was exchanged for it.
     pub parent: Option<Arc<Minted>>,
-    /// The state of its node, and of those that minted what it comes from, had entries through this at most.
+    /// The highest revision that the nodes which minted this token or its ancestors could have
+    /// seen.
     pub seen: Revision,
 }
 
 impl Minted {
-    /// Itself, and all that it comes from.
+    /// This token and its ancestors in the exchange chain.
     pub fn chain(&self) -> impl Iterator<Item = &Self> {
         std::iter::successors(Some(self), |minted| minted.parent.as_deref())
     }
@@ -146,10 +147,10 @@ pub struct Oracle {
     /// Whether the view of each verifier was fresh at its last check.
     pub fresh_verifiers: BTreeMap<u64, bool>,
     /// By when each revision should be enforced, on nodes (`false`) or in verifiers too (`true`),
-    /// as the present leader said.
+    /// as the current leader said.
     promises: BTreeMap<(u64, bool), (Option<(u64, u64)>, u64)>,
     stops: Stops,
-    /// The tokens that count once.
+    /// The single-use tokens.
     pub uses: Uses,
     pub spending: Spending,
 }
@@ -178,7 +179,7 @@ pub struct Counts {
     pub verified: u64,
     /// Suspensions that were requested until they were enforced.
     pub stops: u64,
-    /// Uses of tokens that count once.
+    /// Redemptions of single-use tokens.
     pub redeemed: u64,
     /// Calls that gateways let through, each checked against the budget.
     pub budget_calls: u64,
@@ -243,7 +244,7 @@ impl Oracle {
         }
     }
 
-    /// Checks that the issuers of an earlier process are closed once a later process has one.
+    /// Checks that the signing keys of an earlier process are closed once a later process has one.
     fn check_issuers(&mut self, node: u64, state: &State) {
         use chancery_authority::IssuerStanding::Open;
         let mut processes: BTreeMap<u64, u64> = BTreeMap::new();
@@ -286,7 +287,7 @@ impl Oracle {
         self.leaders.insert(term, node);
     }
 
-    /// A node has a proof of freshness, and has published this revision.
+    /// A node has a read lease, and has published this revision.
     pub fn proved(&mut self, node: u64, proof: Freshness, revision: Revision) {
         self.counts.proofs += 1;
         let Some(as_of_us) = self.as_of(node, proof.as_of.0) else {
@@ -327,7 +328,7 @@ impl Oracle {
     /// Checks an answer that was based on a state of this revision and reported this age.
     fn check_reported_age(&mut self, node: u64, standing: Standing, boot_ns: u64, bound_us: u64) {
         let as_of = boot_ns.saturating_sub(standing.age.as_nanos() as u64);
-        // Proofs are stored in whole milliseconds.
+        // Leases are stored in whole milliseconds.
         let Some(as_of_us) = self.as_of(node, as_of.saturating_sub(1_000_000)) else {
             return;
         };
@@ -451,7 +452,8 @@ impl Oracle {
         self.counts.mints += 1;
         self.check_reported_age(node, standing, boot_ns, self.bounds.serves);
         self.check_membership(node);
-        // A node that is behind learns from the token of an agent that the agent was resumed.
+        // A lagging node can learn from an agent's token that the agent was resumed, so include
+        // what the parent token's node had seen.
         let seen = minted
             .parent
             .iter()
@@ -502,7 +504,7 @@ impl Oracle {
         }
     }
 
-    /// A write was carried out at `revision`; its request was sent at `asked_us`.
+    /// A write was applied at `revision`; its request was sent at `asked_us`.
     pub fn answered(&mut self, revision: u64, asked_us: u64, owner: Option<String>) {
         self.counts.writes += 1;
         let before = self
@@ -529,7 +531,7 @@ impl Oracle {
         }
     }
 
-    /// Whether a write was answered that stands at `revision`.
+    /// Whether a write at `revision` was acknowledged.
     pub fn has_answered(&self, revision: u64) -> bool {
         let newest_first = self.answered.iter().rev();
         newest_first

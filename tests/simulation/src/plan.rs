@@ -55,7 +55,8 @@ impl Plan {
         // Most clusters use the default durations; the others have longer ones.
         let pace = random.choice([1, 1, 1, 3, 5]).unwrap_or(1);
         let entries = random.choice([16, 40, 100, 100_000]).unwrap_or(100);
-        // Not drawn, so that any five consecutive seeds include one run of each kind.
+        // Derived from the seed's value rather than randomly, so that any five consecutive seeds
+        // include one run of each kind.
         let (is_slow, replaces_all) = (seed % 5 == 2, seed % 5 == 3);
         let mut plan = Self {
             seed,
@@ -84,7 +85,8 @@ impl Plan {
             spares_a_majority: random.bool(),
             fault_rates: FaultRates::draw(&mut random),
             is_upgraded: random.bool(),
-            // Not drawn, so that any three consecutive seeds include such a run.
+            // Derived from the seed's value rather than randomly, so that any three consecutive
+            // seeds include such a run.
             begins_upgraded: seed % 3 == 1,
         };
         if is_slow {

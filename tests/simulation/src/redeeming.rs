@@ -1,4 +1,4 @@
-//! Services that use tokens which count once, at any node, and repeat a use when its answer was lost.
+//! Services that redeem single-use tokens at any node, and retry when the response is lost.
 
 use std::time::Duration;
 
@@ -6,13 +6,13 @@ use chancery_credential::TokenId;
 
 use crate::service::Service;
 
-/// How long such a token can be used.
+/// The lifetime of a single-use token.
 const LASTS: Duration = Duration::from_secs(8);
-/// How long the node that minted one may take to answer.
+/// How long the node that minted a token may take to answer a redemption.
 const ASKING: Duration = Duration::from_millis(1_500);
 
 impl Service {
-    /// Mints a token that counts once. Only its id matters here.
+    /// Mints a single-use token. Only its id matters here.
     pub fn mint_for_one_use(&mut self) {
         let Some(active) = self.signer.active().filter(|_| self.random.u8(0..4) == 0) else {
             return;
@@ -28,7 +28,7 @@ impl Service {
         }
     }
 
-    /// Uses one, of this node or of another.
+    /// Redeems a single-use token that this or another node minted.
     pub fn redeem(&mut self) {
         let (drawn, began_us) = {
             let mut oracle = self.oracle.lock();

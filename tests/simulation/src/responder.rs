@@ -22,7 +22,7 @@ const ROUND: Duration = Duration::from_secs(1);
 const FLOOD: usize = 12;
 const FLEET: usize = 200;
 
-/// Suspends and resumes its agent until the trial is over.
+/// Suspends and resumes its agent until the fault phase is over.
 pub async fn work(mut client: Client) {
     let agent = subject(STOPPED);
     while client.board.phase() == Phase::Trial {

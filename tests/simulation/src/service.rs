@@ -1,5 +1,6 @@
 //! The server's work for mints and checks, without its network side. The order of reads is that of
-//! the view, the server's own code decides who may mint, and the real judge decides about tokens.
+//! the view, the server's own code decides who may mint, and the real `judge` function validates
+//! tokens.
 
 use std::{sync::Arc, time::Duration};
 

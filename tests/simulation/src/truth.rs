@@ -29,7 +29,7 @@ pub struct Truth {
     newest_issuer: Option<IssuerNumber>,
     removed: BTreeMap<u64, Decided>,
     pub newest_node: u64,
-    /// The calendar time at the newest entry that any node has applied.
+    /// The cluster wall clock at the newest entry that any node has applied.
     pub calendar_ms: u64,
     calendar_at: u64,
     /// How long `reached` goes back: longer than any state can be fresh.

@@ -45,7 +45,8 @@ pub(super) fn read_agent_spec(spec: &pb::AgentSpec) -> Result<AgentSpec, Undecod
     read_with_terms(spec, read_terms(spec)?)
 }
 
-/// The agents of a fleet mostly have the same terms, which are then read once.
+/// Decodes agent specifications. Agents of a fleet mostly share their terms (owners, grants and
+/// limits), so repeated terms are decoded only once.
 pub(super) fn read_agent_specs(specs: &[pb::AgentSpec]) -> Result<Vec<AgentSpec>, Undecodable> {
     let mut read = Vec::with_capacity(specs.len());
     for alike in specs.chunk_by(|one, next| terms_of(one) == terms_of(next)) {
@@ -58,7 +59,7 @@ pub(super) fn read_agent_specs(specs: &[pb::AgentSpec]) -> Result<Vec<AgentSpec>
     Ok(read)
 }
 
-/// All that [`read_terms`] reads.
+/// The fields that [`read_terms`] decodes, for comparing two specifications.
 fn terms_of(spec: &pb::AgentSpec) -> (&[String], &[pb::Grant], &[String], Option<pb::Limits>) {
     (&spec.owners, &spec.grants, &spec.grant_sets, spec.limits)
 }

@@ -1,4 +1,4 @@
-//! What Raft keeps on the disk: entries, the vote, log ids, and the position of the state.
+//! Encoding of what Raft stores on disk: entries, the vote, log ids and the applied position.
 
 use bytes::Bytes;
 use chancery_credential::Revision;

@@ -12,7 +12,7 @@ pub(super) fn join(spec: &impl Message, row: &impl Message) -> Bytes {
     bytes.into()
 }
 
-/// Each message ignores the fields of the other.
+/// Decodes the same bytes as a specification `S` and as a row `R`. Each ignores the other's fields.
 pub(super) fn split<S, R>(bytes: Bytes) -> Result<(S, R), Undecodable>
 where
     S: Message + Default,

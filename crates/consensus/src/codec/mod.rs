@@ -62,7 +62,7 @@ pub(crate) enum Undecodable {
          node to the build that the rest of the cluster runs"
     )]
     Version {
-        /// Which message.
+        /// The name of the message.
         what: &'static str,
         /// The version in the message.
         found: u32,
@@ -76,26 +76,26 @@ pub(crate) enum Undecodable {
         /// The version of the cluster.
         found: u32,
     },
-    /// A kind that only a newer build knows.
+    /// A variant, such as a command or row type, that only a newer build knows.
     #[error(
         "{0} is of a kind that this build does not know: upgrade this node to the build that the \
          rest of the cluster runs"
     )]
     Unknown(&'static str),
-    /// A part that is always written is not there.
+    /// A required field is missing.
     #[error("{0} is missing: the data is damaged, or was written by a newer build")]
     Missing(&'static str),
-    /// A part that cannot be what it claims to be.
+    /// A field has an invalid value.
     #[error(
         "{what} cannot be read ({reason}): the data is damaged, or was written by a newer build"
     )]
     Invalid {
-        /// Which part.
+        /// The name of the field.
         what: &'static str,
         /// What is wrong with it.
         reason: String,
     },
-    /// The bytes are no protobuf message.
+    /// The bytes are not a valid protobuf message.
     #[error("the message is not valid protobuf ({0}): the data is damaged")]
     Protobuf(#[from] prost::DecodeError),
 }

@@ -223,7 +223,7 @@ pub(crate) fn read_snapshot_header(
     header: pb::SnapshotHeader,
 ) -> Result<SnapshotHead, Undecodable> {
     let meta = SnapshotMeta {
-        // A snapshot of nothing is never sent.
+        // Empty snapshots are never sent, so the last log id is required.
         last_log_id: Some(read_log_id(required(
             header.last_log_id,
             "snapshot.last_log_id",

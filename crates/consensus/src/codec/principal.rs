@@ -42,8 +42,8 @@ pub(super) fn read_operator_spec(spec: &pb::OperatorSpec) -> Result<OperatorSpec
     })
 }
 
-/// Refuses a role that this build does not know: dropping it would let nodes of
-/// two builds judge the same operator differently.
+/// Refuses a role that this build does not know: dropping it would let nodes of two builds
+/// authorize the same operator differently.
 pub(super) fn read_roles(bits: u32) -> Result<Roles, Undecodable> {
     let known = u8::try_from(bits).map(Roles::from_bits).ok();
     known

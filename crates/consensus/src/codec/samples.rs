@@ -163,7 +163,7 @@ fn lineage() -> impl Strategy<Value = Lineage> {
 
 macro_rules! numbers {
     ($($(#[$_doc:meta])+ $name:ident = $_default:literal,)+) => {
-        /// All numbers of some settings.
+        /// Generates a change that sets every numeric setting.
         fn numbers() -> impl Strategy<Value = SettingsChange> {
             vec(any::<u64>(), 16).prop_map(|numbers| {
                 let mut numbers = numbers.into_iter().cycle();
@@ -174,7 +174,7 @@ macro_rules! numbers {
             })
         }
 
-        /// Some of the numbers.
+        /// Generates a change that sets a random subset of the numeric settings.
         fn some_numbers() -> impl Strategy<Value = SettingsChange> {
             vec(option::of(any::<u64>()), 16).prop_map(|numbers| {
                 let mut numbers = numbers.into_iter().cycle();

@@ -97,7 +97,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn commands_are_read_back(stamped in samples::stamped()) {
+    fn commands_round_trip(stamped in samples::stamped()) {
         let encoded = samples::encoded(&stamped);
         let whole = pb::StampedCommand::decode(encoded.clone()).unwrap();
         prop_assert_eq!(whole.encode_to_vec(), &encoded[..], "put together as if by one writer");
@@ -105,41 +105,41 @@ proptest! {
     }
 
     #[test]
-    fn proposals_are_read_back(command in samples::command(), meta in samples::meta()) {
+    fn proposals_round_trip(command in samples::command(), meta in samples::meta()) {
         let read = decode_proposal(encode_proposal(&command, &meta)).unwrap();
         prop_assert_eq!(read, (command, meta));
     }
 
     #[test]
-    fn outcomes_are_read_back(revision in any::<u64>(), verdict in samples::verdict()) {
+    fn outcomes_round_trip(revision in any::<u64>(), verdict in samples::verdict()) {
         let outcome = Outcome { revision: Revision(revision), verdict };
         prop_assert_eq!(decode_outcome(encode_outcome(&outcome)).unwrap(), outcome);
     }
 
     #[test]
-    fn rows_are_read_back(row in samples::row()) {
+    fn rows_round_trip(row in samples::row()) {
         prop_assert_eq!(decode_row(encode_row(&row)).unwrap(), row);
     }
 
     #[test]
-    fn rows_of_different_keys_have_different_places(a in samples::row(), b in samples::row()) {
+    fn distinct_row_keys_have_distinct_encodings(a in samples::row(), b in samples::row()) {
         let place = |row: &chancery_authority::Row| (row.key().table(), encode_key(&row.key()));
         prop_assert_eq!(a.key() == b.key(), place(&a) == place(&b));
     }
 
     #[test]
-    fn entries_are_read_back(entry in entry()) {
+    fn entries_round_trip(entry in entry()) {
         prop_assert_eq!(decode_entry(encode_entry(&entry)).unwrap(), entry);
     }
 
     #[test]
-    fn votes_and_log_ids_are_read_back(vote in vote(), log_id in log_id()) {
+    fn votes_and_log_ids_round_trip(vote in vote(), log_id in log_id()) {
         prop_assert_eq!(decode_vote(encode_vote(&vote)).unwrap(), vote);
         prop_assert_eq!(decode_log_id(encode_log_id(&log_id)).unwrap(), log_id);
     }
 
     #[test]
-    fn positions_are_read_back(
+    fn applied_positions_round_trip(
         last in proptest::option::of(log_id()),
         membership in stored_membership(),
         digest in any::<[u8; 32]>(),
@@ -150,7 +150,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_an_error_or_something_and_never_a_panic(bytes in any::<Vec<u8>>()) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in any::<Vec<u8>>()) {
         let bytes = Bytes::from(bytes);
         let _ = decode_stamped(bytes.clone());
         let _ = decode_proposal(bytes.clone());
@@ -171,7 +171,7 @@ proptest! {
 }
 
 #[test]
-fn what_a_newer_build_wrote_is_refused_and_says_to_upgrade() {
+fn data_from_a_newer_build_is_rejected_with_an_upgrade_hint() {
     let newer = VERSION + 1;
     let errors = [
         decode_stamped(encoded(&pb::StampedCommand {
@@ -243,7 +243,7 @@ fn a_command_or_row_that_is_not_known_is_refused_and_never_skipped() {
 }
 
 #[test]
-fn what_is_in_a_command_is_not_printed() {
+fn formatting_an_encoded_command_hides_its_content() {
     let command = EncodedCommand(Bytes::from_static(b"spiffe://example.org/secretive"));
     for text in [format!("{command}"), format!("{command:?}")] {
         assert_eq!(text, "command of 30 bytes");

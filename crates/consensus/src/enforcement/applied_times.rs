@@ -8,7 +8,7 @@ use chancery_revocation::BootTime;
 
 use super::proofs::GRAINS;
 
-/// The steps, in the order of the log.
+/// When revisions were applied, as a list of steps in log order.
 #[derive(Debug, Default)]
 pub(super) struct AppliedTimes(VecDeque<Step>);
 
@@ -42,7 +42,8 @@ impl AppliedTimes {
         });
     }
 
-    /// Whether a new step would be the third within one grain: then it replaces the last one.
+    /// Whether a new step would be the third within one grouping interval (see [`GRAINS`]). If so,
+    /// it replaces the last step, which bounds memory.
     fn is_crowded(&self, now: BootTime, verifiers_outlive: Duration) -> bool {
         let grain = verifiers_outlive / GRAINS;
         let mut latest = self.0.iter().rev();
@@ -53,8 +54,8 @@ impl AppliedTimes {
             && now.since(before.at).is_some_and(|passed| passed < grain)
     }
 
-    /// The time by which a revision had been applied here, never earlier than it was, and how
-    /// long verifiers may rely on answers without the revision.
+    /// An upper bound on when `revision` was applied here, and how long verifiers may rely on
+    /// answers that lack it.
     pub(super) fn by(
         &self,
         revision: Revision,
@@ -80,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn when_many_changes_were_applied_is_known_to_a_grain_and_takes_little_room() {
+    fn apply_times_are_approximated_in_bounded_memory() {
         let mut applied_times = AppliedTimes::default();
         for ms in 0..20_000 {
             applied_times.note(Revision(100 + ms), at(10_000 + ms), V);
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_v_counts_for_what_was_applied_since() {
+    fn a_raised_verifier_max_age_affects_only_later_revisions() {
         let mut applied_times = AppliedTimes::default();
         applied_times.note(Revision(10), at(1_000), V);
         applied_times.note(Revision(11), at(1_001), V * 4);

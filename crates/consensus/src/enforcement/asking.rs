@@ -53,8 +53,8 @@ impl EnforcementClient {
             };
             match answer {
                 Some(answer) if answer.reaches(wait) => return answer,
-                // What was enforced once stays so, but a leader that was just elected may not
-                // know it.
+                // Keep the most advanced answer: enforcement never regresses, but a new leader may
+                // not know how far it had got.
                 Some(answer) => last = Some(answer.or_further(last)),
                 None => {}
             }

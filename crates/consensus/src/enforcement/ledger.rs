@@ -1,18 +1,18 @@
-//! The leader's ledger of read leases ("proofs" in the code) for one term: which processes may
-//! still serve on which lease, and which revision each node has applied. Pure: time is an argument.
+//! The leader's ledger of read leases for one term: which processes may still serve on which lease,
+//! and which revision each node has applied. Pure: time is an argument.
 //!
 //! ```text
-//!  proof recorded ──► read index taken ──► proof given    so a proof that is in no copy of the
+//!  lease recorded ──► read index taken ──► lease given    so a lease that is in no copy of the
 //!  R applied here ──► rows copied                         rows has a read index of R or later
 //!
-//!  R waits for each copied row until the node has reported R, or the proof has expired
+//!  R waits for each copied row until the node has reported R, or the lease has expired
 //! ```
 //!
-//! A proof of an earlier term was confirmed by a quorum, and at least one voter of that quorum
-//! then elected this leader. So it was requested before this term, and none of them is valid once
-//! the freshness expiry W has passed since the ledger began. Only nodes of the applied state can
-//! hold one, so the ledger begins with one row for each node. These rows name no process: a
-//! report of the node's running process is enough, because its earlier processes have ended.
+//! A lease of an earlier term was confirmed by a quorum, and at least one voter of that quorum then
+//! elected this leader. So it was requested before this term, and none of them is valid once the
+//! lease expiry W has passed since the ledger began. Only nodes of the applied state can hold one,
+//! so the ledger begins with one row for each node. These rows name no process: a report of the
+//! node's running process is enough, because its earlier processes have ended.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -31,21 +31,21 @@ pub(crate) struct Report {
     pub(crate) process: Process,
     /// The revision that its readers see.
     pub(crate) applied: Revision,
-    /// The revision that every verifier knows which relies on its node's answers; `None` if it
-    /// cannot tell.
+    /// The revision that all of the node's subscribed verifiers have reached; `None` if unknown.
     pub(crate) verifiers: Option<Revision>,
-    /// The same for those verifiers that are gateways.
+    /// Like `verifiers`, for gateways only.
     pub(crate) gateways: Option<Revision>,
 }
 
-/// For how long verifiers may rely on an answer: their greatest max age times κ.
+/// How long verifiers and gateways may rely on an answer: their longest max age times the clock
+/// drift factor κ.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outlive {
     pub(crate) verifiers: Duration,
     pub(crate) gateways: Duration,
 }
 
-/// Why a process gets no proof.
+/// Why a process gets no lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoProof {
     #[error(
@@ -62,13 +62,14 @@ pub(crate) enum NoProof {
     Ended(Process),
 }
 
-/// What a ledger begins with.
+/// The parameters with which a leader starts the ledger of its term.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LedgerStart {
     /// The term that this node leads.
     pub(crate) term: u64,
     pub(crate) now: BootTime,
-    /// The freshness expiry W, for the longest freshness F that may still apply.
+    /// How long a lease from an earlier leader may remain valid: the longest lease duration that
+    /// may still apply, plus clock drift (W).
     pub(crate) outlives: Duration,
 }
 
@@ -83,8 +84,8 @@ pub(crate) struct ProofLedger {
     keys: BTreeMap<NodeNumber, KeyThumbprint>,
     /// When this process had applied which revision. This is valid in any term, too.
     applied_times: AppliedTimes,
-    /// Every change up to this revision was enforced once on all nodes, or at all gateways or in
-    /// all verifiers too. It stays so, whichever node leads.
+    /// The highest revisions known to be enforced on all nodes, at all gateways and in all
+    /// verifiers. They never decrease, whichever node leads.
     enforced: Revision,
     enforced_at_gateways: Revision,
     enforced_in_verifiers: Revision,
@@ -92,13 +93,13 @@ pub(crate) struct ProofLedger {
 
 #[derive(Clone, Debug)]
 struct ProofRow {
-    /// Until when any process of the node may serve on a proof of an earlier leader.
+    /// Until when any process of the node may serve on a lease of an earlier leader.
     earlier_leaders_until: BootTime,
-    /// Proofs of processes that have a former peer key of the node: the node's reports say
+    /// Leases of processes that have a previous peer key of the node: the node's reports say
     /// nothing about these processes.
     former_key: Proofs,
-    /// The proofs that this leader gave to the node's newest process, and to those before it,
-    /// which have ended.
+    /// The leases that this leader gave to the node's newest process, and to those before it, which
+    /// have ended.
     newest: Option<NewestProcess>,
 }
 
@@ -108,7 +109,7 @@ struct NewestProcess {
     proofs: Proofs,
 }
 
-/// Earlier than any proof.
+/// Earlier than any lease.
 const NEVER: BootTime = BootTime(0);
 
 impl ProofRow {
@@ -133,8 +134,8 @@ impl ProofRow {
 #[derive(Clone, Copy, Debug)]
 struct LatestReport {
     report: Report,
-    /// Whether the process has given its proofs back in this term. If so, no later process of its
-    /// node holds a proof of an earlier term.
+    /// Whether the process has given its leases back in this term. If so, no later process of its
+    /// node holds a lease of an earlier term.
     ended: bool,
 }
 
@@ -169,17 +170,17 @@ impl ProofLedger {
         let rows = &self.rows;
         self.reports.retain(|node, _| rows.contains_key(node));
         self.keys.retain(|node, _| rows.contains_key(node));
-        // Since that report another leader may have given proofs to a later process.
+        // Since that report another leader may have given leases to a later process.
         for latest in self.reports.values_mut() {
             latest.ended = false;
         }
     }
 
-    /// Records that the process may serve on a proof. Call this before the read index of the
-    /// proof is taken.
+    /// Records that the process may serve on a lease. Call this before the read index of the lease
+    /// is taken.
     ///
     /// # Errors
-    /// [`NoProof`]: the process must get no proof.
+    /// [`NoProof`]: the process must get no lease.
     pub(crate) fn record(
         &mut self,
         node: NodeNumber,
@@ -204,7 +205,7 @@ impl ProofLedger {
     }
 
     /// Records the peer key of a node. If it has changed, the reports of the node are dropped:
-    /// whoever had the former key may have sent false ones.
+    /// whoever had the previous key may have sent false ones.
     pub(crate) fn set_key(&mut self, node: NodeNumber, key: KeyThumbprint) {
         let former = self.keys.insert(node, key);
         if former.is_none_or(|former| former == key) {
@@ -276,9 +277,9 @@ impl ProofLedger {
         latest.report != known
     }
 
-    /// Records that the process has withdrawn its proofs and requests no more, as it reported to
-    /// the leader of `term`. The process ran in that term, so no later process of its node holds
-    /// a proof of an earlier one. A report to the leader of another term is ignored here. Returns
+    /// Records that the process has withdrawn its leases and requests no more, as it reported to
+    /// the leader of `term`. The process ran in that term, so no later process of its node holds a
+    /// lease of an earlier one. A report to the leader of another term is ignored here. Returns
     /// whether the report was for the term of this ledger.
     pub(crate) fn end(
         &mut self,
@@ -352,7 +353,7 @@ impl ProofLedger {
             }
             // A verifier relies on no answer that is older than its max age V by its own clock,
             // whichever node gave it. So V·κ after the commit the verifier knows the change, or
-            // rejects all tokens. Answers that the node gives on a later proof include the
+            // rejects all tokens. Answers that the node gives on a later lease include the
             // revision.
             let answered = row.answered_without(revision).min(known_since);
             for (rows, outlive) in [
@@ -425,8 +426,8 @@ impl ProofLedger {
         progress
     }
 
-    /// True once every new request at this holder sees the revision, whichever earlier proof it
-    /// is served on.
+    /// True once every new request at this holder sees the revision, whichever earlier lease it is
+    /// served on.
     fn has_applied(&self, node: NodeNumber, holder: ProofHolder, revision: Revision) -> bool {
         let Some(LatestReport { report, ended }) = self.reports.get(&node) else {
             return false;
@@ -442,13 +443,13 @@ impl ProofLedger {
     }
 }
 
-/// The holder of a proof.
+/// The process or processes of a node that may hold a lease.
 #[derive(Clone, Copy, Debug)]
 enum ProofHolder {
     Process(Process),
     /// Any process of the node.
     Any,
-    /// A process with a former peer key of the node, about which the node's reports say nothing.
+    /// A process with a previous peer key of the node, about which the node's reports say nothing.
     FormerKey,
 }
 
@@ -456,24 +457,24 @@ enum ProofHolder {
 #[derive(Clone, Debug)]
 pub(crate) struct Outstanding {
     revision: Revision,
-    /// The holders, and until when each may serve on an older proof.
+    /// The holders, and until when each may serve on an older lease.
     holders: Vec<(NodeNumber, ProofHolder, BootTime)>,
     /// The nodes whose verifiers may rely on an older answer, and until when.
     verifiers: Vec<(NodeNumber, BootTime)>,
-    /// The same for gateways.
+    /// Like `verifiers`, for gateways only.
     gateways: Vec<(NodeNumber, BootTime)>,
 }
 
 /// How far the enforcement of a change has come.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EnforcementProgress {
-    /// Nodes whose proofs expired before they reported the change.
+    /// Nodes whose leases expired before they reported the change.
     pub(crate) waited_out: Vec<NodeNumber>,
-    /// Nodes that may still serve on an older proof, and until when.
+    /// Nodes that may still serve on an older lease, and until when.
     pub(crate) waiting_for: Vec<(NodeNumber, BootTime)>,
     /// Nodes whose verifiers may still rely on an older answer, and until when.
     pub(crate) verifiers: Vec<(NodeNumber, BootTime)>,
-    /// The same for gateways.
+    /// Like `verifiers`, for gateways only.
     pub(crate) gateways: Vec<(NodeNumber, BootTime)>,
 }
 

@@ -1,13 +1,13 @@
 //! Enforcement: when a change is enforced on every node.
 //!
 //! A committed change applies on each node that has applied it. A node that has not may still serve
-//! on an earlier read lease ("proof" in the code). So the leader records each proof before it takes
-//! the proof's read index, and knows that a change is enforced once every holder of an older proof
-//! has reported it as applied, or that proof has expired. This takes at most the freshness expiry W
-//! after the later of the commit and the start of this leader's term. Commits never wait for it,
-//! only the answer ENFORCED does.
+//! on an earlier read lease. So the leader records each lease before it takes the lease's read
+//! index, and knows that a change is enforced once every holder of an older lease has reported it
+//! as applied, or that lease has expired. This takes at most the lease expiry W after the later of
+//! the commit and the start of this leader's term. Commits never wait for it, only the answer
+//! ENFORCED does.
 //!
-//! - `ledger`, `proofs`, `applied_times`, `process`: which processes may hold a proof, and which
+//! - `ledger`, `proofs`, `applied_times`, `process`: which processes may hold a lease, and which
 //!   revision each node has applied; pure;
 //! - `state`: the enforcement state of a change;
 //! - `report`: a node reports its applied revision, immediately if a caller waits;
@@ -76,7 +76,7 @@ impl Drop for EnforcementWait {
     }
 }
 
-/// Tracks on this node how far changes are enforced. Its answers count while the node leads.
+/// Tracks how far changes are enforced. Its answers are valid only while this node leads.
 pub(crate) struct Enforcer {
     pub(crate) own: NodeNumber,
     pub(crate) process: Process,
@@ -91,11 +91,11 @@ pub(crate) struct Enforcer {
 }
 
 impl Enforcer {
-    /// Records that a process may get a proof that is valid for `freshness_ms` from its request,
-    /// which it has sent already. Call this before the read index of the proof is taken.
+    /// Records that a process may get a lease that is valid for `freshness_ms` from its request,
+    /// which it has sent already. Call this before the read index of the lease is taken.
     ///
     /// # Errors
-    /// [`NoProof`]: the process must get no proof.
+    /// [`NoProof`]: the process must get no lease.
     pub(crate) fn record(
         &self,
         node: NodeNumber,
@@ -109,8 +109,8 @@ impl Enforcer {
             ledger.set_key(node, key);
         }
         let now = self.clocks.boot();
-        // Read under the lock, so that it never decreases from one proof to the next. The
-        // settings are read afterwards, so they are of that revision or later.
+        // Read under the lock, so that it never decreases from one lease to the next. The settings
+        // are read afterwards, so they are of that revision or later.
         let applied = self.published.revision();
         let Some(settings) = self.published.directory.settings() else {
             // Before the cluster was created nothing is served.
@@ -131,7 +131,7 @@ impl Enforcer {
         self.ledger.lock().last_process(node)
     }
 
-    /// Records a process's report of how far it has come.
+    /// Records a progress report from a process of `node`.
     pub(crate) fn hear(&self, node: NodeNumber, report: Report) {
         let key = self.key_of(node);
         let mut ledger = self.ledger.lock();
@@ -145,7 +145,7 @@ impl Enforcer {
         }
     }
 
-    /// Records that a process has withdrawn its proofs and requests no more, as it reports to the
+    /// Records that a process has withdrawn its leases and requests no more, as it reports to the
     /// leader of `term`. Returns whether this node is that leader and has recorded it.
     pub(crate) fn end(&self, node: NodeNumber, report: Report, term: u64) -> bool {
         let mut ledger = self.ledger.lock();
@@ -164,8 +164,8 @@ impl Enforcer {
         let mut seen = None;
         loop {
             let term = self.applied_term();
-            // Once a term. Raft's metrics may be late: then the next call that needs the ledger
-            // begins it.
+            // Begin the ledger once per term. If Raft's metrics lag, the next call that needs the
+            // ledger begins it.
             if term != seen && self.begin(&mut self.ledger.lock()) {
                 seen = term;
             }
@@ -182,7 +182,8 @@ impl Enforcer {
 
     /// This process's own report.
     pub(crate) fn own_report(&self) -> Report {
-        // The verifiers are read first: what they know was published before.
+        // Read the verifiers' revisions first, so that they cannot be ahead of the applied
+        // revision.
         let now = self.clocks.boot();
         let gateways = self.verifiers.known(VerifierLevel::Gateways, now);
         let known = self.verifiers.known(VerifierLevel::All, now);
@@ -246,14 +247,14 @@ impl Enforcer {
         Enforcement::from_progress(ledger.progress(outstanding, now), now)
     }
 
-    /// What the change has to wait for, now that this node has applied it. `None` unless this
-    /// node leads: it does not know the proofs that another leader gives.
+    /// What the change has to wait for, now that this node has applied it. `None` unless this node
+    /// leads: it does not know the leases that another leader gives.
     fn outstanding(&self, revision: Revision) -> Option<Outstanding> {
         let mut ledger = self.ledger.lock();
         if !self.begin(&mut ledger) {
             return None;
         }
-        // In this order: the settings are of that revision or later.
+        // Read the revision first, so that the settings are at least as recent.
         let applied = self.published.revision();
         let outlive = outlive(&*self.published.directory.settings()?);
         Some(ledger.outstanding(revision, applied, self.clocks.boot(), outlive))
@@ -264,8 +265,8 @@ impl Enforcer {
     /// whether the ledger is of the term of the entry that was applied last.
     ///
     /// An applied entry of this node's own term shows that the node was elected in that term, and
-    /// no other node has committed anything in it. So the metrics may be late, and are right
-    /// about that term all the same. Proofs of later terms have later read indices.
+    /// no other node has committed anything in it. So the metrics may be late, and are right about
+    /// that term all the same. Leases of later terms have later read indices.
     fn begin(&self, ledger: &mut ProofLedger) -> bool {
         let Some(term) = self.applied_term() else {
             return false;
@@ -295,7 +296,7 @@ impl Enforcer {
         };
         let mut serving = Vec::new();
         for node in nodes {
-            // What a node reported with a former peer key does not count in this term.
+            // What a node reported with a previous peer key does not count in this term.
             ledger.set_key(node.number, node.peer_key.thumbprint());
             serving.push((node.number, node.removed_at.is_none()));
         }
@@ -337,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_awaited_until_the_last_who_waits_has_gone() {
+    fn waiting_is_signalled_until_the_last_waiter_is_dropped() {
         let awaited = Arc::new(EnforcementWaits::default());
         assert!(!awaited.is_awaited());
         let (first, second) = (awaited.begin(), awaited.begin());
@@ -349,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn somebody_may_have_been_forgotten_once_no_more_nodes_fit_in() {
+    fn a_full_node_table_adds_a_placeholder_for_evicted_nodes() {
         assert_eq!(forgotten(MAX_NODES - 1), None);
         assert_eq!(forgotten(MAX_NODES), Some((NodeNumber(0), false)));
     }

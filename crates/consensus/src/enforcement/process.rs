@@ -11,7 +11,7 @@ pub(crate) struct Process {
     /// The incarnation of the data directory, raised each time that the node starts with an empty
     /// one.
     pub(crate) incarnation: u64,
-    /// The number of this opening of the directory.
+    /// How many times the data directory had been opened when this process started.
     pub(crate) start: u64,
     /// A random number, drawn when the process started.
     pub(crate) random: u64,

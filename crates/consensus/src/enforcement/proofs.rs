@@ -1,19 +1,20 @@
-//! The read leases (proofs) that a node was granted, each with the revision that the leader had
-//! applied then. They tell how long the node may serve without a change, and how long verifiers may
-//! rely on its answers. Proofs that are close together are grouped, to save memory; a change then
-//! waits at most one grain longer.
+//! The read leases that a node was granted, each with the revision that the leader had applied
+//! then. They tell how long the node may serve without a change, and how long verifiers may rely on
+//! its answers. Leases that are close together are grouped, to save memory; a change then waits at
+//! most one grouping interval longer.
 
 use std::{collections::VecDeque, time::Duration};
 
 use chancery_credential::Revision;
 use chancery_revocation::BootTime;
 
-/// The most groups that are kept.
+/// The maximum number of lease groups kept for a node.
 pub(super) const MAX_GROUPS: usize = 4_096;
-/// How many grains a span is divided into. Proofs that expire within one grain can be grouped.
+/// The number of grouping intervals (grains) that a duration is divided into. Leases that expire
+/// within one interval can be grouped.
 pub(super) const GRAINS: u32 = 512;
 
-/// A proof that is about to be given.
+/// A lease that is about to be given.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingProof {
     /// The last revision that the leader has applied.
@@ -26,17 +27,17 @@ pub(crate) struct PendingProof {
     pub(crate) verifiers_outlive: Duration,
 }
 
-/// Groups, in the order in which their proofs were recorded.
+/// Groups, in the order in which their leases were recorded.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Proofs(VecDeque<Group>);
 
-/// Proofs that are treated as one.
+/// Leases that are treated as one.
 #[derive(Clone, Copy, Debug)]
 struct Group {
     /// The last revision that the leader had applied when it recorded the first of them. The read
     /// index of each is no earlier, so a change up to this revision never waits for them.
     applied: Revision,
-    /// When the first of them expires, and the last.
+    /// The expiry times of the group's first and last lease.
     first: BootTime,
     until: BootTime,
 }
@@ -64,12 +65,13 @@ impl Proofs {
             && let Some(first) = self.0.pop_front()
             && let Some(next) = self.0.front_mut()
         {
-            // They count as the earlier ones now: more changes wait for them, never fewer.
+            // The merged group takes the earlier revision, so more changes wait for it, never
+            // fewer.
             next.merge(first.applied, first.until);
         }
     }
 
-    /// Drops the proofs on which no verifier can rely any more.
+    /// Drops the leases on which no verifier can rely any more.
     pub(super) fn forget(&mut self, now: BootTime, verifiers_outlive: Duration) {
         let is_over = |group: &Group| group.until.plus(verifiers_outlive) <= now;
         while self.0.front().is_some_and(is_over) {
@@ -77,7 +79,7 @@ impl Proofs {
         }
     }
 
-    /// Merges groups that have expired within a grain of each other. Changes wait for these only
+    /// Merges groups that have expired within `grain` of each other. Changes wait for these only
     /// because of verifiers.
     fn merge_expired(&mut self, now: BootTime, grain: Duration) {
         let groups = std::mem::take(&mut self.0);
@@ -93,7 +95,7 @@ impl Proofs {
         }
     }
 
-    /// Lets all proofs expire at `now`, unless they have before.
+    /// Lets all leases expire at `now`, unless they have before.
     pub(super) fn expire(&mut self, now: BootTime) {
         for group in &mut self.0 {
             group.first = group.first.min(now);
@@ -101,14 +103,14 @@ impl Proofs {
         }
     }
 
-    /// Adds the proofs of `others`, and one for everything that may have been given earlier,
-    /// which expires at `before`.
+    /// Adds the leases of `others`, and one for everything that may have been given earlier, which
+    /// expires at `before`.
     pub(super) fn join(&mut self, others: Self, before: BootTime) {
         self.0.push_back(Group::new(Revision(0), before));
         self.0.extend(others.0);
     }
 
-    /// The latest expiry, past or future, of the proofs that may lack the revision.
+    /// The latest expiry, past or future, of the leases that may lack the revision.
     pub(super) fn expiry_without(&self, revision: Revision) -> Option<BootTime> {
         let earlier = self.0.iter().filter(|group| group.applied < revision);
         earlier.map(|group| group.until).max()
@@ -150,7 +152,7 @@ mod tests {
         BootTime(ms * 1_000_000)
     }
 
-    /// A proof by a leader that has applied this much.
+    /// A lease granted at `ms` by a leader that has applied revision `applied`.
     fn given(applied: u64, ms: u64) -> PendingProof {
         PendingProof {
             applied: Revision(applied),
@@ -161,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn proofs_are_forgotten_when_nobody_goes_by_them() {
+    fn leases_are_dropped_once_no_verifier_can_rely_on_them() {
         let mut proofs = Proofs::default();
         for hour in 1..100 {
             proofs.add(&given(hour, hour * 3_600_000));
@@ -170,9 +172,9 @@ mod tests {
     }
 
     #[test]
-    fn proofs_are_told_apart_while_there_is_room() {
+    fn leases_are_tracked_separately_below_the_group_limit() {
         let mut proofs = Proofs::default();
-        // By more than a grain of W, and less than one of V.
+        // These leases are more than `W / GRAINS` apart, but less than `V / GRAINS`.
         proofs.add(&given(1, 10_000));
         proofs.add(&given(2, 10_006));
         // Both have expired.

@@ -39,8 +39,8 @@ struct AddressedReport {
 }
 
 impl AddressedReport {
-    /// Whether it holds more than the last report that was sent, of what is waited for through
-    /// that revision.
+    /// Whether this report shows progress towards revision `through` that the `last` report sent
+    /// did not.
     fn is_new(&self, last: Option<Self>, through: Revision) -> bool {
         let Some(last) = last.filter(|last| last.leader == self.leader) else {
             return through > Revision(0);
@@ -64,7 +64,7 @@ impl Reporter {
         });
     }
 
-    /// Sends what is new in the reports and waited for, until dropped.
+    /// Sends a report whenever there is progress that the leader waits for. Runs until dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut wanted = self.wanted.subscribe();
         let mut applied = self.enforcement.published.applied();
@@ -102,7 +102,7 @@ impl Reporter {
         now.is_new(last, through).then_some(now)
     }
 
-    /// Reports to the leader that this process has withdrawn its proofs. Returns whether a leader
+    /// Reports to the leader that this process has withdrawn its leases. Returns whether a leader
     /// has confirmed that in time.
     pub(crate) async fn report_end(&self, within: Duration) -> bool {
         let reporting = async {
@@ -165,7 +165,7 @@ impl Report {
         }
     }
 
-    /// `None` without a process.
+    /// Decodes a report; `None` if it names no process.
     pub(crate) fn read(wire: pb::Report) -> Option<Self> {
         Some(Self {
             process: wire.process?.into(),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_told_once_and_only_when_it_wants_to_know() {
+    fn progress_is_reported_once_and_only_when_the_leader_waits_for_it() {
         let now = report_to(1, 7, Some(7));
         assert!(!now.is_new(None, Revision(0)), "nobody waits");
         assert!(now.is_new(None, Revision(1)));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_beyond_what_is_wanted_is_no_news() {
+    fn progress_beyond_the_awaited_revision_is_not_reported() {
         let last = Some(report_to(1, 7, Some(5)));
         assert!(
             report_to(1, 8, Some(5)).is_new(last, Revision(8)),

@@ -14,11 +14,11 @@ use super::ledger::EnforcementProgress;
 pub enum Wait {
     /// The change is committed.
     Committed,
-    /// No node accepts what it covers.
+    /// No node accepts the credentials that the change revokes.
     Nodes,
-    /// No gateway accepts that either, or still forwards anything under it.
+    /// In addition, no gateway accepts them or still forwards traffic for them.
     Gateways,
-    /// No subscribed verifier accepts that either.
+    /// In addition, no subscribed verifier accepts them.
     Verifiers,
 }
 
@@ -27,7 +27,7 @@ pub enum Wait {
 pub enum EnforcementState {
     /// Whether it was committed is not known here.
     Unknown,
-    /// Durable. Some node may still serve without it, on an earlier proof of freshness.
+    /// Durable. Some node may still serve without it, on an earlier read lease.
     Committed,
     /// Every operation that begins now, on any node, takes the change into account.
     Enforced,
@@ -36,17 +36,18 @@ pub enum EnforcementState {
 /// How far the enforcement of a change has come.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enforcement {
-    /// How far it has come on the nodes.
+    /// The stage of enforcement on the nodes.
     pub state: EnforcementState,
-    /// Nodes whose proofs of freshness expired before they reported the change as applied.
+    /// Nodes whose read leases expired before they reported the change as applied.
     pub waited_out: Vec<NodeNumber>,
-    /// Nodes that may still serve on an older proof.
+    /// Nodes that may still serve on an older lease.
     pub waiting_for: Vec<NodeNumber>,
-    /// For how long these may do so at most; `None` if that is not known.
+    /// The longest that the nodes in `waiting_for` may still serve without the change; `None` if
+    /// unknown.
     pub at_most: Option<Duration>,
-    /// Whether no subscribed verifier accepts what the change covers either.
+    /// Whether the change is also enforced in all subscribed verifiers.
     pub verifiers: bool,
-    /// For how long a verifier may still accept it at most; `None` if that is not known.
+    /// The longest that a verifier may still lack the change; `None` if unknown.
     pub verifiers_at_most: Option<Duration>,
     /// Like `verifiers`, for gateways only.
     pub gateways: bool,
@@ -55,7 +56,7 @@ pub struct Enforcement {
 }
 
 impl Enforcement {
-    /// The answer about a change of which only this state is known.
+    /// An answer with the given state and no further details.
     #[must_use]
     pub const fn only(state: EnforcementState) -> Self {
         Self {
@@ -96,7 +97,7 @@ impl Enforcement {
         }
     }
 
-    /// This answer, or `other` if the change had come further by that one.
+    /// Returns whichever of `self` and `other` shows more progress, and `self` on a tie.
     pub(super) fn or_further(self, other: Option<Self>) -> Self {
         let reached = |it: &Self| (it.state, it.verifiers, it.gateways);
         match other {
@@ -200,7 +201,7 @@ mod tests {
 
     const NOW: BootTime = BootTime(5_000_000_000);
 
-    /// What is waited for: a node, and for how many milliseconds more.
+    /// Converts pairs of a node number and remaining milliseconds to nodes with deadlines.
     fn rows(rows: &[(u64, u64)]) -> Vec<(NodeNumber, BootTime)> {
         let until = |ms| NOW.plus(Duration::from_millis(ms));
         rows.iter()
@@ -229,13 +230,13 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_in_force_when_nobody_is_waited_for() {
-        // Node 2 may serve on proofs of two leaders.
+    fn a_change_is_enforced_when_no_node_is_outstanding() {
+        // Node 2 may serve on leases of two leaders.
         let early = enforcement(&[(2, 300), (2, 900), (3, 100)], &[(1, 500)]);
         assert_eq!(early.waiting_for, [NodeNumber(2), NodeNumber(3)]);
         assert_eq!(early.waited_out, [NodeNumber(9)]);
         assert_eq!(reached(&early), [true, false, false]);
-        // Verifiers are never over before the nodes are.
+        // The wait for verifiers never ends before the wait for nodes.
         assert_eq!(next_ms(&early), [None, Some(900), Some(900)]);
 
         let in_nodes = enforcement(&[], &[(1, 500), (3, 700)]);
@@ -243,7 +244,7 @@ mod tests {
         assert_eq!(next_ms(&in_nodes), [None, Some(0), Some(700)]);
 
         assert_eq!(reached(&enforcement(&[], &[])), [true, true, true]);
-        // Its verifiers may know already, and it may still accept.
+        // A node may still accept revoked tokens even though no verifier is outstanding.
         assert_eq!(
             reached(&enforcement(&[(2, 300)], &[])),
             [true, false, false]
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_said_more_stands() {
+    fn enforcement_progress_never_regresses() {
         let (early, in_nodes, everywhere) = (
             enforcement(&[(2, 300)], &[]),
             enforcement(&[], &[(1, 5)]),
@@ -280,14 +281,14 @@ mod tests {
         assert_eq!(after(&early, &in_nodes), in_nodes);
         assert_eq!(after(&in_nodes, &everywhere), everywhere);
         assert_eq!(after(&everywhere, &early), everywhere);
-        // Of two answers that are as far the later one stands: it knows for how much longer.
+        // On equal progress the later answer wins, because its remaining time is more recent.
         let later = enforcement(&[(2, 200)], &[]);
         assert_eq!(after(&later, &early), later);
         assert_eq!(early.clone().or_further(None), early);
     }
 
     #[test]
-    fn another_node_is_told_the_same() {
+    fn enforcement_state_round_trips_through_the_wire_format() {
         let unknown = Enforcement::only(EnforcementState::Unknown);
         for enforcement in [
             enforcement(&[(2, 300)], &[(1, 500)]),

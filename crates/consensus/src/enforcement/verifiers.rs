@@ -32,9 +32,9 @@ impl VerifierLevel {
 
 /// The verifiers that rely on answers of this process.
 pub trait Verifiers: Send + Sync + 'static {
-    /// The revision that all of them at this level know whose last answer has not expired by `now`;
-    /// if there are none, at least the revision that readers see. `None` while it is unknown,
-    /// because some may still rely on answers of an earlier process.
+    /// The lowest revision among the verifiers at `level` whose last answer is still valid at
+    /// `now`. If there are none, it is at least the published revision. `None` while verifiers may
+    /// still rely on answers of an earlier process.
     fn known(&self, level: VerifierLevel, now: BootTime) -> Option<Revision>;
 
     /// Changes when the lowest revision that any of them has reported does, at either level.
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_waited_for_where_nobody_was_answered() {
+    fn a_node_without_verifiers_never_delays_enforcement() {
         let known = NoVerifiers::default().known(VerifierLevel::All, BootTime(0));
         assert_eq!(known, Some(Revision(u64::MAX)));
     }

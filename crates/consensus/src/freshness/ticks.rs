@@ -17,7 +17,8 @@ use tokio::sync::Semaphore;
 use super::Prover;
 use crate::rest::{before_heartbeat, rest};
 
-/// The most proofs that are under way at once. At the default tick of 50 ms, 20 begin within the limit of one.
+/// The most leases that are in progress at once. At the default tick of 50 ms, 20 begin within the
+/// limit of one.
 const PROOFS_AT_ONCE: usize = 32;
 
 impl Prover {
@@ -50,8 +51,8 @@ impl Prover {
         }
     }
 
-    /// Waits until the next request is due, and returns how long the leader may then wait for a heartbeat to
-    /// confirm its answer. It might wait for `heartbeat_wait` this time.
+    /// Waits until the next request is due, and returns how long the leader may then wait for a
+    /// heartbeat to confirm its answer. `heartbeat_wait` is that value for the current request.
     async fn pause(
         &self,
         tick: Duration,
@@ -67,7 +68,8 @@ impl Prover {
                 return Duration::ZERO;
             }
             let rest = self.rest(tick);
-            // Otherwise it did not come with a heartbeat, so it does not say when the next ones come.
+            // A later answer was not confirmed by a heartbeat, so it does not predict when the next
+            // heartbeat is due.
             let due = if passed() < heartbeat_wait {
                 passed() + before_heartbeat(rest, self.heartbeat())
             } else {
@@ -101,7 +103,8 @@ impl Prover {
     /// How long after an answered request the next one is due if nobody waits for it.
     fn rest(&self, tick: Duration) -> Duration {
         let settings = self.published.directory.settings();
-        // Raft takes other election times when the node starts the next time.
+        // Raft adopts changed election timeouts only on restart, so use the longer of the running
+        // and the configured value.
         let election_ms = self.raft.config().election_timeout_max;
         settings.map_or(tick, |settings| {
             let election_ms = settings.election_max_ms.max(election_ms);

@@ -90,7 +90,7 @@ fn changes() -> [(&'static str, MembershipChange); 7] {
     ]
 }
 
-/// An entry of the history, of each verdict.
+/// A sample audit log entry at revision `number`, with a random command and verdict.
 fn told(samples: &mut Samples, number: u64) -> HistoryEntry {
     HistoryEntry {
         revision: Revision(number),
@@ -105,7 +105,7 @@ fn told(samples: &mut Samples, number: u64) -> HistoryEntry {
 }
 
 #[test]
-fn the_history_is_in_the_corpus() {
+fn audit_log_rows_are_in_the_corpus() {
     let mut samples = Samples(TestRunner::deterministic());
     for number in 1..=4 {
         let entry = codec::encode_history_entry(&told(&mut samples, number));

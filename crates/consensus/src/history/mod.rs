@@ -1,7 +1,7 @@
-//! The audit log (history): every command that was applied, with its actor, the node that it came
-//! through, its reason and its outcome. It is written in the batch that holds the command's
-//! effects, and is part of snapshots. It is not part of the state: no decision depends on it, and
-//! no digest includes it.
+//! The audit log: every command that was applied, with its actor, the node that it came through,
+//! its reason and its outcome. It is written in the batch that holds the command's effects, and is
+//! part of snapshots. It is not part of the state: no decision depends on it, and no digest
+//! includes it.
 //!
 //! ```text
 //! history/<class><via>            the size of a part: a class of entries through one node
@@ -32,8 +32,8 @@ pub use read::{HistoryPage, HistoryQuery};
 pub(crate) use readers::{Readers, stopping};
 pub(crate) use write::{Writer, is_recorded};
 
-/// The history's table in the state's database. It has the highest number that a table can have, so
-/// that a table of a newer build cannot lie beyond it and be missed.
+/// The audit log's table in the state's database. It has the highest number that a table can have,
+/// so that a table of a newer build cannot lie beyond it and be missed.
 pub(crate) const TABLE: u8 = u8::MAX;
 
 /// A command that was applied.
@@ -44,7 +44,7 @@ pub struct HistoryEntry {
     /// Log time after it, milliseconds since the Unix epoch. Never less than that of
     /// the entry before.
     pub log_time_ms: u64,
-    /// How far log time was ahead of the calendar then, milliseconds.
+    /// How far log time was ahead of the cluster wall clock at that point, in milliseconds.
     pub ahead_ms: i64,
     /// The command that was requested.
     pub command: Command,
@@ -62,8 +62,8 @@ pub struct HistoryEntry {
 }
 
 impl HistoryEntry {
-    /// The time by the calendar, which follows the clocks of most voters, in milliseconds since the
-    /// Unix epoch.
+    /// The entry's time on the cluster wall clock, which follows the clocks of most voters, in
+    /// milliseconds since the Unix epoch.
     #[must_use]
     pub const fn time_ms(&self) -> u64 {
         self.log_time_ms
@@ -71,7 +71,7 @@ impl HistoryEntry {
     }
 }
 
-/// How much of the history is kept.
+/// How much of the audit log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryBounds {
     /// The greatest size of each class, in bytes. Above it, entries of the node through which the
@@ -91,7 +91,7 @@ impl Default for HistoryBounds {
     }
 }
 
-/// The number and the size of the entries of a part.
+/// The number and total size of the entries in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Amount {
     pub(crate) entries: u64,

@@ -34,7 +34,8 @@ fn names_for_numbers(state: &State, command: &Command) -> Vec<String> {
             return Vec::new();
         };
         let mut named = pending.command.about();
-        // Who looks for what was done finds it here: it was not done when it was sent.
+        // Name the approved command here, so that a search finds it where it took effect and not
+        // only where it was submitted.
         named.push(format!(
             "{} {}",
             pending.command.name(),

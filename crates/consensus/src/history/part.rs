@@ -7,8 +7,8 @@ use chancery_storage::StateStore;
 
 use super::{HistoryEntry, TABLE};
 
-/// The kind of actor, and whether the command was carried out. The entries of one class displace
-/// none of another.
+/// The kind of actor, and whether the command was applied. The entries of one class displace none
+/// of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Class(u8);
 
@@ -22,7 +22,7 @@ impl Class {
         Self(5),
         Self::HEADS,
     ];
-    /// Where the records of mints end, which each node notes every minute.
+    /// The class of issuance log heads, which each node commits every minute.
     const HEADS: Self = Self(6);
 
     fn of(entry: &HistoryEntry) -> Self {
@@ -54,15 +54,15 @@ impl Part {
         }
     }
 
-    /// Whether the entries are heads of records.
+    /// Whether the entries are issuance log heads.
     pub(super) fn has_heads(self) -> bool {
         self.class == Class::HEADS
     }
 
-    /// All parts that hold entries, in order.
+    /// All partitions that hold entries, in order.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk I/O error.
     pub(super) fn all(store: &StateStore) -> std::io::Result<Vec<Self>> {
         let mut parts = Vec::new();
         let mut from = Vec::new();
@@ -87,7 +87,8 @@ impl Part {
         })
     }
 
-    /// The key of the row with the part's amount, which is before the keys of its entries.
+    /// The key of the row with the partition's entry count and size. It sorts before the
+    /// partition's entries.
     pub(super) fn amount_key(self) -> Vec<u8> {
         let mut key = vec![self.class.0];
         key.extend_from_slice(&self.via.0.to_be_bytes());
@@ -106,12 +107,12 @@ impl Part {
         Revision(number.fold(0, |number, byte| (number << 8) | u64::from(*byte)))
     }
 
-    /// The least key that an entry of the part can have.
+    /// The least key that an entry of the partition can have.
     pub(super) fn begin(self) -> Vec<u8> {
         self.key(Revision(0))
     }
 
-    /// The first key after all entries of the part.
+    /// The first key after all entries of the partition.
     pub(super) fn end(self) -> Vec<u8> {
         match self.via.0.checked_add(1) {
             Some(next) => Self {

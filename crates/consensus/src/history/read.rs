@@ -9,22 +9,22 @@ use chancery_storage::{Row, StateStore};
 use super::{HistoryEntry, TABLE, named::RESUMES, part::Part};
 use crate::codec::decode_history_entry;
 
-/// Entries of a part that are read at once.
+/// Entries of a partition that are read at once.
 const READ_AT_ONCE: usize = 32;
-/// The bytes that are read ahead of all parts together, shared equally by the parts. Of an entry
-/// that is larger than a part's share only the key is kept.
+/// The bytes that are read ahead of all partitions together, shared equally by the partitions. Of
+/// an entry that is larger than a partition's share only the key is kept.
 const READ_AHEAD_BYTES: usize = 8 << 20;
 /// The most entries that are examined for one page, so that a query without matches does not read
-/// the whole history at once.
+/// the whole audit log at once.
 const MAX_EXAMINED: usize = 20_000;
 /// The bytes of examined entries after which a page ends, because commands may be large.
 const MAX_EXAMINED_BYTES: usize = 64 << 20;
 /// The bytes of matching entries after which a page ends, because commands may be large.
 const PAGE_BYTES: usize = 1 << 20;
-/// The name of the command that notes the head of a node's records.
+/// The name of the command that commits the head of a node's issuance log.
 const HEADS: &str = "NOTE_RECORDS";
 
-/// A query of the history. An entry matches when it meets all conditions that are given.
+/// A query of the audit log. An entry matches when it meets all conditions that are given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HistoryQuery {
     /// The actor, as [`Actor`](chancery_authority::Actor) is displayed: `operator:root`.
@@ -34,9 +34,9 @@ pub struct HistoryQuery {
     pub about: Option<String>,
     /// The node that authenticated the actor.
     pub via: Option<NodeNumber>,
-    /// The name of the command, as in [`Command::name`](chancery_authority::Command::name). The heads of
-    /// records, which come every minute, match only `NOTE_RECORDS`. `RESUME` also matches other commands
-    /// that lift a suspension.
+    /// The name of the command, as in [`Command::name`](chancery_authority::Command::name).
+    /// Issuance log heads, which come every minute, match only `NOTE_RECORDS`. `RESUME` also
+    /// matches other commands that lift a suspension.
     pub command: Option<String>,
     /// The earliest time of an entry, as in [`HistoryEntry::time_ms`].
     pub since_ms: u64,
@@ -44,11 +44,11 @@ pub struct HistoryQuery {
     pub until_ms: Option<u64>,
     /// Only entries before this revision: [`HistoryPage::next`] of the page before.
     pub before: Option<Revision>,
-    /// The most entries of the page.
+    /// The maximum number of entries on the page.
     pub most: usize,
 }
 
-/// A page of the history, the newest first.
+/// A page of the audit log, the newest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryPage {
     /// The entries that match.
@@ -62,15 +62,15 @@ pub struct HistoryPage {
 /// the read when it returns false.
 ///
 /// # Errors
-/// The disk's, or an entry that cannot be read; [`io::ErrorKind::Interrupted`] when `is_wanted`
-/// returned false.
+/// A disk I/O error, or an entry that cannot be read; [`io::ErrorKind::Interrupted`] when
+/// `is_wanted` returned false.
 pub(crate) fn page(
     store: &StateStore,
     query: &HistoryQuery,
     is_wanted: &dyn Fn() -> bool,
 ) -> io::Result<HistoryPage> {
-    // Entries that are applied during this read would be in some parts and not in others. They are
-    // left to later queries, so that no page continues below an entry that it did not show.
+    // Entries that are applied during this read would be in some partitions and not in others. They
+    // are left to later queries, so that no page continues below an entry that it did not show.
     let applied = store.applied().map_or(0, |applied| applied.index);
     let after = Revision(applied.saturating_add(1));
     let before = query.before.map_or(after, |before| before.min(after));
@@ -82,7 +82,8 @@ pub(crate) fn page(
     };
     let (mut bytes, mut examined) = (0_usize, 0_usize);
     for _ in 0..MAX_EXAMINED {
-        // Earlier entries have no later times, except where clocks were wrong for a while.
+        // Timestamps increase with revisions, unless clocks were wrong for a while, so allow some
+        // slack before stopping.
         let newest = parts.newest()?;
         let Some((entry, size)) = newest
             .filter(|(entry, _)| entry.time_ms().saturating_add(slack_ms(entry)) >= query.since_ms)
@@ -104,7 +105,8 @@ pub(crate) fn page(
     Ok(page)
 }
 
-/// How much later than this entry an earlier one can be. In cluster version 1, none is later.
+/// By how much the timestamp of an earlier entry can exceed this entry's. It is zero in cluster
+/// version 1.
 const fn slack_ms(entry: &HistoryEntry) -> u64 {
     const DAY_MS: u64 = 24 * 3_600 * 1_000;
     if entry.ahead_ms == 0 { 0 } else { DAY_MS }
@@ -132,11 +134,11 @@ impl HistoryQuery {
     }
 }
 
-/// Every part, or those with the heads of records, each read from its newest entry on.
+/// Merges all partitions, or only those with issuance log heads, newest entry first.
 struct Parts<'a> {
     store: &'a StateStore,
     is_wanted: &'a dyn Fn() -> bool,
-    /// Bytes that each part may have read ahead.
+    /// Bytes that each partition may have read ahead.
     share: usize,
     parts: Vec<PartReader>,
 }
@@ -161,7 +163,7 @@ impl<'a> Parts<'a> {
         })
     }
 
-    /// The newest entry of all parts that was not returned yet, and its size on the disk.
+    /// The newest entry of all partitions that was not returned yet, and its size on the disk.
     fn newest(&mut self) -> io::Result<Option<(HistoryEntry, usize)>> {
         loop {
             let mut newest: Option<(usize, Revision)> = None;
@@ -189,7 +191,7 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// The revision of a part's newest entry that was not returned yet.
+    /// The revision of a partition's newest entry that was not returned yet.
     fn peek(&mut self, index: usize) -> io::Result<Option<Revision>> {
         let is_due = |part: &&mut PartReader| part.ahead.is_empty() && !part.ended;
         if self.parts.get_mut(index).as_ref().is_some_and(is_due) {
@@ -212,7 +214,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// A part, read from its newest entry on.
+/// A partition, read from its newest entry on.
 struct PartReader {
     part: Part,
     /// Entries before this key are not read yet.
@@ -263,9 +265,9 @@ mod tests {
     use super::*;
     use crate::{history::HistoryBounds, tests::history_fixture::TestHistory};
 
-    /// Two hundred parts of large commands: what is read ahead of them is bounded.
+    /// Uses two hundred partitions of large commands.
     #[test]
-    fn what_is_read_ahead_is_bounded_however_many_parts_there_are() {
+    fn read_ahead_is_bounded_regardless_of_the_partition_count() {
         let history = TestHistory::within(HistoryBounds::default());
         for via in 1..=200 {
             let batch: Vec<_> = (0..8).map(|_| history.by_root(via, 30 << 10)).collect();

@@ -16,7 +16,7 @@ use crate::disk_work::on_a_thread;
 /// How many pages are read at once, each on a thread of its own.
 const AT_ONCE: usize = 4;
 
-/// The permits to read the history.
+/// The permits to read the audit log.
 #[derive(Clone, Debug)]
 pub(crate) struct Readers(Arc<Semaphore>);
 
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn reads_are_limited_and_end_when_their_callers_have_left() {
+    async fn concurrent_reads_are_limited_and_stop_when_cancelled() {
         let (readers, reading) = (Readers::default(), Arc::new(Reading::default()));
         let asked: Vec<_> = (0..100)
             .map(|_| {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_node_that_stops_waits_for_no_page() {
+    async fn shutdown_interrupts_running_reads() {
         let (readers, reading) = (Readers::default(), Arc::new(Reading::default()));
         let asked: Vec<_> = (0..2 * AT_ONCE)
             .map(|_| {

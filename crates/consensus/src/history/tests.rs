@@ -1,4 +1,4 @@
-//! Tests of the bounds of the history, and that pages show all of it while it grows.
+//! Tests of the bounds of the audit log, and that pages show all of it while it grows.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ fn full_of_small_entries() -> TestHistory {
 }
 
 #[test]
-fn small_old_entries_make_room_for_large_new_ones() {
+fn small_old_entries_are_evicted_for_large_new_ones() {
     let history = full_of_small_entries();
     for batch in 0..40 {
         let large: Vec<_> = (0..16).map(|_| history.by_root(1, 16 << 10)).collect();
@@ -50,7 +50,7 @@ fn small_old_entries_make_room_for_large_new_ones() {
 
 /// Entries above a bound that was lowered are removed, but not all at once.
 #[test]
-fn a_lower_bound_is_reached_in_steps() {
+fn a_lowered_size_limit_is_reached_gradually() {
     let mut history = full_of_small_entries();
     for _ in 0..64 {
         let large: Vec<_> = (0..4).map(|_| history.by_root(2, 16 << 10)).collect();
@@ -95,8 +95,8 @@ fn all_up_to(newest: Revision) -> Vec<Revision> {
     (1..=newest.0).rev().map(Revision).collect()
 }
 
-/// Each read of the disk finds entries that the read before did not find, but only in the parts
-/// that were not read before.
+/// Each read of the disk finds entries that the read before did not find, but only in the
+/// partitions that were not read before.
 #[test]
 fn no_entry_is_left_out_or_shown_twice_while_others_are_applied() {
     let history = TestHistory::within(bounded(u64::MAX));
@@ -114,7 +114,7 @@ fn no_entry_is_left_out_or_shown_twice_while_others_are_applied() {
 
 /// Entries that are too large to be read ahead are shown all the same.
 #[test]
-fn large_entries_of_many_parts_are_shown_in_order() {
+fn large_entries_of_many_partitions_are_listed_in_order() {
     let history = TestHistory::within(bounded(u64::MAX));
     for _ in 0..2 {
         let batch: Vec<_> = (1..=100)
@@ -128,7 +128,7 @@ fn large_entries_of_many_parts_are_shown_in_order() {
 }
 
 #[test]
-fn a_read_ends_when_its_caller_has_left() {
+fn a_cancelled_read_stops_early() {
     let history = TestHistory::within(bounded(u64::MAX));
     let batch: Vec<_> = (0..100).map(|_| history.by_root(1, 10)).collect();
     history.apply(&batch);

@@ -27,20 +27,20 @@ const EXTRA_BYTES_REMOVED: u64 = 256 << 10;
 /// How many of the oldest entries are read at once.
 const READ_AT_ONCE: usize = 16;
 
-/// The parts that hold entries: at most seven for each node that is left in the history.
+/// The partitions that hold entries: at most seven for each node that is left in the audit log.
 type PartStates = BTreeMap<Part, PartState>;
 
-/// What is known of a part without reading the disk.
+/// What is known of a partition without reading the disk.
 #[derive(Clone, Debug, Default)]
 struct PartState {
     amount: Amount,
-    /// No entry of the part on the disk is before this revision, except for those in `oldest`. To
-    /// search from the beginning of the part would be to scan the tombstones of all entries that
-    /// were ever removed.
+    /// No entry of the partition on the disk is before this revision, except for those in `oldest`.
+    /// To search from the beginning of the partition would be to scan the tombstones of all entries
+    /// that were ever removed.
     from: Revision,
     /// The oldest entries on the disk, read ahead.
     oldest: VecDeque<OldEntry>,
-    /// The log time of the part's oldest entry, milliseconds; `None` after a start, when it is
+    /// The log time of the partition's oldest entry, milliseconds; `None` after a start, when it is
     /// unknown.
     oldest_ms: Option<u64>,
 }
@@ -55,7 +55,7 @@ struct OldEntry {
     at_ms: Option<u64>,
 }
 
-/// Writes the history and keeps it within its bounds.
+/// Writes the audit log and keeps it within its bounds.
 pub(crate) struct Writer {
     store: StateStore,
     bounds: HistoryBounds,
@@ -64,7 +64,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// # Errors
-    /// The disk's, or amounts that cannot be read.
+    /// Reading the disk failed, or a partition's size row cannot be decoded.
     pub(crate) fn new(store: StateStore, bounds: HistoryBounds) -> io::Result<Self> {
         let kept = Mutex::new(read_amounts(&store)?);
         Ok(Self {
@@ -74,14 +74,13 @@ impl Writer {
         })
     }
 
-    /// Reads the amounts again, after another state was installed with the history that belongs to
-    /// it.
+    /// Reloads the partition sizes after a snapshot has replaced the state and its audit log.
     pub(crate) fn reload(&self) -> io::Result<()> {
         *self.kept.lock() = read_amounts(&self.store)?;
         Ok(())
     }
 
-    /// How many rows the history has now.
+    /// How many rows the audit log has now.
     pub(crate) fn row_count(&self) -> u64 {
         let kept = self.kept.lock();
         let entries = kept.values().map(|part| part.amount.entries);
@@ -181,7 +180,7 @@ impl Writer {
         Ok(())
     }
 
-    /// The oldest entry of a part on the disk.
+    /// The oldest entry of a partition on the disk.
     fn peek<'a>(&self, part: Part, kept: &'a mut PartState) -> io::Result<Option<&'a OldEntry>> {
         if kept.oldest.is_empty() && kept.amount.entries > 0 {
             let from = part.key(kept.from);
@@ -217,7 +216,7 @@ impl Batch {
         self.changed.insert(part);
     }
 
-    /// Removes the oldest entry of a part, which must have been read before.
+    /// Removes the oldest entry of a partition, which must have been read before.
     fn remove_oldest(&mut self, part: Part, kept: &mut PartState) {
         if let Some(oldest) = kept.oldest.pop_front() {
             kept.amount.remove(oldest.bytes);
@@ -264,8 +263,9 @@ fn read_amounts(store: &StateStore) -> io::Result<PartStates> {
     Ok(kept)
 }
 
-/// Whether the history records a command. It does not record the commands by which the leader keeps
-/// time and compares states, or those by which gateways lease budgets: they come every second.
+/// Whether the audit log records a command. It does not record the commands by which the leader
+/// keeps time and compares states, or those by which gateways lease budgets: they come every
+/// second.
 pub(crate) fn is_recorded(command: &Command) -> bool {
     !matches!(
         command,

@@ -26,7 +26,7 @@ use crate::{
     status::{heard_of, lag_of, leader_of, metrics_of},
 };
 
-/// How recently the leader must have heard from a node that is not lost.
+/// A node that the leader has heard from within this time is not considered lost.
 const HEARD_WITHIN: Duration = Duration::from_secs(2);
 /// How long a leader waits before it takes a node to be silent: many heartbeats, each of which a
 /// running node answers.
@@ -79,7 +79,7 @@ impl Members {
             let now = self.clocks.boot();
             bound.saturating_sub(self.departures.since(node, key, step, now))
         };
-        // A node that leaves in order stays a member until it can serve nothing.
+        // A node that leaves gracefully stays a member until its last lease has expired.
         let left = remaining_after(DepartureStep::Retiring);
         if how == Departure::Graceful && !left.is_zero() && self.is_applied_member(node) {
             return Ok(Progress::Waits(left));
@@ -97,7 +97,7 @@ impl Members {
         }
     }
 
-    /// The freshness expiry W: how long after its departure a node may still serve.
+    /// The lease expiry W: how long after its departure a node may still serve.
     fn freshness_expiry(&self) -> Result<Duration, ChangeError> {
         let settings = self.published.directory.settings();
         let settings =
@@ -112,8 +112,8 @@ impl Members {
         position.membership.get_node(&node.0).is_some()
     }
 
-    /// Checks that a command asked for the change, by a state that holds everything which was
-    /// committed before.
+    /// Checks that a command requested the change, against a state that includes all earlier
+    /// commits.
     async fn check_requested(
         &self,
         change: MembershipChange,
@@ -163,8 +163,8 @@ impl Members {
         }
     }
 
-    /// Whether the membership that Raft uses, which it does from when it is appended, is applied
-    /// here.
+    /// Whether Raft's effective membership, which takes effect when it is appended, has been
+    /// applied here.
     pub(super) fn is_decided(&self) -> bool {
         let metrics = metrics_of(&self.raft);
         let position = self.published.position.read();
@@ -280,7 +280,8 @@ impl Members {
         Ok(Progress::Done)
     }
 
-    /// A voter loses its vote and its record with the same change. A learner has no vote.
+    /// Removes a node from the membership. A voter loses its vote and its record in a single
+    /// change.
     async fn take_out(&self, node: NodeNumber) -> Result<(), ChangeError> {
         let votes = metrics_of(&self.raft)
             .membership_config

@@ -1,13 +1,13 @@
-//! How long a node that leaves may still serve on earlier read leases (proofs).
+//! How long a node that leaves may still serve on earlier read leases.
 //!
-//! A node serves for the freshness F after the request for its last proof, by its own clock. Once
-//! it is retiring or no longer a member, no request of it leads to a proof: the leader refuses
-//! it, and a node that knows that it is retiring publishes none. So once the freshness expiry W =
-//! F·κ has passed since that was committed, by any node's clock, the node serves nothing.
+//! A node serves for the lease duration F after the request for its last lease, by its own clock.
+//! Once it is retiring or no longer a member, no request of it leads to a lease: the leader refuses
+//! it, and a node that knows that it is retiring publishes none. So once the lease expiry W = F·κ
+//! has passed since that was committed, by any node's clock, the node serves nothing.
 //!
 //! W is counted from when *this* process first saw the departure, which is later than the commit,
-//! never earlier; a new leader starts to count again. W is that of the longest F with which a
-//! proof may still be valid, even if F was lowered since. That F is part of the state
+//! never earlier; a new leader starts to count again. W is that of the longest F with which a lease
+//! may still be valid, even if F was lowered since. That F is part of the state
 //! ([`FormerSpans`](chancery_authority::FormerSpans)), so that every later leader knows it.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -66,7 +66,7 @@ impl Departures {
         now.since(*first.get_or_insert(now)).unwrap_or_default()
     }
 
-    /// Forgets a node that is a member again, or was removed for good.
+    /// Forgets a node that is a member again, or was permanently removed.
     pub(crate) fn forget(&self, node: NodeNumber) {
         self.seen.lock().remove(&node);
     }
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn it_counts_from_the_first_look_and_anew_after_a_readmission() {
+    fn departure_time_counts_from_first_observation_and_resets_on_readmission() {
         let departures = Departures::default();
         let node = NodeNumber(2);
         let since = |key_of, step, now| {

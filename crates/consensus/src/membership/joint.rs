@@ -19,7 +19,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
 
 impl Members {
-    /// While this node leads, completes the changes that a former leader began, until dropped.
+    /// While this node leads, completes the changes that a previous leader began, until dropped.
     pub(crate) async fn complete_joint_changes(self: Arc<Self>) {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
@@ -45,7 +45,7 @@ impl Members {
         }
     }
 
-    /// Completes a change that a former leader began. A node that loses its vote by it stays as a
+    /// Completes a change that a previous leader began. A node that loses its vote by it stays as a
     /// learner: if the node was to be removed, that has to be requested again.
     pub(super) async fn complete_joint_change(&self) -> Result<(), ChangeError> {
         let metrics = metrics_of(&self.raft);

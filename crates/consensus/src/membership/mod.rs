@@ -10,7 +10,7 @@
 //! command, which is part of the applied state, asked for the change.
 //!
 //! - `plan`: whether a change is allowed, and which step it takes; pure;
-//! - `wanted`: whether a command asked for it; pure;
+//! - `requested`: whether a command asked for it; pure;
 //! - `joint`: completes changes that a previous leader began;
 //! - `stepping_down`: when a leader stops leading by itself;
 //! - `transfer`: makes another voter the leader;
@@ -62,8 +62,8 @@ pub enum Progress {
     /// The answer to a request that only checks: the change is possible. It names the node that
     /// the change is about or, if the leader was to choose its successor, that successor.
     Possible(NodeNumber),
-    /// The change has begun, and has to be requested again after this time: until then a node
-    /// that leaves may still serve on an earlier proof of freshness.
+    /// The change has begun, and has to be requested again after this time: until then a node that
+    /// leaves may still serve on an earlier read lease.
     Waits(Duration),
 }
 

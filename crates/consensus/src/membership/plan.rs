@@ -41,7 +41,7 @@ pub enum Departure {
     Compromised,
 }
 
-/// The membership as the leader sees it, while no change is under way.
+/// The membership as the leader sees it, while no change is in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MembershipState {
     pub(crate) voters: BTreeSet<NodeNumber>,
@@ -62,7 +62,7 @@ pub(crate) struct MembershipState {
     pub(crate) barred: BTreeSet<NodeNumber>,
     /// Members whose record has changed since they were added, for example by another key.
     pub(crate) renewed: BTreeSet<NodeNumber>,
-    /// Voters whose clocks are off: they would serve nothing, and hand the lead over.
+    /// Voters whose wall clocks are skewed. As leaders they would serve nothing and step down.
     pub(crate) off: BTreeSet<NodeNumber>,
 }
 
@@ -163,7 +163,7 @@ impl Refusal {
     }
 }
 
-/// The number of voters now, and after the change.
+/// The voter counts before and after a change, which explain a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Arithmetic {
     now: Count,
@@ -401,8 +401,8 @@ impl MembershipState {
         self.retiring.contains(&node) || self.barred.contains(&node)
     }
 
-    /// One node leaves at a time. If several removals were requested, the lowest number goes
-    /// first: none of these nodes serves any more, so none may have to wait for ever.
+    /// One node leaves at a time. If several removals were requested, the lowest number goes first:
+    /// none of these nodes serves any more, so none may have to wait forever.
     fn no_other_leaves(&self, node: NodeNumber) -> Result<(), Refusal> {
         let goes_first = |leaving: &&NodeNumber| **leaving != node;
         let other = self.retiring.iter().find(goes_first);

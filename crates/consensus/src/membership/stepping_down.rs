@@ -2,8 +2,8 @@
 //! applied, or it is shut down.
 //!
 //! Heartbeats and read leases are small and use separate connections. So a leader whose disk hangs,
-//! or whose large packets are lost, would lead for ever, while nothing could be revoked. So a
-//! leader must also keep applying its entries.
+//! or whose large packets are lost, would lead forever, while nothing could be revoked. So a leader
+//! must also keep applying its entries.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -20,15 +20,15 @@ use crate::{
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// How many checks in a row have to find its clock off: the clock may be about to be corrected.
 const CLOCK_CHECKS: u32 = 4;
-/// How many checks in a row have to find entries waiting and none carried out: 4.5 s, in which
-/// this process ran. A leader whose disk takes 3.5 s for each sync still leads: if all disks are
-/// so slow, another leader would not help.
+/// How many checks in a row have to find entries waiting and none applied: 4.5 s, in which this
+/// process ran. A leader whose disk takes 3.5 s for each sync still leads: if all disks are so
+/// slow, another leader would not help.
 const STALL_CHECKS: u32 = 18;
 /// The shortest time for which a stalled leader sends no heartbeats, so that another can be
 /// elected.
 const SILENCE: Duration = Duration::from_secs(3);
-/// If no other leader was elected in that time, the leader leads on for this many times as long
-/// before it tries again.
+/// If no other leader was elected while heartbeats were paused, this node keeps leading for this
+/// multiple of the pause before it tries again.
 const BETWEEN_SILENCES: u32 = 3;
 /// How often a leader that steps down checks whether another node leads.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(50);
@@ -37,10 +37,10 @@ const LOG_AFTER: Duration = Duration::from_secs(5);
 /// How recently the leader must have heard from its successor.
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
 
-/// Counts the checks in a row at which entries waited and none was carried out.
+/// Counts the checks in a row at which entries waited and none was applied.
 #[derive(Default)]
 struct StallCounter {
-    /// The last entry that was carried out.
+    /// The last entry that was applied.
     applied: u64,
     checks: u32,
 }
@@ -111,16 +111,16 @@ impl Members {
         self.heartbeats.pause(false);
     }
 
-    /// Long enough for another voter to be elected: each waits for the leader's lease, which
-    /// lasts the longest election timeout, and then for an election timeout of its own. openraft
-    /// adds two more once a voter has seen a longer log than its own.
+    /// How long to pause heartbeats: long enough for another voter to be elected: each waits for
+    /// the leader's lease, which lasts the longest election timeout, and then for an election
+    /// timeout of its own. openraft adds two more once a voter has seen a longer log than its own.
     fn silence(&self) -> Duration {
         let settings = self.published.directory.settings();
         let election_ms = settings.map_or(0, |settings| settings.election_max_ms);
         SILENCE.max(Duration::from_millis(election_ms) * 4 + Duration::from_secs(1))
     }
 
-    /// Until another node leads, or this one carries entries out again.
+    /// Waits until another node leads, or this one applies entries again.
     async fn until_entries_are_carried_out(&self) {
         let applied = self.published.revision();
         loop {
@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_wait_from_the_last_one_that_was_carried_out() {
+    fn the_stall_count_resets_when_an_entry_is_applied() {
         let mut waiting = StallCounter::default();
         let mut check = |last_log, applied| waiting.check(last_log, applied);
         assert_eq!(check(10, 10), 0);

@@ -68,7 +68,7 @@ impl<'a> PeerContext<'a> {
         read(&self.published.state.read())
     }
 
-    /// Checks that this node holds a read lease (a proof of freshness) that has not expired.
+    /// Checks that this node holds a read lease that has not expired.
     ///
     /// # Errors
     /// `UNAVAILABLE`, for example because this node was paused or is partitioned.

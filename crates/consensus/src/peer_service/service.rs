@@ -169,10 +169,10 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 }
 
 impl Peers {
-    /// Waits until this disk has everything that a snapshot holds, which the leader concludes from
-    /// the answer. openraft answers at once when the log has the entries already, and they may still
-    /// be on their way to the disk: after a power cut the leader would wait for ever for entries to
-    /// follow those that are lost.
+    /// Waits until this node has synced all entries that a snapshot covers, because the leader
+    /// infers that from the response. openraft responds immediately if the log already has the
+    /// entries, even if they are not synced. After a power failure the leader would then keep
+    /// sending entries that follow the lost ones.
     async fn wait_until_stored(&self, held: Option<u64>, accepted: bool) -> Result<(), Status> {
         match held.filter(|_| accepted) {
             Some(index) => {
@@ -340,7 +340,7 @@ impl PeerService for Peers {
         let from = sender(&self.book, &request, request.get_ref().from)?;
         let metrics = metrics_of(&self.raft);
         let held = metrics.replication.as_ref().and_then(|it| it.get(&from.0));
-        // A node may lose entries that are not committed, to another leader.
+        // Report only committed entries, because another leader may truncate the rest.
         let committed = self.prover.published.revision().0;
         Ok(Response::new(pb::RecallResponse {
             process: (self.enforcement.last_process(from)).map(|process| process.wire()),

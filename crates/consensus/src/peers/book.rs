@@ -18,14 +18,14 @@ use crate::{
     raft::{LogId, Metrics, StoredMembership, Types},
 };
 
-/// The peers that a node's admission file names.
+/// The peers that a node's join bundle names.
 #[derive(Debug, Clone, Default)]
 pub struct Admission {
     /// Number and record of each peer that the operator named.
     pub peers: Vec<(NodeNumber, PeerRecord)>,
     /// The revision at which the file was made. When this node's own membership is older at its
     /// start, the file's peers are accepted in addition to the members. The node then replays its
-    /// log from the beginning, or was away for long, and the memberships in that log may lack the
+    /// log from the beginning, or was down for long, and the memberships in that log may lack the
     /// current leader.
     pub as_of: Revision,
 }
@@ -35,9 +35,9 @@ pub struct Admission {
 struct ReportedPeer {
     number: NodeNumber,
     record: PeerRecord,
-    /// Whether it is a voter. An admission file does not say, so all of its peers count as voters.
+    /// Whether it is a voter. A join bundle does not say, so all of its peers count as voters.
     votes: bool,
-    /// The peer that reported it; `None` for the admission file.
+    /// The peer that reported it; `None` for the join bundle.
     by: Option<NodeNumber>,
 }
 
@@ -48,8 +48,8 @@ const MAX_REPORTED_BY_ONE: usize = MAX_NODES;
 const MAX_REPORTED_BY_NON_MEMBERS: usize = 4 * MAX_NODES;
 
 /// The pinned keys: those of the effective membership, even if it is uncommitted, and those of
-/// peers that the admission file or other peers have reported. Reported peers are accepted until
-/// this node has proved itself fresh: from then on its own log says who is a member.
+/// peers that the join bundle or other peers have reported. Reported peers are accepted until this
+/// node has obtained a read lease: from then on its own log says who is a member.
 ///
 /// Each handshake and each request is checked against it, so that a node that leaves the membership
 /// is also rejected on connections that are already open.
@@ -96,7 +96,7 @@ impl PeerBook {
         let _ = self.published.set(published);
     }
 
-    /// Whether the key `spki` belongs to a node that was removed for good. Such a key is never
+    /// Whether the key `spki` belongs to a node that was permanently removed. Such a key is never
     /// accepted, whatever was reported to this node.
     pub(crate) fn was_removed(&self, spki: &[u8]) -> bool {
         self.published.get().is_some_and(|published| {
@@ -144,7 +144,7 @@ impl PeerBook {
     }
 
     /// Whether `number` can be the leader: only a voter is ever elected. If a learner was promoted
-    /// while this node was away, another peer has to report it as a voter first.
+    /// while this node was down, another peer has to report it as a voter first.
     pub(crate) fn may_lead(&self, number: NodeNumber) -> bool {
         self.membership().voter_ids().any(|voter| voter == number.0)
             || (self.reported.read().iter()).any(|peer| peer.number == number && peer.votes)
@@ -167,7 +167,7 @@ impl PeerBook {
         members.chain(others).collect()
     }
 
-    /// Records the membership that the peer `by` reports, in place of its former report. A false
+    /// Records the membership that the peer `by` reports, in place of its previous report. A false
     /// report gives that peer no new power: it could have sent log entries with the same content.
     /// The reports of all peers count together, and each peer has a quota of its own, so that a
     /// lying peer does not displace the reports of others.
@@ -194,7 +194,7 @@ impl PeerBook {
         true
     }
 
-    /// Drops all reported peers. Called once this node has proved itself fresh, and so has caught
+    /// Drops all reported peers. Called once this node has obtained a read lease, and so has caught
     /// up with the leader.
     pub(crate) fn forget_reported(&self) {
         if !self.reported.read().is_empty() {
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn while_a_joining_node_replays_old_memberships_the_present_leader_counts() {
+    fn a_joining_node_accepts_the_current_leader_while_replaying_old_memberships() {
         let admission = admission(20, &[1, 2, 3]);
         let new = PeerBook::new(admission.clone(), StoredMembership::default());
         assert_eq!(known(&new), [1, 2, 3]);
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fresh_admission_file_brings_back_a_node_that_knows_no_present_member() {
+    fn a_new_join_bundle_reconnects_a_node_that_knows_no_current_member() {
         let far_behind = membership(7, &[1, 2]);
         let left_alone = PeerBook::new(admission(3, &[1]), far_behind.clone());
         assert_eq!(known(&left_alone), [1, 2]);
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_introduces_those_who_came_meanwhile() {
+    fn members_added_during_downtime_are_learned_from_a_peer() {
         let book = PeerBook::new(Admission::default(), membership(7, &[1, 2]));
         assert!(!book.introduce(ONE, &membership(6, &[1, 2])), "no news");
         assert!(book.introduce(ONE, &membership(30, &[1, 2, 4])));
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_lies_keeps_out_no_other() {
+    fn false_membership_reports_do_not_displace_honest_ones() {
         let book = PeerBook::new(Admission::default(), membership(7, &[1, 2]));
         let mut lie = record(4);
         lie.peer_public_key = record(5).peer_public_key;
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_of_the_membership_is_its_keys_alone() {
+    fn only_the_key_in_the_membership_authenticates_a_members_number() {
         let mut stale = admission(90, &[2]);
         if let Some((_, named)) = stale.peers.first_mut() {
             named.peer_public_key = record(5).peer_public_key;

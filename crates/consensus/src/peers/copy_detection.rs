@@ -19,7 +19,8 @@ use crate::{enforcement::Process, peer_record::PeerRecord};
 
 /// How long the other process has to answer. An address that nobody answers delays a start by this.
 const ANSWER_LIMIT: Duration = Duration::from_millis(750);
-/// How long the peers have to say how far the node had got. Those that are away delay a start by this.
+/// How long peers have to report this node's last known progress. Unreachable peers delay startup
+/// by this long.
 const RECALL_LIMIT: Duration = Duration::from_secs(1);
 /// A server name, which rustls requires. It is neither sent (as SNI) nor compared.
 const ANY_NAME: &str = "peer.chancery.invalid";
@@ -44,13 +45,15 @@ pub(crate) async fn runs_elsewhere(
     };
     tokio::select! {
         biased;
-        // The address leads here: whoever has connected is this probe, or a peer, which tries again.
+        // The address reaches this process. The connection is either this probe or a peer, which
+        // will retry.
         _ = transport.accept() => false,
         proved = tokio::time::timeout(ANSWER_LIMIT, proved) => matches!(proved, Ok(Ok(_))),
     }
 }
 
-/// Whether a peer has heard from the node when it was further than `own` and its last entry, `last`.
+/// Whether a peer has seen this node get further than the process `own` and its last log entry
+/// `last`, which means that the data directory is an outdated copy.
 pub(crate) async fn went_on_elsewhere(
     peers: impl Iterator<Item = (NodeNumber, PeerRecord)>,
     dialer: &Dialer,
@@ -61,7 +64,7 @@ pub(crate) async fn went_on_elsewhere(
     let recall = async |(peer, record): (NodeNumber, PeerRecord)| {
         let mut client = dialer.client(peer, &record, Lane::Control).ok()?;
         let request = pb::RecallRequest { from: node.0 };
-        // Peers of earlier releases do not know it.
+        // Peers of earlier releases do not implement `Recall`.
         let recalled = client.recall(request).await.ok()?.into_inner();
         let known = recalled.process.map(Process::from);
         // A node that was admitted again began with an empty directory.

@@ -29,14 +29,14 @@ const KEEPALIVE_LIMIT: Duration = Duration::from_secs(2);
 const ANY_NAME: &str = "peer.chancery.invalid";
 
 /// The kinds of traffic, each on a connection of its own, so that a snapshot or a full batch of
-/// entries never delays a heartbeat or a proof.
+/// entries never delays a heartbeat or a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
     /// Entries.
     Entries,
-    /// Heartbeats, votes, proofs, and forwarded commands that go first.
+    /// Heartbeats, votes, read leases and urgent forwarded commands.
     Control,
-    /// Forwarded commands that can wait.
+    /// Non-urgent forwarded commands.
     Changes,
     /// Snapshots.
     Snapshots,

@@ -28,7 +28,7 @@ impl Default for Dismissals {
 }
 
 impl Dismissals {
-    /// Changes with each such report.
+    /// Returns a receiver that is notified when a peer reports this node's removal.
     pub(crate) fn subscribe(&self) -> watch::Receiver<BTreeSet<NodeNumber>> {
         self.0.subscribe()
     }
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn one_report_is_enough_for_a_leaving_node_and_else_it_takes_a_majority() {
+    fn removal_is_believed_from_one_peer_if_leaving_and_otherwise_from_a_majority() {
         let own = NodeNumber(3);
         let settled = |reports: &[u64], voters: &[u64], leaving: bool| {
             settles(&numbers(reports), own, numbers(voters).into_iter(), leaving)
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn only_that_alert_is_a_dismissal() {
+    fn only_the_certificate_revoked_alert_signals_removal() {
         let ended = |alert| {
             let error = rustls::Error::AlertReceived(alert);
             is_dismissal(&io::Error::new(io::ErrorKind::InvalidData, error))

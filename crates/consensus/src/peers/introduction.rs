@@ -16,18 +16,17 @@ use super::{
 };
 use crate::{codec::raft as codec, peer_record::PeerRecord, raft::StoredMembership};
 
-/// How long this node is without a new proof of freshness before it asks its peers for the
-/// membership.
+/// How long this node is without a new read lease before it asks its peers for the membership.
 const ASK_AFTER: Duration = Duration::from_secs(1);
 const ANSWER_LIMIT: Duration = Duration::from_millis(500);
 const ASKED_AT_ONCE: usize = 64;
 
-/// Asks the known peers for the membership while this node cannot prove itself fresh.
+/// Asks the known peers for the membership while this node cannot obtain a read lease.
 pub(crate) struct Introduction {
     pub(crate) own: NodeNumber,
     pub(crate) book: Arc<PeerBook>,
     pub(crate) dialer: Arc<Dialer>,
-    /// Changes with each proof of freshness.
+    /// Changes with each read lease.
     pub(crate) proved: watch::Receiver<Option<BootTime>>,
 }
 

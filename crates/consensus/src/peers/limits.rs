@@ -1,14 +1,14 @@
 //! Size limits for the traffic between peers. Each is well above what an honest peer sends, so
 //! reaching one is an error and not a slow path.
 
-/// One gRPC message. An append carries at most [`MAX_APPEND_BYTES`] of entries,
+/// The maximum size of a gRPC message. An append carries at most [`MAX_APPEND_BYTES`] of entries,
 /// or one entry, which is at most [`MAX_COMMAND_BYTES`].
 pub(crate) const MAX_MESSAGE_BYTES: usize = 16 * 1024 * 1024;
 
 /// The entries of one append, by their bytes in the log.
 pub(crate) const MAX_APPEND_BYTES: usize = 4 * 1024 * 1024;
 
-/// One encoded command. The longest message that a client can send is far below.
+/// The maximum size of an encoded command, far above the largest message that a client can send.
 pub(crate) const MAX_COMMAND_BYTES: usize = 1024 * 1024;
 
 /// The commands that are forwarded in one call, and the size of each. A longer one has a call of its own.

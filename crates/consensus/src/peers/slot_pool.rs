@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn one_too_many_ends_the_oldest_of_the_holder_that_has_most() {
+    fn a_full_pool_evicts_the_oldest_slot_of_the_largest_holder() {
         let all = SlotPool::within(4, 4);
         let single = take(&all, 1);
         let flood: Vec<_> = (0..3).map(|_| take(&all, 2)).collect();
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_ended_leaves_nothing() {
+    fn dropped_slots_leave_no_entries_behind() {
         let all = SlotPool::within(2, 2);
         let flood: Vec<_> = (1..6).map(|host| take(&all, host)).collect();
         drop(flood);

@@ -58,10 +58,10 @@ impl PeerIdentity {
         )?)
     }
 
-    /// From a peer key that signs, wherever it is kept.
+    /// Creates an identity from a signer, whose private key may be stored externally.
     ///
     /// # Errors
-    /// It does not tell its public half.
+    /// The signer does not expose its public key.
     pub fn from_key(signer: Arc<dyn SigningKey>) -> Result<Self, Error> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let public = signer.public_key().ok_or_else(|| {

@@ -66,7 +66,7 @@ impl TcpTransport {
     /// The address of the listener, which is of interest when the system chose the port.
     ///
     /// # Errors
-    /// The operating system's.
+    /// An operating system error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }

@@ -13,7 +13,8 @@ use super::{
 };
 use crate::{raft::Raft, status::voters_of};
 
-/// How often each connection is used: after this time a voter that was started anew is connected again.
+/// How often each connection is used: after this time a voter that was restarted is connected
+/// again.
 const EVERY: Duration = Duration::from_secs(10);
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 

@@ -17,12 +17,13 @@ use crate::{
     reply::Reply,
 };
 
-/// As many as the [budget](crate::precedence::Budget) lets be on their way.
+/// The maximum batch size: as many commands as the [budget](crate::precedence::Budget) allows in
+/// flight.
 const MOST_TOGETHER: usize = 256;
 /// The longest that a command waits for the round before its own.
 const LONGEST_WAIT: Duration = Duration::from_millis(5);
 
-/// The way into the log.
+/// Appends the leader's commands to the Raft log.
 pub(crate) struct Appender {
     raft: Raft,
     /// Bounded by the budget.
@@ -49,8 +50,8 @@ impl Appender {
         )
     }
 
-    /// Appends a command, and returns its outcome. `guards` are kept for as long as the command is on
-    /// its way, even when its caller no longer waits.
+    /// Appends a command, and returns its outcome. `guards` are kept for as long as the command is
+    /// in flight, even when its caller no longer waits.
     pub(super) async fn append(
         &self,
         command: EncodedCommand,

@@ -77,9 +77,9 @@ impl Proposer {
     }
 
     /// Checks a command that a node requests in its own name. A node may only manage its own
-    /// issuers. The commands of maintenance come from the leader itself and are never forwarded:
-    /// another node could revoke the tokens of others, by a floor or an expiry that comes too
-    /// early, or stop other nodes.
+    /// signing keys. The commands of maintenance come from the leader itself and are never
+    /// forwarded: another node could revoke the tokens of others, by a garbage-collection horizon
+    /// or an expiry that comes too early, or stop other nodes.
     fn check_node_command(
         &self,
         from: NodeNumber,

@@ -23,7 +23,7 @@ const TRAILERS_LIMIT: Duration = Duration::from_secs(1);
 
 type Answer = oneshot::Sender<Result<pb::ProposeResponse, AttemptError>>;
 
-/// The way to the leader. Its queue is bounded by the callers' quotas of requests.
+/// Forwards commands to the leader in batches. Its queue is bounded by the callers' request quotas.
 pub(crate) struct Forwarder(mpsc::UnboundedSender<Waiting>);
 
 struct Waiting {
@@ -101,7 +101,8 @@ impl Call {
             }
             None => return,
         };
-        // The leader has begun. Whatever ends the stream now leaves the other outcomes unknown.
+        // The leader has started on the batch. If the stream ends now, the outcomes of the
+        // unanswered commands are unknown.
         while let Some(Ok(Some(next))) = while_awaited(&mut answers, responses.message()).await {
             let answer = answers
                 .get_mut(next.position as usize)

@@ -5,8 +5,9 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 /// Runs `work` on a task of its own for each group of at most `most` items, until all senders are
-/// gone. An item that arrives alone begins at once. A group begins when the one before it has ended,
-/// but no later than `longest_wait` after that one began: between distant nodes, many are under way.
+/// gone. An item that arrives alone begins at once. A group begins when the one before it has
+/// ended, but no later than `longest_wait` after that one began: between distant nodes, many are in
+/// progress.
 pub(super) async fn in_groups<T, F: Future<Output = ()> + Send + 'static>(
     mut items: UnboundedReceiver<T>,
     most: usize,
@@ -45,7 +46,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_begins_alone_and_those_that_come_meanwhile_together() {
+    async fn the_first_item_starts_alone_and_later_items_are_batched() {
         let (items, mut begun) = grouping(Duration::MAX);
         items.send(1).unwrap();
         let (first, end) = begun.recv().await.unwrap();

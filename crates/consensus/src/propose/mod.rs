@@ -1,6 +1,6 @@
 //! Gets a command into the log: directly on the leader, from other nodes by one hop to the leader.
-//! A command that is sent twice is carried out once, by its request id. A command that may have
-//! been appended is never reported as not appended.
+//! A command that is sent twice is applied once, by its request id. A command that may have been
+//! appended is never reported as not appended.
 
 mod appender;
 mod forwarded;
@@ -90,8 +90,9 @@ pub(crate) struct Proposer {
 
 impl Proposer {
     /// Proposes a command of a caller of this node, and returns once this node has applied its
-    /// outcome. A stop is never refused for the time in its request id, whatever the clock of its
-    /// caller and log time are: it is sent again with a time that the log accepts.
+    /// outcome. A suspension or revocation is never refused for the time in its request id,
+    /// whatever the clock of its caller and log time are: it is sent again with a time that the log
+    /// accepts.
     pub(crate) async fn propose(
         &self,
         proposal: Proposal,
@@ -188,7 +189,7 @@ impl Proposer {
                 Some(Err(AttemptError::Retry(why))) => reason = why,
                 None => {}
             }
-            // Between attempts no copy of this command is on its way.
+            // Between attempts no copy of this command is in flight.
             tokio::select! {
                 () = tokio::time::sleep(PAUSE) => {}
                 () = &mut waiting => {
@@ -220,7 +221,7 @@ impl Proposer {
     }
 
     /// Appends a command on this node, if it leads and the outcome cannot be known without the log.
-    /// A command that can wait does so for its part of the budget, at most for the time `within`.
+    /// A non-urgent command waits up to `within` for its share of the in-flight budget.
     async fn append(
         &self,
         encoded: &Encoded,

@@ -33,9 +33,8 @@ impl Encoded {
         })
     }
 
-    /// Whether the request may be sent again with another time in its id. That is safe for stops,
-    /// which have no further effect when they are carried out twice, and for what a node requests
-    /// for itself.
+    /// Whether the request may be resent with a different time in its id. That is safe for
+    /// suspensions and revocations, which are idempotent, and for a node's own commands.
     pub(super) fn is_renewable(&self) -> bool {
         self.command.is_stop() || matches!(self.meta.actor, Actor::Node(_))
     }

@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 use super::{AttemptError, PAUSE, Proposer};
 use crate::{skew::OwnClock, status::voters_of};
 
-/// How far the time of a new request id may be ahead of the calendar: half of what `apply` accepts.
+/// How far the time of a new request id may be ahead of the cluster wall clock: half of what
+/// `apply` accepts.
 const MOST_AHEAD_MS: u64 = 30_000;
-/// How long a stop waits for the clocks of a majority, in pauses.
+/// How many pauses a suspension or revocation waits for clock readings from a majority.
 const CLOCK_PAUSES: u32 = 20;
 
 /// Log time as a leader advances it, from the log time that it had applied when its term began.
@@ -28,7 +29,7 @@ struct CountStart {
 }
 
 impl Counted {
-    /// The log time of now. `applied_ms` is the log time that this node has applied.
+    /// The current log time. `applied_ms` is the log time that this node has applied.
     fn read(&self, term: u64, applied_ms: u64, now: BootTime) -> u64 {
         let mut start = self.0.lock();
         let counted = start.filter(|start| start.term == term).map(|start| {
@@ -49,7 +50,8 @@ impl Counted {
 }
 
 impl Proposer {
-    /// The calendar as this node has applied it, milliseconds; 0 before the cluster was created.
+    /// The cluster wall clock in the applied state, in milliseconds; 0 before the cluster was
+    /// created.
     fn calendar_ms(&self) -> u64 {
         self.published.state.read().calendar_ms()
     }
@@ -111,7 +113,8 @@ impl Proposer {
     }
 
     /// The stamp for an entry. The median of the voters' clocks is known a moment after this node
-    /// began to lead. A stop waits no longer than that moment, and is then stamped with log time.
+    /// began to lead. A suspension or revocation waits no longer than that moment, and is then
+    /// stamped with log time.
     pub(super) async fn stamp(&self, command: &Command) -> Result<Stamp, AttemptError> {
         let mut clocks_ms = self.median_clock_ms();
         for _ in 0..CLOCK_PAUSES {
@@ -150,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn log_time_counts_from_where_a_term_found_it_and_never_goes_back() {
+    fn log_time_advances_from_the_start_of_each_term_and_never_regresses() {
         let counted = Counted::default();
         assert_eq!(counted.read(1, 5_000, at(10)), 5_000);
         assert_eq!(counted.read(1, 5_000, at(12)), 7_000);

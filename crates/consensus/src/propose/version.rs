@@ -8,7 +8,8 @@ use chancery_credential::NodeNumber;
 use super::Proposer;
 use crate::{outcome::Outcome, status::metrics_of, versions::common};
 
-/// How long a command waits for a proof that the cluster version is too low for it.
+/// How long to wait for a read lease that confirms that the cluster version is too low for a
+/// command.
 const PROOF_WAIT: Duration = Duration::from_secs(1);
 
 impl Proposer {
@@ -51,7 +52,7 @@ impl Proposer {
         Some(self.unsupported_by(node, knows))
     }
 
-    /// The outcome of a command that no node may send at the present cluster version, because some
+    /// The outcome of a command that no node may send at the current cluster version, because some
     /// members may not know it.
     pub(super) async fn version_missing_for(&self, command: &Command) -> Option<Outcome> {
         let needed = command.needs_version();
@@ -59,7 +60,7 @@ impl Proposer {
         if !is_too_low() {
             return None;
         }
-        // The version may have been raised just now. Without a proof the answer stays the same.
+        // The version may have been raised just now. Without a lease the answer stays the same.
         let _ = self.precheck.prover().next_proof(PROOF_WAIT).await;
         is_too_low().then(|| Outcome {
             revision: self.published.state.read().revision(),
@@ -67,8 +68,8 @@ impl Proposer {
         })
     }
 
-    /// The same check on a node that does not lead. The leader's build may not even know the
-    /// command.
+    /// Checks on a follower that the leader supports a command, which the leader's build may be
+    /// unable to decode.
     pub(super) fn unsupported_by_leader(
         &self,
         leader: NodeNumber,

@@ -1,4 +1,4 @@
-//! Which voters have accepted an append of this leader, and after what moment it was sent.
+//! Tracks which voters have accepted an append from this leader, and when that append was sent.
 //!
 //! Each acceptance is the answer to one append: the streams of single appends end when an answer does not
 //! come. openraft's own record cannot say this much (docs/decisions/0025).
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::raft::Vote;
 
-/// A moment in the order of this node's own steps, by no clock.
+/// A logical timestamp that orders this node's own operations without a clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment(u64);
 
@@ -31,12 +31,12 @@ pub(crate) struct Acceptances {
 }
 
 impl Acceptances {
-    /// The present moment: what was sent before is not [sent after](Self::last_moment) it.
+    /// Takes a new logical timestamp, later than that of every append sent so far.
     pub(crate) fn now(&self) -> Moment {
         Moment(self.moments.fetch_add(1, Ordering::SeqCst) + 1)
     }
 
-    /// The last moment that somebody has taken: what is sent from now on is sent after it.
+    /// The latest logical timestamp taken. Every append sent from now on is sent after it.
     pub(crate) fn last_moment(&self) -> Moment {
         Moment(self.moments.load(Ordering::SeqCst))
     }
@@ -55,8 +55,8 @@ impl Acceptances {
         });
     }
 
-    /// Resolves once `suffices` says so of the nodes that have accepted an append of `vote` which was sent
-    /// after `moment`.
+    /// Waits until `suffices` returns true for the set of nodes that accepted an append with `vote`
+    /// sent after `moment`.
     pub(crate) async fn of(
         &self,
         vote: Vote,
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_what_was_sent_after_the_question_confirms_it() {
+    async fn only_appends_sent_after_a_request_confirm_leadership_for_it() {
         let (vote, later) = (Vote::new_committed(1, 1), Vote::new_committed(3, 1));
         let acceptances = Acceptances::default();
         let sent_before = acceptances.last_moment();

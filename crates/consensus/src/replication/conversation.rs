@@ -9,9 +9,9 @@ use openraft::{
 
 use crate::{peer_record::PeerRecord, raft::Types};
 
-/// A stream on which single appends are sent, one after the other: opening one for each costs both nodes more
-/// than the append. It is kept only when its last answer has come, so that no answer is taken for that to a
-/// later append.
+/// A stream that is reused for consecutive single appends, because opening a stream costs more than
+/// the append. It is reused only after its last response has arrived, so that a late response is
+/// never attributed to a later append.
 pub(super) struct Conversation {
     /// The peer's record when it was opened.
     pub(super) record: PeerRecord,
@@ -20,7 +20,7 @@ pub(super) struct Conversation {
 }
 
 impl Conversation {
-    /// `None` if the stream has ended.
+    /// Sends an append and waits for its response; `None` if the stream has ended.
     pub(super) async fn append(
         &mut self,
         request: AppendEntriesRequest<Types>,

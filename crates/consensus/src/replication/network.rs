@@ -114,7 +114,7 @@ impl Networks {
     }
 }
 
-/// One peer, for one purpose.
+/// The client for one kind of Raft traffic to one peer.
 pub(crate) struct Network {
     own: NodeNumber,
     target: NodeNumber,
@@ -131,7 +131,8 @@ pub(crate) struct Network {
     election_backoff: Arc<ElectionBackoff>,
     /// The pause if the next stream cannot be opened.
     pause: Duration,
-    /// The stream of the last single append, for the next one. Never locked: openraft wants to share this.
+    /// The stream of the last single append, kept for reuse. The mutex is never locked: it only
+    /// makes this type `Sync`, as openraft requires.
     conversation: Mutex<Option<Conversation>>,
 }
 
@@ -148,9 +149,10 @@ impl Network {
             .map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
-    /// Whether a request can be sent. openraft streams entries to a peer for as long as answers come.
-    /// If the next ones are purged meanwhile, because the peer is slow, it sends requests without
-    /// entries for ever, and the peer never gets the snapshot that it needs. `is_lost` is set then.
+    /// Whether a request can be sent. openraft streams entries to a peer for as long as answers
+    /// come. If the next ones are purged meanwhile, because the peer is slow, it sends requests
+    /// without entries forever, and the peer never gets the snapshot that it needs. `is_lost` is
+    /// set then.
     fn sendable(
         &self,
         is_lost: Arc<AtomicBool>,
@@ -215,8 +217,8 @@ impl Network {
             Err(status) => Err(unreachable(&status)),
         });
         let answers = within_limit(answers, outstanding);
-        // The stream ends with an error if it could not go on, and openraft looks anew what the
-        // peer needs.
+        // If the needed entries were purged, end the stream with an error, so that openraft
+        // reconsiders what the peer needs.
         let end = futures::stream::once(async move {
             let lost = Status::out_of_range(
                 "the entries that the peer needs have been purged from the Raft log",
@@ -248,7 +250,7 @@ impl Network {
         option: &RPCOption,
     ) -> Rpc<StreamAppendResult<Types>> {
         let record = self.present_record();
-        // Taken, so that it ends with this call unless the answer comes.
+        // Take the stream out, so that it is dropped with this call unless the response arrives.
         let kept = self.conversation.get_mut().take();
         if let Some(mut conversation) = kept.filter(|kept| kept.record == record)
             && let Some(Ok(answer)) = conversation.append(request.clone()).await
@@ -257,8 +259,8 @@ impl Network {
             return Ok(answer);
         }
         let (requests, input) = mpsc::unbounded();
-        // Travels with the call that opens the stream: an answer to that first would cost a far peer another
-        // round trip, and openraft's time limit for a heartbeat has room for one.
+        // Send the append with the call that opens the stream. Waiting for the stream first would
+        // cost a second round trip, and openraft's heartbeat timeout allows only one.
         let _ = requests.unbounded_send(request);
         let answers = self.open(input, option).await?;
         let mut conversation = Conversation {

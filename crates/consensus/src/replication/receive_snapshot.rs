@@ -69,7 +69,7 @@ pub(crate) async fn receive(
                     return Err(out_of_order("a snapshot must end with its trailer"));
                 }
                 let received = finish(staged, &head, &trailer, lineage).await?;
-                // This took a while: a sender that may no longer lead must not be followed.
+                // Receiving took time, so check again that the sender may lead.
                 may_send(&head.vote)?;
                 let snapshot = Snapshot {
                     meta: head.meta,

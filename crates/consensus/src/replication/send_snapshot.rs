@@ -1,5 +1,5 @@
-//! Sends a snapshot. Rows are read from the image on disk in bounded chunks, and only the chunks on
-//! their way to the peer are in memory.
+//! Sends a snapshot. Rows are read from the checkpoint on disk in bounded chunks, and only the
+//! chunks on their way to the peer are in memory.
 
 use std::{
     io,
@@ -28,7 +28,8 @@ use crate::{
     transfers::{Transfer, Transfers},
 };
 
-/// Chunks that wait to be sent. In a simulation nobody takes any before all are there.
+/// How many chunks may be queued for sending. The single-threaded simulator queues all chunks
+/// before it sends any.
 const CHUNKS_AHEAD: usize = if cfg!(simulation) { 1 << 16 } else { 4 };
 
 /// A snapshot did not reach its peer.
@@ -111,7 +112,7 @@ pub(crate) async fn send(
 }
 
 /// Handles a read that ended early. Either the peer has disconnected, or this disk cannot supply
-/// the rows; the next attempt then needs another image, which is made here.
+/// the rows; the next attempt then needs another checkpoint, which is made here.
 fn replace_unreadable_image(
     machine: &StateMachine,
     image: &Checkpoint,
@@ -188,7 +189,7 @@ impl PartSender {
             )
         };
         #[cfg(simulation)]
-        // Its one thread cannot wait for itself to take them.
+        // The simulator has one thread, so a blocking send would deadlock.
         return self.sender.try_send(chunk).map_err(|_| gone(()));
         #[cfg(not(simulation))]
         self.sender.blocking_send(chunk).map_err(|_| gone(()))

@@ -13,16 +13,16 @@ use crate::{
     transparency_log,
 };
 
-/// What a new lineage goes on with.
+/// The state and audit log entries that a restored cluster inherits.
 #[derive(Default)]
 pub struct Inheritance {
     pub(super) state: State,
-    /// Entries of the history that are in no row yet.
+    /// Audit log entries that have not been written as rows yet.
     pub(super) entries: Vec<HistoryEntry>,
 }
 
 impl Inheritance {
-    /// Adds rows, and returns those among them that are the history's.
+    /// Loads state rows, and returns the rows that belong to the audit log.
     ///
     /// # Errors
     /// A row that this build cannot read.
@@ -32,7 +32,8 @@ impl Inheritance {
             if row.table == history::TABLE {
                 history.push(row);
             } else if row.table == transparency_log::TABLE {
-                // A new lineage has a log of its own: it may lack what the former one had.
+                // A restored cluster starts a new transparency log, because the backup may lack
+                // some of the old one's entries.
             } else if Table::ALL.iter().any(|table| *table as u8 == row.table) {
                 self.state.load_row(decode_row(row.value)?);
             } else {
@@ -46,7 +47,7 @@ impl Inheritance {
         Ok(history)
     }
 
-    /// Begins the new lineage, and checks that nothing contradicts itself in it.
+    /// Moves the state to the new cluster ID, and checks that it is consistent.
     ///
     /// # Errors
     /// The rows are not the state of a cluster, or not all of it.

@@ -41,21 +41,21 @@ pub struct Restoration {
     _directory: DataDirectory,
 }
 
-/// The first node of a new lineage.
+/// The first node of a restored cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FirstNode {
-    /// Another than any of the former lineage.
+    /// A node that was not a member of the previous cluster.
     New(NodeSpec),
-    /// The only one that is left of the former lineage. It keeps its number.
+    /// The only surviving node of the previous cluster. It keeps its number.
     Survivor,
 }
 
-/// What a new lineage begins with.
+/// A summary of a completed restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restored {
-    /// The last revision of the former lineage that is in it.
+    /// The last revision of the previous cluster that was restored.
     pub former: Revision,
-    /// The first revision of the new one.
+    /// The first revision of the restored cluster.
     pub revision: Revision,
     /// How many agents are registered.
     pub agents: usize,
@@ -64,7 +64,7 @@ pub struct Restored {
 }
 
 impl Restoration {
-    /// Creates the data directory of the new lineage's first node.
+    /// Creates the data directory of the restored cluster's first node.
     ///
     /// # Errors
     /// There is one already, or it cannot be created.
@@ -80,21 +80,21 @@ impl Restoration {
         })
     }
 
-    /// Adds rows of the former lineage.
+    /// Adds rows of the previous cluster.
     ///
     /// # Errors
-    /// The disk's, or a row that this build cannot read.
+    /// A disk I/O error, or a row that this build cannot read.
     pub fn add(&mut self, rows: Vec<Row>) -> io::Result<()> {
         let history = self.inherited.add(rows)?;
         Ok(self.staged.push(history)?)
     }
 
-    /// Begins the lineage with all that was added, and makes it durable. `reason` says in the history
-    /// where it comes from. Only the operator with the key `restorer` may then resume the cluster, if
-    /// there is such an operator ([`chancery_authority::State::reserve_resumption`]).
+    /// Creates the restored cluster from the added rows, and syncs it to disk. `reason` records
+    /// their origin in the audit log. Only the operator with the key `restorer` may then resume the
+    /// cluster, if there is such an operator ([`chancery_authority::State::reserve_resumption`]).
     ///
     /// # Errors
-    /// The disk's, or rows that are no state.
+    /// A disk I/O error, or the rows do not form a valid state.
     pub fn finish(
         mut self,
         first: &FirstNode,
@@ -137,7 +137,7 @@ impl Restoration {
         self.store.install(finished)?;
 
         entries.push(beginning(&state, node, reason));
-        // No bounds: what the node has no room for is removed when it runs.
+        // Apply no retention limits here. The node prunes the audit log once it runs.
         let bounds = HistoryBounds {
             bytes: u64::MAX,
             age: std::time::Duration::MAX,
@@ -170,7 +170,8 @@ fn stored(row: &chancery_authority::Row) -> Row {
     }
 }
 
-/// Of term 0, since the node has not voted yet: every vote of its own is above that.
+/// The first log id of a restored cluster. It has term 0, so that every vote that the node casts
+/// later is higher.
 fn first_log_id(node: NodeNumber, revision: Revision) -> LogId {
     LogId::new(CommittedLeaderId::new(0, node.0), revision.0)
 }
@@ -207,7 +208,7 @@ fn only_voter(
     ))
 }
 
-/// The entry of the history by which everything was suspended.
+/// The audit log entry for the cluster-wide suspension with which a restored cluster starts.
 fn beginning(state: &State, number: NodeNumber, reason: &str) -> HistoryEntry {
     let log_time_ms = state.log_time_ms();
     HistoryEntry {

@@ -18,7 +18,7 @@ use crate::{
     state_machine::{Loaded, history_entry, load, next_chunk},
 };
 
-/// A node that is left, with its data directory open.
+/// A surviving node, with its data directory open.
 pub struct Survivor {
     identity: DirectoryIdentity,
     state: State,
@@ -50,7 +50,7 @@ impl Survivor {
         })
     }
 
-    /// The lineage that its cluster had, and its number there.
+    /// The node's cluster ID and node number before the recovery.
     #[must_use]
     pub const fn identity(&self) -> DirectoryIdentity {
         self.identity
@@ -90,11 +90,11 @@ impl Survivor {
         others.map(|node| (node.number, node.peer_address.as_str()))
     }
 
-    /// Hands over all that the disk has. That includes entries of the log of which this node never heard
-    /// that they are committed: a client may have heard it.
+    /// Copies everything on the disk into `restoration`. That includes log entries that this node
+    /// did not know to be committed, because a client may have been told that they were.
     ///
     /// # Errors
-    /// The disk's, or an entry that this build cannot read.
+    /// A disk I/O error, or an entry that this build cannot read.
     pub fn hand_over(&self, restoration: &mut Restoration) -> io::Result<()> {
         let mut rows = self.store.rows();
         loop {

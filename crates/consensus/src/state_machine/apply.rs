@@ -90,8 +90,8 @@ impl StateMachine {
         };
         self.store.write(rows, applied_of(&record))?;
         if let Some(differs) = differs {
-            // Before the error is returned: if the machine fails now, the difference must still be
-            // known after the restart.
+            // Sync before returning the error, so that the divergence is still recorded after a
+            // crash.
             self.store.sync()?;
             return Err(LoadError::Differs(differs.at).into());
         }
@@ -191,7 +191,7 @@ fn outcome_of(revision: Revision, applied: &Result<Vec<Event>, Rejection>) -> Ou
     }
 }
 
-/// What the history records of a command that was applied at `revision`.
+/// What the audit log records of a command that was applied at `revision`.
 pub(crate) fn history_entry(
     state: &State,
     revision: Revision,

@@ -22,7 +22,7 @@ pub(crate) struct Loaded {
     pub(crate) position: Position,
 }
 
-/// Why rows are no state of this cluster that this build can serve.
+/// Why the stored rows cannot be loaded as this cluster's state.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadError {
     #[error(transparent)]
@@ -115,8 +115,7 @@ fn check(state: &State, record: Option<&AppliedRecord>, lineage: Lineage) -> Res
     check_lineage(state, lineage)
 }
 
-/// Returns an error when the state is of another lineage than the one that this node was admitted
-/// to.
+/// Returns an error if the state has a different cluster ID than the one that this node joined.
 pub(super) fn check_lineage(state: &State, own: Lineage) -> Result<(), LoadError> {
     match state.lineage() {
         Some(found) if found != own => Err(LoadError::OtherLineage { own, found }),

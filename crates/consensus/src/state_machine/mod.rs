@@ -1,5 +1,5 @@
 //! The replicated state behind openraft's trait. Entries become rows on the disk and are then
-//! published to readers. Snapshots are images of the rows.
+//! published to readers. Snapshots are checkpoints of the rows.
 //!
 //! ```text
 //!            ┌ decode ─ State::apply ─ changed rows ┐
@@ -60,10 +60,10 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// Creates the state machine over a state that [`load`] has read. An image from before
+    /// Creates the state machine over a state that [`load`] has read. A checkpoint from before
     /// `not_before` is ignored: the log has purged the entries that follow it, so no node could
-    /// catch up from it. A crash after a snapshot was installed, and before an image of it was
-    /// made, leaves such an image behind. Raft then makes another.
+    /// catch up from it. A crash after a snapshot was installed, and before a checkpoint of it was
+    /// made, leaves such a checkpoint behind. Raft then makes another.
     ///
     /// Without `flushed` entries are applied although no log holds them, which only
     /// openraft's own storage tests do.

@@ -1,5 +1,5 @@
-//! Snapshots: an image of the rows on this disk, or a state that was received and is stored next to
-//! the current one. The whole state is never in one buffer.
+//! Snapshots: a checkpoint of the rows on this disk, or a state that was received and is stored
+//! next to the current one. The whole state is never in one buffer.
 
 use std::io;
 
@@ -19,8 +19,8 @@ use crate::{
 
 /// The data of a snapshot for openraft: where the rows are.
 pub(crate) enum SnapshotSource {
-    /// An image on this disk, which is read in chunks when it is sent, and the state machine that
-    /// it belongs to.
+    /// A checkpoint on this disk, which is read in chunks when it is sent, and the state machine
+    /// that it belongs to.
     Image(Checkpoint, StateMachine),
     /// A state that was received and checked, and is durable next to the current state.
     Received(Box<Received>),
@@ -67,7 +67,7 @@ pub(crate) fn applied_of(record: &AppliedRecord) -> Applied {
 }
 
 impl StateMachine {
-    /// The snapshot of an image. The record in the image contains its position.
+    /// The snapshot of a checkpoint. The record in the checkpoint contains its position.
     pub(super) fn snapshot_of(&self, image: Checkpoint) -> Result<Snapshot, Undecodable> {
         let record = decode_applied(image.applied().meta.clone())?;
         let meta = SnapshotMeta {
@@ -80,8 +80,8 @@ impl StateMachine {
         })
     }
 
-    /// Makes an image of the current state. It may be ahead of what Raft knows; the image itself
-    /// records its position.
+    /// Makes a checkpoint of the current state. It may be ahead of what Raft knows; the checkpoint
+    /// itself records its position.
     pub(super) fn build(&self) -> io::Result<Snapshot> {
         if self.store.applied().is_none() {
             let meta = SnapshotMeta::default();
@@ -92,7 +92,7 @@ impl StateMachine {
         }
         let checkpoint = self.store.checkpoint()?;
         let mut current = self.current.lock();
-        // Two images may be made at once, and be finished in either order.
+        // Two checkpoints may be made at once, and be finished in either order.
         let newer = current
             .take()
             .filter(|known| known.index() > checkpoint.index());
@@ -101,8 +101,8 @@ impl StateMachine {
         Ok(self.snapshot_of(newest)?)
     }
 
-    /// The number of rows that an image of the current state has, including those of the history and the
-    /// transparency log.
+    /// The number of rows that a checkpoint of the current state has, including those of the audit
+    /// log and the transparency log.
     pub(crate) fn rows_now(&self) -> u64 {
         let state = self.published.state.read().row_count() as u64;
         let history = self.history.row_count();
@@ -111,7 +111,7 @@ impl StateMachine {
             .saturating_add(self.transparency_log.row_count())
     }
 
-    /// Replaces an image that the disk has damaged by one of the current state.
+    /// Replaces a checkpoint that the disk has damaged by one of the current state.
     pub(crate) fn replace_image(&self, damaged: &Checkpoint) -> io::Result<()> {
         self.store.discard_checkpoint(damaged)?;
         self.build().map(drop)
@@ -137,7 +137,7 @@ impl StateMachine {
     }
 }
 
-/// Copies an image of another store into a new state of this store.
+/// Copies a checkpoint of another store into a new state of this store.
 fn copy(store: &StateStore, checkpoint: &Checkpoint) -> io::Result<FinishedState> {
     let mut staged = store.stage()?;
     let mut rows = checkpoint.rows()?;

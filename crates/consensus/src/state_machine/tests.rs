@@ -1,4 +1,4 @@
-//! Tests that large entries do not wait until a batch has its full number.
+//! Tests that large entries are applied without waiting for a full batch.
 
 use chancery_authority::{Actor, Command, Evidence, Meta, RequestId, Stamp};
 use chancery_credential::{NodeNumber, Revision};
@@ -61,7 +61,7 @@ fn applied(machine: &StateMachine) -> Option<u64> {
 /// More entries may follow, such as the registrations of hundreds of fleets. A suspension among the
 /// first ones is applied before the others are read.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_entries_do_not_wait_until_a_batch_has_its_number() {
+async fn large_entries_are_applied_without_waiting_for_a_full_batch() {
     let (_home, _log, mut machine) = OnDisk.build().await.unwrap();
     let large = (0..4).map(|index| Ok(entry(index, BATCH_BYTES / 4)));
     let more_is_to_come = stream::iter(large).chain(stream::pending());

@@ -27,8 +27,8 @@ use crate::{
 
 /// The most that one command writes, keys and values together. It counts expired rows that the
 /// command removes ([`SWEPT_ROWS`], whose longest keys name an agent), the rows that it changes,
-/// its entry in the history, and the old entries that are removed for that. The largest change is
-/// the revocation of an epoch in which every node has as many issuers as it can have.
+/// its entry in the audit log, and the old entries that are removed for that. The largest change is
+/// the revocation of an epoch in which every node has as many signing keys as it can have.
 const MOST_BYTES: usize = 12 << 20;
 
 const NOW_MS: u64 = 1_800_000_000_000;
@@ -135,7 +135,8 @@ impl World {
         history_bytes + changed.iter().map(of_row).sum::<usize>()
     }
 
-    /// Fills the history with the smallest entries, all of which are beyond its bounds afterwards.
+    /// Fills the audit log with the smallest entries, all of which are beyond its bounds
+    /// afterwards.
     fn expire_the_history(&mut self) {
         let actors = [
             Actor::Operator("r".parse().unwrap()),
@@ -183,7 +184,7 @@ impl World {
         }
     }
 
-    /// Adds as many nodes and issuers as there can be, all of them of the first epoch.
+    /// Adds the maximum number of nodes and signing keys, all in the first epoch.
     fn add_all_issuers(&mut self) {
         let mut issuer = 0;
         for number in 1..=MAX_NODES as u64 {
@@ -266,7 +267,7 @@ fn the_revocation_of_a_whole_epoch_is_bounded() {
 }
 
 #[test]
-fn the_greatest_registration_is_bounded() {
+fn the_largest_registration_writes_a_bounded_number_of_bytes() {
     let mut world = World::bootstrapped();
     let name = |kind: char, number: usize| format!("{kind}{number:0>127}");
     for number in 0..MAX_AGENT_OWNERS {
@@ -312,7 +313,7 @@ fn the_greatest_registration_is_bounded() {
         description: "x".repeat(MAX_DESCRIPTION_BYTES).into(),
         ..AgentSpec::new(longest_id(1), owner, root_key())
     };
-    // The row, and the command in the history.
+    // The row, and the command in the audit log.
     let written = world.by_root(Command::RegisterAgent(spec));
     assert!((32 << 10..128 << 10).contains(&written), "{written} bytes");
     // The suspension of everything is one row.

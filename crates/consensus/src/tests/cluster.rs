@@ -38,10 +38,10 @@ pub(super) const TIMING: Timing = Timing {
     tick_ms: 50,
 };
 
-/// How many steps are kept for a slow follower of the events.
+/// How many events are buffered for a slow subscriber.
 pub(super) const KEPT_STEPS: usize = 64;
 
-/// The freshness (F) that suits [`TIMING`].
+/// The lease duration (F) that suits [`TIMING`].
 const FRESHNESS_MS: u64 = 5_000;
 
 struct FixedEntropy;
@@ -289,7 +289,7 @@ impl Cluster {
         }
     }
 
-    /// Gives the machine a new admission file, made at `revision`.
+    /// Gives the machine a new join bundle, made at `revision`.
     pub(super) fn admitted_again(&mut self, number: u64, revision: Revision) {
         if let Some(machine) = self.machines.get_mut(&number) {
             machine.admitted_at = revision;
@@ -309,11 +309,11 @@ impl Cluster {
         let readmit = Command::ReadmitNode { node, peer_key };
         let outcome = self.command(through, readmit).await.unwrap();
         outcome.verdict.unwrap();
-        // The admission file must be newer than the membership that the node knows.
+        // The join bundle must be newer than the membership that the node knows.
         self.admitted_again(number, outcome.revision);
     }
 
-    /// Requests a seat for a node, as an admin.
+    /// Sends an admin's command that requests a role for a node.
     pub(super) async fn seat(&self, number: u64, seat: Seat) {
         let through = self.leader().await;
         let node = NodeNumber(number);

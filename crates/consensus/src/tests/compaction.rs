@@ -19,7 +19,7 @@ const SHORT: Compaction = Compaction {
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_joins_from_a_snapshot_when_the_log_is_cut() {
+async fn a_learner_joins_from_a_snapshot_when_the_log_is_purged() {
     let mut cluster = Cluster::with_compaction(SHORT).await;
     for round in 0..60 {
         cluster.add_owner(1, &format!("owner-{round}")).await;
@@ -57,7 +57,7 @@ async fn a_learner_joins_from_a_snapshot_when_the_log_is_cut() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_was_away_for_too_long_is_brought_back_by_a_snapshot() {
+async fn a_voter_that_was_down_too_long_catches_up_from_a_snapshot() {
     let cluster = Cluster::of_three_with(SHORT).await;
     let leader = cluster.leader().await;
     let away = [1, 2, 3]
@@ -93,9 +93,9 @@ async fn a_voter_that_was_away_for_too_long_is_brought_back_by_a_snapshot() {
     cluster.end().await;
 }
 
-/// Damages the newest image by a changed byte in its rows, as by a bad sector. The image's tables
-/// are hard links to the state's own, so they are replaced by damaged copies: only the image is
-/// damaged.
+/// Damages the newest checkpoint by a changed byte in its rows, as by a bad sector. The
+/// checkpoint's tables are hard links to the state's own, so they are replaced by damaged copies:
+/// only the checkpoint is damaged.
 fn damage_newest_image(machine: &Machine, place: fn(usize) -> usize) {
     let images = machine.directory().join("checkpoints");
     let newest = std::fs::read_dir(images).unwrap();
@@ -116,7 +116,8 @@ fn damage_newest_image(machine: &Machine, place: fn(usize) -> usize) {
     assert!(damaged > 0, "the image has no tables");
 }
 
-/// A node joins although the newest image of the only other is damaged at `place`.
+/// Checks that a node can join although the leader's newest checkpoint is corrupted at the offset
+/// that `place` picks.
 async fn joins_although_the_image_is_damaged(place: fn(usize) -> usize) {
     let mut cluster = Cluster::with_compaction(SHORT).await;
     for round in 0..120 {
@@ -131,7 +132,7 @@ async fn joins_although_the_image_is_damaged(place: fn(usize) -> usize) {
         cluster.nodes[&1].status().purged > Revision(20)
     })
     .await;
-    // The image is damaged while the node is down, so that nothing of it is in memory.
+    // The checkpoint is damaged while the node is down, so that nothing of it is in memory.
     cluster.stop(1).await;
     damage_newest_image(&cluster.machines[&1], place);
     cluster.start(1).await;
@@ -149,20 +150,21 @@ async fn joins_although_the_image_is_damaged(place: fn(usize) -> usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_image_that_cannot_be_opened_keeps_nobody_from_joining() {
+async fn a_node_joins_despite_a_checkpoint_that_cannot_be_opened() {
     joins_although_the_image_is_damaged(|_| 16).await;
 }
 
-/// The image can be opened, but fails while it is sent. Another one is made for the next attempt.
+/// The checkpoint can be opened, but fails while it is sent. Another one is made for the next
+/// attempt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_image_with_a_damaged_row_keeps_nobody_from_joining() {
+async fn a_node_joins_despite_a_checkpoint_with_a_corrupt_row() {
     joins_although_the_image_is_damaged(|length| length / 3).await;
 }
 
-/// A crash after a snapshot was installed and before an image of it was made. The log ends before
-/// the state, and the newest image is older than the entries that the log then purges.
+/// A crash after a snapshot was installed and before a checkpoint of it was made. The log ends
+/// before the state, and the newest checkpoint is older than the entries that the log then purges.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_died_before_the_image_of_its_new_state_starts_and_goes_on() {
+async fn a_node_recovers_from_a_crash_between_snapshot_install_and_checkpoint() {
     let mut cluster = Cluster::with_compaction(SHORT).await;
     cluster.add_owner(1, "before").await;
     cluster.stop(1).await;
@@ -174,13 +176,13 @@ async fn a_node_that_died_before_the_image_of_its_new_state_starts_and_goes_on()
     .await;
     let revision = cluster.add_owner(1, "after").await;
     assert!(revision > installed && cluster.knows_owner(1, "before"));
-    // A node that joins now starts from an image that the log continues.
+    // A node that joins now starts from a checkpoint that the log continues.
     cluster.join(2).await;
     assert!(cluster.knows_owner(2, "before") && cluster.knows_owner(2, "after"));
     cluster.end().await;
 }
 
-/// Makes an image of the current state, and then replaces the state by one that is 50 entries
+/// Makes a checkpoint of the current state, and then replaces the state by one that is 50 entries
 /// later.
 fn install_a_later_state(machine: &Machine) -> Revision {
     let marker = machine.directory_identity().marker();

@@ -64,7 +64,7 @@ async fn stops(cluster: &mut Cluster, number: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_with_the_same_state_go_on() {
+async fn nodes_with_identical_state_keep_running() {
     let cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     compare(&cluster, leader).await;
@@ -76,7 +76,7 @@ async fn nodes_with_the_same_state_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_another_state_stops_for_good_and_the_others_go_on() {
+async fn a_diverged_node_stops_permanently_and_the_others_continue() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let broken = [1, 2, 3].into_iter().find(|number| *number != leader);
@@ -90,7 +90,7 @@ async fn a_node_with_another_state_stops_for_good_and_the_others_go_on() {
 
 /// The digest of the majority counts, not that of the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_with_another_state_stops_for_good_and_the_others_go_on() {
+async fn a_diverged_leader_stops_permanently_and_the_others_continue() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     break_state(&cluster, leader);
@@ -103,7 +103,7 @@ async fn a_leader_with_another_state_stops_for_good_and_the_others_go_on() {
 
 /// A comparison that was rejected proves nothing: any node may have got it into the log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_comparison_that_was_refused_stops_nobody() {
+async fn a_rejected_state_comparison_stops_no_node() {
     let cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     for entry in 0..ENTRIES {

@@ -1,4 +1,4 @@
-//! Nodes leave in order, are lost, and are readmitted with another key.
+//! Tests of graceful removal, removal of lost nodes, and readmission with a new key.
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ async fn must(cluster: &Cluster, through: u64, command: Command) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_leaves_hands_over_serves_no_more_and_learns_that_it_is_out() {
+async fn a_removed_leader_transfers_leadership_stops_serving_and_learns_of_its_removal() {
     let cluster = Cluster::of_three().await;
     let leaving = cluster.leader().await;
     let other = other_than(leaving);
@@ -102,7 +102,7 @@ async fn a_leader_that_leaves_hands_over_serves_no_more_and_learns_that_it_is_ou
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_node_is_taken_out_and_disturbs_nobody_when_it_comes_back() {
+async fn a_node_removed_as_lost_does_not_disrupt_the_cluster_when_it_returns() {
     let mut cluster = Cluster::of_three().await;
     let lost = 3;
     let answers = cluster.nodes[&1]
@@ -210,7 +210,7 @@ async fn a_node_with_a_replaced_key_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lead_goes_where_it_is_asked_to_and_a_demoted_leader_keeps_replicating() {
+async fn leadership_transfers_to_the_requested_node_and_a_demoted_leader_keeps_replicating() {
     let cluster = Cluster::of_three().await;
     for to in [2, 3, 1] {
         let asked = MembershipChange::Transfer(Some(NodeNumber(to)));
@@ -241,10 +241,10 @@ async fn the_lead_goes_where_it_is_asked_to_and_a_demoted_leader_keeps_replicati
     cluster.end().await;
 }
 
-/// A proof of freshness may exist that was made before F was lowered. A leader that was elected
+/// A read lease may exist from before the lease duration was lowered. A leader that was elected
 /// later does not know of it, and waits for it all the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_longer_freshness_of_before_is_waited_out_by_a_leader_that_comes_later() {
+async fn a_new_leader_waits_for_leases_granted_before_the_duration_was_lowered() {
     let mut cluster = Cluster::of_three().await;
     let long = cluster.bootstrap().settings;
     let shorter = Command::SetSettings(SettingsChange {
@@ -281,7 +281,7 @@ async fn a_longer_freshness_of_before_is_waited_out_by_a_leader_that_comes_later
 
 /// Only one node leaves at a time. The other waits for it, and for no other node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_removals_at_once_each_comes_to_its_end() {
+async fn two_concurrent_removals_both_complete() {
     let mut cluster = Cluster::of_three().await;
     for number in [4, 5] {
         cluster.join(number).await;

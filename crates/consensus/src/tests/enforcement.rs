@@ -14,7 +14,7 @@ use crate::{
     enforcement::{Process, Report},
 };
 
-/// A caller gets its answer when the change is enforced, however long it would have waited.
+/// A timeout that never elapses: the answer must arrive as soon as the change is enforced.
 const LONG: Duration = Duration::from_secs(3600);
 
 async fn enforced(cluster: &Cluster, asked_of: u64, revision: Revision) -> Enforcement {
@@ -29,7 +29,7 @@ async fn enforced(cluster: &Cluster, asked_of: u64, revision: Revision) -> Enfor
     enforcement
 }
 
-/// The answer without waiting.
+/// The current enforcement state, without waiting.
 async fn so_far(cluster: &Cluster, asked_of: u64, revision: Revision) -> Enforcement {
     let node = &cluster.nodes[&asked_of];
     node.enforcement(revision, Wait::Nodes, Duration::ZERO)
@@ -54,7 +54,7 @@ async fn settled(cluster: &Cluster) {
     enforced(cluster, 1, revision).await;
 }
 
-/// Makes nodes request no more proofs of freshness during the test, and lets no proof expire.
+/// Makes nodes request no more read leases during the test, and lets no lease expire.
 async fn no_more_proofs(cluster: &Cluster) {
     let outcome = cluster.command(1, tick(600_000)).await.unwrap();
     outcome.verdict.unwrap();
@@ -71,7 +71,7 @@ fn another_than(number: u64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_in_force_was_applied_by_everybody_whichever_node_is_asked() {
+async fn any_node_reports_enforcement_only_after_all_nodes_applied_the_change() {
     let cluster = Cluster::of_three().await;
     settled(&cluster).await;
     for through in [1, 2, 3] {
@@ -91,7 +91,7 @@ async fn what_is_in_force_was_applied_by_everybody_whichever_node_is_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_cut_off_is_waited_out_until_it_serves_no_more() {
+async fn enforcement_waits_for_a_partitioned_nodes_lease_to_expire() {
     let cluster = Cluster::of_three().await;
     settled(&cluster).await;
     let leader = cluster.leader().await;
@@ -122,7 +122,7 @@ async fn a_node_that_is_cut_off_is_waited_out_until_it_serves_no_more() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_leader_waits_out_the_one_that_was_lost() {
+async fn a_new_leader_waits_for_the_lost_leaders_lease_to_expire() {
     let cluster = Cluster::of_three().await;
     settled(&cluster).await;
     let lost = cluster.leader().await;
@@ -136,7 +136,7 @@ async fn the_next_leader_waits_out_the_one_that_was_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_started_again_is_not_waited_out() {
+async fn enforcement_does_not_wait_for_a_restarted_nodes_old_lease() {
     let mut cluster = Cluster::of_three().await;
     settled(&cluster).await;
     let leader = cluster.leader().await;
@@ -145,7 +145,7 @@ async fn a_node_that_was_started_again_is_not_waited_out() {
     let revision = cluster.add_owner(leader, "meanwhile").await;
     cluster.start(restarted).await;
     let enforcement = enforced(&cluster, leader, revision).await;
-    // On a slow machine its proof may have expired before the restart was complete.
+    // On a slow machine its lease may have expired before the restart was complete.
     if !enforcement.waited_out.is_empty() {
         assert_eq!(enforcement.waited_out, [NodeNumber(restarted)]);
     }
@@ -156,7 +156,7 @@ async fn a_node_that_was_started_again_is_not_waited_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_waits_for_a_node_that_gave_its_proofs_back() {
+async fn a_node_that_released_its_leases_does_not_delay_enforcement() {
     let mut cluster = Cluster::of_three().await;
     settled(&cluster).await;
     let leader = cluster.leader().await;
@@ -181,7 +181,7 @@ async fn nobody_waits_for_a_node_that_gave_its_proofs_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_leaves_in_order_makes_nobody_wait() {
+async fn a_graceful_leader_shutdown_does_not_delay_enforcement() {
     let mut cluster = Cluster::of_three().await;
     settled(&cluster).await;
     let leaves = cluster.leader().await;
@@ -196,7 +196,7 @@ async fn a_leader_that_leaves_in_order_makes_nobody_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_never_committed_is_never_said_to_be_in_force() {
+async fn an_uncommitted_revision_is_never_reported_as_enforced() {
     let cluster = Cluster::of_three().await;
     settled(&cluster).await;
     let leader = cluster.leader().await;
@@ -223,7 +223,7 @@ async fn what_was_never_committed_is_never_said_to_be_in_force() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_say_at_once_what_is_waited_for_and_not_with_their_next_proof() {
+async fn followers_report_awaited_changes_without_waiting_for_a_lease_renewal() {
     let cluster = Cluster::of_three().await;
     settled(&cluster).await;
     no_more_proofs(&cluster).await;
@@ -234,10 +234,10 @@ async fn followers_say_at_once_what_is_waited_for_and_not_with_their_next_proof(
     cluster.end().await;
 }
 
-/// Proofs of freshness go only to the latest process of a node, and an attacker with a stolen key
-/// can claim to be later than any.
+/// Read leases go only to the latest process of a node, and an attacker with a stolen key can claim
+/// to be later than any.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_thief_said_does_not_keep_out_the_node_that_has_a_new_key() {
+async fn reports_sent_with_a_stolen_key_do_not_lock_out_the_rekeyed_node() {
     let mut cluster = Cluster::of_three().await;
     settled(&cluster).await;
     let leader = cluster.leader().await;
@@ -272,7 +272,7 @@ async fn what_a_thief_said_does_not_keep_out_the_node_that_has_a_new_key() {
 
 /// The time that a leader waits for lost nodes begins when it starts to lead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_keeps_its_table_before_anybody_asks_it_for_a_proof() {
+async fn a_leader_starts_its_ledger_before_the_first_lease_request() {
     let cluster = Cluster::of_three().await;
     settled(&cluster).await;
     no_more_proofs(&cluster).await;
@@ -295,7 +295,7 @@ async fn a_leader_keeps_its_table_before_anybody_asks_it_for_a_proof() {
 
 /// Verifiers rely on a node's answers for longer than the node itself can serve.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn verifiers_of_a_node_that_is_gone_are_waited_for_after_it() {
+async fn verifiers_of_a_dead_node_are_awaited_beyond_its_lease() {
     let cluster = Cluster::of_three().await;
     let longer = Command::SetSettings(SettingsChange {
         v_max_ms: Some(60_000),

@@ -6,7 +6,7 @@ use super::cluster::{Cluster, PATIENCE, eventually, owner};
 use crate::{Consensus, StartError, peers::tls::PeerIdentity};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_node_leads_when_the_leader_ends() {
+async fn another_node_is_elected_when_the_leader_stops() {
     let mut cluster = Cluster::of_three().await;
     cluster.add_owner(1, "before").await;
     let leader = cluster.leader().await;
@@ -109,7 +109,7 @@ async fn a_leader_is_elected_again_after_a_transfer_that_nobody_can_complete() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_without_a_quorum_is_never_called_undone() {
+async fn a_command_without_a_quorum_fails_as_unknown_or_unavailable() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     for number in [1, 2, 3].into_iter().filter(|number| *number != leader) {
@@ -139,7 +139,7 @@ async fn a_node_with_another_key_than_its_peers_know_does_not_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_finds_back_although_who_leads_now_came_while_it_was_away() {
+async fn a_node_rejoins_under_a_leader_that_was_added_while_it_was_down() {
     let mut cluster = Cluster::of_three().await;
     cluster.caught_up(3).await;
     cluster.stop(3).await;

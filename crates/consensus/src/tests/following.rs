@@ -1,14 +1,14 @@
-//! A follower of the events gets every step, or learns that it missed some.
+//! Tests that an event subscriber gets every change, or learns that it missed some.
 
 use super::cluster::{Cluster, KEPT_STEPS};
 use crate::{Missed, Step};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_follower_learns_how_many_steps_it_missed_and_continues() {
+async fn a_slow_subscriber_learns_how_many_events_it_missed_and_continues() {
     let cluster = Cluster::bootstrapped().await;
     let mut slow = cluster.nodes[&1].events();
     let mut last = cluster.add_owner(1, "first").await;
-    // More steps than are kept for a slow follower.
+    // Produce more events than are buffered for a slow subscriber.
     for number in 0..=KEPT_STEPS {
         last = cluster.add_owner(1, &format!("owner-{number}")).await;
     }

@@ -1,4 +1,4 @@
-//! A node reports how old its state can be, and reports nothing that it cannot prove.
+//! Tests of read leases: a node claims that its state is fresh only when a quorum has confirmed it.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn is_fresh(view: &View) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn voters_and_learners_prove_that_they_are_fresh() {
+async fn voters_and_learners_obtain_read_leases() {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.join(2).await;
     for number in [1, 2] {
@@ -54,7 +54,7 @@ async fn a_node_that_is_cut_off_goes_stale_and_is_fresh_again_when_healed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_a_quorum_proves_nothing() {
+async fn a_leader_without_a_quorum_gets_no_read_lease() {
     let cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let node = cluster.nodes[&leader].clone();
@@ -69,7 +69,7 @@ async fn a_leader_without_a_quorum_proves_nothing() {
 /// A leader whose process was paused does not notice that it no longer leads, and earlier answers
 /// are still in its buffers. They are valid only for the time at which they were sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_that_come_late_confirm_no_leader() {
+async fn delayed_responses_do_not_confirm_a_deposed_leader() {
     let cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let [one, other] = [1, 2, 3]
@@ -133,7 +133,7 @@ async fn answers_that_come_late_confirm_no_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proof_that_is_asked_for_begins_after_the_question() {
+async fn a_requested_lease_starts_after_the_request() {
     let cluster = Cluster::of_three().await;
     for number in [1, 2, 3] {
         let node = &cluster.nodes[&number];
@@ -150,7 +150,7 @@ async fn a_proof_that_is_asked_for_begins_after_the_question() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proved_node_knows_all_that_was_answered_before() {
+async fn a_node_with_a_new_lease_sees_all_acknowledged_writes() {
     let cluster = Cluster::of_three().await;
     for round in 0..20 {
         let name = format!("owner-{round}");
@@ -180,7 +180,7 @@ pub(super) fn tick(tick_ms: u64) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_tick_that_was_shortened_does_not_wait_for_the_long_one() {
+async fn a_shortened_renewal_interval_takes_effect_immediately() {
     let cluster = Cluster::bootstrapped().await;
     let node = &cluster.nodes[&1];
     let proved = &node.inner.prover.proved;

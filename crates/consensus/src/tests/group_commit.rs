@@ -60,7 +60,7 @@ async fn forwarding_in_groups() -> Cluster {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_command_of_a_forwarded_group_gets_its_own_outcome() {
     let cluster = forwarding_in_groups().await;
-    // A rejection waits for a proof of freshness, so the answers come in another order.
+    // A rejection waits for a read lease, so the answers come in another order.
     let names: Vec<String> = (0..200)
         .map(|number| match number % 3 {
             0 => "taken".to_owned(),

@@ -69,7 +69,7 @@ async fn a_cluster_is_created_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_is_taken_by_any_node_and_can_be_read_there() {
+async fn any_node_accepts_a_command_and_reads_its_own_write() {
     let cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     for number in [1, 2, 3] {
@@ -146,7 +146,7 @@ async fn only_admitted_learners_that_caught_up_become_voters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_of_the_events_see_each_step_in_order() {
+async fn event_subscribers_see_each_change_in_order() {
     let cluster = Cluster::bootstrapped().await;
     let node = &cluster.nodes[&1];
     let mut events = node.events();

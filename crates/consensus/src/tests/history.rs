@@ -1,4 +1,4 @@
-//! The history shows each command, its actor and its outcome, and stays within its bounds.
+//! The audit log shows each command, its actor and its outcome, and stays within its bounds.
 
 use std::time::Duration;
 
@@ -138,7 +138,7 @@ async fn entries_show_the_actor_the_command_and_its_outcome() {
     };
     assert_eq!(entries_of(&cluster, 2, after).await, []);
 
-    // The history is on the disk, and the same on every node.
+    // The audit log is on the disk, and the same on every node.
     cluster.caught_up(1).await;
     assert_eq!(
         entries_of(&cluster, 1, by_actor("operator:root")).await,
@@ -156,7 +156,7 @@ async fn entries_show_the_actor_the_command_and_its_outcome() {
 /// A request that is sent again gets the answer of the first time. It leaves no second entry,
 /// unless the copy was appended before the outcome was known. Such an entry is marked as a copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_is_sent_again_is_shown_as_such() {
+async fn a_retried_request_is_marked_as_a_duplicate() {
     let cluster = Cluster::bootstrapped().await;
     let proposal = cluster.proposal(owner("alice"));
     let first = cluster.nodes[&1].propose(proposal.clone(), PATIENCE).await;
@@ -172,7 +172,7 @@ async fn a_request_that_is_sent_again_is_shown_as_such() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_comes_by_a_snapshot_has_the_history_of_before() {
+async fn a_node_that_joins_by_snapshot_receives_the_audit_log() {
     let mut cluster = Cluster::with_compaction(Compaction {
         entries_per_snapshot: 50,
         entries_kept: 5,
@@ -200,7 +200,7 @@ async fn a_node_that_comes_by_a_snapshot_has_the_history_of_before() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_oldest_go_when_there_is_too_much_and_refusals_push_out_refusals_only() {
+async fn the_size_limit_evicts_oldest_first_and_rejections_evict_only_rejections() {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.history.bytes = 16 << 10;
     cluster.stop(1).await;
@@ -225,7 +225,7 @@ async fn the_oldest_go_when_there_is_too_much_and_refusals_push_out_refusals_onl
 /// A node that an attacker controls can forward any number of commands in any name. Its entries
 /// displace only entries that came through the same node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_through_one_node_pushes_out_its_own() {
+async fn a_flood_through_one_node_evicts_only_that_nodes_entries() {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.history.bytes = 16 << 10;
     cluster.stop(1).await;
@@ -271,7 +271,7 @@ async fn a_flood_through_one_node_pushes_out_its_own() {
 
 /// The progress of a joining node is measured against all rows that are sent to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_rows_of_a_snapshot_are_the_states_and_the_historys() {
+async fn a_snapshots_row_count_covers_the_state_and_the_audit_log() {
     let cluster = Cluster::bootstrapped().await;
     for entry in 0..50 {
         cluster.add_owner(1, &format!("owner-{entry}")).await;
@@ -300,7 +300,7 @@ async fn the_rows_of_a_snapshot_are_the_states_and_the_historys() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_too_old_goes() {
+async fn entries_past_the_retention_age_are_removed() {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.add_owner(1, "early").await;
     cluster.history.age = Duration::from_secs(60);
@@ -317,9 +317,9 @@ async fn what_is_too_old_goes() {
     cluster.end().await;
 }
 
-/// The history is not part of the state that is compared.
+/// The audit log is not part of the state that is compared.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_keep_different_amounts_have_the_same_state() {
+async fn different_audit_log_retention_does_not_change_the_state_digest() {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.history = HistoryBounds {
         bytes: 2 << 10,
@@ -379,7 +379,7 @@ async fn a_removal_names_the_node_and_its_key() {
 
 /// An endless read does not keep a node from stopping, and later reads get an error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stops_ends_its_readers() {
+async fn shutdown_interrupts_audit_log_reads() {
     let cluster = Cluster::bootstrapped().await;
     let node = cluster.nodes[&1].clone();
     let readers = node.inner.readers.clone();

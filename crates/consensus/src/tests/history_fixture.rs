@@ -1,5 +1,5 @@
-//! A history on a disk of its own, without a log, for tests. Entries are written by a [`Writer`],
-//! and nothing else is.
+//! An audit log on a disk of its own, without a log, for tests. Entries are written by a
+//! [`Writer`], and nothing else is.
 
 use std::cell::Cell;
 
@@ -123,7 +123,7 @@ impl TestHistory {
     /// Bytes of the entries that are on the disk.
     pub(crate) fn bytes(&self) -> u64 {
         let rows = self.store.scan(TABLE).map(Result::unwrap);
-        // The row with the amount of a part has a shorter key.
+        // The row with the amount of a partition has a shorter key.
         let entries = rows.filter(|row| row.key.len() > 9);
         entries.map(|row| row.value.len() as u64).sum()
     }

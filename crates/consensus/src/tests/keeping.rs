@@ -6,8 +6,9 @@ use chancery_credential::{IssuerNumber, Revision};
 use super::cluster::{Cluster, PATIENCE};
 use crate::ProposeError;
 
-/// A node that an attacker controls could otherwise revoke the tokens of others: by a floor or an
-/// expiry that comes too early, or by retiring the issuer that another node signs with.
+/// A node that an attacker controls could otherwise revoke the tokens of others: by a
+/// garbage-collection horizon or an expiry that comes too early, or by retiring the key that
+/// another node signs with.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_does_not_lead_sends_no_maintenance_commands() {
     let cluster = Cluster::of_three().await;

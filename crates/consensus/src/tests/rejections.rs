@@ -36,7 +36,7 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_of_rejections_leaves_the_log_as_it_was() {
+async fn rejected_commands_append_nothing_to_the_log() {
     let cluster = Cluster::of_three().await;
     cluster.add_owner(1, "alice").await;
     let leader = cluster.leader().await;
@@ -106,7 +106,7 @@ async fn a_late_copy_of_a_rejected_request_is_rejected() {
     let kept = cluster.nodes[&leader].read_state(|state| state.is_suspended(&subject));
     assert!(kept, "nothing undid the suspension");
 
-    // A new request is judged anew.
+    // A new request id is evaluated afresh.
     let resume = cluster.command(3, Command::Resume(subject)).await.unwrap();
     assert_eq!(resume.verdict, Ok(Answer::MayMintAnew(true)));
     cluster.end().await;
@@ -176,7 +176,7 @@ async fn a_retry_that_was_rejected_is_rejected_by_the_next_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_cut_off_rejects_nothing_by_what_it_knows() {
+async fn a_partitioned_leader_does_not_reject_commands_from_stale_state() {
     let cluster = Cluster::of_three().await;
     cluster.add_owner(1, "alice").await;
     let old = cluster.leader().await;

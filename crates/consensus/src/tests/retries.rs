@@ -1,5 +1,5 @@
-//! One request is carried out once, however often and by whichever way it arrives, and every copy
-//! gets the outcome of the first.
+//! One request is applied once, however often and by whichever way it arrives, and every copy gets
+//! the outcome of the first.
 
 use std::time::Duration;
 
@@ -38,7 +38,8 @@ impl Cluster {
         insist(&self.nodes[&number], proposal).await
     }
 
-    /// Does the same on a task of its own.
+    /// Sends a request through node `number` on a separate task, and retries until its outcome is
+    /// known.
     fn send(&self, number: u64, proposal: &Proposal) -> JoinHandle<Outcome> {
         let (node, proposal) = (self.nodes[&number].clone(), proposal.clone());
         tokio::spawn(async move { insist(&node, &proposal).await })
@@ -142,9 +143,9 @@ async fn a_resume_that_was_held_up_for_too_long_is_refused() {
 /// What happened to the first attempt.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum First {
-    /// Carried out through the leader; its answer was lost.
+    /// Applied through the leader; its answer was lost.
     LostAtTheLeader,
-    /// Carried out through a follower; its answer was lost.
+    /// Applied through a follower; its answer was lost.
     LostOnTheWay,
     /// Held up in a node that is cut off until the end.
     HeldUp,
@@ -258,7 +259,7 @@ async fn however_a_request_arrives_it_is_carried_out_once() {
 /// Copies are sent through every node at once, while the leader changes. The first copy to arrive
 /// counts, and all get its outcome.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copies_on_their_way_while_the_lead_moves_are_one_request() {
+async fn concurrent_retries_during_a_leader_change_are_applied_once() {
     let cluster = Cluster::of_three().await;
     for round in 0..5 {
         let name = format!("owner-{round}");

@@ -34,7 +34,7 @@ async fn must(cluster: &Cluster, through: u64, command: Command) {
 
 /// A holder of a member's peer key can send requests to the leader, as every node does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_changes_nothing_that_no_command_asks_for() {
+async fn a_peer_cannot_change_the_membership_without_an_admin_command() {
     let mut cluster = Cluster::of_three().await;
     cluster.join(4).await;
     let leader = cluster.leader().await;
@@ -50,7 +50,7 @@ async fn a_member_changes_nothing_that_no_command_asks_for() {
         MembershipChange::Demote(NodeNumber(other)),
         MembershipChange::Demote(NodeNumber(leader)),
         MembershipChange::Remove(NodeNumber(other), Departure::Graceful),
-        // The node is barred, but no command requests its removal.
+        // The node is quarantined, but no command requests its removal.
         MembershipChange::Remove(NodeNumber(other), Departure::Compromised),
         MembershipChange::Transfer(None),
     ] {
@@ -75,7 +75,7 @@ async fn a_member_changes_nothing_that_no_command_asks_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_for_a_leader_allows_one_transfer() {
+async fn a_transfer_command_authorizes_only_one_transfer() {
     let cluster = Cluster::of_three().await;
     let first = cluster.leader().await;
     let all = [1, 2, 3];
@@ -119,7 +119,7 @@ async fn a_request_for_a_leader_allows_one_transfer() {
 /// The leader is lost between the two steps of a change. Without help, both sets of voters would
 /// decide together until another change is requested.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_lost_leader_began_is_ended_by_the_next() {
+async fn the_next_leader_completes_an_interrupted_membership_change() {
     let mut cluster = Cluster::of_three().await;
     cluster.join(4).await;
     let old = cluster.leader().await;
@@ -171,7 +171,7 @@ async fn what_a_lost_leader_began_is_ended_by_the_next() {
 /// Node 2 needs node 1's answer to return with its new key, and that answer needs the vote of node
 /// 2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_voters_neither_gets_another_key_before_the_other_decides_alone() {
+async fn with_two_voters_replacing_a_key_requires_demoting_the_node_first() {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.join(2).await;
     cluster.promote(2).await;

@@ -7,7 +7,7 @@ use super::cluster::{Cluster, PATIENCE, eventually, owner};
 use crate::{Clocks, SystemClocks};
 
 impl Cluster {
-    /// Loses all large packets of the leader from here on, with one of them on its way.
+    /// Loses all large packets of the leader from here on, with one of them in flight.
     async fn lose_large_entries_of(&self, leader: u64) {
         for number in self.nodes.keys().filter(|number| **number != leader) {
             self.board.narrow(leader, *number);
@@ -52,7 +52,7 @@ async fn a_leader_whose_large_packets_are_lost_lets_another_lead() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_nothing_can_be_stopped_no_node_is_fresh() {
+async fn no_node_gets_a_lease_while_revocations_cannot_commit() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let others: Vec<u64> = cluster.nodes.keys().copied().collect();

@@ -38,7 +38,8 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for OnDisk {
         let view = Arc::new(View::new(lineage));
         let published = Arc::new(Published::new(view, Vec::new(), 16));
         let (hold, _released) = pair();
-        // The suite applies entries that no log holds, and purges what no state does.
+        // The suite applies entries that are not in the log, and purges entries that were never
+        // applied.
         let machine = StateMachine::new(
             published,
             state,
@@ -64,6 +65,6 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for OnDisk {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_stores_keep_what_openraft_demands() {
+async fn the_stores_pass_openrafts_storage_suite() {
     Suite::test_all(OnDisk).await.unwrap();
 }

@@ -285,7 +285,7 @@ async fn a_node_acts_in_its_own_name_and_through_itself_only() {
     cluster.end().await;
 }
 
-/// A vote of a future term, as of its elected leader.
+/// A committed vote for `node` in a future term.
 fn elected(node: u64) -> chancery_wire::log::Vote {
     chancery_wire::log::Vote {
         leader: Some(chancery_wire::log::LeaderId { term: 99, node }),
@@ -463,10 +463,10 @@ async fn unfinished_handshakes_hold_up_no_other_peer() {
     cluster.end().await;
 }
 
-/// All resources that it holds of a node (streams, messages half sent, the permit to send a
-/// snapshot) are freed.
+/// Closing the connection frees everything that the peer holds: streams, partial messages and the
+/// snapshot permit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_was_removed_is_hung_up_on() {
+async fn a_removed_peer_is_disconnected() {
     let mut cluster = Cluster::of_three().await;
     let through = cluster.leader_among(3).await;
     cluster.stop(3).await;
@@ -505,7 +505,7 @@ async fn connect_from(host: u8, to: &str) -> tokio::net::TcpStream {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_of_handshakes_ends_none_of_another_address() {
+async fn a_handshake_flood_evicts_no_handshake_from_another_address() {
     let cluster = Cluster::bootstrapped().await;
     let address = cluster.machines[&1].address.clone();
     loop {
@@ -531,7 +531,7 @@ async fn a_flood_of_handshakes_ends_none_of_another_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_in_the_name_of_another_node_or_beyond_the_limit_is_refused_whole() {
+async fn a_forwarded_batch_that_is_spoofed_or_too_large_is_refused_entirely() {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.join(2).await;
     let mut client = connect(&cluster, &cluster.machines[&2].key, 1).await;

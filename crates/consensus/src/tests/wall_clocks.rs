@@ -1,4 +1,5 @@
-//! Wall clocks that are wrong: which time counts, and that every stop is carried out.
+//! Tests with skewed wall clocks: which time is used, and that suspensions and revocations still
+//! succeed.
 
 use chancery_authority::{Answer, Command, Reason};
 use chancery_credential::{NodeNumber, Subject};
@@ -8,7 +9,7 @@ use crate::{Clocks, MembershipChange, SystemClocks};
 
 const AHEAD_MS: u64 = 3_600_000;
 
-/// Waits until the node cannot prove itself fresh, and returns its reason.
+/// Waits until the node cannot obtain a read lease, and returns its reason.
 async fn unproved(cluster: &Cluster, number: u64) -> String {
     let node = &cluster.nodes[&number];
     eventually("stale", async || {
@@ -80,7 +81,7 @@ async fn a_follower_whose_clock_is_off_reports_that_and_stops_serving() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_clocks_that_differ_the_earlier_one_stamps() {
+async fn the_earlier_of_two_differing_clocks_stamps_commands() {
     let mut cluster = Cluster::of_three().await;
     cluster.add_owner(1, "before").await;
     let leader = cluster.leader().await;
@@ -103,7 +104,7 @@ async fn of_two_clocks_that_differ_the_earlier_one_stamps() {
 
 /// All clocks were an hour ahead and are right again. Log time does not go back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_stop_is_refused_for_a_time_whatever_all_clocks_said() {
+async fn suspensions_succeed_after_all_clocks_were_wrong() {
     let cluster = Cluster::of_three().await;
     cluster.add_owner(1, "payments").await;
     let all = || cluster.machines.values();
@@ -135,7 +136,7 @@ async fn no_stop_is_refused_for_a_time_whatever_all_clocks_said() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_three_clocks_that_all_differ_the_middle_one_serves_and_stops_go_on() {
+async fn with_three_differing_clocks_the_median_node_serves_and_suspensions_succeed() {
     let cluster = Cluster::of_three().await;
     cluster.add_owner(1, "payments").await;
     cluster.machines[&2].clocks.set_ahead(3_000);

@@ -27,7 +27,7 @@ pub use read::TransparencyLog;
 
 use crate::history::HistoryEntry;
 
-/// The table in the state's database. Only the history's has a higher number.
+/// The table in the state's database. Only the audit log's has a higher number.
 pub(crate) const TABLE: u8 = u8::MAX - 1;
 
 /// The key of a head.
@@ -54,7 +54,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// # Errors
-    /// The disk's, or a tree that lacks a part.
+    /// A disk I/O error, or the stored tree is incomplete.
     pub(crate) fn new(store: StateStore) -> io::Result<Self> {
         let frontier = Mutex::new(TransparencyLog::over(store.clone()).frontier()?);
         Ok(Self { store, frontier })
@@ -85,7 +85,7 @@ impl Writer {
             let Command::NoteRecords(head) = &entry.command else {
                 continue;
             };
-            // A request that was sent again is answered, and notes nothing.
+            // Rejected commands and duplicates of an earlier request add no leaf.
             if entry.verdict.is_err() || entry.decided_at != entry.revision {
                 continue;
             }
@@ -104,7 +104,7 @@ impl Writer {
     }
 }
 
-/// A head as the tree has it, the same on every node.
+/// Converts an issuance log head to a leaf of the tree. The result is the same on every node.
 fn head_of(entry: &HistoryEntry, head: &RecordsHead) -> Head {
     Head {
         node: head.node.0,

@@ -11,7 +11,7 @@ use super::{TABLE, head_key, node_key, root_key};
 /// Heads of a node that are read at once.
 const READ_AT_ONCE: usize = 256;
 
-/// The tree over the heads of all nodes' records, on this node's disk.
+/// The Merkle tree over the heads of all nodes' issuance logs, on this node's disk.
 #[derive(Clone)]
 pub struct TransparencyLog {
     store: StateStore,
@@ -25,17 +25,18 @@ impl TransparencyLog {
     /// How many heads there are.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk I/O error.
     pub fn size(&self) -> io::Result<u64> {
         let all = (head_key(0), root_key(0, 0));
         let last = self.store.last(TABLE, &all.0, &all.1, 1, 1)?;
         Ok(last.first().map_or(0, |row| index(&row.key) + 1))
     }
 
-    /// The heads that a node noted, the newest first, with their places: until `each` returns false.
+    /// Calls `each` with the index and value of each head that `node` committed, newest first,
+    /// until it returns false.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk I/O error.
     pub fn heads_of(
         &self,
         node: NodeNumber,
@@ -61,10 +62,10 @@ impl TransparencyLog {
         }
     }
 
-    /// A head as the tree has it.
+    /// The JSON text of the leaf at `index`.
     ///
     /// # Errors
-    /// The disk's, or there is none at this place.
+    /// A disk I/O error, or there is no leaf at that index.
     pub fn text(&self, index: u64) -> io::Result<String> {
         let leaf = self.leaf(index)?;
         String::from_utf8(leaf.into()).map_err(|_| missing(0, index))
@@ -83,7 +84,7 @@ impl TransparencyLog {
     /// computed from these.
     ///
     /// # Errors
-    /// The disk's, or the log is too short to have this subtree.
+    /// A disk I/O error, or the log is too short to have this subtree.
     pub fn subtree(&self, level: u32, index: u64) -> io::Result<Hash> {
         if level == 0 {
             return Ok(leaf_hash(&self.leaf(index)?));

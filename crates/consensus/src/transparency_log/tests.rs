@@ -32,7 +32,7 @@ fn noted(history: &TestHistory, node: u64, records: u64) -> HistoryEntry {
 }
 
 #[test]
-fn a_tree_grows_by_what_was_noted_and_by_nothing_else() {
+fn only_accepted_issuance_log_heads_extend_the_tree() {
     let history = TestHistory::within(HistoryBounds::default());
     let tree = TransparencyLog::over(history.store.clone());
     let subtree = |level, index| tree.subtree(level, index);
@@ -47,7 +47,7 @@ fn a_tree_grows_by_what_was_noted_and_by_nothing_else() {
         let other = history.by_root(1, 10);
         let batch = [again, other, noted(&history, 1 + records % 2, records)];
         history.write(writer.rows(&batch));
-        // As after a restart, every now and then.
+        // Recreate the writer periodically, to simulate a restart.
         if records % 3 == 0 {
             writer = Writer::new(history.store.clone()).unwrap();
         }

@@ -120,7 +120,7 @@ impl RevocationFeed {
         found.is_none_or(|found| !found.is_empty())
     }
 
-    /// A page of everything in force: the first, or the one after a place.
+    /// A page of the full revocation state: the first, or the one after a cursor.
     async fn list_in_force(
         &self,
         within: Option<(ConsistencyToken, ViewCursor)>,
@@ -155,7 +155,7 @@ impl RevocationFeed {
     }
 }
 
-/// A consistency token, alone or with a place after it: `~i<number>`, `~w<subject in hex>` or
+/// A consistency token, alone or with a cursor after it: `~i<number>`, `~w<subject in hex>` or
 /// `~t<token id>`. It needs no escapes in a URL.
 impl fmt::Display for Since {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -216,7 +216,7 @@ mod tests {
     };
 
     #[test]
-    fn a_place_is_read_as_it_is_written_and_fits_a_url() {
+    fn a_cursor_round_trips_and_is_url_safe() {
         let agent = "spiffe://example.org/team/a".parse().unwrap();
         let id = TokenId::new(IssuerNumber(3), [0xff; 12]);
         for since in [
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_no_valid_since() {
+    fn malformed_since_values_are_rejected() {
         for place in ["~", "~i", "~ix", "~wzz", "~w00", "~t", "~x1", "~i1~i2"] {
             let text = format!("{TOKEN}{place}");
             assert_eq!(text.parse::<Since>(), Err(InvalidSince), "{text}");

@@ -51,7 +51,7 @@ impl Default for Recent {
 }
 
 impl Recent {
-    /// With bounds of its own.
+    /// Creates an empty buffer with custom limits.
     pub(crate) fn with_limits(max_changes: usize, max_bytes: usize) -> Self {
         Self {
             ring: RwLock::default(),
@@ -120,7 +120,7 @@ impl Consumer for Recent {
             })
             .collect();
         if events.contains(&Event::TimeWentBack) {
-            // A follower that was sent the former time has to begin again.
+            // Log time went back, so watchers that received the earlier value must resynchronize.
             *self.ring.write() = Ring::beginning_at(revision);
             return;
         }
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changed_is_found_between_two_revisions() {
+    fn changes_between_two_revisions_are_returned() {
         let recent = Recent::default();
         for (revision, changes) in [(3, 1), (5, 2), (6, 0), (9, 1)] {
             changed(&recent, revision, changes);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn another_state_begins_anew() {
+    fn replacing_the_state_clears_the_recent_changes() {
         let recent = Recent::default();
         changed(&recent, 3, 1);
         let mut state = State::default();

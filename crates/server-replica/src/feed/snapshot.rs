@@ -6,11 +6,11 @@ use chancery_revocation::Change;
 
 use crate::feed::recent::weight_of;
 
-/// A part of what is in force.
+/// One part of a snapshot of the revocation state.
 #[derive(Debug)]
 pub(super) struct Part {
     pub changes: Vec<Change>,
-    /// The place after which the next part begins; `None` after the last part.
+    /// The cursor after which the next part begins; `None` after the last part.
     pub place: Option<ViewCursor>,
     /// The revision of the state that the part was read from, which can be ahead of what readers
     /// see.
@@ -18,8 +18,8 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// The part after a place, or the first one, of about `weight` bytes. No entry is applied while
-    /// it is read.
+    /// The part after a cursor, or the first one, of about `weight` bytes. No entry is applied
+    /// while it is read.
     pub(super) fn of(state: &State, after: Option<&ViewCursor>, weight: usize) -> Self {
         let revision = state.revision();
         let mut taken = 0;

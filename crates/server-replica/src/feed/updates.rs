@@ -11,11 +11,11 @@
 //! Nothing is copied ahead of the reader: a watcher takes the memory of one part, however large the
 //! view is and however slowly the watcher reads.
 //!
-//! The state moves on between the parts. What was dropped meanwhile (the revoked ids of an issuer
-//! that was revoked or expired, a watermark under a floor) is in none of the later ones, so the
-//! snapshot ends only after the changes up to the state of its last part. Applied in the order in
-//! which they were sent, the parts and these changes give exactly that state. A change that is sent
-//! twice has no effect the second time.
+//! The state moves on between the parts. What was dropped meanwhile (the revoked ids of a signing
+//! key that was revoked or expired, a watermark under the garbage-collection horizon) is in none of
+//! the later ones, so the snapshot ends only after the changes up to the state of its last part.
+//! Applied in the order in which they were sent, the parts and these changes give exactly that
+//! state. A change that is sent twice has no effect the second time.
 
 use std::{collections::VecDeque, future::Future, sync::Arc};
 
@@ -28,7 +28,7 @@ use tonic::Status;
 use super::snapshot::Part;
 use crate::feed::recent::{ChangedAt, Recent};
 
-/// About the most bytes that are read at a time, of what is in force and of changes.
+/// The approximate size limit of one read of the state or of changes.
 const PART_BYTES: usize = 64 * 1024;
 
 /// The node that a feed reads from.
@@ -39,7 +39,7 @@ pub(super) trait Source {
     /// The latest changes.
     fn recent(&self) -> &Recent;
 
-    /// A part of what is in force. Waits for a turn of the watcher first.
+    /// Reads a part of the revocation state, once the scheduler gives this watcher its turn.
     fn part(&self, after: Option<&ViewCursor>, weight: usize) -> impl Future<Output = Part> + Send;
 
     /// Resolves when readers see a later revision.
@@ -107,7 +107,7 @@ enum Stage {
     },
     /// A snapshot is being sent.
     Snapshot {
-        /// The place that was reached; `None` before the first part.
+        /// The cursor that was reached; `None` before the first part.
         place: Option<ViewCursor>,
         /// The changes up to here were sent, or are in every part.
         at: Revision,
@@ -265,6 +265,6 @@ impl<S: Source> Feed<S> {
     }
 }
 
-// The simulator includes this file by its path, and finds the tests only by theirs.
+// The simulator includes this file with `#[path]`, so the tests need an explicit path too.
 #[cfg(test)]
 mod tests;

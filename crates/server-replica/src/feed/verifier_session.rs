@@ -30,7 +30,7 @@ use crate::{
 
 /// The time between a pong and the reading of the next ping: at most a hundred pings a second.
 const PAUSE: Duration = Duration::from_millis(10);
-/// How long to wait for a proof of freshness before looking again whether there is one.
+/// How long to wait for a read lease before looking again whether there is one.
 const PROOF_WAIT: Duration = Duration::from_secs(2);
 
 /// The session of one verifier, on the stream of its watch.
@@ -351,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_verifier_has_a_max_age_that_the_cluster_does_not_allow_now() {
+    fn the_granted_max_age_is_capped_by_the_current_settings() {
         let mut settings = Settings::new(
             "example.org".parse().expect("a trust domain"),
             "https://chancery.example.org",

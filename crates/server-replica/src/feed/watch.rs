@@ -70,8 +70,8 @@ fn may_ask(context: &RevocationFeed, requested_ms: u64) -> Result<(), Status> {
     }
 }
 
-/// The revision that a returning watcher has; `None` for one that begins, or whose state is from
-/// another lineage.
+/// The revision that a returning watcher has; `None` for one that begins, or whose state has
+/// another cluster ID.
 async fn since(context: &RevocationFeed, text: &str) -> Result<Option<Revision>, Status> {
     if text.is_empty() {
         return Ok(None);

@@ -44,8 +44,8 @@ pub(super) fn due(state: &State, times: &StepTimes, wall_ms: u64, now: BootTime)
     commands
 }
 
-/// Whether the newest epoch has run its time, by this clock and by log time, and another one is
-/// allowed: an operator may have opened some in between.
+/// Whether the newest epoch has lasted its full duration, by this clock and by log time, and
+/// another one is allowed: an operator may have opened some in between.
 fn epoch_is_due(
     state: &State,
     settings: &Settings,
@@ -95,7 +95,7 @@ fn stream_grace(issuer: &IssuerRecord, state: &State) -> Duration {
     Duration::from_millis(if is_kept { LONGEST_STREAM_MS } else { 0 })
 }
 
-/// Whether an open issuer's process should have replaced it.
+/// Whether an open signing key's process should have replaced it.
 fn is_over(
     issuer: &IssuerRecord,
     state: &State,

@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
 /// How long every member has to support the next cluster version before the leader raises it by
-/// itself: until then an upgraded node can go back to its former build.
+/// itself: until then an upgraded node can go back to its previous build.
 const RAISE_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Runs maintenance until the node stops.
@@ -73,7 +73,7 @@ fn leads(consensus: &Consensus) -> bool {
     status.leader == Some(status.node)
 }
 
-/// The cluster version after the one in force, and since when every member has supported it.
+/// The cluster version after the current one, and since when every member has supported it.
 #[derive(Default)]
 struct NextVersion(Option<(u32, BootTime)>);
 
@@ -127,7 +127,7 @@ async fn send(consensus: &Consensus, command: Command) -> bool {
         actor: Actor::Node(consensus.node()),
         evidence: Evidence::Nothing,
         authorised_at: consensus.view().revision(),
-        // Programs may look for this word in the history: released nodes write it, too.
+        // Programs may look for this word in the audit log: released nodes write it, too.
         reason: "keeper".to_owned(),
         request,
         retried: false,
@@ -160,14 +160,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_is_raised_when_all_have_known_the_next_for_a_day() {
+    fn the_version_is_raised_once_all_members_have_supported_it_for_a_day() {
         let at = |hours: u64| BootTime(hours * 3_600_000_000_000);
         let mut next_version = NextVersion::default();
         assert_eq!(next_version.update(None, at(1)), None);
         assert_eq!(next_version.update(Some(2), at(2)), None);
         assert_eq!(next_version.update(Some(2), at(25)), None);
         assert_eq!(next_version.update(Some(2), at(26)), Some(2));
-        // One member went back to the former build, or was away.
+        // One member went back to the previous build, or was down.
         assert_eq!(next_version.update(None, at(27)), None);
         assert_eq!(next_version.update(Some(2), at(28)), None);
         assert_eq!(next_version.update(Some(2), at(52)), Some(2));

@@ -9,30 +9,31 @@ use chancery_authority::{Event, IssuerStanding, State};
 use chancery_credential::{EpochNumber, IssuerNumber, Revision};
 use chancery_revocation::{BootTime, Change};
 
-/// How often the revision of the view is sampled within the span after which the floor may be
-/// raised to a sample: the floor rises later by at most one part in so many, never earlier.
+/// How many times the view's revision is sampled within the delay before the garbage-collection
+/// horizon may advance to a sample. Sampling postpones that by at most this fraction of the delay,
+/// and never brings it forward.
 const SAMPLES_PER_SPAN: u32 = 64;
-/// The most samples that are kept, however the span changes.
+/// The most samples that are kept, however the delay changes.
 const MAX_SAMPLES: usize = 256;
 
 /// The times at which this process applied steps, by its monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct StepTimes {
-    /// Issuers that were retired or revoked.
+    /// Signing keys that were retired or revoked.
     closed: BTreeMap<IssuerNumber, BootTime>,
     /// The newest epoch, which supersedes all others.
     epoch: Option<(EpochNumber, BootTime)>,
-    /// The last change of the settings that shortened a span.
+    /// The last change of the settings that shortened a duration.
     former: Option<(Revision, BootTime)>,
     /// Samples of the last revision that had changed the view.
     views: VecDeque<(Revision, BootTime)>,
     leaps: LogTimeLeaps,
 }
 
-/// How long instances are kept after log time has leapt. It does when machines were asleep or paused,
-/// and when the nodes were apart. Instances that could not call meanwhile get that long to do it.
+/// How long expired instances are kept after log time jumps forward, as it does after a suspend, a
+/// pause or a partition. Instances that could not call in the meantime get this long to renew.
 const KEPT_AFTER_LEAP: Duration = Duration::from_secs(10 * 60);
-/// What log time advances at most between two samples, unless it leaps.
+/// An advance of log time by more than this between two samples counts as a jump.
 const LEAP_MS: u64 = 30_000;
 
 /// Notices when log time leaps.
@@ -93,7 +94,7 @@ impl StepTimes {
         }
     }
 
-    /// Records the last change of the settings that shortened a span, and samples the view, if
+    /// Records the last change of the settings that shortened a duration, and samples the view, if
     /// it has changed and the last sample is old enough. `now` is read after the state.
     pub(super) fn sample(&mut self, state: &State, now: BootTime) {
         self.leaps.sample(state.log_time_ms(), now);
@@ -116,7 +117,8 @@ impl StepTimes {
         }
     }
 
-    /// Whether instances that have ended by the log time `log_ms` had the time to call.
+    /// Whether instances that expired by log time `log_ms` may be dropped, because they had time to
+    /// renew since the last jump.
     pub(super) fn may_end_instances(&self, log_ms: u64, now: BootTime) -> bool {
         let even = |since| passed(since, KEPT_AFTER_LEAP, now);
         !self.leaps.is_leap(log_ms) && self.leaps.even_since.is_some_and(even)
@@ -150,7 +152,7 @@ impl StepTimes {
         newer.is_some_and(|(_, opened)| passed(opened, span, now))
     }
 
-    /// Whether an issuer was closed at least `span` ago.
+    /// Whether a signing key was closed at least `span` ago.
     pub(super) fn was_closed(&self, issuer: IssuerNumber, span: Duration, now: BootTime) -> bool {
         let closed = self.closed.get(&issuer);
         closed.is_some_and(|closed| passed(*closed, span, now))
@@ -179,7 +181,7 @@ fn passed(since: BootTime, span: Duration, now: BootTime) -> bool {
     now.since(since).is_some_and(|passed| passed >= span)
 }
 
-/// The time after which no token that was signed before can be in force.
+/// How long it takes until every token signed so far has expired.
 pub(super) fn expiry(state: &State) -> Duration {
     Duration::from_millis(state.longest_expiry_ms())
 }

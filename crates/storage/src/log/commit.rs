@@ -36,7 +36,7 @@ pub(super) struct CommitShared {
     pub(super) failure: Failure,
     pub(super) counters: Counters,
     sync_times: Mutex<SyncTimes>,
-    /// As `work`, of a task.
+    /// Like `work`, for the async task that replaces the thread in the simulator.
     #[cfg(simulation)]
     pub(super) called: Arc<tokio::sync::Notify>,
 }
@@ -111,7 +111,7 @@ impl CommitShared {
         self.nudge();
     }
 
-    /// What waits now, for a task that must not wait for it.
+    /// Takes the next batch of queued changes without blocking.
     #[cfg(simulation)]
     pub(super) fn take_now(&self) -> Option<Drained> {
         self.drain(&mut self.book.lock())

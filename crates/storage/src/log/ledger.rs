@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_or_an_overwritten_entry_is_the_callers_fault_and_changes_nothing() {
+    fn a_gap_or_overlap_in_appended_entries_is_rejected_without_changes() {
         let mut ledger = Ledger::new(0, 0, None);
         ledger.append(&entries(5..8, 1)).unwrap();
         assert!(matches!(
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_flushed_stays_in_memory_and_what_is_goes_when_it_is_too_much() {
+    fn only_flushed_entries_are_evicted_when_the_tail_is_too_large() {
         let mut ledger = Ledger::new(0, 0, None);
         ledger.append(&entries(0..20, 1 << 20)).unwrap();
         ledger.evict(None);
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_cuts_below_the_tail_and_a_purge_beyond_the_end() {
+    fn truncation_can_reach_below_the_cached_tail_and_a_purge_beyond_the_end() {
         let mut ledger = Ledger::new(3, 10, None);
         ledger.append(&entries(10..12, 1)).unwrap();
         assert_eq!(ledger.truncate(6), 6..12);

@@ -60,8 +60,8 @@ pub(super) struct LedgerAndQueue {
     waiting: VecDeque<Waiting>,
     bytes: usize,
     committed_moved: bool,
-    /// The first index that each truncation removes which is not on the disk yet. Entries from
-    /// there on no longer count as flushed.
+    /// The first removed index of each truncation that is not on disk yet. Entries from there on no
+    /// longer count as flushed.
     cuts: VecDeque<u64>,
     /// The last handle was dropped: queued changes are written, then the thread ends.
     pub(super) closed: bool,
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_committed_never_reaches_the_disk_before_its_entries() {
+    fn the_committed_log_id_is_never_written_before_its_entries() {
         let mut book = LedgerAndQueue::new(Ledger::new(0, 0, None));
         for first in 0..3 {
             let entries = vec![Bytes::from(vec![0; BATCH_BYTES])];

@@ -77,8 +77,8 @@ impl LogStore {
     ///
     /// # Errors
     /// [`Error::SyncedWritesLost`], [`Error::Corrupt`], [`Error::DatabaseMissing`],
-    /// [`Error::AnotherNode`], [`Error::AnotherCluster`], or the disk's. A log that lost synced
-    /// writes is refused before anything on the disk is changed.
+    /// [`Error::AnotherNode`], [`Error::AnotherCluster`], or a disk I/O error. A log that lost
+    /// synced writes is refused before anything on the disk is changed.
     pub fn open(directory: &DataDirectory) -> Result<Self> {
         let path = directory.path().join(super::DIRECTORY);
         let mark = SyncedMark::open(&directory.path().join(super::SYNCED))?;
@@ -226,7 +226,7 @@ impl LogStore {
         self.handle.desk.book.lock().ledger.committed.clone()
     }
 
-    /// The vote saved last, on the disk or on its way there.
+    /// The last saved vote, which may not be on disk yet.
     pub fn vote(&self) -> Option<Bytes> {
         self.handle.desk.book.lock().ledger.vote.clone()
     }
@@ -263,8 +263,8 @@ impl LogStore {
     /// from the disk, which blocks the thread.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when an entry that should be there is not, [`Error::Failed`], or the
-    /// disk's.
+    /// [`Error::Corrupt`] when an entry that should be there is not, [`Error::Failed`], or a disk
+    /// I/O error.
     pub fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<(u64, Bytes)>> {
         let Handle { desk, database, .. } = &*self.handle;
         read::entries(desk, database, &range, max_bytes)

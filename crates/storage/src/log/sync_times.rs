@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-/// The recent mean covers between one and two of these.
+/// The averaging window. The recent mean covers the last one to two windows.
 const WINDOW: Duration = Duration::from_secs(15);
 
-/// The syncs of the present window and of the one before.
+/// The syncs of the current window and of the one before.
 #[derive(Default)]
 pub(super) struct SyncTimes {
     since: Option<Instant>,
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_turns_slow_and_is_mended_shows_within_half_a_minute() {
+    fn the_mean_sync_time_reflects_a_slowdown_or_recovery_within_30_seconds() {
         let (began, mut times) = (Instant::now(), SyncTimes::default());
         let mut mean_ms = |second: u64, took_ms: u64| {
             let took = Duration::from_millis(took_ms);

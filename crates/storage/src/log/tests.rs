@@ -33,7 +33,7 @@ fn disk_error() -> Error {
 }
 
 #[test]
-fn a_failed_sync_fails_what_waited_for_it_and_everything_after_for_good() {
+fn a_failed_sync_fails_all_pending_and_later_writes() {
     let written = Arc::new(AtomicUsize::new(0));
     let (go, gone) = mpsc::channel::<()>();
     let sink = Box::new({
@@ -47,7 +47,7 @@ fn a_failed_sync_fails_what_waited_for_it_and_everything_after_for_good() {
         }
     });
     let (_home, directory, log) = log_over(sink);
-    // Dropped before the log, which waits for its disk.
+    // Rebind so that the sender is dropped before the log, whose drop waits for the blocked disk.
     let go = go;
     let append = |index: u64| {
         let (on_flushed, flushed) = completion();
@@ -83,7 +83,7 @@ fn a_failed_sync_fails_what_waited_for_it_and_everything_after_for_good() {
 }
 
 #[test]
-fn a_truncation_asked_for_during_a_write_holds_against_what_is_being_written() {
+fn entries_truncated_during_their_write_do_not_count_as_flushed() {
     let (begin, begun) = mpsc::channel();
     let (go, gone) = mpsc::channel::<()>();
     let (_home, _directory, log) = log_over(Box::new(move |_, _| {
@@ -121,7 +121,7 @@ fn a_callback_that_panics_fails_storage_and_leaves_nobody_waiting() {
         Ok(())
     });
     let (_home, directory, log) = log_over(sink);
-    // Dropped before the log, which waits for its disk.
+    // Rebind so that the sender is dropped before the log, whose drop waits for the blocked disk.
     let go = go;
     let broken = Box::new(|_| panic!("a callback that breaks its promise"));
     log.append(vec![(0, Bytes::new())], Box::new(|_| {}))
@@ -140,7 +140,7 @@ fn a_callback_that_panics_fails_storage_and_leaves_nobody_waiting() {
 }
 
 #[test]
-fn a_write_that_panics_fails_what_waited_for_it() {
+fn a_panicking_write_fails_its_waiters() {
     let (_home, directory, log) = log_over(Box::new(|_, _| panic!("a bug")));
     let (on_flushed, flushed) = completion();
     log.append(vec![(0, Bytes::new())], on_flushed).unwrap();

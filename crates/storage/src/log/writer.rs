@@ -23,7 +23,7 @@ impl Writer {
         Ok(Self(Mutex::new(Some(thread))))
     }
 
-    /// Waits until all queued changes are written. The desk must be closed before.
+    /// Waits until all queued changes are written. [`CommitShared::close`] must have been called.
     pub(super) fn end(&self) {
         let Some(thread) = self.0.lock().take() else {
             return;

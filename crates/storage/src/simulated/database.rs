@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::{Crash, durable, with};
 use crate::{Error, Footprint, Marker, Result};
 
-/// As the real database has them.
+/// The same key prefixes as in the real database.
 pub(crate) const OWN: u8 = 0;
 pub(crate) const KEPT: u8 = 1;
 pub(crate) const BEYOND: u8 = 2;
@@ -24,7 +24,7 @@ pub(crate) const BEYOND: u8 = 2;
 /// What a write waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// The disk.
+    /// The write is synced to disk.
     Synced,
     /// The kernel: survives the process, not the machine.
     Written,
@@ -32,7 +32,7 @@ pub(crate) enum Durability {
     Memory,
 }
 
-/// The real databases of a directory share one.
+/// A stand-in for the block cache that a directory's real databases share.
 pub(crate) struct Cache;
 
 pub(crate) const fn block_cache() -> Cache {
@@ -103,25 +103,25 @@ fn make(table: &mut Table, batch: &WriteBatch) {
     }
 }
 
-/// What stands in a database.
+/// The content of a simulated database.
 #[derive(Default)]
 pub(crate) struct Content {
     /// What a process reads.
     now: Table,
     /// What the disk holds.
     synced: Table,
-    /// What it does not, in order, and whether the kernel has it.
+    /// The unsynced batches in order, each with whether it has reached the kernel.
     pending: Vec<(WriteBatch, bool)>,
     /// Whether the directory itself, with its tables, is on the disk.
     is_there: bool,
-    /// How many of those that are pending somebody was told of.
+    /// How many pending batches have been acknowledged as durable.
     promised: usize,
     /// How many were pending before the crash, and survived it.
     pub(super) survived: usize,
 }
 
 impl Content {
-    /// Whoever waited was told.
+    /// Records that all pending batches have been acknowledged as durable.
     pub(super) fn promise(&mut self) {
         self.promised = self.pending.len();
     }
@@ -149,7 +149,7 @@ impl Content {
         self.is_there = true;
     }
 
-    /// What a crash leaves, if anything: of what was not synced a beginning, in whole
+    /// The content that survives a crash, if any: the synced data and a prefix of the unsynced
     /// batches.
     pub(super) fn after(&self, crash: Crash, random: &mut fastrand::Rng) -> Option<Self> {
         let written = self.pending.iter().take_while(|(_, written)| *written);
@@ -163,7 +163,7 @@ impl Content {
         for (batch, _) in self.pending.iter().take(kept) {
             make(&mut synced, batch);
         }
-        // What was found after a crash is on the disk when the database is open again.
+        // Reopening a database makes everything that it recovered durable.
         Some(Self {
             now: synced.clone(),
             synced,
@@ -188,7 +188,7 @@ impl Drop for Database {
     fn drop(&mut self) {
         let is_alive = with(|disks| disks.life_of(&self.path)) == self.life;
         if self.condemned.load(Ordering::Acquire) && is_alive {
-            // It cannot fail here.
+            // Removal cannot fail on a simulated disk.
             let _ = durable::remove(&self.path);
         }
     }
@@ -218,7 +218,8 @@ impl Database {
         Ok(Self::of(Self::found(path)?, path, holds))
     }
 
-    /// Only a state with a gap is opened so, and a simulated disk leaves none.
+    /// Always fails. This is called only for a state with a gap, which a simulated disk never
+    /// produces.
     pub(crate) fn open_tables(path: &Path, _: &Cache) -> Result<Self> {
         Err(Error::corrupt(path, "a simulated database has a gap"))
     }
@@ -288,7 +289,8 @@ impl Database {
         Ok(())
     }
 
-    /// Each pair as it stands when it is asked for: nothing else runs meanwhile.
+    /// Iterates over `[from, to)`, reading each pair lazily. No snapshot is needed, because nothing
+    /// runs concurrently.
     pub(crate) fn range(&self, from: Vec<u8>, to: Vec<u8>) -> impl Iterator<Item = Result<Pair>> {
         let mut next = Bound::Included(from);
         std::iter::from_fn(move || {
@@ -337,7 +339,7 @@ impl Database {
         }
     }
 
-    /// On the disk once its directory is synced.
+    /// Copies the database to `path`. The copy is durable once its directory is synced.
     pub(crate) fn image(&self, path: &Path) -> Result<()> {
         let now = self.content.lock().now.clone();
         let content = Content {
@@ -355,7 +357,7 @@ impl Database {
     }
 }
 
-/// `BTreeMap::range` panics otherwise.
+/// Whether the bounds are in order. `BTreeMap::range` panics if they are not.
 fn is_ordered((from, to): &(Bound<Vec<u8>>, Bound<Vec<u8>>)) -> bool {
     match (from, to) {
         (Bound::Included(from) | Bound::Excluded(from), Bound::Excluded(to)) => from < to,

@@ -13,13 +13,13 @@ use parking_lot::Mutex;
 use super::{Crash, with};
 use crate::Result;
 
-/// Writes of one file that a power cut may still take back.
+/// How many unsynced writes to a file a power failure can undo.
 const UNSYNCED: usize = 16;
 
-/// What stands in a file.
+/// The content of a simulated file.
 #[derive(Default)]
 pub(crate) struct FileContent {
-    /// Since it was synced last, that first; the last is what a process reads.
+    /// The last synced version, followed by the unsynced ones. A process reads the newest.
     versions: VecDeque<Vec<u8>>,
     locked: bool,
 }
@@ -55,7 +55,7 @@ impl File {
         Ok(())
     }
 
-    /// Whether it is this handle's alone from here on.
+    /// Tries to lock the file exclusively, and returns whether that succeeded.
     pub(crate) fn lock(&self, _: &Path) -> Result<bool> {
         let taken = !std::mem::replace(&mut self.content.lock().locked, true);
         *self.holds_lock.lock() |= taken;
@@ -120,7 +120,7 @@ pub(crate) fn sync_directory(_: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Of a database's directory: its tables.
+/// Syncs the tables of the database at `path`.
 pub(crate) fn sync_content(path: &Path) -> Result<()> {
     let database = with(|disks| disks.databases.get(path).cloned());
     if let Some(database) = database {

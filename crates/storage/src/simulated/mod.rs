@@ -46,7 +46,7 @@ pub(crate) struct Disks {
 #[derive(Clone)]
 struct Machine {
     flush_us: Range<u64>,
-    /// Raised by each crash: who was there before has nothing to say any more.
+    /// Incremented by each crash, which invalidates the handles that were opened before it.
     life: u64,
     moments: [u64; 3],
 }
@@ -61,7 +61,7 @@ impl Default for Machine {
     }
 }
 
-/// Empty disks, whose chances are drawn from `seed`.
+/// Resets all disks to empty, and seeds their randomness.
 pub fn format(seed: u64) {
     *DISKS.lock() = Some(Disks::of(seed));
 }
@@ -71,14 +71,13 @@ pub fn set_flush(root: &Path, flush_us: Range<u64>) {
     with(|disks| disks.machine(root).flush_us = flush_us);
 }
 
-/// Whoever has the directory at `root` open loses it, and what it does to it from here
-/// on is done to nothing. What the crash leaves is there for the next one.
+/// Crashes the machine with the directory `root`. Writes through existing handles have no effect
+/// from now on, and the next process sees only what survived.
 pub fn crash(root: &Path, crash: Crash) {
     with(|disks| disks.crash(root, crash));
 }
 
-/// Whoever waited for what stands in the database at `path` was told that it is on the
-/// disk.
+/// Records that the content of the database at `path` has been acknowledged as durable.
 pub(crate) fn promise(path: &Path) {
     let database = with(|disks| disks.databases.get(path).cloned());
     if let Some(database) = database {
@@ -86,23 +85,23 @@ pub(crate) fn promise(path: &Path) {
     }
 }
 
-/// What disks have lost that was said to be on them, since this was asked last.
+/// Returns the losses of acknowledged writes since the last call.
 pub fn broken_promises() -> Vec<String> {
     with(|disks| std::mem::take(&mut disks.broken))
 }
 
-/// What a crash at that very moment is most dangerous to.
+/// A disk event right after which a crash is most likely to expose a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// A vote was called saved.
+    /// A vote was acknowledged as saved.
     Vote,
-    /// The log has forgotten entries.
+    /// Log entries were purged.
     Purge,
-    /// Another state was put in place.
+    /// A snapshot was installed.
     Install,
 }
 
-/// How often that has come on the disk at `root`.
+/// How often the event has occurred on the disk at `root`.
 pub fn moments(root: &Path, moment: Moment) -> u64 {
     with(|disks| disks.machine(root).moments[moment as usize])
 }
@@ -116,7 +115,7 @@ pub(crate) fn has_come(path: &Path, moment: Moment) {
     });
 }
 
-/// A moment of the disk's, for work that waits for it.
+/// A random sync latency for the disk at `root`.
 pub fn moment(root: &Path) -> Duration {
     with(|disks| {
         let range = disks.machine(root).flush_us.clone();
@@ -145,7 +144,7 @@ impl Disks {
         self.machines.entry(root).or_default()
     }
 
-    /// Which life the machine lives that a path belongs to.
+    /// The crash count of the machine that a path belongs to.
     pub(crate) fn life_of(&self, path: &Path) -> u64 {
         let machine = self
             .machines

@@ -17,13 +17,13 @@ use crate::{
     simulated::{self, Moment},
 };
 
-/// Writes what waits, until its desk is closed.
+/// Writes queued changes until its [`CommitShared`] is closed.
 pub(super) struct Writer {
     desk: Arc<CommitShared>,
     disk: Arc<Mutex<Disk>>,
 }
 
-/// The database, and what is on its way there.
+/// The database, and the batch that is being written to it.
 struct Disk {
     sink: Sink,
     writing: Option<Drained>,
@@ -38,7 +38,7 @@ impl Writer {
         Ok(Self { desk, disk })
     }
 
-    /// Writes all that waits, now.
+    /// Writes all queued changes immediately.
     pub(super) fn end(&self) {
         let mut disk = self.disk.lock();
         while let Some(drained) = disk.writing.take().or_else(|| self.desk.take_now()) {
@@ -61,7 +61,7 @@ async fn write(desk: Weak<CommitShared>, disk: Arc<Mutex<Disk>>, path: PathBuf) 
             let Some((drained, outcome)) = written(&desk, &disk) else {
                 return;
             };
-            // On the disk, and nobody knows.
+            // Leave a window in which the batch is durable but not yet acknowledged.
             tokio::time::sleep(simulated::moment(&root) / 4).await;
             if !drained.waiting.is_empty() {
                 simulated::promise(&root.join(super::DIRECTORY));
@@ -84,7 +84,7 @@ async fn write(desk: Weak<CommitShared>, disk: Arc<Mutex<Disk>>, path: PathBuf) 
     }
 }
 
-/// What was on its way is on the disk; nothing, if somebody else has brought it there.
+/// Writes the in-flight batch, and returns it with the result; `None` if it was written already.
 fn written(desk: &CommitShared, disk: &Mutex<Disk>) -> Option<(Drained, Result<()>)> {
     let mut disk = disk.lock();
     let drained = disk.writing.take()?;

@@ -10,13 +10,13 @@ use std::{
 use super::{Applied, installed};
 use crate::{DataDirectory, Error, Result, Rows, chain, database::Database, durable};
 
-/// How many images are kept, besides those whose rows are being read.
+/// How many checkpoints are kept, besides those whose rows are being read.
 const KEPT_IMAGES: usize = 2;
-/// The directory in which an image is made until it is complete.
+/// The directory in which a checkpoint is made until it is complete.
 const UNFINISHED: &str = "making";
 
-/// An image of the state at one index. Cheap to clone. Its files stay as long as a clone of it, or
-/// [`Rows`] of it, exists in this process.
+/// A checkpoint of the state at one index. Cheap to clone. Its files stay as long as a clone of it,
+/// or [`Rows`] of it, exists in this process.
 #[derive(Clone)]
 pub struct Checkpoint {
     image: Arc<Image>,
@@ -29,12 +29,12 @@ struct Image {
 }
 
 impl Checkpoint {
-    /// The log index of the state in the image.
+    /// The log index of the state in the checkpoint.
     pub fn index(&self) -> u64 {
         self.image.applied.index
     }
 
-    /// The applied index of the image, with the metadata that the caller wrote with it.
+    /// The applied index of the checkpoint, with the metadata that the caller wrote with it.
     pub fn applied(&self) -> &Applied {
         &self.image.applied
     }
@@ -44,7 +44,7 @@ impl Checkpoint {
     /// ([`super::StateStore::discard_checkpoint`]).
     ///
     /// # Errors
-    /// [`Error::Corrupt`], [`Error::DatabaseMissing`], or the disk's.
+    /// [`Error::Corrupt`], [`Error::DatabaseMissing`], or a disk I/O error.
     pub fn rows(&self) -> Result<Rows> {
         let Image {
             path, directory, ..
@@ -80,14 +80,14 @@ impl fmt::Debug for Checkpoint {
     }
 }
 
-/// The images of a directory, by index. The value is `None` until the image is opened.
+/// The checkpoints of a directory, by index. The value is `None` until the checkpoint is opened.
 pub(super) struct Images {
     root: PathBuf,
     known: BTreeMap<u64, Option<Checkpoint>>,
 }
 
 impl Images {
-    /// Lists the images, and removes what is left of unfinished ones.
+    /// Lists the checkpoints, and removes what is left of unfinished ones.
     pub(super) fn open(directory: &DataDirectory) -> Result<Self> {
         let root = directory.path().join(super::CHECKPOINTS);
         durable::make_directory(&root)?;
@@ -113,7 +113,7 @@ impl Images {
         database.image(&making)?;
         let index = Checkpoint::open(&making, directory)?.index();
         if let Some(Some(same)) = self.known.get(&index) {
-            // An image of the same index holds the same state.
+            // A checkpoint of the same index holds the same state.
             durable::remove(&making)?;
             return Ok(same.clone());
         }
@@ -160,7 +160,8 @@ impl Images {
         durable::remove(&installed::path(&self.root, index))
     }
 
-    /// Removes all but the newest images. An image that is being read is removed at a later call.
+    /// Removes all but the newest checkpoints. A checkpoint that is being read is removed at a
+    /// later call.
     fn retire(&mut self) {
         let root = &self.root;
         let newest = self.known.len().saturating_sub(KEPT_IMAGES);

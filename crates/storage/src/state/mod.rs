@@ -38,7 +38,7 @@ use crate::{
 
 /// The directory of the state's databases in the data directory.
 pub(crate) const DIRECTORY: &str = "state";
-/// The directory of the images in the data directory.
+/// The directory of the checkpoints in the data directory.
 pub(crate) const CHECKPOINTS: &str = "checkpoints";
 
 /// The key of the applied index. The value is the index, big-endian, and then the caller's

@@ -49,7 +49,7 @@ impl StagedState {
     /// memory stay bounded.
     ///
     /// # Errors
-    /// [`Error::Failed`], or the disk's. The current state is not affected.
+    /// [`Error::Failed`], or a disk I/O error. The current state is not affected.
     pub fn push(&mut self, rows: Vec<Row>) -> Result<()> {
         self.directory.failure().check()?;
         let mut batch = WriteBatch::default();
@@ -72,7 +72,8 @@ impl StagedState {
     /// Makes the rows that were added durable, if they are all that were sent.
     ///
     /// # Errors
-    /// [`Error::Incomplete`], [`Error::Failed`], or the disk's. The staged state is removed then.
+    /// [`Error::Incomplete`], [`Error::Failed`], or a disk I/O error. The staged state is removed
+    /// then.
     pub fn finish(self, applied: Applied, sent: &Tally) -> Result<FinishedState> {
         self.directory.failure().check()?;
         let received = self.tally();

@@ -46,12 +46,12 @@ struct Current {
 }
 
 impl StateStore {
-    /// Opens the state of a directory, and removes replaced and unfinished databases and images
-    /// that a crash has left behind.
+    /// Opens the state of a directory, and removes replaced and unfinished databases and
+    /// checkpoints that a crash has left behind.
     ///
     /// # Errors
     /// [`Error::DatabaseMissing`], [`Error::Damaged`], [`Error::Corrupt`], [`Error::AnotherNode`],
-    /// [`Error::AnotherCluster`], or the disk's.
+    /// [`Error::AnotherCluster`], or a disk I/O error.
     pub fn open(directory: &DataDirectory) -> Result<Self> {
         let root = directory.path().join(super::DIRECTORY);
         let number = installed::read(&root)?;
@@ -84,8 +84,8 @@ impl StateStore {
     /// The write survives a crash of the process, and after [`Self::sync`] also one of the machine.
     ///
     /// # Errors
-    /// [`Error::WouldGoBack`] (nothing is written), [`Error::Failed`], or the disk's, which fails
-    /// storage.
+    /// [`Error::WouldGoBack`] (nothing is written), [`Error::Failed`], or a disk I/O error, which
+    /// fails storage.
     pub fn write(&self, rows: Vec<RowWrite>, applied: Applied) -> Result<()> {
         self.check()?;
         let mut current = self.inner.current.write();
@@ -118,7 +118,7 @@ impl StateStore {
     /// One row's value.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], [`Error::Failed`], or the disk's.
+    /// [`Error::Corrupt`], [`Error::Failed`], or a disk I/O error.
     pub fn get(&self, table: u8, key: &[u8]) -> Result<Option<Bytes>> {
         self.check()?;
         let value = self.database().get(&row::database_key(table, key))?;
@@ -134,7 +134,7 @@ impl StateStore {
     /// The first `most` rows of a table with keys in `[from, to)`.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], [`Error::Failed`], or the disk's.
+    /// [`Error::Corrupt`], [`Error::Failed`], or a disk I/O error.
     pub fn first(&self, table: u8, from: &[u8], to: &[u8], most: usize) -> Result<Vec<Row>> {
         let (from, to) = (row::database_key(table, from), row::database_key(table, to));
         self.read_rows(most, |database| {
@@ -146,7 +146,7 @@ impl StateStore {
     /// with the row that brings the size of the values to `bytes`.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], [`Error::Failed`], or the disk's.
+    /// [`Error::Corrupt`], [`Error::Failed`], or a disk I/O error.
     pub fn last(
         &self,
         table: u8,
@@ -196,7 +196,7 @@ impl StateStore {
     /// at most through the index that it returns. Waits for the disk.
     ///
     /// # Errors
-    /// [`Error::Failed`], or the disk's, which fails storage.
+    /// [`Error::Failed`], or a disk I/O error, which fails storage.
     pub fn sync(&self) -> Result<Option<u64>> {
         self.check()?;
         let (database, applied) = {
@@ -210,21 +210,21 @@ impl StateStore {
         Ok(applied)
     }
 
-    /// Makes a durable image of the state as it is at one moment of this call, while writes
-    /// continue, and keeps the newest two images. The image records its index. The cost is a flush
-    /// and hard links, not a copy.
+    /// Makes a durable checkpoint of the state as it is at one moment of this call, while writes
+    /// continue, and keeps the newest two checkpoints. The checkpoint records its index. The cost
+    /// is a flush and hard links, not a copy.
     ///
     /// # Errors
-    /// [`Error::NothingApplied`], [`Error::Failed`], or the disk's. Storage does not fail with it,
-    /// because the state is unchanged.
+    /// [`Error::NothingApplied`], [`Error::Failed`], or a disk I/O error. Storage does not fail
+    /// with it, because the state is unchanged.
     pub fn checkpoint(&self) -> Result<Checkpoint> {
         self.check()?;
         let mut images = self.inner.images.lock();
         images.make(&self.database(), &self.inner.directory)
     }
 
-    /// The newest image that can be opened. Images that cannot be opened are skipped with a
-    /// warning.
+    /// The newest checkpoint that can be opened. Checkpoints that cannot be opened are skipped with
+    /// a warning.
     ///
     /// # Errors
     /// [`Error::Failed`].
@@ -233,10 +233,10 @@ impl StateStore {
         Ok(self.inner.images.lock().newest(&self.inner.directory))
     }
 
-    /// Removes an image that was found damaged while its rows were read.
+    /// Removes a checkpoint that was found damaged while its rows were read.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk I/O error.
     pub fn discard_checkpoint(&self, checkpoint: &Checkpoint) -> Result<()> {
         self.inner.images.lock().discard(checkpoint.index())
     }
@@ -245,7 +245,7 @@ impl StateStore {
     /// it is installed.
     ///
     /// # Errors
-    /// [`Error::Failed`], or the disk's.
+    /// [`Error::Failed`], or a disk I/O error.
     pub fn stage(&self) -> Result<StagedState> {
         self.check()?;
         let number = self.inner.next.fetch_add(1, Ordering::Relaxed);
@@ -257,8 +257,8 @@ impl StateStore {
     /// removed after the last of them.
     ///
     /// # Errors
-    /// [`Error::WouldGoBack`], [`Error::Failed`], or the disk's, which fails storage: it is then
-    /// unknown which of the two is the current state.
+    /// [`Error::WouldGoBack`], [`Error::Failed`], or a disk I/O error, which fails storage: it is
+    /// then unknown which of the two is the current state.
     pub fn install(&self, finished: FinishedState) -> Result<()> {
         self.check()?;
         let mut current = self.inner.current.write();

@@ -21,7 +21,7 @@ fn refusal(path: &Path, marker: &Marker) -> Error {
 }
 
 #[test]
-fn a_member_directory_is_its_owners_alone() {
+fn a_data_directory_is_accessible_only_to_its_owner() {
     let home = TempDir::new().unwrap();
     let path = home.path().join("new").join("node");
     DataDirectory::create(&path, &marker()).unwrap();
@@ -95,7 +95,7 @@ fn once_opened_in_a_later_incarnation_the_earlier_one_is_refused() {
 }
 
 #[test]
-fn a_directory_is_open_once_and_as_long_as_a_store_on_it_lives() {
+fn a_directory_stays_locked_while_any_of_its_stores_is_open() {
     let home = member();
     let directory = open(home.path());
     assert!(matches!(
@@ -113,7 +113,7 @@ fn a_directory_is_open_once_and_as_long_as_a_store_on_it_lives() {
 }
 
 #[test]
-fn a_start_waits_for_the_process_before_it_that_is_still_ending() {
+fn opening_waits_for_an_exiting_process_to_release_the_lock() {
     let home = member();
     let ending = open(home.path());
     thread::scope(|scope| {

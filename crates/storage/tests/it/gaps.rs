@@ -1,5 +1,6 @@
-//! Tests of what RocksDB does not report: writes that are missing in the midst of a database, after
-//! damage to a manifest or a power loss with two write-ahead logs; and a record that it reads for ever.
+//! Tests of what RocksDB does not report: writes that are missing in the middle of a database,
+//! after damage to a manifest or a power loss with two write-ahead logs; and a record that it reads
+//! forever.
 
 use std::{
     collections::BTreeMap,
@@ -104,7 +105,7 @@ fn assert_is_whole(log: &LogStore, state: &StateStore) -> u64 {
 }
 
 #[test]
-fn a_state_with_a_damaged_manifest_goes_back_to_where_nothing_is_missing() {
+fn a_state_with_a_damaged_manifest_rolls_back_to_before_the_gap() {
     let node = after_two_runs(None);
     let mut went_back = 0;
     for damaged in with_each_length_flipped(node.path(), STATE) {
@@ -216,7 +217,7 @@ fn a_state_that_lost_its_newest_table_is_refused_and_keeps_the_file() {
 }
 
 #[test]
-fn what_a_release_without_the_chain_wrote_in_between_is_not_lost_under_later_writes() {
+fn losing_writes_of_a_release_without_gap_detection_is_still_detected() {
     let live = member();
     let (log, state) = open(live.path()).open_stores().unwrap();
     append(&log, 0..1, 1);
@@ -283,7 +284,7 @@ fn a_state_of_many_tables_is_refused_when_any_of_them_is_missing() {
 }
 
 #[test]
-fn what_an_operator_left_in_a_database_is_not_taken_for_its_records() {
+fn stray_files_in_a_database_directory_are_ignored() {
     let node = after_two_runs(None);
     for database in ["log", STATE] {
         let database = node.path().join(database);

@@ -67,7 +67,7 @@ fn a_hundred_appends_and_a_vote_that_wait_share_one_sync_and_are_called_back_in_
 }
 
 #[test]
-fn what_was_called_back_is_there_after_a_restart() {
+fn acknowledged_writes_survive_a_restart() {
     let home = member();
     let log = open_log(home.path());
     vote(&log, "term 4");
@@ -83,7 +83,7 @@ fn what_was_called_back_is_there_after_a_restart() {
 }
 
 #[test]
-fn the_last_handle_to_go_writes_what_still_waits() {
+fn dropping_the_last_handle_writes_queued_changes() {
     let home = member();
     let log = open_log(home.path());
     let disk = BusyDisk::of(&log);
@@ -96,7 +96,7 @@ fn the_last_handle_to_go_writes_what_still_waits() {
 }
 
 #[test]
-fn a_truncated_tail_stays_away_and_another_takes_its_place() {
+fn truncated_entries_stay_removed_and_can_be_replaced() {
     let home = member();
     let log = open_log(home.path());
     append(&log, 0..10, 1);
@@ -117,7 +117,7 @@ fn a_truncated_tail_stays_away_and_another_takes_its_place() {
 }
 
 #[test]
-fn an_entry_in_a_truncated_ones_place_does_not_count_as_flushed_before_it_is() {
+fn an_entry_that_replaces_a_truncated_one_is_not_flushed_until_synced() {
     let home = member();
     let log = open_log(home.path());
     append(&log, 0..10, 1);
@@ -135,7 +135,7 @@ fn an_entry_in_a_truncated_ones_place_does_not_count_as_flushed_before_it_is() {
 }
 
 #[test]
-fn what_was_purged_stays_away_and_its_log_id_is_remembered() {
+fn purged_entries_stay_removed_and_the_last_log_id_is_kept() {
     let home = member();
     let log = open_log(home.path());
     append(&log, 0..100, 1);
@@ -162,7 +162,7 @@ fn what_was_purged_stays_away_and_its_log_id_is_remembered() {
 }
 
 #[test]
-fn a_purge_beyond_the_end_makes_room_for_what_follows_an_installed_state() {
+fn a_purge_beyond_the_end_allows_appending_after_a_snapshot() {
     let home = member();
     let log = open_log(home.path());
     append(&log, 0..5, 1);
@@ -225,7 +225,7 @@ fn a_long_log_is_read_from_disk_and_memory_in_bounded_pieces() {
 }
 
 #[test]
-fn an_append_waits_while_too_much_waits_for_the_disk_but_a_vote_does_not() {
+fn a_full_write_queue_blocks_appends_but_not_votes() {
     const MIB: usize = 1 << 20;
     let home = member();
     let log = open_log(home.path());

@@ -100,7 +100,7 @@ fn image(path: &Path) -> Image {
 }
 
 #[test]
-fn wherever_the_power_goes_a_whole_number_of_steps_remains_and_all_that_were_synced() {
+fn power_loss_at_any_byte_keeps_all_synced_writes_and_no_partial_one() {
     let steps: [&dyn Fn(&LogStore); 7] = [
         &|log| vote(log, "term 1"),
         &|log| append(log, 0..6, 1),
@@ -159,7 +159,7 @@ fn a_node_that_lost_an_unsynced_tail_goes_on_and_can_crash_again() {
 }
 
 #[test]
-fn a_flipped_bit_in_what_was_synced_is_refused_and_what_remains_is_left_alone() {
+fn a_bit_flip_in_synced_data_is_refused_without_modifying_the_files() {
     let recording = Recording::of(&[
         &|log| append(log, 0..4, 1),
         &|log| vote(log, "term 2"),
@@ -217,7 +217,7 @@ fn a_flipped_bit_in_a_table_is_refused_and_never_served() {
 }
 
 #[test]
-fn a_lost_or_an_old_log_is_refused_even_when_it_is_whole() {
+fn a_lost_or_outdated_log_is_refused_even_if_it_is_not_corrupt() {
     let home = member();
     append(&open_log(home.path()), 0..3, 1);
     let old = TempDir::new().unwrap();
@@ -290,7 +290,7 @@ fn a_state_that_ends_before_the_log_begins_is_refused() {
 }
 
 #[test]
-fn what_was_called_back_survives_kill_9() {
+fn acknowledged_writes_survive_sigkill() {
     if let Ok(path) = std::env::var(CHILD) {
         append_for_ever(Path::new(&path));
     }
@@ -298,7 +298,7 @@ fn what_was_called_back_survives_kill_9() {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args([
             "--exact",
-            "recovery::what_was_called_back_survives_kill_9",
+            "recovery::acknowledged_writes_survive_sigkill",
             "--nocapture",
         ])
         .env(CHILD, home.path())

@@ -1,4 +1,4 @@
-//! Tests of the state tables: atomic writes, images while writes continue, and a state that is
+//! Tests of the state tables: atomic writes, checkpoints while writes continue, and a state that is
 //! received from another node.
 
 use std::{
@@ -44,7 +44,7 @@ fn numbers(path: &Path) -> Vec<u64> {
 }
 
 #[test]
-fn rows_and_how_far_they_bring_the_state_are_written_together() {
+fn rows_and_the_applied_index_are_written_atomically() {
     let home = member();
     let state = open_state(home.path());
     assert_eq!((state.applied(), state.sync().unwrap()), (None, None));
@@ -86,7 +86,7 @@ fn rows_and_how_far_they_bring_the_state_are_written_together() {
 }
 
 #[test]
-fn a_crash_leaves_the_state_of_some_index_never_half_of_one() {
+fn a_crash_never_leaves_a_partially_applied_write() {
     let home = member();
     let state = open_state(home.path());
     for index in 1..=8 {
@@ -153,7 +153,7 @@ fn a_large_table_is_scanned_whole_and_in_order() {
 }
 
 #[test]
-fn an_image_made_while_writing_goes_on_is_the_state_at_its_index() {
+fn a_checkpoint_taken_during_writes_matches_the_state_at_its_index() {
     let home = member();
     let state = open_state(home.path());
     state.write(vec![row(1, "count", "0")], applied(0)).unwrap();
@@ -191,7 +191,7 @@ fn an_image_made_while_writing_goes_on_is_the_state_at_its_index() {
 }
 
 #[test]
-fn the_newest_two_images_are_kept_and_the_newest_is_by_number() {
+fn the_two_checkpoints_with_the_highest_indexes_are_kept() {
     let home = member();
     let state = open_state(home.path());
     assert!(matches!(state.checkpoint(), Err(Error::NothingApplied)));
@@ -218,7 +218,7 @@ fn the_newest_two_images_are_kept_and_the_newest_is_by_number() {
 }
 
 #[test]
-fn an_image_that_is_being_read_stays_until_it_is_read() {
+fn a_checkpoint_is_not_deleted_while_it_is_being_read() {
     let home = member();
     let state = open_state(home.path());
     let mut reading = None;
@@ -239,7 +239,7 @@ fn an_image_that_is_being_read_stays_until_it_is_read() {
 }
 
 #[test]
-fn a_corrupt_newest_image_is_passed_over_and_made_again() {
+fn a_corrupt_newest_checkpoint_is_skipped_and_recreated() {
     let home = member();
     let state = open_state(home.path());
     for index in [1, 2] {
@@ -269,7 +269,7 @@ fn a_corrupt_newest_image_is_passed_over_and_made_again() {
 }
 
 #[test]
-fn a_row_that_the_disk_changed_is_an_error_in_the_midst_of_an_image_and_never_a_row() {
+fn a_corrupt_row_in_a_checkpoint_is_returned_as_an_error() {
     let home = member();
     let state = open_state(home.path());
     let many = (0..2000)
@@ -281,8 +281,8 @@ fn a_row_that_the_disk_changed_is_an_error_in_the_midst_of_an_image_and_never_a_
     let path = home.path().join("checkpoints").join(format!("{:020}", 1));
     // The checkpoint shares its tables with the state.
     let table = files(&path, "sst").pop().unwrap();
-    // The damage is behind the first block, which contains the applied index, so the image can be
-    // opened.
+    // The damage is behind the first block, which contains the applied index, so the checkpoint can
+    // be opened.
     let third = usize::try_from(fs::metadata(&table).unwrap().len() / 3).unwrap();
     flip_bit(&table, 8 * third);
     drop((state, image));
@@ -299,7 +299,7 @@ fn a_row_that_the_disk_changed_is_an_error_in_the_midst_of_an_image_and_never_a_
     assert!(state.newest_checkpoint().unwrap().is_none());
 }
 
-/// Sends an image to another node's directory.
+/// Sends a checkpoint to another node's directory.
 fn transfer(from: &StateStore, to: &StateStore) -> Tally {
     let image = from.checkpoint().unwrap();
     let mut staged = to.stage().unwrap();
@@ -376,7 +376,7 @@ fn is_locked(path: &Path) -> bool {
 
 /// A process loses its lock on a file when it closes the file, however it had opened it.
 #[test]
-fn a_state_that_arrived_stays_locked() {
+fn syncing_a_received_state_does_not_release_its_file_lock() {
     let (from, to) = (member(), member());
     let state = open_state(to.path());
     let sender = open_state(from.path());
@@ -428,7 +428,7 @@ fn a_transfer_that_lost_rows_is_never_installed() {
 }
 
 #[test]
-fn what_a_crash_left_of_a_transfer_is_removed_and_the_old_state_stands() {
+fn a_crash_during_a_transfer_discards_it_and_keeps_the_old_state() {
     let home = member();
     let state = open_state(home.path());
     state.write(vec![row(1, "a", "1")], applied(1)).unwrap();

@@ -27,9 +27,9 @@ use crate::{
     spiffe::{Authorities, Cached, Credentials},
 };
 
-/// The headers of a request, and more: Envoy may be told to send bodies.
+/// The maximum size of a check request. Envoy can be configured to include request bodies.
 const MAX_REQUEST: usize = 4 * 1024 * 1024;
-/// For the service behind Envoy.
+/// Headers that identify the caller to the service behind Envoy.
 const SUBJECT: &str = "x-chancery-subject";
 const SCOPE: &str = "x-chancery-scope";
 
@@ -50,8 +50,8 @@ struct Authorizer {
 
 #[tonic::async_trait]
 impl Authorization for Authorizer {
-    /// A refusal is an answer, too: an error of the call would let the request pass where Envoy is told to
-    /// (`failure_mode_allow`).
+    /// Returns a denial as a successful RPC. With `failure_mode_allow`, Envoy would let the request
+    /// through on an RPC error.
     async fn check(
         &self,
         request: Request<CheckRequest>,
@@ -62,7 +62,7 @@ impl Authorization for Authorizer {
     }
 }
 
-/// The answer to the client.
+/// The HTTP response for a client that is denied.
 type Denied = http::Response<()>;
 
 impl Authorizer {
@@ -109,7 +109,7 @@ impl Authorizer {
         }
     }
 
-    /// The agent whose certificate the client proved to Envoy.
+    /// Authenticates an agent by the client certificate that it presented to Envoy.
     async fn certified(
         &self,
         verifier: &Verifier,
@@ -128,7 +128,7 @@ impl Authorizer {
         };
         let mut authorities = self.authorities.get().await.map_err(unavailable)?;
         if authorities.issuer_of(&certificate).is_none() {
-            // A node certifies agents as soon as it has joined.
+            // Refresh the CAs: a node that has just joined may have issued the certificate.
             authorities = self.authorities.read_again().await.map_err(unavailable)?;
         }
         // Envoy sends the client's certificate without that of the CA.
@@ -147,14 +147,15 @@ impl Authorizer {
             tracing::debug!(%rejected, "refused a client certificate");
             match rejected {
                 Rejected::Stale | Rejected::Unsure => rejected.to_http(),
-                // No token would help.
+                // Respond with 403 rather than 401, because presenting a token would not help.
                 _ => status(StatusCode::FORBIDDEN),
             }
         })
     }
 }
 
-/// Lets [`Protect`] judge the request: its refusal is the answer to the client.
+/// Validates the request's token with [`Protect`], whose rejection becomes the response to the
+/// client.
 async fn judge_token(
     protect: Protect,
     request: http::Request<()>,
@@ -172,8 +173,8 @@ async fn judge_token(
     }
 }
 
-/// The request as far as a token can depend on it. Without its content type: Envoy itself makes a gRPC
-/// status of an HTTP one.
+/// Rebuilds the parts of the request that token validation depends on. The content type is omitted,
+/// because Envoy itself converts HTTP statuses to gRPC statuses.
 fn request_of(http: HttpRequest) -> Result<http::Request<()>, Denied> {
     let unreadable = |_| status(StatusCode::BAD_REQUEST);
     let raw = http.header_map.unwrap_or_default().headers.into_iter();
@@ -195,7 +196,8 @@ fn request_of(http: HttpRequest) -> Result<http::Request<()>, Denied> {
             );
         }
     }
-    // Clients send queries with characters that no URI has, and no token depends on them.
+    // Drop the query: it may contain characters that are invalid in a URI, and token validation
+    // does not use it.
     let path = http.path.split('?').next().unwrap_or_default();
     let mut request = http::Request::builder()
         .method(http.method.as_str())
@@ -225,7 +227,8 @@ fn status(status: StatusCode) -> Denied {
     answer
 }
 
-/// Tells the service who calls, and takes away what the client says about that.
+/// Allows the request. Sets the headers that identify the caller, and removes any values that the
+/// client sent for them.
 fn allowed(subject: &str, scope: &str) -> CheckResponse {
     let told = [(SUBJECT, subject), (SCOPE, scope)];
     let (told, absent): (Vec<_>, Vec<_>) =
@@ -266,7 +269,7 @@ fn denied(answer: Denied) -> CheckResponse {
     }
 }
 
-/// In place of what the client sent under this name.
+/// A header that overwrites any that the client sent under the same name.
 fn header(name: &str, value: &[u8]) -> HeaderValueOption {
     use super::protocol::authorization::HeaderValue;
     HeaderValueOption {
@@ -284,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_that_is_no_part_of_a_uri_keeps_nobody_out() {
+    fn invalid_uri_characters_in_the_query_do_not_deny_a_request() {
         let http = HttpRequest {
             method: "GET".to_owned(),
             path: r#"/accounts?filter={"owner":"<me>"}"#.to_owned(),

@@ -11,7 +11,7 @@ const SCOPE: &str = "scope";
 const ORIGIN: &str = "origin";
 const ACCEPT: &str = "accept";
 
-/// What proves who calls.
+/// The credential that a route requires from callers.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Demand {
     /// A token for the audience that allows the scopes.
@@ -26,8 +26,10 @@ pub(super) enum Demand {
 }
 
 impl Demand {
+    /// Reads the requirement from a route's `context_extensions`.
+    ///
     /// # Errors
-    /// What is wrong in the configuration of Envoy.
+    /// A description of the mistake in Envoy's configuration.
     pub(super) fn of(
         extensions: &HashMap<String, String>,
         request: &HttpRequest,
@@ -67,7 +69,7 @@ impl Demand {
     }
 }
 
-/// `https://ledger.example`, as the client named it, without the scheme's own port.
+/// The origin that the client requested, such as `https://ledger.example`, without a default port.
 fn origin_of(request: &HttpRequest) -> String {
     let (scheme, host) = (&request.scheme, request.host.to_ascii_lowercase());
     let port = if scheme == "https" { ":443" } else { ":80" };
@@ -92,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn the_configuration_decides_and_without_it_the_host() {
+    fn the_audience_comes_from_the_route_or_defaults_to_the_host() {
         let of = |audience: &str, scopes: &str| {
             Ok(Demand::Token {
                 audience: audience.parse().unwrap(),
@@ -110,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_in_the_configuration_never_demands_less() {
+    fn a_misconfigured_route_never_weakens_the_requirement() {
         for (extensions, wrong) in [
             (vec![("scopes", "a")], "`scopes`"),
             (vec![("scope", "a,\"b")], "`scope`"),

@@ -23,15 +23,16 @@ use crate::spiffe::{Authorities, Bundle, Certificate, Credentials, Federated, Fo
 const TYPE: &str = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret";
 const VALIDATOR: &str =
     "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.SPIFFECertValidatorConfig";
-/// Envoy describes itself in its first request, with all of its extensions.
+/// The maximum request size. Envoy's first request is large, because it lists all of its
+/// extensions.
 const MAX_REQUEST: usize = 1024 * 1024;
 
-/// The names by which SPIRE, and so Istio's sidecars, have the certificate and the roots, beside the SPIFFE
-/// IDs of the agent and of its trust domain.
+/// The secret names that SPIRE, and therefore Istio's sidecars, use for the certificate and the
+/// roots. The SPIFFE IDs of the agent and its trust domain also work as names.
 const CERTIFICATE: &str = "default";
 const SCHEME: &str = "spiffe://";
 const ROOT: &str = "ROOTCA";
-/// With other trust domains, the roots of all.
+/// The name of the secret with the roots of all trust domains, including federated ones.
 const ALL: &str = "ALL";
 
 /// `/envoy.service.secret.v3.SecretDiscoveryService/…`
@@ -116,7 +117,7 @@ fn answer(resources: Vec<Any>, number: String) -> DiscoveryResponse {
     }
 }
 
-/// The certificate and the roots as the stream has them.
+/// One stream's subscriptions to the certificate and the trust bundles.
 struct Present {
     certificates: Follower<Certificate>,
     authorities: Follower<Authorities>,
@@ -132,7 +133,7 @@ impl Present {
         }
     }
 
-    /// The secrets that are wanted, each under the name by which it is.
+    /// Builds the requested secrets, each under the name by which it was requested.
     async fn secrets(&mut self, wanted: &RequestedSecrets) -> Result<Vec<Any>, Status> {
         let mut secrets = Vec::new();
         match wanted {
@@ -179,8 +180,9 @@ impl Present {
             }
             if name.starts_with(SCHEME) {
                 let bundle = federated.of(name).map(Bundle::pem);
-                // Envoy keeps what it had when a secret is refused, and would go on to accept workloads of a
-                // trust domain that was removed. The cluster's own root certifies nobody there.
+                // For a removed trust domain, serve the cluster's own root, which certifies no
+                // workload of that domain. On an error Envoy would keep the old bundle, and
+                // continue to accept its workloads.
                 let bundle = match bundle.filter(|pem| !pem.is_empty()) {
                     Some(pem) => pem,
                     None => {
@@ -208,7 +210,7 @@ impl Present {
         ))
     }
 
-    /// Waits until a secret that is wanted is another.
+    /// Waits until one of the requested secrets changes.
     async fn changed(&mut self, wanted: &RequestedSecrets) -> Result<(), Status> {
         let (certificate, root, others) = match wanted {
             RequestedSecrets::Nothing => (false, false, false),
@@ -228,7 +230,8 @@ impl Present {
     }
 }
 
-/// Whether it names a certificate, and not a root: the ID of an agent has a path.
+/// Whether a secret name refers to a certificate rather than a trust bundle. An agent's SPIFFE ID
+/// has a path, and a trust domain's does not.
 fn is_certificate(name: &str) -> bool {
     let id = name.strip_prefix(SCHEME);
     name == CERTIFICATE || id.is_some_and(|id| id.contains('/'))
@@ -259,8 +262,8 @@ fn roots(authorities: &Authorities) -> Result<Type, Status> {
     }))
 }
 
-/// Roots with the SPIFFE IDs of their trust domains. Envoy accepts a workload by those of its own alone, as
-/// it does not with `trusted_ca`.
+/// Builds a validation context from pairs of a trust domain ID and its roots. Envoy then verifies
+/// each workload only against its own domain's roots, which `trusted_ca` would not do.
 fn roots_of<'a>(bundles: impl IntoIterator<Item = (&'a str, String)>) -> Type {
     let bundles = bundles.into_iter().map(|(id, pem)| TrustDomain {
         name: id.trim_start_matches(SCHEME).to_owned(),

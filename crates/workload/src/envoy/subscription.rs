@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use super::protocol::secret::DiscoveryRequest;
 
-/// The secrets that are wanted.
+/// The secrets that a stream has requested.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum RequestedSecrets {
     #[default]
     Nothing,
-    /// The first request of a stream names none.
+    /// All secrets, because the stream's first request named none.
     All,
     Named(BTreeSet<String>),
 }
 
 impl RequestedSecrets {
-    /// What a request asks for that comes when nothing is sent yet.
+    /// Interprets the names in a stream's first request.
     pub(super) fn first(names: Vec<String>) -> Self {
         let names: BTreeSet<_> = names.into_iter().filter(|name| !name.is_empty()).collect();
         if names.is_empty() {
@@ -25,7 +25,8 @@ impl RequestedSecrets {
         }
     }
 
-    /// What it asks for later: no names are an acknowledgement of all, or the end of the names before.
+    /// Interprets the names in a later request. An empty list keeps a subscription to all secrets,
+    /// but cancels a subscription to named ones.
     fn later(&self, names: Vec<String>) -> Self {
         match (Self::first(names), self) {
             (Self::All, Self::Named(_) | Self::Nothing) => Self::Nothing,
@@ -34,7 +35,7 @@ impl RequestedSecrets {
     }
 }
 
-/// One stream: what it wants, and how many answers it was sent.
+/// The state of one stream: the secrets that it requested, and how many responses it was sent.
 #[derive(Debug, Default)]
 pub(super) struct Subscription {
     pub(super) wanted: RequestedSecrets,
@@ -43,19 +44,20 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    /// Whether to send the secrets now, and not only when one changes.
+    /// Handles a request, and returns whether to send the secrets now rather than at their next
+    /// change.
     pub(super) fn receive(&mut self, request: DiscoveryRequest) -> bool {
         if !self.began {
             self.began = true;
             self.wanted = RequestedSecrets::first(request.resource_names);
             return true;
         }
-        // Envoy replies to each answer. What it says about an older one than the last does not count.
+        // Envoy acknowledges every response. Ignore acknowledgements of all but the latest.
         if request.response_nonce != self.sent.to_string() {
             return false;
         }
         if let Some(error) = request.error_detail {
-            // It keeps what it had. The same secret again would be refused again.
+            // Envoy keeps its previous secret. Do not resend this one, which it would reject again.
             let why = error.message;
             tracing::warn!(names = ?request.resource_names, why, "Envoy rejected a secret that the workload agent sent over SDS");
         }
@@ -65,7 +67,7 @@ impl Subscription {
         is_changed && self.wanted != RequestedSecrets::Nothing
     }
 
-    /// The number of the next answer. It is its version and its nonce.
+    /// Allocates the number of the next response, which serves as its version and nonce.
     pub(super) fn number(&mut self) -> String {
         self.sent = self.sent.saturating_add(1);
         self.sent.to_string()
@@ -85,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_is_not_answered_and_another_name_is() {
+    fn a_new_secret_name_gets_a_response_and_an_acknowledgement_does_not() {
         let mut stream = Subscription::default();
         assert!(stream.receive(request(&["default"], "")));
         let first = stream.number();
@@ -100,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_envoy_refused_is_not_sent_again_at_once() {
+    fn a_secret_that_envoy_rejected_is_not_resent_immediately() {
         let mut stream = Subscription::default();
         assert!(stream.receive(request(&["default"], "")));
         let refusal = DiscoveryRequest {
@@ -114,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn without_names_all_secrets_are_wanted_until_some_are_named() {
+    fn an_empty_request_subscribes_to_all_secrets_until_some_are_named() {
         let mut stream = Subscription::default();
         assert!(stream.receive(request(&[], "")));
         let first = stream.number();

@@ -15,10 +15,10 @@ use serde::Serialize;
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 
-/// An answer that nobody may keep.
+/// A JSON response that must not be cached.
 pub(super) fn json(status: StatusCode, value: &impl Serialize) -> Response {
     let Ok(text) = serde_json::to_vec(value) else {
-        // Everything that is answered consists of texts, numbers and lists of them.
+        // Not expected: responses contain only strings, numbers and lists, which always serialize.
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
     let mut answer = Response::new(Body::from(text));
@@ -29,7 +29,7 @@ pub(super) fn json(status: StatusCode, value: &impl Serialize) -> Response {
     answer
 }
 
-/// Why there is no better answer.
+/// An error response.
 #[derive(Debug, Clone)]
 pub(super) struct Problem {
     status: StatusCode,
@@ -37,7 +37,7 @@ pub(super) struct Problem {
     description: String,
     retry_after: Option<Duration>,
     challenge: Option<HeaderValue>,
-    /// `false` in answers about a token.
+    /// `Some(false)` in responses that reject a token.
     active: Option<bool>,
     /// The cluster's reason code.
     reason: Option<Box<str>>,
@@ -84,7 +84,7 @@ impl Problem {
         Self::new(StatusCode::FORBIDDEN, "access_denied", description)
     }
 
-    /// Another try helps, after this time.
+    /// A temporary failure that can be retried after the delay `after`.
     pub(super) fn unavailable(after: Duration, description: impl Into<String>) -> Self {
         let status = StatusCode::SERVICE_UNAVAILABLE;
         Self {
@@ -110,7 +110,8 @@ impl Problem {
         }
     }
 
-    /// An answer about a token: that it is not accepted. `challenge` is for its bearer.
+    /// Marks this error as the rejection of a token. `challenge` is the `WWW-Authenticate` value
+    /// for the caller that presented it.
     pub(super) fn about_token(self, challenge: Option<HeaderValue>) -> Self {
         Self {
             active: Some(false),
@@ -155,7 +156,7 @@ impl IntoResponse for Problem {
     }
 }
 
-/// Only the characters that a description may have (RFC 6749 §5.2).
+/// Replaces the characters that RFC 6749 §5.2 forbids in an error description.
 fn plain(text: &str) -> String {
     let replaced = |letter| match letter {
         '"' => '\'',
@@ -171,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_is_rounded_up_to_whole_seconds() {
+    fn retry_after_is_rounded_up_to_whole_seconds() {
         for (millis, header) in [(0, "1"), (1, "1"), (1_000, "1"), (1_001, "2")] {
             let problem = Problem::unavailable(Duration::from_millis(millis), "later");
             let answer = problem.into_response();
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_description_has_no_letters_that_strict_clients_refuse() {
+    fn error_descriptions_contain_only_characters_that_oauth_allows() {
         assert_eq!(plain("no `a\"b\\c\u{fc}\n`"), "no `a'b/c??`");
     }
 }

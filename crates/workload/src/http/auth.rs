@@ -60,10 +60,10 @@ fn expected(parameters: &Parameters<'_>) -> Result<Expectations, Problem> {
             description,
         )
     };
-    // A scope under a misspelt name would not be checked.
+    // Reject unknown parameters: a misspelt `scope` would otherwise go unchecked.
     if let Some(name) = parameters.unknown(&["resource", "scope"]) {
         let why = format!("the parameter `{name}` is not known: use `resource` and `scope`");
-        // The proxy shows the response to nobody.
+        // Log the error, because nginx does not show the response body to anyone.
         tracing::error!(why, "invalid query for /auth in the proxy's configuration");
         return Err(wrong(why));
     }
@@ -85,7 +85,7 @@ fn expected(parameters: &Parameters<'_>) -> Result<Expectations, Problem> {
 /// A header that cannot be read counts as an empty token, which is refused as unreadable.
 fn token(headers: &HeaderMap) -> Option<&str> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
-    // Of two, none counts.
+    // Treat duplicate `Authorization` headers as an unreadable token.
     let (Ok(value), None) = (values.next()?.to_str(), values.next()) else {
         return Some("");
     };
@@ -109,7 +109,8 @@ fn passed(accepted: &Accepted) -> Response {
     answer
 }
 
-/// nginx hands on 401 and 403 alone, and makes 500 of 400: a caller's mistake would look like the service's.
+/// Converts an error for nginx, which passes on only 401 and 403. It turns 400 into 500, which
+/// would make a caller's mistake look like the service's.
 fn refused(problem: Problem) -> Response {
     let mut answer = problem.into_response();
     if answer.status() == StatusCode::BAD_REQUEST && answer.headers().contains_key(WWW_AUTHENTICATE)

@@ -1,4 +1,4 @@
-//! The body of a request.
+//! Reads request bodies, with limits on size and time.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 
 use super::answer::Problem;
 
-/// The longest body. No token and no proof comes near.
+/// The maximum body size, far above that of any token or DPoP proof.
 const LONGEST: usize = 64 * 1024;
-/// How much of a longer one is read before the answer.
+/// How much of an oversized body is read and discarded before responding.
 const DISCARDED: usize = 16 << 20;
-/// How long a program may take to send it.
+/// The timeout for receiving a body.
 const WITHIN: Duration = Duration::from_secs(10);
 
 /// Reads the body, which has to be of this media type.
@@ -71,7 +71,8 @@ pub(super) async fn read(request: Request, media_type: &str) -> Result<Bytes, Pr
     }
 }
 
-/// Reads on for a moment: a program that cannot send the rest would not look for the answer.
+/// Drains the body briefly, because a client that cannot finish sending would not read the
+/// response.
 async fn discard(mut body: Body) {
     let discarded = async {
         let mut bytes = 0;

@@ -59,7 +59,7 @@ pub(super) struct CallReport<'a> {
 
 impl<'a> CallReport<'a> {
     pub(super) fn parse(json: &'a [u8]) -> Result<Self, Problem> {
-        // The parser's own message may quote a token that stands in the wrong place.
+        // Omit the parser's own message, which could quote a misplaced token.
         let body: Body<'a> = serde_json::from_slice(json).map_err(|why| {
             wrong(format!(
                 "the JSON request body is not a report of calls (line {}, column {}): see \

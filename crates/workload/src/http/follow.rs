@@ -19,7 +19,8 @@ struct EndedBody {
     reason: &'static str,
 }
 
-/// A line about the token, and one when it ends. The service closes the connection when its work is done.
+/// Streams one line with the token's claims, and another when the token is revoked or can no longer
+/// be checked. The service closes the connection when its work is done.
 pub(super) fn answer(claims: &ClaimsBody<'_>, verifier: Verifier, accepted: Accepted) -> Response {
     let first = line(claims);
     let last = async move {
@@ -41,7 +42,7 @@ pub(super) fn answer(claims: &ClaimsBody<'_>, verifier: Verifier, accepted: Acce
 }
 
 fn line(value: &impl Serialize) -> Bytes {
-    // Texts, numbers and lists of them can always be written.
+    // Strings, numbers and lists always serialize.
     let mut line = serde_json::to_vec(value).unwrap_or_default();
     line.push(b'\n');
     line.into()

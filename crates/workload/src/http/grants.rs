@@ -17,17 +17,17 @@ struct Grant {
     audience: AudiencePattern,
     scopes: Vec<ScopePattern>,
     bearer: bool,
-    /// When it counts, seconds since the Unix epoch.
+    /// The grant's validity period, in seconds since the Unix epoch.
     from: u64,
     until: u64,
 }
 
-/// Why no grant allows a token. The later ones are closer to what was asked for.
+/// Why no grant allows a token. Later variants are closer matches to the request.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum NotGranted {
-    /// None is for the service.
+    /// No grant covers the audience.
     Audience,
-    /// None for the service has this scope.
+    /// No grant for the audience includes this scope.
     Scope(Scope),
     /// The grant has only patterns, such as these, and the program named no scope.
     Patterns(String),
@@ -36,13 +36,14 @@ pub(super) enum NotGranted {
 }
 
 impl Grants {
-    /// Those that this build can read. The cluster refuses what only another would allow.
+    /// Parses the grants, and skips those that this build cannot read. A request that only a
+    /// skipped grant would allow is refused.
     pub(super) fn of(grants: &[v1::Grant]) -> Self {
         Self(grants.iter().filter_map(Grant::of).collect())
     }
 
-    /// The scopes of the token to ask for: those that are wanted, or all single ones of the grant that names
-    /// the service most closely.
+    /// The scopes to request: those in `wanted`, or by default all literal scopes of the grant that
+    /// matches the audience most closely.
     pub(super) fn scopes(
         &self,
         audience: &Audience,
@@ -91,7 +92,8 @@ impl Grants {
     }
 
     fn all_single(&self, audience: &Audience, now_s: u64) -> Result<Scopes, NotGranted> {
-        // Of those that do not count now the cluster says when they do.
+        // Fall back to grants that are not valid now, so that the cluster's error says when they
+        // are.
         let closest = self.for_audience(audience).max_by_key(|grant| {
             let pattern = grant.audience.to_string();
             let is_exact = pattern == audience.as_str();
@@ -146,7 +148,7 @@ impl Grant {
         wanted.iter().find(|scope| !is_granted(scope))
     }
 
-    /// Those that are no patterns.
+    /// The grant's literal scopes, without wildcard patterns.
     fn single_scopes(&self) -> impl Iterator<Item = Scope> {
         let texts = self.scopes.iter().map(ToString::to_string);
         texts.filter_map(|text| text.parse().ok())
@@ -154,9 +156,10 @@ impl Grant {
 }
 
 impl NotGranted {
-    /// The answer to the program, which asked as `agent`.
+    /// The error response for a program that requested a token as `agent`.
     pub(super) fn problem(&self, agent: &str, audience: &Audience, grants: &Grants) -> Problem {
-        // People copy the command, so a program must not end the quotation.
+        // People paste the suggested command into a shell, so the audience must not be able to
+        // escape its quotes.
         let named = match audience.as_str() {
             url if url.contains('\'') => "URL",
             url => url,
@@ -228,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_for_a_connection_leaves_the_default_audience() {
+    fn a_connection_grant_does_not_affect_the_default_audience() {
         let grants = [
             grant("connection:github", "", false),
             grant("https://a/v1", "read", true),
@@ -238,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_scope_the_grant_that_names_the_service_most_closely_counts() {
+    fn default_scopes_come_from_the_most_specific_grant() {
         let grants = [
             grant("*", "any", true),
             grant("https://a/*", "wide:read wide:write wide:list", true),
@@ -258,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_that_has_ended_does_not_hide_another() {
+    fn an_expired_grant_does_not_shadow_a_valid_one() {
         let ended = v1::Grant {
             until: 100,
             ..grant("https://a/v1", "old", true)
@@ -268,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_said() {
+    fn errors_name_what_the_grants_lack() {
         let grants = [
             grant("https://a/v1", "read files:*", true),
             grant("https://b/v1", "read", false),

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::answer::json;
 use crate::identities::Identities;
 
-/// How long the cluster may take to name its issuer. All else is known here.
+/// The timeout for fetching the issuer URL from the cluster. Everything else is known locally.
 const WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Serialize)]
@@ -39,7 +39,7 @@ pub(super) async fn identity(State(identities): State<Identities>) -> Response {
     json(StatusCode::OK, &body)
 }
 
-/// A node names it to those who make proofs for it.
+/// Fetches the cluster's issuer URL, which nodes return with a DPoP nonce.
 async fn issuer_by(client: &Client) -> Option<String> {
     let asked = client.dpop_nonce(v1::NonceRequest {});
     let answer: v1::NonceResponse = tokio::time::timeout(WITHIN, asked).await.ok()?.ok()?;

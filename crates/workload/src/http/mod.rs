@@ -43,7 +43,7 @@ use http::StatusCode;
 use self::{answer::Problem, tokens::Tokens};
 use crate::{access::Refused, identities::Identities};
 
-/// The routes of programs.
+/// The routes of the plain HTTP API.
 pub(crate) fn routes(identities: &Identities) -> Router {
     let tokens = Arc::new(Tokens::of(identities.agent.clone()));
     Router::new()
@@ -63,10 +63,11 @@ pub(crate) fn routes(identities: &Identities) -> Router {
         .method_not_allowed_fallback(other_method)
 }
 
-/// Answers a process that may ask nothing.
+/// A router that refuses every request, for a process that may not use the socket.
 pub(crate) fn refusing(refused: &Refused) -> Router {
     let denied = Problem::denied(refused.to_string());
-    // Services and proxies hand a 403 about a token on to their callers, whose fault this is not.
+    // Use 500 on verification routes. Services and proxies would pass a 403 on to their callers,
+    // who are not at fault.
     let misplaced = Problem::new(
         StatusCode::INTERNAL_SERVER_ERROR,
         "server_error",
@@ -89,7 +90,7 @@ async fn other_method(request: Request) -> Response {
     .into_response()
 }
 
-/// Answers what no route is for.
+/// The fallback handler for unknown paths.
 pub(crate) async fn unknown(request: Request) -> Response {
     let path = request.uri().path();
     Problem::new(
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_service_that_may_not_ask_does_not_tell_its_callers_that_they_may_not() {
+    async fn socket_access_denial_is_a_server_error_on_verification_routes() {
         let router = refusing(&Refused::User(1001));
         for (path, status) in [("/token", 403), ("/verify", 500), ("/auth?resource=a", 500)] {
             let request = Request::post(path).body(Body::empty()).unwrap();

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_parameter_comes_once_and_is_decoded() {
+    fn parameters_are_decoded_and_duplicates_are_rejected() {
         let form = b"resource=https%3A%2F%2Fa%2Fb&scope=a+b%20c&refused=&x";
         let parameters = Parameters::parse(form).ok().unwrap();
         assert_eq!(parameters.get("resource"), Some("https://a/b"));

@@ -71,7 +71,7 @@ impl Body<'_> {
     }
 }
 
-/// A question that can be answered.
+/// A validated `/verify` request.
 pub(super) struct VerifyParameters<'a> {
     body: Body<'a>,
     pub(super) expected: Expectations,
@@ -114,7 +114,7 @@ impl<'a> VerifyParameters<'a> {
         self.body.token.as_deref()
     }
 
-    /// Whether the service wants to know when the token ends.
+    /// Whether the service wants to be notified when the token is revoked.
     pub(super) fn follows(&self) -> bool {
         self.body.follow.unwrap_or(false)
     }
@@ -149,7 +149,8 @@ impl<'a> VerifyParameters<'a> {
     }
 }
 
-/// The service made a mistake, not its caller. No status that a service hands on says that.
+/// An error in the service's own request. Its status differs from all those that a service passes
+/// on to its caller.
 pub(super) fn wrong(description: impl Into<String>) -> Problem {
     Problem::new(
         StatusCode::UNPROCESSABLE_ENTITY,

@@ -1,8 +1,8 @@
 //! Caches the cluster's answer to one token request for a few seconds.
 //!
 //! The workload agent does not learn when a person or an earlier agent in a delegation chain is
-//! stopped, so it repeats the exchange. A token for the next agent has to be recent too, because the
-//! rest of the chain expires with it.
+//! suspended or revoked, so it repeats the exchange. A token for the next agent has to be recent
+//! too, because the rest of the chain expires with it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use super::refusal::is_temporary;
 
 /// The longest time for which a token is served without asking the cluster.
 const TOKEN_REUSE: Duration = Duration::from_secs(10);
-/// The same for an error. A node blocks a caller that is refused too often.
+/// How long an error is cached. A node blocks a caller that is refused too often.
 const ERROR_REUSE: Duration = Duration::from_secs(1);
 /// How long a program waits for the cluster if an unexpired token is cached.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -110,7 +110,8 @@ mod tests {
             }))
         };
         let recent = RecentAnswer::default();
-        // The second, the refused token, what the cluster would answer, and what is served.
+        // Each row has the time in seconds, the refused token, the cluster's answer, and the
+        // expected token.
         for (second, refused, answer, served) in [
             (0, None, token("a", 300), Some("a")),
             (9, Some("older"), token("b", 300), Some("a")),

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_a_stop_is_marked_and_every_refusal_has_its_reason() {
+    async fn only_suspensions_and_revocations_set_stopped_and_every_refusal_has_a_reason() {
         let (denied, exhausted) = (Code::PermissionDenied, Code::ResourceExhausted);
         let subject = "SUBJECT_TOKEN_NOT_IN_FORCE";
         let revoked = Reason::TokenRevoked.to_string();

@@ -76,7 +76,7 @@ struct TokenBody<'a> {
 impl<'a> TokenBody<'a> {
     fn of(given: &'a IssuedToken, is_exchanged: bool) -> Self {
         let minted = &given.minted;
-        // By this machine's clock, and sensible if that is wrong.
+        // Compute the remaining lifetime from the local clock, bounded in case that clock is wrong.
         let left = minted.expires_at.saturating_sub(SystemClock.now().wall);
         Self {
             access_token: &minted.token,

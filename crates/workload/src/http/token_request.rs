@@ -32,7 +32,7 @@ const OTHERS: [&str; 11] = [
     "client_assertion",
     "client_assertion_type",
 ];
-/// Where to get a token that this endpoint does not serve.
+/// Where to get a token that this workload agent does not serve.
 pub(super) const ELSEWHERE: &str =
     "for key-bound tokens and other options, use a node's /oauth/token or `chancery token`";
 
@@ -40,7 +40,7 @@ pub(super) const ELSEWHERE: &str =
 pub(super) struct TokenRequest<'a> {
     /// `None` only with a subject token that is not a Chancery token.
     pub(super) audience: Option<Audience>,
-    /// `None`: all single scopes that the grant has.
+    /// The requested scopes; `None` for all literal scopes of the grant.
     pub(super) scopes: Option<Scopes>,
     /// The token to exchange. It is a secret.
     pub(super) subject_token: Option<&'a str>,

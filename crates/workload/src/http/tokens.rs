@@ -35,13 +35,13 @@ const POLICY: TokenPolicy = TokenPolicy {
     longest_pause: Duration::from_secs(5),
 };
 
-/// A token, and what it is good for.
+/// A minted token and the access that it grants.
 pub(super) struct IssuedToken {
     pub(super) minted: Arc<Minted>,
     pub(super) scopes: Scopes,
 }
 
-/// The tokens of whichever agent the endpoint has now.
+/// The token caches of the agent that the workload agent currently acts as.
 pub(super) struct Tokens {
     agent: watch::Receiver<Option<Arc<Agent>>>,
     of_agent: Mutex<Option<Arc<OfAgent>>>,
@@ -70,9 +70,9 @@ impl Default for Caches {
 struct OfAgent {
     agent: Arc<Agent>,
     caches: Arc<Caches>,
-    /// Those that came with the agent, or were read since.
+    /// The agent's most recently fetched grants.
     grants: Mutex<Arc<Grants>>,
-    /// When they were read because a program wanted more. Locked while they are read.
+    /// When the grants were last fetched because a request exceeded them. Locked during the fetch.
     read: AsyncMutex<Option<BootTime>>,
 }
 
@@ -84,7 +84,7 @@ impl Tokens {
         }
     }
 
-    /// A token that is in force, usually one that is there already.
+    /// Returns a valid token, usually from the cache.
     pub(super) async fn get(&self, wanted: &TokenRequest<'_>) -> Result<IssuedToken, Problem> {
         let of_agent = self.of_agent().ok_or_else(|| {
             Problem::unavailable(
@@ -128,7 +128,7 @@ impl OfAgent {
     async fn get(&self, wanted: &TokenRequest<'_>) -> Result<IssuedToken, Problem> {
         let (audience, scopes) = match self.granted(wanted)? {
             (audience, Ok(scopes)) => (audience, scopes),
-            // Perhaps it was granted since.
+            // The cached grants may be outdated, so fetch them again.
             (_, Err(_)) => self.granted_now(wanted).await?,
         };
         let request = wanted.message(&audience, &scopes, &self.agent.who.trust_domain);
@@ -193,14 +193,15 @@ impl OfAgent {
         Ok((audience, scopes))
     }
 
-    /// The same by the grants as they are now.
+    /// Like `granted`, but fetches the current grants first.
     async fn granted_now(&self, wanted: &TokenRequest<'_>) -> Result<(Audience, Scopes), Problem> {
         self.read_grants().await.map_err(|error| problem(&error))?;
         let (audience, why) = match self.granted(wanted)? {
             (audience, Ok(scopes)) => return Ok((audience, scopes)),
             (audience, Err(why)) => (audience, why),
         };
-        // The grants that were read omit suspended grant sets. Only a mint tells of those.
+        // The fetched grants omit suspended grant sets. Only an attempted mint reveals such a
+        // suspension.
         if !matches!(why, NotGranted::Patterns(_)) {
             let scopes = wanted.scopes.clone().unwrap_or_default();
             let request = bearer_request(&audience, &scopes);
@@ -213,7 +214,7 @@ impl OfAgent {
         Err(why.problem(self.name(), &audience, &self.grants.lock()))
     }
 
-    /// One program reads them for all that wait.
+    /// Fetches the grants. Concurrent requests share one fetch.
     async fn read_grants(&self) -> Result<(), Error> {
         let mut read = self.read.lock().await;
         let age = read.and_then(|read| SystemClock::boot().since(read));
@@ -226,7 +227,8 @@ impl OfAgent {
         Ok(())
     }
 
-    /// Why there is no token. What the cluster did not grant is said in the terms of the program.
+    /// Converts a failed mint to an error response. A missing grant is explained in terms of the
+    /// program's request.
     async fn problem(&self, error: Error, wanted: &TokenRequest<'_>) -> Problem {
         if matches!(error.reason(), Some("NOT_GRANTED" | "BEARER_NOT_GRANTED"))
             && let Err(problem) = self.granted_now(wanted).await
@@ -242,7 +244,7 @@ impl OfAgent {
     }
 }
 
-/// The present token, or the one after it if the service refused the present one.
+/// The current token, or the one after it if the service refused the current one.
 async fn current(source: &TokenSource, refused: Option<&str>) -> Result<Arc<Minted>, Error> {
     let present = source.token().await?;
     if refused != Some(present.token.as_str()) {

@@ -21,7 +21,7 @@ use super::{
 use crate::identities::Identities;
 
 const JSON: &str = "application/json";
-/// When a service may ask again.
+/// The retry delay that is suggested to a service.
 const AGAIN: Duration = Duration::from_secs(1);
 
 pub(super) async fn verify(State(identities): State<Identities>, request: Request) -> Response {
@@ -91,7 +91,8 @@ pub(super) async fn ready_verifier(identities: &Identities) -> Result<&Verifier,
     Ok(verifier)
 }
 
-/// Judges the token that came with a request. The problem is what to answer that request.
+/// Validates a request's token. On failure, returns the response that the service should send to
+/// its caller.
 pub(super) async fn judge(
     verifier: &Verifier,
     token: Option<&str>,
@@ -105,7 +106,7 @@ pub(super) async fn judge(
     let Some(token) = token else {
         let description = "the request has no token: send one as `Authorization: Bearer TOKEN`";
         let problem = Problem::new(StatusCode::UNAUTHORIZED, "invalid_token", description);
-        // It names no error (RFC 6750 §3.1).
+        // The challenge for a request without a token has no error code (RFC 6750 §3.1).
         return Err(problem.about_token(Some(HeaderValue::from_static("Bearer"))));
     };
     if !is_token(token) {
@@ -118,7 +119,7 @@ pub(super) async fn judge(
     })
 }
 
-/// The caller sent something that is no token.
+/// The error for a malformed token.
 fn unreadable() -> Problem {
     let description = "the token cannot be read: send one as `Authorization: Bearer TOKEN`";
     let challenge = HeaderValue::from_static("Bearer error=\"invalid_request\"");
@@ -131,7 +132,8 @@ fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(is_one)
 }
 
-/// What the caller may know, with the status and the challenge of the SDK's own answers.
+/// Converts a rejection to an error that is safe to show the caller, with the same status and
+/// challenge as the SDK uses.
 pub(super) fn problem(rejected: &Rejected) -> Problem {
     let answer: Response = rejected.to_http();
     let challenge = answer.headers().get(WWW_AUTHENTICATE).cloned();

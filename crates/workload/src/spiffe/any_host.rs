@@ -14,7 +14,7 @@ use std::{
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// With these bytes HTTP/2 begins (RFC 9113 §3.4).
+/// The HTTP/2 connection preface (RFC 9113 §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The head of a frame: its length in 3 bytes, its type, its flags, and its stream in 4 (§4.1).
 pub(super) const HEAD: usize = 9;
@@ -25,15 +25,16 @@ const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 
 const NAME: &[u8] = b":authority";
-/// The same in the Huffman code of RFC 7541.
+/// The header name `:authority`, Huffman-coded (RFC 7541).
 const CODED_NAME: &[u8] = &[0xb8, 0x3b, 0x53, 0x39, 0xec, 0x32, 0x7d, 0x7f];
-/// How many codes have 1, 2, 3 and more bits (RFC 7541, appendix B). In each length they follow one another.
+/// The number of Huffman codes of each bit length, starting at 1 (RFC 7541, appendix B). Codes of
+/// the same length are consecutive.
 const CODES: [u32; 30] = [
     0, 0, 0, 0, 10, 26, 32, 6, 0, 5, 3, 2, 6, 2, 3, 0, 0, 0, 3, 8, 13, 26, 29, 12, 4, 15, 19, 29,
     0, 4,
 ];
 
-/// A connection on which the host may have any name.
+/// A connection that rewrites `:authority`, so that hyper accepts any value.
 pub(crate) struct AnyHost<S> {
     stream: S,
     received: BytesMut,
@@ -43,10 +44,10 @@ pub(crate) struct AnyHost<S> {
 
 #[derive(Clone, Copy)]
 enum Protocol {
-    /// Too little has come to know it.
+    /// Too few bytes have arrived to tell.
     Unknown,
     Http1,
-    /// So many bytes are passed on before the next frame.
+    /// HTTP/2, with the number of bytes to pass through before the next frame starts.
     Http2(usize),
 }
 
@@ -60,7 +61,8 @@ impl<S> AnyHost<S> {
         }
     }
 
-    /// Makes ready what has been received, as far as it is complete.
+    /// Processes the received bytes as far as they are complete, and makes them available for
+    /// reading.
     fn advance(&mut self) {
         loop {
             let pass = match self.protocol {
@@ -159,7 +161,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for AnyHost<S> {
     }
 }
 
-/// The frame with another host; `None` if it names none, or cannot be read: then hyper says so.
+/// Returns the frame with its `:authority` replaced. Returns `None` if it has none or is malformed,
+/// which hyper then reports.
 pub(super) fn with_another_host(frame: &[u8]) -> Option<Vec<u8>> {
     let flags = *frame.get(4)?;
     let padded = usize::from(flags & PADDED != 0);
@@ -186,7 +189,7 @@ pub(super) fn with_another_host(frame: &[u8]) -> Option<Vec<u8>> {
 pub(super) fn host_in(block: &[u8]) -> Option<(Range<usize>, usize)> {
     let mut rest = block;
     while let Some(first) = rest.first() {
-        // RFC 7541 §6: a header that was sent before, one with a value of its own, or another table size.
+        // RFC 7541 §6: an indexed header field, a literal one, or a table size update.
         let bits = match first {
             0x80.. => 7,
             0x40..=0x7f => 6,
@@ -199,7 +202,7 @@ pub(super) fn host_in(block: &[u8]) -> Option<(Range<usize>, usize)> {
         }
         let is_host = match index {
             0 => matches!(read_text(&mut rest)?, (false, NAME) | (true, CODED_NAME)),
-            // The first of the names that both ends know.
+            // Index 1 of the static table is `:authority`.
             index => index == 1,
         };
         let begin = block.len() - rest.len();
@@ -216,7 +219,7 @@ pub(super) fn host_in(block: &[u8]) -> Option<(Range<usize>, usize)> {
     None
 }
 
-/// A number whose first bits are the last ones of a byte (§5.1).
+/// Reads an HPACK integer with a prefix of `bits` bits (RFC 7541 §5.1).
 fn read_number(rest: &mut &[u8], bits: u32) -> Option<usize> {
     let mask = (1_usize << bits) - 1;
     let mut number = usize::from(*rest.split_off_first()?) & mask;
@@ -233,7 +236,7 @@ fn read_number(rest: &mut &[u8], bits: u32) -> Option<usize> {
     None
 }
 
-/// Writes the length of a text that is not coded.
+/// Writes the length prefix of a string that is not Huffman-coded.
 fn write_length(length: usize, into: &mut Vec<u8>) {
     let Some(mut left) = length.checked_sub(0x7f) else {
         into.extend(u8::try_from(length));
@@ -247,7 +250,7 @@ fn write_length(length: usize, into: &mut Vec<u8>) {
     into.extend(u8::try_from(left));
 }
 
-/// Whether a text is in the Huffman code, and its bytes (§5.2).
+/// Reads an HPACK string: whether it is Huffman-coded, and its bytes (RFC 7541 §5.2).
 fn read_text<'a>(rest: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
     let is_coded = *rest.first()? & 0x80 != 0;
     let length = read_number(rest, 7)?;
@@ -257,7 +260,8 @@ fn read_text<'a>(rest: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
 /// How many characters a text in the Huffman code has.
 fn decoded_length(text: &[u8]) -> Option<usize> {
     let mut characters = 0;
-    // The bits of a character so far, the first code of so many bits, and the numbers of codes.
+    // The current character's bits so far, the first code of that length, and the code counts for
+    // the remaining lengths.
     let (mut code, mut first, mut lengths) = (0, 0, CODES.iter());
     for byte in text {
         for bit in (0..8).rev() {
@@ -305,7 +309,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_host_of_each_request_is_another_and_nothing_else() {
+    async fn only_the_authority_of_each_request_is_rewritten() {
         let spelled = [b"\x40\x0a:authority\x03a/b", &b"\x84"[..]].concat();
         let spelled_coded = [b"\x40\x88", CODED_NAME, b"\x03a/b"].concat();
         let padded = [&[2, 0, 0, 0, 0, 9], CODED, &[0, 0]].concat();
@@ -338,7 +342,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_http_2_stays_as_it_is() {
+    async fn traffic_other_than_http2_passes_through_unchanged() {
         for text in [
             &b"POST /token HTTP/1.1\r\nhost: a\r\n\r\n"[..],
             b"PRI * HTTP/1.1\r\n",
@@ -348,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_that_end_early_are_left_to_hyper() {
+    fn truncated_headers_are_passed_to_hyper_unchanged() {
         for end in 0..CODED.len() {
             assert_eq!(with_another_host(&frame(HEADERS, 4, &CODED[..end])), None);
         }
@@ -359,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_path_keeps_its_length() {
+    fn a_long_authority_is_replaced_by_one_of_the_same_length() {
         for length in [0x7e, 0x7f, 0x80, 300] {
             let mut written = Vec::new();
             write_length(length, &mut written);

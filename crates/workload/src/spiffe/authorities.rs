@@ -9,7 +9,7 @@ use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 use super::kept::Source;
 use crate::identities::Agent;
 
-/// How long another root may go unnoticed.
+/// The refresh interval, which bounds how long a new root goes unnoticed.
 const AGAIN_AFTER: Duration = Duration::from_secs(30);
 
 #[derive(PartialEq)]
@@ -18,8 +18,8 @@ pub(crate) struct Authorities {
     pub(crate) trust_domain: String,
     /// The workload root, DER.
     root: Vec<u8>,
-    /// The certificates of the nodes' CAs, DER. Also of nodes that were removed: what they certified
-    /// counts until it expires, unless it was revoked.
+    /// The DER certificates of the nodes' issuing CAs. Removed nodes are included, because their
+    /// certificates stay valid until they expire or are revoked.
     issuing: Vec<Vec<u8>>,
 }
 
@@ -44,7 +44,7 @@ impl Authorities {
         Ok(&self.root)
     }
 
-    /// The same in PEM.
+    /// The workload root, as PEM.
     pub(crate) fn root_pem(&self) -> Result<String, Status> {
         Ok(pem::encode(&pem::Pem::new("CERTIFICATE", self.root()?)))
     }
@@ -73,7 +73,7 @@ impl Source for Authorities {
         before.who.trust_domain != now.who.trust_domain
     }
 
-    /// Others are still verified while no node answers.
+    /// Never expires, so that peers can still be verified while the cluster is unreachable.
     fn is_over(&self) -> bool {
         false
     }
@@ -89,14 +89,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_certified_counts_after_its_removal() {
+    fn a_removed_nodes_issuing_ca_stays_trusted() {
         let ca = |certificate: &[u8], gone| v1::IssuingAuthority {
             certificate: certificate.to_vec(),
             gone,
             ..v1::IssuingAuthority::default()
         };
         let answer = v1::AuthoritiesResponse {
-            // That of a revoked node is taken away.
+            // The cluster clears the CA certificate of a revoked node.
             issuing: vec![ca(b"one", false), ca(b"removed", true), ca(b"", true)],
             ..v1::AuthoritiesResponse::default()
         };

@@ -8,16 +8,16 @@ use zeroize::Zeroizing;
 use super::kept::Source;
 use crate::identities::Agent;
 
-/// What the cluster takes in one request.
+/// The maximum number of DNS names that the cluster accepts in one request.
 const MOST_NAMES: usize = 16;
 
-/// The agent's certificate with its key, in both forms in which protocols want them.
+/// The agent's certificate and key, both as PEM and as DER.
 #[derive(PartialEq)]
 pub(crate) struct Certificate {
     pub(crate) spiffe_id: String,
     pub(crate) chain_pem: String,
     pub(crate) key_pem: Zeroizing<String>,
-    /// One after the other.
+    /// The certificate chain, as concatenated DER.
     pub(crate) chain: Vec<u8>,
     /// PKCS #8.
     pub(crate) key: Zeroizing<Vec<u8>>,
@@ -30,7 +30,7 @@ impl Source for Certificate {
     async fn fetch(agent: &Agent, _: Option<&Self>) -> Result<(Self, Duration), Error> {
         let names = dns_names(&agent.who.grants);
         let certified = match agent.client.certify(&names).await {
-            // A grant may count at other times only.
+            // The grant for a DNS name may not be valid at this time.
             Err(Error::Refused(refusal)) if !names.is_empty() => {
                 tracing::warn!(%refusal, ?names, "the cluster refused a certificate with the requested DNS names; requesting a \
                      certificate without DNS names");
@@ -74,7 +74,7 @@ pub(crate) fn agent_id(who: &v1::WhoAmIResponse) -> &str {
     who.principal.strip_prefix("agent:").unwrap_or_default()
 }
 
-/// The content of each part of a PEM text that this process made.
+/// Decodes each block of PEM text that this process generated.
 fn der(pem: &str) -> Vec<Vec<u8>> {
     let parts = pem::parse_many(pem).unwrap_or_default();
     parts.into_iter().map(pem::Pem::into_contents).collect()

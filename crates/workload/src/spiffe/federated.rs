@@ -11,10 +11,10 @@ use chancery_client::{Error, v1};
 use super::kept::Source;
 use crate::identities::Agent;
 
-/// How long it may go unnoticed that the cluster trusts another trust domain, or one no more. The answer is
-/// small while nothing has changed.
+/// The refresh interval, which bounds how long an added or removed trust domain goes unnoticed. The
+/// response is small if nothing has changed.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
-/// The same with nodes of a release that knows no other trust domains.
+/// The refresh interval when the nodes' release does not support federation.
 const UNKNOWN_FOR: Duration = Duration::from_secs(30);
 
 /// The bundles of all other trust domains, by their SPIFFE IDs.
@@ -33,19 +33,19 @@ pub(crate) struct Bundle {
 }
 
 impl Federated {
-    /// The bundle of `spiffe://other.example`.
+    /// The bundle of a trust domain, such as `spiffe://other.example`.
     pub(crate) fn of(&self, trust_domain: &str) -> Option<&Bundle> {
         self.bundles.get(trust_domain)
     }
 
-    /// Those that have certificates.
+    /// The bundles that contain X.509 authorities.
     pub(crate) fn with_certificates(&self) -> impl Iterator<Item = (&str, &Bundle)> {
         let bundles = self.bundles.iter();
         let bundles = bundles.filter(|(_, bundle)| !bundle.x509_authorities.is_empty());
         bundles.map(|(trust_domain, bundle)| (trust_domain.as_str(), bundle))
     }
 
-    /// The certificates of each, DER, one after the other.
+    /// Each trust domain's CA certificates, as concatenated DER.
     pub(super) fn certificates(&self) -> HashMap<String, Vec<u8>> {
         let bundles = self.with_certificates();
         bundles
@@ -55,7 +55,7 @@ impl Federated {
             .collect()
     }
 
-    /// The key set of each.
+    /// Each trust domain's JWKS.
     pub(super) fn key_sets(&self) -> HashMap<String, Vec<u8>> {
         let bundles = self.bundles.iter();
         bundles
@@ -98,7 +98,7 @@ impl Source for Federated {
         before.who.trust_domain != now.who.trust_domain
     }
 
-    /// Others are still verified while no node answers.
+    /// Never expires, so that peers can still be verified while the cluster is unreachable.
     fn is_over(&self) -> bool {
         false
     }

@@ -44,7 +44,7 @@ pub(super) fn claimed_trust_domain(svid: &str) -> Option<String> {
     Some(claims.sub.0.trust_domain().to_owned())
 }
 
-/// Whose token it is, if a trust domain that the cluster knows has signed it for `audience`.
+/// Verifies that a federated trust domain signed the token for `audience`, and returns its subject.
 pub(super) fn verify(
     svid: &str,
     audience: &str,
@@ -81,7 +81,7 @@ pub(super) fn verify(
     Ok(claims.claims.sub.0)
 }
 
-/// Those of SPIFFE's that fit the key.
+/// The JWT-SVID signature algorithms that match the key's type.
 fn algorithms(key: &AlgorithmParameters) -> Vec<Algorithm> {
     match key {
         AlgorithmParameters::RSA(_) => vec![
@@ -113,7 +113,7 @@ mod tests {
     const AUDIENCE: &str = "https://ledger.example";
 
     #[test]
-    fn a_token_counts_for_the_trust_domain_whose_key_signed_it() {
+    fn a_token_is_valid_only_for_the_trust_domain_that_signed_it() {
         let key = Identity::generate().unwrap();
         let pkcs8 = pem::parse(key.private_key_pem()).unwrap();
         let key = EncodingKey::from_ec_der(pkcs8.contents());
@@ -135,7 +135,7 @@ mod tests {
         assert_eq!(verify(&good, AUDIENCE, &bundle).unwrap().as_str(), theirs);
         assert!(verify(&good, "https://else.example", &bundle).is_err());
 
-        // The same key signs for nobody else.
+        // The same key cannot sign for another trust domain.
         let forged = token("one", "JWT", "spiffe://dev.internal/web", later);
         let why = verify(&forged, AUDIENCE, &bundle).unwrap_err();
         assert!(why.contains("does not know"), "{why}");

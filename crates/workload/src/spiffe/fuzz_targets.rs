@@ -2,7 +2,8 @@
 
 use super::any_host::{HEAD, HEADERS, host_in, with_another_host};
 
-/// The headers of a request: its host has another name of the same length, and nothing else has changed.
+/// Checks that rewriting a header block replaces the host with one of the same length, and changes
+/// nothing else.
 pub fn named_host(input: &[u8]) -> bool {
     let size = u32::try_from(input.len()).unwrap().to_be_bytes();
     let frame = [&size[1..], &[HEADERS, 4, 0, 0, 0, 1], input].concat();

@@ -18,35 +18,36 @@ const FIRST_WITHIN: Duration = Duration::from_secs(10);
 /// stops then.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// The shortest time between two readings, however many ask for another.
+/// The minimum interval between fetches, however many callers request a refresh.
 const SOONEST: Duration = Duration::from_secs(1);
-/// How long Envoy is kept waiting, which gives up after three seconds.
+/// How long a request from Envoy may wait. Envoy times out after three seconds.
 const SOON: Duration = Duration::from_secs(2);
 
-/// A value that the cluster gives.
+/// A value that is fetched from the cluster.
 pub(crate) trait Source: PartialEq + Send + Sync + Sized + 'static {
-    /// The value, and how long after the answer to ask for the next one. `former`: the present one.
+    /// Fetches the value, and returns it with the delay until the next refresh. `former` is the
+    /// currently cached value.
     fn fetch(
         agent: &Agent,
         former: Option<&Self>,
     ) -> impl Future<Output = Result<(Self, Duration), Error>> + Send;
-    /// Whether the value of `before` does not count for the agent as it is now.
+    /// Whether a value fetched for the agent `before` must be fetched again for the agent `now`.
     fn is_outdated(before: &Agent, now: &Agent) -> bool;
     /// Whether the value of `before` must not be served any more, even if no other can be fetched.
     fn is_revoked(_before: &Agent, _now: &Agent) -> bool {
         false
     }
-    /// Whether it is of no use any more.
+    /// Whether the value has expired.
     fn is_over(&self) -> bool;
 }
 
 enum State<T> {
-    /// Nobody has asked for it.
+    /// The value has not been requested yet.
     Unasked,
-    /// There is none, for the reason that the text tells. It is asked for.
+    /// The value is being fetched. The string says why it is not available yet.
     Awaited(String),
     Known(Arc<T>),
-    /// The cluster refuses it. It is asked again.
+    /// The cluster refused the request, which will be retried.
     Refused(Status),
 }
 
@@ -56,7 +57,7 @@ pub(crate) struct Cached<S: Source>(Arc<Inner<S>>);
 struct Inner<S: Source> {
     state: watch::Sender<State<S>>,
     asked: Arc<Notify>,
-    /// When the last reading began that was answered.
+    /// When the last completed fetch started.
     read: watch::Sender<Option<BootTime>>,
     keeping: AbortHandle,
 }
@@ -74,7 +75,7 @@ impl<S: Source> Clone for Cached<S> {
 }
 
 impl<S: Source> Cached<S> {
-    /// For the agent as whom the endpoint answers.
+    /// Creates a cache for the agent that the workload agent acts as.
     pub(crate) fn of(agent: watch::Receiver<Option<Arc<Agent>>>) -> Self {
         let (state, asked) = (watch::Sender::new(State::Unasked), Arc::new(Notify::new()));
         let read = watch::Sender::new(None);
@@ -88,15 +89,16 @@ impl<S: Source> Cached<S> {
         }))
     }
 
-    /// The present value. The first one is waited for, and if there is none soon, the error says why.
+    /// The current value. The first one is waited for, and if there is none soon, the error says
+    /// why.
     pub(crate) async fn get(&self) -> Result<Arc<S>, Status> {
         let mut follower = self.follow();
         let first = tokio::time::timeout(SOON, follower.next()).await;
         first.unwrap_or_else(|_| Err(follower.awaited()))
     }
 
-    /// The value as the cluster has it now, for whoever misses something in the present one. All who
-    /// ask share one reading, and there is at most one each second.
+    /// Refreshes the value, for a caller that found the cached one incomplete. Concurrent callers
+    /// share one fetch, and there is at most one fetch per second.
     pub(crate) async fn read_again(&self) -> Result<Arc<S>, Status> {
         let since = SystemClock::boot();
         let mut read = self.0.read.subscribe();
@@ -109,7 +111,7 @@ impl<S: Source> Cached<S> {
         self.get().await
     }
 
-    /// The present value, and then each later one.
+    /// The current value, and then each later one.
     pub(crate) fn follow(&self) -> Follower<S> {
         if matches!(*self.0.state.borrow(), State::Unasked) {
             self.0.asked.notify_one();
@@ -122,7 +124,7 @@ impl<S: Source> Cached<S> {
     }
 }
 
-/// Gets each value once.
+/// A subscription that yields each new value once.
 pub(crate) struct Follower<S: Source> {
     state: watch::Receiver<State<S>>,
     last: Option<Arc<S>>,
@@ -130,7 +132,7 @@ pub(crate) struct Follower<S: Source> {
 }
 
 impl<S: Source> Follower<S> {
-    /// The next value. It may be cancelled: nothing is lost.
+    /// The next value. This is cancel-safe.
     ///
     /// # Errors
     /// The cluster refuses it, or has not answered for [`FIRST_WITHIN`] when there is none yet.
@@ -157,7 +159,7 @@ impl<S: Source> Follower<S> {
         Ok(next)
     }
 
-    /// The current value, whether or not it got that one before.
+    /// The current value, even if this subscriber has already seen it.
     ///
     /// # Errors
     /// As [`Self::next`].
@@ -238,14 +240,14 @@ fn withdraw<T>(state: &mut State<T>) -> bool {
     is_known
 }
 
-/// Waits until somebody asks for another reading than the one that began then.
+/// Waits until a caller requests a refresh, and the minimum interval since `began` has passed.
 async fn until_asked(asked: &Notify, began: BootTime) {
     asked.notified().await;
     let passed = SystemClock::boot().since(began).unwrap_or_default();
     tokio::time::sleep(SOONEST.saturating_sub(passed)).await;
 }
 
-/// Whether it is another value than before.
+/// Stores a fetched value, and returns whether it changed.
 fn known<T: PartialEq>(state: &mut State<T>, value: T) -> bool {
     let is_same = matches!(state, State::Known(before) if **before == value);
     if !is_same {
@@ -254,7 +256,7 @@ fn known<T: PartialEq>(state: &mut State<T>, value: T) -> bool {
     !is_same
 }
 
-/// A value outlasts an outage, but no refusal.
+/// Records a failed fetch. The cached value survives an outage, but not a refusal.
 fn failed<S: Source>(state: &mut State<S>, error: &Error) -> bool {
     *state = match (error, &*state) {
         (Error::Refused(refusal), _) => State::Refused(refusal::status_of_refusal(refusal)),
@@ -264,7 +266,8 @@ fn failed<S: Source>(state: &mut State<S>, error: &Error) -> bool {
     true
 }
 
-/// Doubles from a second on. The clock's last digits spread it, so that many endpoints do not ask together.
+/// Exponential backoff from one second. The clock's low digits add jitter, so that workload agents
+/// do not retry in lockstep.
 fn pause_after(failures: u32) -> Duration {
     let longest = Duration::from_secs(1 << failures.min(6)).min(MAX_PAUSE);
     let spread = SystemClock::boot().0 % 1_000;
@@ -291,7 +294,7 @@ async fn until_changed<S: Source>(agents: &mut watch::Receiver<Option<Arc<Agent>
     };
     let is_closed = agents.wait_for(has_changed).await.is_err();
     if is_closed {
-        // Without a sender the agent stays as it is.
+        // The sender was dropped, so the agent can no longer change.
         std::future::pending::<()>().await;
     }
 }
@@ -306,7 +309,7 @@ mod tests {
     use super::*;
     use crate::identities::tests::unused_client;
 
-    /// Counts the readings.
+    /// A source whose value is the number of fetches so far.
     #[derive(PartialEq)]
     struct Reading(u64);
 
@@ -370,7 +373,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_endpoint_without_an_agent_says_so_before_envoy_gives_up() {
+    async fn a_missing_agent_is_reported_before_envoy_times_out() {
         let (_sender, receiver) = watch::channel(None);
         let kept = Cached::<Reading>::of(receiver);
         let got = tokio::time::timeout(Duration::from_secs(3), kept.get()).await;
@@ -379,7 +382,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_misses_something_gets_what_the_cluster_has_now() {
+    async fn a_forced_refresh_returns_the_clusters_current_value() {
         let agent = Agent::new(unused_client(), v1::WhoAmIResponse::default());
         let (_sender, receiver) = watch::channel(Some(Arc::new(agent)));
         let kept = Cached::<Reading>::of(receiver);

@@ -9,8 +9,8 @@ use v1::issuer::State;
 use super::{authorities::trust_domain_id, kept::Source};
 use crate::identities::Agent;
 
-/// Half of the time for which others keep the cluster's key set by default. A new key signs only after
-/// that time.
+/// The refresh interval: half of the default JWKS cache lifetime. A new key starts signing only
+/// after that lifetime.
 const AGAIN_AFTER: Duration = Duration::from_secs(30);
 
 #[derive(PartialEq)]
@@ -38,13 +38,13 @@ impl Source for Keys {
         before.who.trust_domain != now.who.trust_domain
     }
 
-    /// Others are still verified while no node answers.
+    /// Never expires, so that peers can still be verified while the cluster is unreachable.
     fn is_over(&self) -> bool {
         false
     }
 }
 
-/// The issuer's key for ES256. Issuers that an old release opened have none.
+/// The ES256 public key of a signing key entry. Entries that an old release created have none.
 fn p256(issuer: &v1::Issuer) -> Option<TokenKey> {
     let verifies = matches!(issuer.state(), State::Open | State::Retired);
     let key = P256PublicKey::parse(&issuer.p256).ok()?;

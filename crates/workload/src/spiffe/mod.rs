@@ -46,10 +46,10 @@ use protocol::{
 };
 use token::Tokens;
 
-/// No request needs more.
+/// The maximum request size, which is enough for every valid request.
 const MAX_REQUEST: usize = 64 * 1024;
 
-/// What programs prove themselves by, and verify others by. The Workload API and Envoy's secrets share it.
+/// The cached SVIDs and trust bundles, shared by the Workload API and Envoy's SDS.
 #[derive(Clone)]
 pub(crate) struct Credentials {
     pub(crate) certificate: Cached<Certificate>,
@@ -81,8 +81,8 @@ pub(crate) fn routes(identities: &Identities, credentials: &Credentials) -> Rout
     Router::new().route_service("/SpiffeWorkloadAPI/{method}", server)
 }
 
-/// The header that the specification demands. A program that was tricked into a request to the socket does
-/// not send it.
+/// Requires the `workload.spiffe.io` header, as the specification demands. It prevents request
+/// forgery: a program that was tricked into calling the socket does not send it.
 fn knows_the_protocol(request: Request<()>) -> Result<Request<()>, Status> {
     match request.metadata().get("workload.spiffe.io") {
         Some(value) if value == "true" => Ok(request),
@@ -102,7 +102,7 @@ struct WorkloadApi {
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// What programs get of this trust domain, and what they get of others.
+/// Subscriptions to a value of the local trust domain and to the federated bundles.
 struct Both<S: Source> {
     own: Follower<S>,
     federated: Follower<Federated>,
@@ -118,7 +118,7 @@ impl<S: Source> Both<S> {
         }
     }
 
-    /// The present ones, and then both whenever one has changed.
+    /// Returns both current values on the first call, and afterwards whenever either changes.
     async fn next(&mut self) -> Result<(Arc<S>, Arc<Federated>), Status> {
         if std::mem::replace(&mut self.began, true) {
             tokio::select! {
@@ -130,7 +130,7 @@ impl<S: Source> Both<S> {
     }
 }
 
-/// An answer for each value, until the cluster refuses.
+/// Streams a response for each new value, until the cluster refuses the agent.
 fn answers<S: Source, T: 'static>(
     both: Both<S>,
     answer: fn(&S, &Federated) -> Result<T, Status>,

@@ -3,7 +3,7 @@
 use chancery_client::{Error, Refusal};
 use tonic::{Code, Status};
 
-/// The status for a program whose request the endpoint could not fulfil.
+/// The status for a program whose request the workload agent could not fulfil.
 pub(crate) fn status_of(error: &Error) -> Status {
     match error {
         Error::Refused(refusal) => status_of_refusal(refusal),

@@ -14,7 +14,7 @@ use tonic::Status;
 use super::{certificate::agent_id, protocol::Jwtsvid, refusal::status_of};
 use crate::identities::Agent;
 
-/// How many audiences have their token kept.
+/// The maximum number of audiences with a cached token.
 const MOST_AUDIENCES: usize = 256;
 
 /// The agent's JWT-SVIDs, one for each audience.
@@ -40,7 +40,7 @@ impl Tokens {
         }
     }
 
-    /// A token for this audience, of the agent whom the caller names, if it names one.
+    /// Returns a JWT-SVID for `audience`. If `spiffe_id` is not empty, it must be the agent's.
     pub(super) async fn get(&self, audience: &str, spiffe_id: &str) -> Result<Jwtsvid, Status> {
         let agent = self.agent.borrow().clone();
         let agent = agent.ok_or_else(|| {
@@ -65,7 +65,8 @@ impl Tokens {
         })
     }
 
-    /// The source for an audience. What was minted for the agent as it was before may be revoked.
+    /// The token source for an audience. Sources are discarded when the agent changes, because
+    /// their tokens may have been revoked.
     fn source(&self, agent: Arc<Agent>, audience: &str) -> TokenSource {
         let mut sources = self.sources.lock();
         let is_same = |of: &Arc<Agent>| Arc::ptr_eq(of, &agent);
@@ -94,8 +95,8 @@ struct Header {
     typ: Option<String>,
 }
 
-/// Nodes of an older release do not know JWT-SVIDs, and answer with an access token, by which its receiver
-/// could act as the agent.
+/// Checks that a minted token is a JWT-SVID. Nodes of older releases return an access token
+/// instead, with which its recipient could impersonate the agent.
 fn checked(minted: &Minted) -> Result<&str, Status> {
     let header = minted.token.split('.').next().unwrap_or_default();
     let header = BASE64_URL_SAFE_NO_PAD.decode(header).unwrap_or_default();

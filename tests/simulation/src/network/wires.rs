@@ -11,7 +11,7 @@ use std::{
 use super::{Port, stream::Stream};
 
 /// How long it takes until a lost segment or an unanswered connection request is sent again. After
-/// a cut link is mended, segments wait at most this long.
+/// a cut link is restored, segments wait at most this long.
 pub(super) const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// How long a process takes, after it was stopped, to read what arrived meanwhile: other things
 /// happen to it in between.
@@ -39,8 +39,7 @@ pub(super) struct Pipe {
     pub(super) to: u64,
     /// Whether the connection uses the second of the two paths.
     pub(super) is_second: bool,
-    /// The segments on their way, in order, with their arrival times; `None` is the end of the
-    /// stream.
+    /// The segments in flight, in order, with their arrival times; `None` is the end of the stream.
     pub(super) in_flight: VecDeque<(u64, Option<Vec<u8>>)>,
     pub(super) last_due: u64,
     /// The bytes that have arrived and were not read yet.

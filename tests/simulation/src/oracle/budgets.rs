@@ -36,8 +36,9 @@ impl Spending {
         self.exhausted == self.limit
     }
 
-    /// Each slice is compared by itself, so that the unused part of another one hides nothing. What
-    /// it does not cover must be in the charges of the slices that the cluster has forgotten.
+    /// Checks that the cluster has charged at least what was spent. Each slice is checked
+    /// separately, so that another slice's unused part cannot hide a shortfall. Any excess must be
+    /// covered by the charges for slices that the cluster has already settled.
     fn check_charges(&self) -> Result<(), String> {
         let Some(ledger) = self.record.as_ref().map(|it| &it.ledger) else {
             return Ok(());

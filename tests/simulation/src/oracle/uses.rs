@@ -1,5 +1,5 @@
-//! Tokens that count once: no two uses are accepted, and none after the process is gone that minted the
-//! token.
+//! Checks that a single-use token is accepted at most once, and never after the process that minted
+//! it has exited.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,7 +18,7 @@ pub struct Uses {
     tokens: VecDeque<OneUse>,
 }
 
-/// A token that counts once.
+/// A single-use token.
 struct OneUse {
     id: TokenId,
     node: u64,
@@ -30,7 +30,7 @@ struct OneUse {
 }
 
 impl Uses {
-    /// A process of a node begins, so there is none before it any more.
+    /// Records that a node started a new process, so its previous one has exited.
     pub fn began(&mut self, node: u64, process: u64, now_us: u64) {
         self.processes.insert(node, (process, now_us));
     }
@@ -61,8 +61,8 @@ impl Uses {
 }
 
 impl Oracle {
-    /// A node says what became of a use that began at `began_us`. The owner's answer may be on its way while
-    /// the owner starts anew.
+    /// Records the outcome that a node reports for a redemption that began at `began_us`. The
+    /// minting node's response may be in flight while that node restarts.
     pub fn redeemed(
         &mut self,
         node: u64,

@@ -80,12 +80,12 @@ pub struct World {
     /// The revisions that were reported as enforced before this step.
     in_force: InForce,
     observed_us: u64,
-    /// How long each draining node stays away afterwards.
+    /// How long each draining node stays down afterwards.
     drains: BTreeMap<u64, u64>,
     /// What stops when a leader has just sent entries, and for how long.
     stop_when_sending: Option<(Stopped, u64)>,
-    /// Machines that lose power at a moment of their disk: the machine, the moment, how often it
-    /// had occurred, and how long the machine stays away.
+    /// Pending power failures that a disk event triggers: the machine, the event, its count so far,
+    /// and the downtime.
     ambushes: Vec<(u64, Moment, u64, u64)>,
     health: Health,
     elections: Elections,

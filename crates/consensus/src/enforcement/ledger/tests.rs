@@ -8,7 +8,7 @@ use super::{
 
 pub(super) const W: Duration = Duration::from_millis(2_445);
 pub(super) const V: Duration = Duration::from_millis(6_112);
-/// As V, for gateways.
+/// How long a gateway may rely on an answer.
 pub(super) const G: Duration = Duration::from_millis(3_000);
 pub(super) const OUTLIVE: Outlive = Outlive {
     verifiers: V,
@@ -59,7 +59,7 @@ pub(super) fn begin(ledger: &mut ProofLedger, term: u64, now: BootTime) {
     ledger.begin(&beginning, (1..=3).map(|number| (node(number), true)));
 }
 
-/// A proof that is given at `now` by a leader that has applied `applied`.
+/// A lease that is given at `now` by a leader that has applied `applied`.
 pub(super) fn given(applied: Revision, now: BootTime, until: BootTime) -> PendingProof {
     PendingProof {
         applied,
@@ -79,8 +79,8 @@ pub(super) fn proved(
     ledger.record(node(number), process(start), &given)
 }
 
-/// A ledger whose first rows have expired, and whose three nodes were given proofs at
-/// `at(10_000)`.
+/// A ledger in which the leases of earlier leaders have expired, and all three nodes were granted
+/// leases at `at(10_000)`.
 pub(super) fn settled() -> ProofLedger {
     let mut ledger = led_since(at(0));
     for number in 1..=3 {
@@ -102,7 +102,7 @@ fn waited_out(progress: &EnforcementProgress) -> Vec<u64> {
 }
 
 #[test]
-fn a_change_is_in_force_when_every_holder_has_reported_it() {
+fn a_change_is_enforced_once_every_lease_holder_reports_it() {
     let mut ledger = settled();
     let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     for number in 1..=3 {
@@ -119,13 +119,13 @@ fn a_change_is_in_force_when_every_holder_has_reported_it() {
 }
 
 #[test]
-fn a_holder_that_is_silent_is_waited_out_and_a_proof_that_came_later_is_not() {
+fn a_silent_node_delays_enforcement_only_until_its_older_lease_expires() {
     let mut ledger = settled();
     let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     for number in 1..=2 {
         ledger.record_report(node(number), report(1, 10));
     }
-    // What it is given now has a read index of R or later.
+    // A lease granted now has a read index of R or later.
     proved(&mut ledger, 3, 1, at(12_000)).unwrap();
     assert_eq!(waiting(&ledger.progress(&change, at(12_444))), [3]);
     let progress = ledger.progress(&change, at(12_445));
@@ -136,12 +136,12 @@ fn a_holder_that_is_silent_is_waited_out_and_a_proof_that_came_later_is_not() {
 }
 
 #[test]
-fn who_asks_again_does_not_wait_for_a_proof_that_came_after_the_change() {
+fn a_repeated_query_ignores_leases_granted_after_the_change() {
     let mut ledger = settled();
     for number in 1..=2 {
         ledger.record_report(node(number), report(1, 10));
     }
-    // Node 3 is given another proof when R is applied here, and then stays silent.
+    // Node 3 is given another lease when R is applied here, and then stays silent.
     let until = at(12_000).plus(W);
     let proof = given(R, at(12_000), until);
     ledger.record(node(3), process(1), &proof).unwrap();
@@ -153,10 +153,10 @@ fn who_asks_again_does_not_wait_for_a_proof_that_came_after_the_change() {
 }
 
 #[test]
-fn proofs_that_are_too_many_to_be_told_apart_are_waited_for_as_the_earliest() {
+fn leases_beyond_the_group_limit_merge_into_the_earliest_group() {
     let mut ledger = settled();
     for applied in 1..=5_000 {
-        // Each of a shorter F than the one before.
+        // Each lease is shorter than the previous one.
         let proof = given(Revision(applied), at(10_000), at(60_000 - applied));
         ledger.record(node(3), process(1), &proof).unwrap();
     }
@@ -168,9 +168,9 @@ fn proofs_that_are_too_many_to_be_told_apart_are_waited_for_as_the_earliest() {
 }
 
 #[test]
-fn who_was_dead_for_long_is_not_waited_for() {
+fn nodes_with_expired_leases_do_not_delay_enforcement() {
     let mut ledger = settled();
-    // The last proofs have just expired; later all have for long.
+    // Check just after the last leases have expired, and long after.
     for now in [at(12_445), at(20_000)] {
         let change = ledger.outstanding(R, R, now, OUTLIVE);
         let progress = ledger.progress(&change, now);
@@ -189,7 +189,7 @@ fn who_was_dead_for_long_is_not_waited_for() {
 }
 
 #[test]
-fn a_later_process_says_that_the_one_before_it_is_dead() {
+fn a_report_from_a_newer_process_ends_the_wait_for_its_predecessor() {
     let mut ledger = settled();
     ledger.record_report(node(3), report(1, 5));
     let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
@@ -202,7 +202,7 @@ fn a_later_process_says_that_the_one_before_it_is_dead() {
 }
 
 #[test]
-fn what_a_later_process_holds_itself_is_waited_for() {
+fn enforcement_waits_for_a_restarted_nodes_own_lease() {
     let mut ledger = settled();
     proved(&mut ledger, 3, 2, at(10_050)).unwrap();
     let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
@@ -211,13 +211,13 @@ fn what_a_later_process_holds_itself_is_waited_for() {
 }
 
 #[test]
-fn a_new_leader_waits_for_every_node_and_any_process_of_it_will_do() {
+fn a_new_leader_waits_for_a_report_from_any_process_of_each_node() {
     let mut ledger = settled();
     begin(&mut ledger, 2, at(10_050));
     let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     assert_eq!(waiting(&ledger.progress(&change, at(10_100))), [1, 2, 3]);
     ledger.record_report(node(1), report(1, 10));
-    // It was started again, and applied it since.
+    // Node 2 has restarted, and has applied the change since.
     ledger.record_report(node(2), report(5, 10));
     ledger.record_report(node(3), report(5, 9));
     assert_eq!(waiting(&ledger.progress(&change, at(10_101))), [3]);
@@ -229,7 +229,7 @@ fn a_new_leader_waits_for_every_node_and_any_process_of_it_will_do() {
 }
 
 #[test]
-fn the_same_term_begins_once() {
+fn beginning_the_same_term_again_keeps_the_ledger() {
     let mut ledger = settled();
     begin(&mut ledger, 1, at(50_000));
     let change = ledger.outstanding(R, R, at(50_000), OUTLIVE);
@@ -262,7 +262,7 @@ fn two_processes_on_copies_of_one_directory_do_not_both_serve() {
 }
 
 #[test]
-fn who_gave_its_proofs_back_is_waited_for_no_more_and_gets_none() {
+fn a_process_that_released_its_leases_is_not_awaited_and_gets_no_new_lease() {
     let mut ledger = settled();
     let before = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     ledger.end(node(3), report(1, 5), 1, at(10_200));
@@ -274,7 +274,7 @@ fn who_gave_its_proofs_back_is_waited_for_no_more_and_gets_none() {
             (vec![1, 2], vec![])
         );
     }
-    // This request was under way.
+    // A lease request that was still in flight is refused.
     let refused = proved(&mut ledger, 3, 1, at(10_202));
     assert_eq!(refused, Err(NoProof::Ended(process(1))));
     proved(&mut ledger, 3, 2, at(10_300)).unwrap();
@@ -283,7 +283,7 @@ fn who_gave_its_proofs_back_is_waited_for_no_more_and_gets_none() {
 }
 
 #[test]
-fn an_earlier_process_gives_nothing_back_for_a_later_one() {
+fn an_older_process_cannot_release_the_leases_of_a_newer_one() {
     let mut ledger = settled();
     proved(&mut ledger, 3, 2, at(10_050)).unwrap();
     ledger.record_report(node(3), report(2, 5));
@@ -293,7 +293,7 @@ fn an_earlier_process_gives_nothing_back_for_a_later_one() {
 }
 
 #[test]
-fn a_node_with_another_key_begins_anew_whatever_was_said_with_the_former() {
+fn changing_a_nodes_peer_key_discards_its_earlier_reports() {
     let mut ledger = settled();
     let key = |byte: u8| KeyThumbprint::of_spki(&[byte]);
     ledger.set_key(node(3), key(1));
@@ -305,13 +305,13 @@ fn a_node_with_another_key_begins_anew_whatever_was_said_with_the_former() {
     assert!(waiting(&ledger.progress(&change, at(10_100))).contains(&3));
     proved(&mut ledger, 3, 2, at(10_200)).unwrap();
     ledger.record_report(node(3), report(2, 10));
-    // Reports with the former key no longer count, and its holder may serve on its proof.
+    // Reports with the previous key no longer count, and its holder may serve on its lease.
     assert!(waiting(&ledger.progress(&change, at(12_444))).contains(&3));
     assert!(!waiting(&ledger.progress(&change, at(12_445))).contains(&3));
 }
 
 #[test]
-fn a_proof_that_lasted_longer_is_waited_for_though_a_shorter_one_came_after() {
+fn a_shorter_new_lease_does_not_shorten_the_wait_for_an_older_one() {
     let mut ledger = settled();
     let longer = at(10_050).plus(2 * W);
     ledger
@@ -328,9 +328,10 @@ fn a_proof_that_lasted_longer_is_waited_for_though_a_shorter_one_came_after() {
 }
 
 #[test]
-fn proofs_of_a_node_that_applies_nothing_do_not_hold_up_who_asks_later() {
+fn lease_renewals_of_a_stuck_node_do_not_extend_the_wait() {
     let mut ledger = led_since(at(0));
-    // F is long, or the tick short: more proofs within W than are kept apart.
+    // With a long lease or a short tick, more leases are valid at once than the ledger tracks
+    // separately.
     let lasts = W * 40;
     for ms in 0..100_000 {
         let now = at(10_000 + ms);
@@ -341,7 +342,7 @@ fn proofs_of_a_node_that_applies_nothing_do_not_hold_up_who_asks_later() {
     let newest = ledger.rows[&node(3)].newest.as_ref().unwrap();
     assert!(newest.proofs.len() <= MAX_GROUPS);
     let change = ledger.outstanding(Revision(101), Revision(200_000), at(110_000), OUTLIVE);
-    // The expiry of the first proof, and of what is grouped with it.
+    // The expiry of the first lease, and of what is grouped with it.
     let until = change.holders.iter().map(|(_, _, until)| *until).max();
     assert!(
         until <= Some(at(10_000).plus(lasts).plus(lasts / GRAINS)),
@@ -350,7 +351,7 @@ fn proofs_of_a_node_that_applies_nothing_do_not_hold_up_who_asks_later() {
 }
 
 #[test]
-fn what_was_in_force_stays_so_whoever_asks_and_whoever_leads() {
+fn an_enforced_change_stays_enforced_across_restarts_and_terms() {
     let mut ledger = settled();
     let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     for number in 1..=3 {
@@ -374,19 +375,19 @@ fn what_was_in_force_stays_so_whoever_asks_and_whoever_leads() {
 }
 
 #[test]
-fn a_node_with_another_key_is_waited_for_no_longer_than_was_said() {
+fn changing_a_nodes_peer_key_does_not_extend_the_wait() {
     let mut ledger = settled();
     let key = |byte: u8| KeyThumbprint::of_spki(&[byte]);
     ledger.set_key(node(3), key(1));
     let first = ledger.outstanding(R, R, at(10_100), OUTLIVE);
-    // The holder of the former key may serve on this proof, too, and it includes R.
+    // The holder of the previous key may serve on this lease, too, and it includes R.
     let proof = given(R, at(12_000), at(12_000).plus(W));
     ledger.record(node(3), process(1), &proof).unwrap();
     ledger.set_key(node(3), key(2));
     let again = ledger.outstanding(R, R, at(12_100), OUTLIVE);
     let until = |change: &Outstanding| change.holders.iter().map(|(.., until)| *until).max();
     assert_eq!(until(&again), until(&first));
-    // Another term begins: no report that comes now is of that process.
+    // A new term begins. No later report comes from the process with the previous key.
     begin(&mut ledger, 2, at(12_200));
     let later = Revision(R.0 + 1);
     let change = ledger.outstanding(later, later, at(12_300), OUTLIVE);
@@ -398,7 +399,7 @@ fn a_node_with_another_key_is_waited_for_no_longer_than_was_said() {
 }
 
 #[test]
-fn what_a_dead_process_held_is_not_waited_for_when_its_successor_has_the_change() {
+fn the_lease_of_a_dead_process_is_ignored_once_its_successor_has_the_change() {
     let mut ledger = settled();
     let proof = given(R, at(10_500), at(10_500).plus(W));
     ledger.record(node(3), process(2), &proof).unwrap();
@@ -407,7 +408,7 @@ fn what_a_dead_process_held_is_not_waited_for_when_its_successor_has_the_change(
 }
 
 #[test]
-fn whoever_gets_no_proof_is_told_which_process_it_is() {
+fn a_lease_refusal_names_the_process() {
     let refusal = NoProof::Ended(process(3)).to_string();
     assert_eq!(
         refusal,
@@ -416,7 +417,7 @@ fn whoever_gets_no_proof_is_told_which_process_it_is() {
 }
 
 #[test]
-fn a_report_that_comes_late_takes_nothing_back() {
+fn a_delayed_report_does_not_undo_progress() {
     let mut ledger = settled();
     assert!(ledger.record_report(node(3), report(1, 9)));
     assert!(ledger.record_report(node(3), report(1, 10)));
@@ -433,11 +434,11 @@ fn a_report_that_comes_late_takes_nothing_back() {
 }
 
 #[test]
-fn who_is_still_waited_for_was_not_waited_out() {
+fn a_node_with_one_unexpired_lease_is_not_listed_as_expired() {
     let mut ledger = led_since(at(0));
     proved(&mut ledger, 3, 1, at(2_000)).unwrap();
     let change = ledger.outstanding(R, R, at(2_100), OUTLIVE);
-    // The proof that the former leader gave node 3 has expired, and the one of this leader has
+    // The lease that the previous leader gave node 3 has expired, and the one of this leader has
     // not.
     let progress = ledger.progress(&change, at(3_000));
     assert_eq!(

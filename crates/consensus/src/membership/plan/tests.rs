@@ -65,7 +65,7 @@ fn after(members: &MembershipState, step: Plan) -> MembershipState {
     next
 }
 
-/// Computed independently of the code under test: more than half of the voters answer.
+/// Whether more than half of the voters respond, computed independently of the code under test.
 fn decides(members: &MembershipState) -> bool {
     2 * members.voters.intersection(&members.answering).count() > members.voters.len()
 }
@@ -92,8 +92,8 @@ fn changes(size: u64) -> Vec<MembershipChange> {
     all
 }
 
-/// How many voters have to answer, at least, for a voter to leave, of each size:
-/// one that answers, then one that does not; 0: it never may.
+/// Each row has a number of voters, then how many must be responsive to remove a responsive voter,
+/// then how many to remove an unresponsive one. 0 means that removal is never allowed.
 const NEEDED: [(u64, u64, u64); 7] = [
     (1, 0, 0),
     (2, 2, 0),
@@ -105,7 +105,7 @@ const NEEDED: [(u64, u64, u64); 7] = [
 ];
 
 #[test]
-fn a_voter_leaves_where_the_table_says_so_and_nowhere_else() {
+fn removing_a_voter_requires_enough_responsive_voters() {
     for (size, of_answering, of_silent) in NEEDED {
         for answering in 1..=size {
             let members = members(size, answering);
@@ -147,7 +147,7 @@ fn a_voter_leaves_where_the_table_says_so_and_nowhere_else() {
 }
 
 #[test]
-fn whatever_is_planned_leaves_a_quorum_that_answers_and_a_leader_among_it() {
+fn every_plan_keeps_a_responsive_quorum_that_includes_the_leader() {
     let mut planned = 0;
     for size in SIZES {
         for answering in 1..=size {
@@ -179,7 +179,7 @@ fn whatever_is_planned_leaves_a_quorum_that_answers_and_a_leader_among_it() {
 }
 
 #[test]
-fn what_is_asked_for_again_is_done_already() {
+fn repeating_a_completed_change_is_a_no_op() {
     for size in SIZES {
         let members = members(size, size);
         for change in changes(size) {
@@ -199,7 +199,7 @@ fn what_is_asked_for_again_is_done_already() {
 }
 
 #[test]
-fn a_change_that_would_lose_the_quorum_is_refused_with_the_arithmetic() {
+fn a_change_that_would_lose_the_quorum_is_refused_with_voter_counts() {
     let refusal = |size, answering, change| plan(&members(size, answering), change).unwrap_err();
     let text = refusal(3, 2, Remove(NodeNumber(2), Graceful)).to_string();
     assert_eq!(
@@ -268,7 +268,7 @@ fn a_leader_hands_over_before_it_loses_its_vote() {
 }
 
 #[test]
-fn a_learner_votes_once_it_has_caught_up() {
+fn a_learner_can_be_promoted_once_it_has_caught_up() {
     let mut members = members(3, 3);
     let behind = |lag| {
         let mut members = members.clone();
@@ -294,7 +294,7 @@ fn a_learner_votes_once_it_has_caught_up() {
 }
 
 #[test]
-fn who_answers_is_not_lost_and_who_does_not_cannot_leave_in_order() {
+fn a_responsive_node_cannot_be_removed_as_lost_nor_a_silent_one_gracefully() {
     let members = members(5, 4);
     let silent = NodeNumber(5);
     assert_eq!(
@@ -320,7 +320,7 @@ fn who_answers_is_not_lost_and_who_does_not_cannot_leave_in_order() {
 /// The old key no longer counts once the new one is appended, and the node needs the answer to
 /// that before it can connect with the new one.
 #[test]
-fn a_voter_gets_another_key_only_where_the_others_decide_without_it() {
+fn replacing_a_voters_key_requires_a_quorum_without_that_voter() {
     for (size, answering, may) in [
         (1, 1, false),
         (2, 2, false),
@@ -366,7 +366,7 @@ fn a_voter_gets_another_key_only_where_the_others_decide_without_it() {
 }
 
 #[test]
-fn one_node_leaves_at_a_time_unless_it_is_gone_already() {
+fn nodes_are_removed_one_at_a_time_unless_lost_or_compromised() {
     let mut members = members(5, 4);
     members.retiring.insert(NodeNumber(2));
     for change in [Remove(NodeNumber(3), Graceful), Demote(NodeNumber(3))] {
@@ -386,7 +386,7 @@ fn one_node_leaves_at_a_time_unless_it_is_gone_already() {
 }
 
 #[test]
-fn who_leads_is_a_voter_that_answers() {
+fn leadership_transfers_only_to_a_responsive_voter() {
     let mut members = members(3, 2);
     assert_eq!(plan(&members, Transfer(Some(LEADER))), Ok(Plan::Nothing));
     let second = Transfer(Some(NodeNumber(2)));

@@ -1,4 +1,4 @@
-//! Streams to peers that are gone, or that need what this node has no more.
+//! Tests of streams to peers that are down, or that need entries which this node has purged.
 
 use std::{io, net::IpAddr};
 
@@ -30,7 +30,7 @@ impl Transport for Refusing {
 }
 
 impl Networks {
-    /// Those of a node that knows its peers by nothing but what it is told.
+    /// A network factory for tests, with an empty peer book.
     pub(crate) fn of_a_test(own: NodeNumber, dialer: Arc<Dialer>, first_held: FirstHeld) -> Self {
         let (admission, membership) = (Admission::default(), StoredMembership::default());
         Self {
@@ -73,10 +73,10 @@ async fn entries_to_a_peer(refusing: Arc<Refusing>, first_held: FirstHeld) -> Ne
 }
 
 #[tokio::test]
-async fn a_peer_that_refuses_connections_is_left_alone_for_longer_each_time() {
+async fn reconnecting_to_a_refusing_peer_backs_off() {
     let refusing = Arc::new(Refusing::default());
     let entries = entries_to_a_peer(refusing.clone(), FirstHeld::default()).await;
-    // After 0, 20, 60 and 140 ms; later on a busy machine, never sooner.
+    // Attempts happen after 0, 20, 60 and 140 ms; later on a busy machine, but never sooner.
     let trying = tokio::time::timeout(LONGEST_PAUSE, try_on_and_on(entries));
     assert!(trying.await.is_err());
     let calls = refusing.0.load(Ordering::Relaxed);
@@ -96,7 +96,7 @@ async fn a_leader_that_is_stepping_down_opens_no_stream_of_entries() {
     }
 }
 
-/// A request that tells a peer which entry comes before the next ones, without any.
+/// An append request with no entries, whose previous log index is `last`.
 fn without_entries(last: Option<u64>) -> AppendEntriesRequest<Types> {
     let leader = CommittedLeaderId {
         term: 1,

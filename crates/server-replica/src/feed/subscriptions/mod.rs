@@ -47,7 +47,7 @@ pub struct Subscriptions {
     /// How old this process has to be before it knows all verifiers, milliseconds: `V_max·κ` of the
     /// longest max age (V) that still counts. 0 before any settings are known.
     horizon_ms: AtomicU64,
-    /// The same for gateways.
+    /// Like `horizon_ms`, for gateways.
     gateway_horizon_ms: AtomicU64,
     /// No throttle has changed after this revision.
     throttles_at: AtomicU64,
@@ -55,7 +55,7 @@ pub struct Subscriptions {
     connections_at: AtomicU64,
     serving: OnceLock<Serving>,
     lists: Mutex<Lists>,
-    /// Changes when other settings are in force. The directory has them by then.
+    /// Notified when the settings change, after the directory has been updated.
     settings: watch::Sender<()>,
     /// Changes when [`Lists::least`] does.
     least: watch::Sender<()>,
@@ -89,7 +89,7 @@ impl Lists {
 /// The parts that exist once this process answers verifiers.
 struct Serving {
     view: Arc<View>,
-    /// The time by which the node's former processes had ended.
+    /// The time by which the node's previous processes had ended.
     since: BootTime,
 }
 
@@ -114,14 +114,14 @@ impl Default for Subscriptions {
 
 impl Subscriptions {
     /// Sets the view that verifiers are answered from; nothing is known before. `since` is read
-    /// when this process has the data directory to itself, so no former process answers verifiers
+    /// when this process has the data directory to itself, so no previous process answers verifiers
     /// any more.
     pub fn serve(&self, view: Arc<View>, since: BootTime) {
         let _ = self.serving.set(Serving { view, since });
     }
 
     /// The revision up to which every verifier that this node answered has applied the changes, or
-    /// can serve no more by `now`. It covers the verifiers of former processes too, and is `None`
+    /// can serve no more by `now`. It covers the verifiers of previous processes too, and is `None`
     /// while these may still serve.
     ///
     /// Without verifiers it is the published revision: a new verifier is sent everything up to it
@@ -184,7 +184,7 @@ impl Subscriptions {
         self.least.subscribe()
     }
 
-    /// Changes each time that other settings are in force.
+    /// Returns a receiver that is notified when the settings change.
     pub(crate) fn settings_changed(&self) -> watch::Receiver<()> {
         self.settings.subscribe()
     }
@@ -231,7 +231,7 @@ impl Subscriptions {
         Ok(Some(row))
     }
 
-    /// How many verifiers can still serve by an answer of this node.
+    /// How many verifiers hold an unexpired lease from this node.
     pub fn count(&self, now: BootTime) -> usize {
         let mut lists = self.lists.lock();
         self.publish_least(&mut lists, now);

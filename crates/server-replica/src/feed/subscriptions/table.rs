@@ -34,7 +34,7 @@ pub(super) struct Entry {
     pub holder: QuotaKey,
     /// The verifier has applied everything up to here.
     pub revision: Revision,
-    /// From this time on, the verifier serves by no answer of this node.
+    /// When the verifier's last lease from this node expires.
     pub until: BootTime,
 }
 
@@ -81,7 +81,7 @@ impl VerifierList {
         self.revisions.first().map(|(revision, _)| *revision)
     }
 
-    /// When the last lease of a principal's verifiers expires. Those that said goodbye, by
+    /// When the last lease of a principal's verifiers expires. Those that released their lease, by
     /// reporting the greatest revision, do not count.
     pub(super) fn last_lease_of(&self, holder: &QuotaKey) -> Option<BootTime> {
         let rows = self.rows.values().filter(|row| row.holder == *holder);

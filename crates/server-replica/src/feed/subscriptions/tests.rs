@@ -106,7 +106,7 @@ fn settings() -> Settings {
 }
 
 #[test]
-fn a_young_process_does_not_know_the_verifiers_of_the_one_before() {
+fn verifier_progress_is_unknown_until_the_previous_process_leases_expire() {
     let node = Node::new();
     node.publish(100);
     assert_eq!(node.known(later(0)), None, "the settings are not known");
@@ -114,7 +114,7 @@ fn a_young_process_does_not_know_the_verifiers_of_the_one_before() {
     assert_eq!(node.known(ms(BEGAN + HORIZON - 1)), None);
     assert_eq!(node.known(ms(BEGAN + HORIZON)), Some(100));
 
-    // A verifier may still use a longer max age (V) that was in force before.
+    // A verifier may still use a longer max age (V) that was in effect before.
     let mut lowered = settings();
     lowered.former.v_max_ms = 2 * lowered.v_max_ms;
     node.subscriptions.use_settings(&lowered);
@@ -123,14 +123,14 @@ fn a_young_process_does_not_know_the_verifiers_of_the_one_before() {
 }
 
 #[test]
-fn before_it_serves_a_node_knows_nothing() {
+fn verifier_progress_is_unknown_before_the_node_serves() {
     let subscriptions = Subscriptions::default();
     subscriptions.use_settings(&settings());
     assert_eq!(subscriptions.known(later(0)), None);
 }
 
 #[test]
-fn the_verifier_that_has_applied_least_decides() {
+fn the_slowest_verifier_determines_the_reported_revision() {
     let node = Node::settled();
     assert_eq!(node.known(later(0)), Some(100), "there are no verifiers");
     let first = node.answer(None, 90, later(6_000), later(0));
@@ -153,14 +153,14 @@ fn the_verifier_that_has_applied_least_decides() {
 }
 
 #[test]
-fn a_verifier_that_is_ahead_of_its_node_does_not_count_for_later_ones() {
+fn the_reported_revision_never_exceeds_the_nodes_own() {
     let node = Node::settled();
     node.answer(None, 140, later(6_000), later(0));
     assert_eq!(node.known(later(0)), Some(100));
 }
 
 #[test]
-fn a_row_is_there_until_its_last_answer_has_run_out() {
+fn a_verifier_is_tracked_until_its_last_lease_expires() {
     let node = Node::settled();
     let row = node.answer(None, 90, later(1_000), later(0));
     // The max age (V) was lowered since: the earlier answer still counts.
@@ -168,7 +168,7 @@ fn a_row_is_there_until_its_last_answer_has_run_out() {
     assert_eq!(node.known(later(999)), Some(90));
     assert_eq!(node.known(later(1_000)), Some(100));
     assert_eq!(node.subscriptions.count(later(1_000)), 0);
-    // It comes back on the same stream.
+    // The verifier pings again on the same stream, and gets a new row.
     let again = node.answer(Some(row), 90, later(3_000), later(2_000));
     assert_ne!(again, row);
     node.answer(Some(again), 91, later(5_000), later(2_500));
@@ -238,7 +238,7 @@ fn a_revision_that_revokes_nothing_does_not_wait_for_a_gateway() {
 }
 
 #[test]
-fn a_young_process_knows_its_gateways_after_their_own_max_age() {
+fn after_a_restart_gateway_progress_is_known_once_the_gateway_max_age_passes() {
     let node = Node::settled();
     let mut long = settings();
     long.v_max_ms = 60_000;
@@ -249,7 +249,7 @@ fn a_young_process_knows_its_gateways_after_their_own_max_age() {
 }
 
 #[test]
-fn a_removed_gateway_gets_no_lease_and_is_waited_for_unless_it_said_goodbye() {
+fn a_removed_gateway_gets_no_new_lease_and_is_awaited_unless_it_released_its_lease() {
     let node = Node::settled();
     node.subscriptions.use_gateways((1..=3).map(shop));
     node.answer_gateway(1, 100, later(3_000)).unwrap();

@@ -16,7 +16,7 @@ use crate::{
     test_support::{NOW_MS, StateFixture},
 };
 
-/// Revoked ids of each of the four issuers.
+/// Revoked ids of each of the four signing keys.
 const IDS: u64 = 50_000;
 /// Subjects with a watermark, each at a revision of its own from here on.
 const MARKS: u64 = 3_000;
@@ -56,7 +56,7 @@ impl Source for &Fake {
 }
 
 impl Fake {
-    /// Issuers 1 to 4, all open.
+    /// Signing keys 1 to 4, all open.
     fn new(recent: Recent) -> Self {
         let mut fixture = StateFixture::bootstrapped();
         for issuer in 0..4 {
@@ -211,7 +211,7 @@ impl Watcher {
 /// Changes happen between the parts: of each kind, both to what was sent already and to what is
 /// still to be sent.
 #[test]
-fn a_slow_watcher_of_a_large_view_ends_with_what_is_in_force() {
+fn a_slow_watcher_of_a_large_view_converges_on_the_current_state() {
     let fake = Fake::large();
     let mut happen = [
         (2, Box::new(|| fake.revoke_tokens("aaa")) as Box<dyn Fn()>),
@@ -225,7 +225,7 @@ fn a_slow_watcher_of_a_large_view_ends_with_what_is_in_force() {
         ),
         (9, Box::new(|| fake.revoke(1, IDS + 1))),
         (9, Box::new(|| fake.revoke(3, IDS + 1))),
-        // Of the first issuer some of the ids were sent, of the second none.
+        // Of the first signing key some of the ids were sent, of the second none.
         (
             20,
             Box::new(|| fake.node(Command::RetireIssuer(IssuerNumber(1)))),
@@ -302,8 +302,8 @@ fn owner() -> Subject {
     Subject::Owner("payments".parse().unwrap())
 }
 
-/// The state is ahead of what readers see while its rows go to the disk: the snapshot
-/// is of no state that was never published.
+/// The in-memory state is ahead of the published revision while its rows are written. A snapshot
+/// must not end at an unpublished state.
 #[test]
 fn a_snapshot_ends_when_readers_see_the_state_of_its_last_part() {
     let fake = Fake::new(Recent::default());
@@ -359,7 +359,7 @@ fn a_returning_watcher_continues_and_gets_a_delta_that_confirms_it() {
     assert!(feed.next().now_or_never().is_none());
 }
 
-/// A node that has an answer for its watcher, from the state of some revision.
+/// A feed source with a pending pong that is based on a given revision.
 struct Owing<'a> {
     fake: &'a Fake,
     owed: Option<Revision>,
@@ -410,7 +410,7 @@ fn pong(revision: Revision) -> v1::watch_response::Event {
 /// However fast the state changes: an answer waits for the changes up to its revision, and for none
 /// that came later.
 #[test]
-fn an_answer_comes_after_what_changed_before_it_and_before_what_changed_later() {
+fn a_pong_is_sent_after_earlier_changes_and_before_later_ones() {
     let fake = Fake::new(Recent::default());
     let at = fake.fixture.lock().view.revision();
     fake.revoke_tokens("aaa");

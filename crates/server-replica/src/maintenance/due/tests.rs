@@ -25,7 +25,7 @@ fn due_at(fixture: &StateFixture, times: &StepTimes, now: BootTime) -> Vec<Comma
 }
 
 #[test]
-fn log_time_that_is_a_second_old_is_moved_on() {
+fn a_tick_is_due_when_log_time_is_a_second_behind() {
     let fixture = StateFixture::bootstrapped();
     let times = StepTimes::default();
     assert_eq!(due(&fixture.state, &times, NOW_MS + 999, at(0)), []);
@@ -34,7 +34,7 @@ fn log_time_that_is_a_second_old_is_moved_on() {
 }
 
 #[test]
-fn an_epoch_that_has_run_its_time_is_followed_by_the_next() {
+fn a_new_epoch_is_due_when_the_current_one_has_lasted_its_duration() {
     let fixture = StateFixture::bootstrapped();
     let mut times = StepTimes::default();
     times.catch_up(&fixture.state, at(7));
@@ -56,7 +56,7 @@ fn an_epoch_that_has_run_its_time_is_followed_by_the_next() {
 }
 
 #[test]
-fn an_epoch_that_an_operator_opened_runs_its_whole_time() {
+fn a_manually_opened_epoch_lasts_its_full_duration() {
     let mut fixture = StateFixture::bootstrapped();
     let mut times = StepTimes::default();
     times.catch_up(&fixture.state, at(0));
@@ -73,7 +73,7 @@ fn an_epoch_that_an_operator_opened_runs_its_whole_time() {
 
 /// Else the leader would send the command and be refused four times a second.
 #[test]
-fn no_epoch_is_opened_while_there_are_as_many_as_there_may_be() {
+fn no_epoch_is_opened_at_the_epoch_limit() {
     let mut fixture = StateFixture::bootstrapped();
     for _ in 1..chancery_authority::KEPT_EPOCHS {
         fixture.open_issuer();
@@ -87,7 +87,7 @@ fn no_epoch_is_opened_while_there_are_as_many_as_there_may_be() {
 }
 
 #[test]
-fn a_registration_that_has_ended_is_dropped() {
+fn an_expired_registration_is_dropped() {
     let mut fixture = StateFixture::bootstrapped();
     fixture.register("a", NOW_MS / 1_000 + 60);
     let times = StepTimes::default();
@@ -100,7 +100,7 @@ fn a_registration_that_has_ended_is_dropped() {
 }
 
 #[test]
-fn a_watermark_goes_when_nothing_older_can_be_in_force() {
+fn a_watermark_is_collected_once_all_older_tokens_have_expired() {
     let mut fixture = StateFixture::bootstrapped();
     let subject = fixture.register("a", 0);
     let mut times = StepTimes::default();
@@ -130,9 +130,9 @@ fn a_watermark_goes_when_nothing_older_can_be_in_force() {
     assert!(!again, "and a floor that lets nothing go is not raised");
 }
 
-/// Settings that are shortened do not shorten what was signed under the former.
+/// Shortening the settings does not shorten the lifetime of tokens that were signed before.
 #[test]
-fn what_was_signed_under_longer_settings_is_waited_out() {
+fn maintenance_waits_for_tokens_signed_under_longer_settings() {
     let mut fixture = StateFixture::bootstrapped();
     let (issuer, _) = fixture.open_issuer();
     let (_, long) = spans(&fixture);
@@ -151,9 +151,9 @@ fn what_was_signed_under_longer_settings_is_waited_out() {
     assert!(expires(at(10).plus(long)));
 }
 
-/// They are what a later leader knows of the former settings.
+/// The previous durations stay in the state, because a later leader has no other way to know them.
 #[test]
-fn former_settings_are_forgotten_when_nobody_goes_by_them_any_more() {
+fn previous_settings_are_forgotten_once_nothing_depends_on_them() {
     let mut fixture = StateFixture::bootstrapped();
     let mut times = StepTimes::default();
     times.sample(&fixture.state, at(0));
@@ -188,10 +188,10 @@ fn former_settings_are_forgotten_when_nobody_goes_by_them_any_more() {
     assert!(!forgets(&times, &fixture, moment.plus(follows)), "once");
 }
 
-/// A process that waits for a long lead may take longer than twice a shorter lead that was set
-/// later.
+/// A process that started waiting under a long key publication lead time may need more than twice a
+/// shorter lead time that was set later.
 #[test]
-fn the_lead_of_the_time_counts_when_an_epoch_is_superseded() {
+fn retiring_a_key_uses_the_lead_time_in_effect_when_its_epoch_was_superseded() {
     let mut fixture = StateFixture::bootstrapped();
     let mut times = StepTimes::default();
     times.catch_up(&fixture.state, at(0));
@@ -211,7 +211,7 @@ fn the_lead_of_the_time_counts_when_an_epoch_is_superseded() {
     assert!(retires(moment));
 }
 
-/// However long it runs and however much changes.
+/// The bound holds however long the process runs and however often the view changes.
 #[test]
 fn the_number_of_samples_is_bounded() {
     let mut fixture = StateFixture::bootstrapped();
@@ -236,7 +236,7 @@ fn the_number_of_samples_is_bounded() {
 }
 
 #[test]
-fn an_issuer_of_a_superseded_epoch_is_retired_once_its_process_must_have_followed() {
+fn a_key_of_a_superseded_epoch_is_retired_once_its_node_had_time_to_rotate() {
     let mut fixture = StateFixture::bootstrapped();
     let mut times = StepTimes::default();
     times.catch_up(&fixture.state, at(0));
@@ -259,7 +259,7 @@ fn an_issuer_of_a_superseded_epoch_is_retired_once_its_process_must_have_followe
 }
 
 #[test]
-fn a_closed_issuer_expires_when_nothing_that_it_signed_can_be_in_force() {
+fn a_closed_signing_key_expires_once_all_its_tokens_have_expired() {
     let mut fixture = StateFixture::bootstrapped();
     let mut times = StepTimes::default();
     let (retired, _) = fixture.open_issuer();
@@ -288,7 +288,7 @@ fn a_closed_issuer_expires_when_nothing_that_it_signed_can_be_in_force() {
 
 /// A leader that did not see a step counts from when it read the state: later, never earlier.
 #[test]
-fn a_new_leader_is_later_and_never_earlier() {
+fn a_new_leader_may_run_maintenance_late_but_never_early() {
     let mut fixture = StateFixture::bootstrapped();
     let (issuer, _) = fixture.open_issuer();
     let (_, expiry) = spans(&fixture);
@@ -302,7 +302,7 @@ fn a_new_leader_is_later_and_never_earlier() {
     assert_eq!(due_at(&fixture, &there, moment).len(), 1);
     assert_eq!(due_at(&fixture, &came, moment), []);
     assert_eq!(due_at(&fixture, &came, at(50).plus(expiry)).len(), 1);
-    // The steps that the first one missed later do not begin its spans again.
+    // Catching up on missed events does not restart the timers that the first leader had started.
     there.catch_up(&fixture.state, at(60));
     assert_eq!(due_at(&fixture, &there, moment).len(), 1);
 }

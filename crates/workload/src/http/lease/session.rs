@@ -33,7 +33,8 @@ const LEASE: Duration = Duration::from_millis(500);
 const MAX_REUSE: Duration = Duration::from_secs(30);
 const MAX_LINE: usize = 64 * 1024;
 const MAX_HOLDS: usize = 65_536;
-/// Beyond either of these, no further line is read for the moment.
+/// Backpressure limits: reading pauses while the unsent bytes or the pending verifications exceed
+/// them.
 const MAX_UNSENT: usize = 1 << 20;
 const MAX_VERIFYING: usize = 4_096;
 
@@ -83,7 +84,8 @@ pub(super) async fn serve(
     if let Err(error) = session.run(connection, stop).await {
         tracing::debug!(%error, "a /lease connection ended");
     }
-    // The process may not have noticed that the connection is closed.
+    // Keep the holds until the lease expires, because the process may not have noticed that the
+    // connection is closed.
     sleep_until(session.leased_until).await;
 }
 
@@ -139,7 +141,8 @@ impl Session<'_> {
     }
 
     fn answer(&mut self, id: u64, verdict: Result<Admitted, Problem>) {
-        // The lease must follow everything that the verifier knew when it was this fresh.
+        // Read the verifier's freshness first, so that every revocation known by then is written
+        // before the lease.
         let lease = self.verifier.fresh_for().min(LEASE);
         while let Ok(ended) = self.holds.ended.try_recv() {
             self.announce_end(ended);
@@ -193,7 +196,8 @@ impl Session<'_> {
         }
     }
 
-    /// Only calls that reach the workload agent are counted against a throttle.
+    /// Tells the process to forget its cached tokens, because only calls that reach the workload
+    /// agent count against a throttle.
     fn announce_throttle(&mut self) {
         self.write(&json!({ "forget": true }));
     }

@@ -1,4 +1,4 @@
-//! The node is away, and programs send what nobody expects.
+//! Tests with an unreachable node and with malformed requests.
 
 use std::{io::Write, os::unix::net::UnixStream};
 
@@ -41,7 +41,7 @@ fn programs_may_start_before_the_cluster_and_outlast_its_restart() {
     let question = json!({ "token": minted, "resource": LEDGER });
     endpoint.until(|it| it.verify(&question), |it| it.status == 200);
 
-    // A token that is there is given without the cluster, and still counts after its restart.
+    // A cached token is served while the cluster is down, and is still valid after the restart.
     node.stop();
     assert_eq!(endpoint.token(&read).text("access_token"), minted);
     endpoint.until(|it| it.verify(&question), |it| it.status == 503);
@@ -50,14 +50,14 @@ fn programs_may_start_before_the_cluster_and_outlast_its_restart() {
 }
 
 #[test]
-fn odd_requests_get_answers_and_disturb_nobody() {
+fn malformed_requests_get_errors_and_do_not_affect_other_clients() {
     let directory = tempfile::tempdir().unwrap();
     let endpoint = Endpoint::start(
         directory.path().join("mit Umlauten \u{e4}\u{f6}\u{fc}"),
         None,
         None,
     );
-    // Programs that begin a request and forget it.
+    // Clients that start a request and never finish it.
     let forgotten: Vec<UnixStream> = (0..100)
         .map(|_| {
             let mut program = UnixStream::connect(&endpoint.socket).unwrap();
@@ -117,7 +117,7 @@ fn odd_requests_get_answers_and_disturb_nobody() {
 }
 
 #[test]
-fn a_report_is_not_taken_before_its_tokens_can_be_verified() {
+fn call_reports_are_refused_until_their_tokens_can_be_verified() {
     let mut node = Node::start();
     let ledger = node.service("ledger", LEDGER);
     node.stop();

@@ -1,4 +1,4 @@
-//! An endpoint in this process, and curl, which asks it.
+//! An in-process workload agent, with curl as its client.
 
 use std::{
     io::Write,
@@ -16,14 +16,14 @@ use tokio_util::sync::CancellationToken;
 /// How long a condition may take on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// An endpoint. It ends when it is dropped.
+/// A running workload agent, which stops when dropped.
 pub struct Endpoint {
     pub socket: PathBuf,
     _runtime: Runtime,
 }
 
 impl Endpoint {
-    /// For the profile of an agent, of a service, or of both.
+    /// Starts a workload agent with an agent's profile, a service's profile, or both.
     pub fn start(socket: PathBuf, agent: Option<&Path>, service: Option<&Path>) -> Self {
         let runtime = Runtime::new().unwrap();
         let client = |profile: &Path| Client::from_profile(profile).unwrap();
@@ -41,7 +41,7 @@ impl Endpoint {
         }
     }
 
-    /// Asks with these arguments of curl.
+    /// Requests `path` with curl and these extra arguments.
     pub fn curl(&self, path: &str, arguments: &[&str]) -> Answer {
         curl(&self.socket, path, arguments, b"")
     }
@@ -68,7 +68,7 @@ impl Endpoint {
         )
     }
 
-    /// Asks until the answer is as it should be.
+    /// Repeats `ask` until its response satisfies `is_expected`.
     pub fn until(
         &self,
         ask: impl Fn(&Self) -> Answer,
@@ -130,7 +130,7 @@ pub fn curl(socket: &Path, path: &str, arguments: &[&str], input: &[u8]) -> Answ
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    // The endpoint may answer before it has read all.
+    // The workload agent may answer before it has read all.
     let _ = curl.stdin.take().unwrap().write_all(input);
     let output = curl.wait_with_output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();

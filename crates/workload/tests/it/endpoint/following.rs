@@ -1,4 +1,5 @@
-//! `/verify` with `follow`: a service learns that the token of its caller has ended, while it works for it.
+//! Tests of `/verify` with `follow`, which notifies a service when its caller's token is revoked
+//! during a request.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{LEDGER, LEDGER_GRANT, client::Endpoint, node::Node};
 
-/// A service that works for its caller.
+/// An open `follow` request, as a service holds while it works for a caller.
 struct Work {
     curl: Child,
     lines: BufReader<ChildStdout>,
@@ -42,7 +43,7 @@ impl Work {
         work
     }
 
-    /// The next line. It waits.
+    /// Blocks until the next line arrives.
     fn next(&mut self) -> Value {
         let mut line = String::new();
         self.lines.read_line(&mut line).unwrap();
@@ -66,7 +67,7 @@ impl Drop for Work {
 }
 
 #[test]
-fn work_ends_with_its_token_and_not_with_another() {
+fn a_follow_stream_outlives_token_expiry_and_ends_on_its_own_revocation() {
     let mut node = Node::start();
     let ledger = node.service("ledger", LEDGER);
     let checks = Endpoint::start(node.path("checks"), None, Some(&ledger));
@@ -87,7 +88,7 @@ fn work_ends_with_its_token_and_not_with_another() {
     let [mut by_brief, mut by_stopped, mut by_revoked, mut by_other] =
         [&brief, &stopped, &revoked, &other].map(|token| Work::begin(&checks, token));
 
-    // Work that began in time goes on after the token has expired, until somebody stops the agent.
+    // Work that started with a valid token continues past its expiry, until the agent is suspended.
     checks.until(|_| is_in_force(&brief), |it| it.status == 401);
     let ended = |token: &str| {
         let body = json!({ "token": token, "resource": LEDGER }).to_string();
@@ -108,7 +109,7 @@ fn work_ends_with_its_token_and_not_with_another() {
     by_brief.ends_with("AGENT_REVOKED");
     assert_eq!(ended(&brief)["ended"], "AGENT_REVOKED");
 
-    // Without a node nothing is known any more.
+    // With the node down, the verifier's view goes stale.
     node.stop();
     by_other.ends_with("STALE");
     assert_eq!(ended(&other)["ended"], "STALE");

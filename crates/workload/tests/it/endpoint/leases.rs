@@ -70,7 +70,7 @@ fn a_suspension_waits_for_the_lease_of_a_process_that_is_silent_or_disconnected(
             assert_eq!(process.next(), json!({ "id": 1, "ended": "AGENT_REVOKED" }));
             assert_eq!(process.verify(2, &question)["status"], 401);
         }
-        // A verifier that is dropped would delay the next suspension by itself.
+        // Leak the workload agent: a dropped verifier would itself delay the next suspension.
         std::mem::forget(endpoint);
     }
 }

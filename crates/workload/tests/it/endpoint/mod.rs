@@ -1,6 +1,6 @@
-//! Programs ask a local endpoint, which asks a real node. The program is curl.
+//! Tests that call a workload agent with curl, against a real node.
 
-// Helpers of tests fail as tests do.
+// Test helpers may panic, like the tests themselves.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

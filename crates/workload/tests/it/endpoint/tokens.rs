@@ -1,4 +1,4 @@
-//! `/token`.
+//! Tests of `/token`.
 
 use super::{LEDGER, LEDGER_GRANT, client::Endpoint, node::Node};
 
@@ -28,7 +28,7 @@ fn a_program_gets_tokens_for_what_the_agent_may_call() {
     );
     let lasts = form.json()["expires_in"].as_u64().unwrap();
     assert!((1..=300).contains(&lasts), "{lasts}");
-    // Shells ask by a query, and callers keep nothing: the same token comes again.
+    // Shell scripts use a query string and cache nothing. They get the same cached token.
     let query = endpoint.curl(
         "/token?audience=https://ledger.example/v1&scope=ledger:read",
         &[],
@@ -40,7 +40,7 @@ fn a_program_gets_tokens_for_what_the_agent_may_call() {
     ]);
     assert_eq!(all.text("scope"), "ledger:read ledger:write");
 
-    // What the agent may not do, and what programs get wrong.
+    // Requests that exceed the grants, and malformed requests.
     for (parameters, status, error, said) in [
         (
             &["resource=https://other.example"][..],
@@ -111,7 +111,7 @@ fn a_program_gets_tokens_for_what_the_agent_may_call() {
 }
 
 #[test]
-fn what_is_granted_or_taken_while_programs_run_counts_at_once() {
+fn grant_changes_and_suspensions_take_effect_without_a_restart() {
     let node = Node::start();
     let billing = node.agent("billing", &[LEDGER_GRANT]);
     let endpoint = Endpoint::start(node.path("socket"), Some(&billing), None);
@@ -125,7 +125,7 @@ fn what_is_granted_or_taken_while_programs_run_counts_at_once() {
     );
     assert_eq!(granted.text("scope"), "tools:call");
 
-    // The service refuses the token, since the agent was stopped. Then it is resumed.
+    // The service refuses the token, since the agent was suspended. Then it is resumed.
     let former = asked(LEDGER).text("access_token");
     node.suspend("billing");
     let again = || {

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{LEDGER, LEDGER_GRANT, client::Endpoint, node::Node};
 
 #[test]
-fn a_service_learns_whether_the_token_of_its_caller_is_in_force() {
+fn a_service_learns_whether_its_callers_token_is_valid() {
     let node = Node::start();
     let (billing, ledger) = (
         node.agent("billing", &[LEDGER_GRANT]),
@@ -17,7 +17,7 @@ fn a_service_learns_whether_the_token_of_its_caller_is_in_force() {
     let token = minted.text("access_token");
 
     let question = json!({ "token": token, "resource": LEDGER, "scope": "ledger:read" });
-    // Until the verifier has followed the node for the first time, nothing can be known.
+    // Verification returns 503 until the verifier has first synced with the node.
     let accepted = endpoint
         .until(|it| it.verify(&question), |it| it.status != 503)
         .json();
@@ -40,7 +40,8 @@ fn a_service_learns_whether_the_token_of_its_caller_is_in_force() {
         (&accepted["iss"], &json!(true))
     );
 
-    // The status and the challenge are those that the service hands on. The reason stays in the log.
+    // The service passes the status and the challenge on to its caller. The detailed reason is only
+    // logged.
     let damaged = format!("{}x", &token[..token.len() - 1]);
     for (question, status, challenge) in [
         (json!({ "resource": LEDGER }), 401, Some("Bearer")),
@@ -64,7 +65,7 @@ fn a_service_learns_whether_the_token_of_its_caller_is_in_force() {
             400,
             Some("Bearer error=\"invalid_request\""),
         ),
-        // The service's own mistakes are not its caller's.
+        // A malformed request from the service gets 422, which is not passed on to its caller.
         (json!({ "token": token }), 422, None),
         (
             json!({ "resource": LEDGER, "token": token, "scopes": "ledger:write" }),
@@ -100,7 +101,7 @@ fn a_service_learns_whether_the_token_of_its_caller_is_in_force() {
 }
 
 #[test]
-fn a_token_that_is_bound_to_a_certificate_or_limited_to_tools_says_so() {
+fn verification_enforces_certificate_binding_and_reports_tool_restrictions() {
     let node = Node::start();
     let grant = "https://ledger.example/v1 pay tool=pay.send(amount<=100,currency=EUR|USD)";
     let (billing, ledger) = (

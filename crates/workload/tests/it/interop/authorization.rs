@@ -21,7 +21,8 @@ use super::{
 };
 
 const GRANT: &str = "* ledger:* bearer";
-/// Renewed every few seconds, so that tokens of new keys and revisions are presented all the time.
+/// A grant whose tokens are renewed every few seconds, so that tokens of new keys and revisions are
+/// presented all the time.
 const SHORT: &str = "* ledger:* bearer ttl=5s";
 
 /// An agent and a service, each behind its own Envoy.
@@ -46,7 +47,7 @@ impl Mesh {
         let at_service = Endpoint::of(Some(&ledger), Some(&verifying)).await;
         let at_agent = Endpoint::of(Some(&billing), None).await;
         let behind = service().await;
-        // As istiod does, which reads the key set and writes it into the configuration.
+        // Inline the JWKS in the configuration, as istiod does.
         let configuration = &configuration
             .replace("ISSUER", &format!("https://{}", node.api()))
             .replace("JWKS", &node.key_set());
@@ -87,7 +88,7 @@ impl Mesh {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn a_request_with_a_token_in_force_passes_and_others_are_told_what_to_do() {
+async fn valid_tokens_pass_and_other_requests_get_a_challenge() {
     let mesh = Mesh::start(SERVICE).await;
     let good = mesh.bearer(AUDIENCE, "ledger:read").await;
     let (other, less) = (
@@ -142,7 +143,7 @@ fn curl(mesh: &Mesh, certificate: &Path, token: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn a_token_that_is_bound_to_a_certificate_counts_with_that_one_only() {
+async fn a_certificate_bound_token_is_accepted_only_with_its_certificate() {
     let mesh = Mesh::start(SERVICE).await;
     for directory in ["one", "two"] {
         let issue = format!("certificate issue {directory} --profile billing");
@@ -170,13 +171,13 @@ async fn a_mistake_in_envoys_configuration_lets_nobody_pass() {
     assert_eq!(mesh.answer(&[("authorization", &good)]).await.0, 500);
 }
 
-/// What a load of requests saw.
+/// The outcomes of the requests in a load run.
 #[derive(Default)]
 struct Seen {
     accepted: AtomicU64,
-    /// Refusals of tokens in force, by their status.
+    /// How often valid tokens were wrongly refused, by status.
     wrong: Mutex<BTreeMap<u16, u64>>,
-    /// The only node is away, so nothing can be known of new tokens.
+    /// Set while the only node is down, so that new tokens cannot be verified.
     is_away: AtomicBool,
     unknown: AtomicU64,
     /// The suspension was answered as enforced.
@@ -206,7 +207,8 @@ async fn call(mesh: Arc<Mesh>, source: TokenSource, seen: Arc<Seen>) {
             200 => &seen.accepted,
             _ if began_after => &seen.refused_after,
             503 if was_away => &seen.unknown,
-            // On its way.
+            // Expected: the token expired, or the agent was suspended, while the request was in
+            // flight.
             401 if has_expired || is_suspended => continue,
             _ => {
                 *seen.wrong.lock().entry(status).or_default() += 1;
@@ -217,7 +219,7 @@ async fn call(mesh: Arc<Mesh>, source: TokenSource, seen: Arc<Seen>) {
     }
 }
 
-/// Why the endpoints refuse requests, as they log it.
+/// Why the workload agents refuse requests, as they log it.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -251,8 +253,8 @@ impl Write for Log {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn keys_rotate_and_a_node_restarts_unnoticed_and_a_suspension_counts_at_once() {
-    // The log is that of the whole process.
+async fn key_rotation_and_restart_reject_no_valid_token_and_suspension_is_immediate() {
+    // The log subscriber is global, so this test needs its own process.
     if !chancery_testing::in_own_process() {
         return;
     }
@@ -277,10 +279,10 @@ async fn keys_rotate_and_a_node_restarts_unnoticed_and_a_suspension_counts_at_on
     };
 
     go_on(&seen.accepted).await;
-    // The only node may need longer for its restart than a view lasts by default.
+    // Restarting the only node may take longer than the verifier's default max age.
     let ages = "settings set --verifier-max-age 60s --verifier-default-age 60s";
     in_background(ages).await.unwrap();
-    // Longer than the former age.
+    // Wait until the previous max age has passed.
     let until_then = SystemClock::boot().plus(Duration::from_secs(8));
     until("the former age had passed", async || {
         (SystemClock::boot() > until_then).then_some(())
@@ -291,7 +293,7 @@ async fn keys_rotate_and_a_node_restarts_unnoticed_and_a_suspension_counts_at_on
     seen.is_away.store(true, Ordering::SeqCst);
     mesh.node.restart().await;
     go_on(&seen.accepted).await;
-    // A token of the new process was accepted, so its node is followed.
+    // Once a token from the restarted node is accepted, the verifier has reconnected.
     let fresh = mesh.bearer(AUDIENCE, "ledger:read").await;
     until("the node was followed again", async || {
         let (status, ..) = mesh.answer(&[("authorization", &fresh)]).await;

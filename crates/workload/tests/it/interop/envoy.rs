@@ -27,7 +27,8 @@ pub struct Envoy {
 }
 
 impl Envoy {
-    /// With a configuration whose `listens` and `calls` are other ports here, and that asks this endpoint.
+    /// Starts Envoy against this workload agent, with the configuration's `listens` and `calls`
+    /// ports replaced by test ports.
     pub async fn start(
         configuration: &str,
         socket: &Path,

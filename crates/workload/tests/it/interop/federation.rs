@@ -18,7 +18,7 @@ use super::{
 const HERE: &str = "here.example";
 const THERE: &str = "there.example";
 
-/// go-spiffe, as the workload of this endpoint.
+/// A command that runs the go-spiffe peer against this workload agent.
 fn peer(endpoint: &Endpoint, arguments: &[&str]) -> Command {
     let mut command = Command::new(tool("peer"));
     let socket = format!("unix://{}", endpoint.socket.display());
@@ -28,7 +28,8 @@ fn peer(endpoint: &Endpoint, arguments: &[&str]) -> Command {
     command
 }
 
-/// A server of this endpoint's agent that accepts workloads of a trust domain. Returns its URL.
+/// A server of this workload agent's agent that accepts workloads of a trust domain. Returns its
+/// URL.
 fn serve(endpoint: &Endpoint, trust_domain: &str) -> (Process, String) {
     let mut command = peer(endpoint, &["serve", trust_domain]);
     let mut process = Process::start(command.stdout(Stdio::piped()));
@@ -54,7 +55,8 @@ async fn call(endpoint: &Endpoint, trust_domain: &str, url: &str) -> Result<Stri
     }
 }
 
-/// Trusts the trust domain of `other`, by the certificate that its node has for its host.
+/// Makes `node` federate with `other`, whose bundle endpoint is authenticated by its node's TLS
+/// certificate.
 fn trust(node: &Node, name: &str, other: &Node) {
     let roots = other.path("cluster/profile/root.pem");
     node.chancery(&format!(
@@ -69,7 +71,7 @@ fn shown(node: &Node, name: &str) -> Value {
     serde_json::from_str(&shown).unwrap()
 }
 
-/// Waits until the bundle is another than the one that was fetched at `before`, and returns when that was.
+/// Waits for a bundle whose fetch time differs from `before`, and returns the new fetch time.
 async fn fetched_after(node: &Node, name: &str, before: &Value) -> Value {
     until("another bundle was fetched", async || {
         let at = shown(node, name)["fetched_at"].clone();
@@ -107,7 +109,7 @@ async fn workloads_of_two_trust_domains_accept_each_other_until_one_is_removed()
     let validated = ask(&at_web.socket, &["validate", AUDIENCE, token]).await;
     assert_eq!(validated["id"], "spiffe://here.example/billing");
 
-    // To a node it is nobody.
+    // A node does not authenticate a workload of a federated trust domain.
     there.chancery("certificate issue svid --profile web");
     let root = here.path("cluster/profile/root.pem");
     let whoami = format!(
@@ -118,7 +120,7 @@ async fn workloads_of_two_trust_domains_accept_each_other_until_one_is_removed()
     let refused = there.refused(&whoami);
     assert!(refused.contains("UNKNOWN_KEY"), "{refused}");
 
-    // There another root certifies the agents; the former one is gone from the bundle.
+    // Replace the other cluster's workload root, which removes the old root from its bundle.
     let former = authorities(&at_billing.socket, THERE).await;
     there.chancery("workload-root renew --ca another-ca --replace");
     until("the new root was known here", async || {
@@ -131,7 +133,8 @@ async fn workloads_of_two_trust_domains_accept_each_other_until_one_is_removed()
     })
     .await;
 
-    // The server has followed one stream all the time.
+    // The server has kept one Workload API stream open throughout, so the removal must arrive on
+    // that stream.
     there.chancery(&format!("trust-domain remove {HERE}"));
     let refused = until("the client was refused", async || {
         call(&at_billing, THERE, &url).await.err()
@@ -146,7 +149,7 @@ async fn workloads_of_two_trust_domains_accept_each_other_until_one_is_removed()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn a_bundle_endpoint_that_proves_itself_by_spiffe_outlives_its_root() {
+async fn an_https_spiffe_bundle_endpoint_survives_root_rotation() {
     let port = free_port();
     let here = Node::start_in(HERE, port).await;
     let there = Node::start_in(THERE, free_port()).await;
@@ -155,7 +158,7 @@ async fn a_bundle_endpoint_that_proves_itself_by_spiffe_outlives_its_root() {
     let first = there.path("bundle.json");
     std::fs::write(&first, here.get("/v1/bundle.json")).unwrap();
 
-    // An unrelated client first.
+    // First check with an independent client, go-spiffe.
     let fetch = || {
         let mut command = Command::new(tool("peer"));
         command.args(["bundle", &id]).arg(&first).arg(&url);
@@ -174,13 +177,13 @@ async fn a_bundle_endpoint_that_proves_itself_by_spiffe_outlives_its_root() {
     ));
     let first_at = fetched_after(&there, HERE, &Value::Null).await;
     for ca in ["second-ca", "third-ca"] {
-        // The last bundle alone verifies the server.
+        // Only the most recently fetched bundle can authenticate the server.
         here.chancery(&format!("workload-root renew --ca {ca} --replace"));
     }
     fetched_after(&there, HERE, &first_at).await;
     assert_eq!(shown(&there, HERE).get("problem"), None);
 
-    // A server with another ID is not the one that was meant.
+    // A server whose SPIFFE ID differs from the configured one is rejected.
     there.chancery(&format!(
         "trust-domain put {HERE} --bundle-url {url} --endpoint-id spiffe://{HERE}/somebody"
     ));
@@ -194,7 +197,7 @@ async fn a_bundle_endpoint_that_proves_itself_by_spiffe_outlives_its_root() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn envoy_accepts_the_other_trust_domain_and_nobody_takes_its_workload_for_an_agent() {
+async fn envoy_accepts_federated_workloads_but_they_are_not_authorized_as_agents() {
     let here = Node::start_in(HERE, free_port()).await;
     let there = Node::start_in(THERE, free_port()).await;
     trust(&here, THERE, &there);
@@ -229,7 +232,7 @@ async fn envoy_accepts_the_other_trust_domain_and_nobody_takes_its_workload_for_
     let server = Envoy::start(&of_there, &at_ledger.socket, 8443, (8000, service().await)).await;
     let client = Envoy::start(&of_all, &at_web.socket, 8001, (8443, server.port)).await;
     let status = async || Some(get(&client.url("/"), &[]).await?.status().as_u16());
-    // The handshakes succeed, and the endpoint knows no such agent.
+    // The handshakes succeed, and the workload agent knows no such agent.
     assert_eq!(status().await, Some(403));
 
     here.chancery(&format!("trust-domain remove {THERE}"));

@@ -1,4 +1,5 @@
-//! The local endpoint with clients that we did not write: SPIFFE's libraries for Python and Go, Envoy and nginx.
+//! The workload agent with clients that we did not write: SPIFFE's libraries for Python and Go,
+//! Envoy and nginx.
 
 mod authorization;
 mod envoy;

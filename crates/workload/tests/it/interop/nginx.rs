@@ -12,7 +12,7 @@ use crate::endpoint::{
     node::Node,
 };
 
-/// What `tests/interop/tools.sh` has unpacked, or the system's.
+/// The nginx binary that `tests/interop/tools.sh` unpacked, or else the system's.
 fn nginx() -> PathBuf {
     let test = std::env::current_exe().unwrap();
     let target = test.ancestors().nth(3).unwrap();
@@ -31,7 +31,7 @@ struct Nginx {
 }
 
 impl Nginx {
-    /// In front of a service that answers what nginx told it about the caller.
+    /// Starts nginx in front of a service that echoes the caller's identity headers.
     fn start(home: &Path, endpoint: &Path) -> Self {
         let (socket, service) = (home.join("proxy"), home.join("service"));
         let example = EXAMPLE
@@ -86,7 +86,7 @@ impl Nginx {
 
 impl Drop for Nginx {
     fn drop(&mut self) {
-        // It ends its workers, which a kill would leave.
+        // SIGTERM makes nginx stop its workers, which SIGKILL would leave running.
         let id = self.process.id().to_string();
         let _ = Command::new("kill").args(["-TERM", &id]).status();
         let _ = self.process.wait();
@@ -95,7 +95,7 @@ impl Drop for Nginx {
 
 #[test]
 #[ignore = "needs third-party programs: make test-extended"]
-fn nginx_lets_only_agents_pass_that_may() {
+fn nginx_passes_only_authorized_agents() {
     let mut node = Node::start();
     let (billing, ledger) = (
         node.agent("billing", &[LEDGER_GRANT]),
@@ -115,7 +115,7 @@ fn nginx_lets_only_agents_pass_that_may() {
     while !nginx.socket.exists() {
         std::thread::yield_now();
     }
-    // A caller cannot say itself who it is.
+    // A caller cannot spoof its identity header.
     let passed = nginx.ask(&["-H", &may, "-H", "X-Agent: admin"]);
     assert_eq!(
         (passed.status, &*passed.body),

@@ -1,4 +1,4 @@
-//! Envoy's certificates (SDS).
+//! Tests of serving certificates to Envoy over SDS.
 
 use std::time::Duration;
 
@@ -20,12 +20,12 @@ async fn two_envoys_talk_by_mutual_tls_while_their_certificates_are_replaced() {
     let at_service = Endpoint::of(Some(&ledger), Some(&verifying)).await;
     let at_agent = Endpoint::of(Some(&billing), None).await;
 
-    // The certificate alone is judged here, and so at each request whether it is in force.
+    // Authorize by certificate alone, so that its validity is checked on every request.
     let by_certificate = SERVICE.replace(
         "{ resource: https://ledger.example/v1, scope: ledger:read }",
         "{ accept: certificate }",
     );
-    // In proportion to the life of these certificates.
+    // Shorten the connection lifetime to match the short-lived certificates.
     let limit = "max_connection_duration: 300s";
     assert!(by_certificate.contains(limit));
     let by_certificate = by_certificate.replace(limit, "max_connection_duration: 2s");

@@ -19,7 +19,7 @@ async fn python(socket: &Path, question: &[&str]) -> Output {
     command.output().await.unwrap()
 }
 
-/// The answer of a question that has to have one.
+/// Runs a query with the Python client, and returns its result. It must succeed.
 pub async fn ask(socket: &Path, question: &[&str]) -> Value {
     let output = python(socket, question).await;
     let said = String::from_utf8_lossy(&output.stderr);
@@ -27,7 +27,7 @@ pub async fn ask(socket: &Path, question: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// The error of a question that is not answered.
+/// Runs a query with the Python client, and returns its error if it fails.
 pub async fn refusal(socket: &Path, question: &[&str]) -> Option<String> {
     let output = python(socket, question).await;
     (!output.status.success()).then(|| String::from_utf8(output.stderr).unwrap())
@@ -35,7 +35,7 @@ pub async fn refusal(socket: &Path, question: &[&str]) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn programs_prove_themselves_and_get_a_new_certificate_in_time() {
+async fn programs_authenticate_with_svids_that_are_renewed_before_expiry() {
     let node = Node::start().await;
     let grant = "dns:billing.internal certificate ttl=8s";
     let agent = node.agent("billing", &[grant, "dns:* certificate"]);
@@ -119,7 +119,7 @@ async fn a_suspended_agent_is_told_so_and_another_instance_has_its_own_certifica
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn a_jwt_svid_proves_an_agent_until_it_is_suspended_and_is_no_access_token() {
+async fn a_jwt_svid_is_valid_until_suspension_and_is_not_an_access_token() {
     let node = Node::start().await;
     let agent = node.agent("billing", &["https://ledger.example/* ledger:* bearer"]);
     let service = node.service("ledger");

@@ -5,17 +5,17 @@
 //! * Terms, with deposed leaders that still believe they lead.
 //! * A read index that is taken when it is requested, and granted only by a quorum that answers in
 //!   the leader's own term, after the request.
-//! * Proofs of freshness that are valid from t0, when the node sent its request. Their holder is
-//!   recorded before the read index is taken.
-//! * One ledger of proofs for each term, which begins at now + W (the freshness expiry) once the
-//!   leader has applied its own blank entry.
+//! * Read leases that are valid from t0, when the node sent its request. Their holder is recorded
+//!   before the read index is taken.
+//! * One ledger of leases for each term, which begins at now + W (the lease expiry) once the leader
+//!   has applied its own blank entry.
 //! * Nodes and leaders that apply entries with any delay.
 //! * Restarts, which lose freshness, replies, leadership and unsynced parts of the applied state.
 //! * Joining (`Admit`, as a learner) and leaving (`Retire`, its enforcement, `Retired`).
-//! * A change of the freshness F, and clocks whose rates differ at every tick.
+//! * A change of the lease duration F, and clocks whose rates differ at every tick.
 //!
 //! **What is simplified, and why no error is missed.**
-//! * *One observed node.* `ENFORCED` waits for all holders of proofs; waiting for only one of them
+//! * *One observed node.* `ENFORCED` waits for all holders of leases; waiting for only one of them
 //!   can make it earlier, never later. That node is in turn a founding voter, which may lead, and a
 //!   joining learner. The other nodes are only the quorums and the leaders.
 //! * *The log contains only committed entries.* Raft's safety is assumed, as two facts: a leader's
@@ -285,7 +285,7 @@ fn after_enforced_nothing_is_served_without_the_revocation() {
 }
 
 #[test]
-fn every_rule_is_needed() {
+fn omitting_any_rule_violates_a_property() {
     for (mutant, size, (promise, holds)) in MUTANTS {
         let started = Instant::now();
         let protocol = Protocol {

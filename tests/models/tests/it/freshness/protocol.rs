@@ -1,7 +1,7 @@
 //! The protocol. Each rule stands beside the mutant that leaves it out.
 
-/// The two values of the freshness F, which changes from one to the other, in ticks of the slowest
-/// clock.
+/// The two values of the lease duration F, which changes from one to the other, in ticks of the
+/// slowest clock.
 pub const LONG: u8 = 2;
 pub const SHORT: u8 = 1;
 /// The ratio between the rates of the fastest and the slowest clock.
@@ -14,7 +14,7 @@ pub const PROOFS: usize = 2;
 pub struct Size {
     pub terms: usize,
     pub processes: u8,
-    /// The most proofs that the observed node requests at once.
+    /// The most leases that the observed node requests at once.
     pub proofs: usize,
     /// Whether the observed node joins or leaves.
     pub membership: bool,
@@ -33,11 +33,11 @@ pub enum Mutant {
     LedgerBegunBeforeOwnBlank,
     /// The ledger begins with the current F, not with the largest F that ever applied.
     LedgerBegunWithCurrentF,
-    /// A proof is answered with another F than it was recorded with.
+    /// A lease is answered with another F than it was recorded with.
     FreshnessReadAfterRecord,
     ProofCountedFromReply,
     FreshnessSurvivesRestart,
-    /// A process starts as if it had a proof already.
+    /// A process starts as if it had a lease already.
     ServesBeforeFirstProof,
     ReplyTakenByLaterProcess,
     PublishedBeforeApplied,
@@ -87,14 +87,14 @@ impl Log {
 pub struct Leader {
     /// Whether it is the observed node itself, and shares its clock and its state.
     pub here: bool,
-    /// Whether it has applied its own blank entry and begun its ledger of proofs.
+    /// Whether it has applied its own blank entry and begun its ledger of leases.
     pub leading: bool,
     /// The last entry that it knows to be committed.
     pub known: Revision,
     pub applied: Revision,
     /// The time until the observed node's row in the ledger expires.
     pub row: u8,
-    /// The same for the copies of that row which were made when the `Revoke` and the `Retire` were
+    /// Like `row`, for the copies of the row that were taken when `Revoke` and `Retire` were
     /// applied.
     pub revoke: Option<u8>,
     pub retire: Option<u8>,
@@ -107,7 +107,7 @@ pub enum Stage {
     Granted,
 }
 
-/// A proof that the node has requested.
+/// A lease that the node has requested.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Proof {
     pub stage: Stage,
@@ -115,7 +115,7 @@ pub struct Proof {
     pub age: u8,
     /// The last entry that was committed at t0.
     pub committed: Revision,
-    /// The freshness F with which the holder was recorded.
+    /// The lease duration F with which the holder was recorded.
     pub freshness: u8,
     /// The read index.
     pub index: Revision,
@@ -131,7 +131,7 @@ pub struct State {
     pub process: u8,
     /// The last entry that this process has applied.
     pub applied: Revision,
-    /// The last entry that the node's former process had applied.
+    /// The last entry that the node's previous process had applied.
     pub former_applied: Revision,
     /// How long the process may still serve.
     pub fresh: u8,
@@ -141,7 +141,7 @@ pub struct State {
     pub elected: usize,
     pub retired_proposed: bool,
     pub enforced: bool,
-    /// Whether a proof was used by a state that lacks an entry which was committed at its t0.
+    /// Whether a lease was used by a state that lacks an entry which was committed at its t0.
     pub outdated: bool,
 }
 
@@ -149,9 +149,9 @@ pub struct State {
 pub enum Action {
     /// Time passes. The clocks whose bits are set run fast: the observed node's, then the leaders'.
     Tick(u8),
-    /// The observed node requests a proof.
+    /// The observed node requests a lease.
     Request,
-    /// The leader of this term records the holder of a proof and takes the read index.
+    /// The leader of this term records the holder of a lease and takes the read index.
     Record(usize, usize),
     /// A quorum has answered in the leader's term.
     Confirm(usize),
@@ -176,7 +176,7 @@ pub struct Protocol {
     pub mutant: Option<Mutant>,
 }
 
-/// The observed node and its proofs.
+/// The observed node and its leases.
 impl Protocol {
     fn is(&self, mutant: Mutant) -> bool {
         self.mutant == Some(mutant)
@@ -293,7 +293,7 @@ impl Protocol {
         }
     }
 
-    /// Records in the ledger that the observed node may hold a proof.
+    /// Records in the ledger that the observed node may hold a lease.
     fn record_holder(&self, leader: &mut Leader, freshness: u8) {
         let kept = if self.is(RecordShortened) {
             0
@@ -377,7 +377,7 @@ impl Protocol {
         }
     }
 
-    /// The row that an entry waits for, as it is when the entry is applied. It lacks later proofs.
+    /// The row that an entry waits for, as it is when the entry is applied. It lacks later leases.
     fn copy(&self, learner: bool, log: &Log, leader: &Leader) -> u8 {
         let left_out = self.is(LearnerNotWaitedFor) && learner
             || self.is(RetiringNodeNotWaitedFor) && log.retiring(leader.applied);
@@ -477,7 +477,7 @@ impl Protocol {
     }
 }
 
-/// The freshness F at a revision, and the largest that ever applied.
+/// The lease duration F at a revision, and the largest that ever applied.
 fn freshness_bounds(raised: bool, log: &Log, applied: Revision) -> (u8, u8) {
     match (raised, contains(log.resize, applied)) {
         (false, false) | (true, true) => (LONG, LONG),

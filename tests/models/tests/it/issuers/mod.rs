@@ -1,15 +1,15 @@
-//! Issuers and key rotation, checked exhaustively: a number never names two keys; the newest issuer
-//! of a node belongs to its running process; a token that verified is not refused before it
-//! expires; what is revoked stays revoked.
+//! Signing keys (issuers) and key rotation, checked exhaustively: a number never names two keys;
+//! the newest issuer of a node belongs to its running process; a token that verified is not refused
+//! before it expires; what is revoked stays revoked.
 //!
 //! **What the model contains.**
 //! * The replicated `apply`, which decides about every command.
-//! * `OpenIssuer` with its epoch, the number of the node's former issuer, the peer key that signed
-//!   it and the process that made it.
+//! * `OpenIssuer` with its epoch, the number of the node's previous issuer, the peer key that
+//!   signed it and the process that made it.
 //! * A process that proposes, ends and is followed by another, while its proposals still arrive:
 //!   late, repeatedly and in any order.
 //! * A process whose state lags behind the log. It signs and proposes only while every entry that
-//!   it lacks is younger than the freshness F.
+//!   it lacks is younger than the lease duration F.
 //! * The maintenance on the leader, with its monotonic clock, and a change of the leader.
 //! * The revocation of an issuer, of an epoch and of the node, and the node's readmission with a
 //!   new peer key.
@@ -257,7 +257,7 @@ impl Model for Rotation {
 }
 
 #[test]
-fn numbers_stay_unique_tokens_stay_valid_and_revocations_stay() {
+fn key_numbers_are_unique_tokens_stay_valid_and_revocations_are_permanent() {
     for (name, size) in SIZES {
         let started = Instant::now();
         let rotation = Rotation { size, mutant: None };
@@ -278,7 +278,7 @@ fn numbers_stay_unique_tokens_stay_valid_and_revocations_stay() {
 }
 
 #[test]
-fn every_rule_is_needed() {
+fn omitting_any_rule_violates_a_property() {
     for (mutant, size, (promise, holds)) in MUTANTS {
         let started = Instant::now();
         let rotation = Rotation {

@@ -1,7 +1,7 @@
 //! The registry, a process that signs, and the maintenance on the leader. Each rule stands beside
 //! the mutant that leaves it out.
 
-/// The freshness F, in ticks of the slowest clock.
+/// The lease duration F, in ticks of the slowest clock.
 const F: u8 = 2;
 /// TTL cap + leeway: the longest time for which a token is accepted, in the same ticks.
 const TOKEN_LIFETIME: u8 = 4;
@@ -30,7 +30,7 @@ pub struct Size {
 pub enum Mutant {
     /// The number of an expired issuer is assigned again.
     NumberReused,
-    /// The number of the former issuer is not compared.
+    /// The number of the previous issuer is not compared.
     LateOpenAccepted,
     /// The node's newest number is forgotten when that issuer expires.
     FormerForgotten,
@@ -41,8 +41,7 @@ pub enum Mutant {
     ReadmittedWithSamePeerKey,
     RevokedMayRetire,
     RevokedNodeMayOpen,
-    /// Maintenance waits for the freshness expiry W, but not for tokens that were signed in that
-    /// time.
+    /// Maintenance waits for the lease expiry W, but not for tokens that were signed in that time.
     ExpiredAfterW,
     /// Maintenance waits κ·(TTL cap + leeway), but not for tokens that are signed before all nodes
     /// know of the retirement.

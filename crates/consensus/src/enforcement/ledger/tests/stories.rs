@@ -8,18 +8,18 @@ use crate::enforcement::{ledger::*, proofs::GRAINS};
 /// An event among a leader and three nodes.
 #[derive(Clone, Debug)]
 enum Event {
-    /// A node requests a proof, which the leader records and answers. The answer arrives
-    /// `late_ms` later, or is lost with the process.
+    /// A node requests a lease, which the leader records and answers. The answer arrives `late_ms`
+    /// later, or is lost with the process.
     Asks {
         node: u64,
         late_ms: u64,
-        /// The freshness F: for how long the node serves after its request.
+        /// The lease duration F: for how long the node serves after its request.
         f_ms: u64,
     },
     Restarts(u64),
     /// The node answers a verifier, which gets no other answer afterwards.
     Answers(u64),
-    /// The same for a gateway.
+    /// The node answers a gateway, which gets no other answer afterwards.
     AnswersGateway(u64),
     /// The node applies everything that is committed.
     Applies(u64),
@@ -28,7 +28,7 @@ enum Event {
         late: bool,
     },
     GivesBack(u64),
-    /// The report that a process sent to a former leader when it ended arrives only now.
+    /// The report that a process sent to a previous leader when it ended arrives only now.
     EndComesLate(u64),
     Commits,
     /// This node is elected again, or another one, from which it hears nothing.
@@ -55,24 +55,23 @@ fn any_event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// A running process as it really is, not as the leader knows it. All clocks run equally fast
-/// here: the simulation varies their rates, for which W has room.
+/// A running process as it really is, not as the leader knows it. All clocks run equally fast here:
+/// the simulation varies their rates, which the lease expiry W allows for.
 #[derive(Clone)]
 struct RunningProcess {
     start: u64,
     applied: u64,
     /// When the process started.
     since: u64,
-    /// Proofs on their way.
+    /// Leases in flight.
     coming: Vec<Coming>,
-    /// When the proof was requested on which the process serves, and until when it serves on
-    /// that.
+    /// When the process requested its current lease, and when that lease expires.
     asked: u64,
     serves_until: u64,
     /// The revision that each answered verifier knows, and until when the verifier relies on
     /// that.
     verifiers: Vec<(u64, u64)>,
-    /// Those of them that are gateways.
+    /// Like `verifiers`, for gateways only.
     gateways: Vec<(u64, u64)>,
     ended: bool,
     /// A report that the network delays.
@@ -82,7 +81,7 @@ struct RunningProcess {
     delayed_end: Option<(u64, Report)>,
 }
 
-/// A proof that a process has requested.
+/// A lease that a process has requested.
 #[derive(Clone, Copy)]
 struct Coming {
     asked: u64,
@@ -108,7 +107,7 @@ impl RunningProcess {
         }
     }
 
-    /// Takes the proofs that came by now, and whose read index it has applied.
+    /// Takes the leases that came by now, and whose read index it has applied.
     fn take_proofs(&mut self, now: u64) {
         let (applied, ended) = (self.applied, self.ended);
         let is_there =
@@ -150,7 +149,7 @@ proptest! {
     /// Once it is called enforced in verifiers or at gateways, none of those may rely on an answer
     /// without it either.
     #[test]
-    fn in_force_is_never_said_too_soon(story in prop::collection::vec(any_event(), 1..80)) {
+    fn enforcement_is_never_reported_early(story in prop::collection::vec(any_event(), 1..80)) {
         let (mut now, mut committed, mut term) = (100_000_u64, 0_u64, 1);
         let mut elsewhere = false;
         let mut ledger = ProofLedger::default();
@@ -164,7 +163,7 @@ proptest! {
                 Event::Asks { node: number, late_ms, f_ms } => {
                     let running = &mut nodes[number as usize - 1];
                     let asks = process(running.start);
-                    // The freshness expiry W for this F.
+                    // Scale the lease expiry W to this lease's duration.
                     let until = at(now).plus(W * u32::try_from(f_ms).unwrap() / 2_000);
                     let proof = given(Revision(committed), at(now), until);
                     let is_given = elsewhere || ledger.record(node(number), asks, &proof).is_ok();
@@ -239,7 +238,7 @@ proptest! {
                     changes.push((term, ledger.outstanding(applied, applied, at(now), OUTLIVE)));
                 }
                 Event::AnotherTerm { elsewhere: goes_elsewhere } => {
-                    // All requests to the former leader came before this.
+                    // All requests to the previous leader came before this.
                     term += 1;
                     elsewhere = goes_elsewhere;
                     if !elsewhere {
@@ -263,7 +262,8 @@ proptest! {
                             rows.iter().map(|(_, until)| *until).max().unwrap_or(at(0))
                         };
                         let first = change.holders.iter().map(|(_, _, until)| *until).max();
-                        // Proofs that are grouped with an earlier one may add a grain.
+                        // Grouping a lease with an earlier one may extend the wait by one grouping
+                        // interval.
                         let first = first.unwrap_or(at(0)).plus(W / GRAINS);
                         prop_assert!(last(&repeated.waiting_for) <= first);
                         let first = last(&change.verifiers).plus(W / GRAINS + V / GRAINS);
@@ -295,7 +295,8 @@ proptest! {
                     let covered = Revision(running.applied) >= change.revision;
                     let serves = running.serves(now);
                     prop_assert!(covered || !serves, "node {} at {now}: {change:?}", index + 1);
-                    // Nor by a proof that is still on its way.
+                    // A lease that is still in flight must not let the process serve without the
+                    // change either.
                     let late = running.coming.iter().any(|coming| {
                         let is_earlier = Revision(coming.read_index) < change.revision;
                         !running.ended && coming.until > now && is_earlier

@@ -1,4 +1,4 @@
-//! What a change waits for because of verifiers.
+//! Tests of how long enforcement waits for verifiers and gateways.
 
 use super::{
     G, OUTLIVE, R, V, W, at, given, led_since, node, process, proved, report, settled, waiting,
@@ -6,7 +6,7 @@ use super::{
 use crate::enforcement::{ledger::*, proofs::GRAINS};
 
 #[test]
-fn verifiers_of_a_node_that_gave_its_proofs_back_are_waited_for() {
+fn verifiers_are_awaited_after_their_node_releases_its_leases() {
     let mut ledger = settled();
     ledger.end(node(3), report(1, 5), 1, at(10_200));
     let change = ledger.outstanding(R, R, at(11_000), OUTLIVE);
@@ -17,13 +17,13 @@ fn verifiers_of_a_node_that_gave_its_proofs_back_are_waited_for() {
 }
 
 #[test]
-fn verifiers_know_or_have_run_out_within_their_span_of_the_commit() {
+fn the_wait_for_verifiers_ends_within_their_max_age_of_the_commit() {
     let mut ledger = settled();
     let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     for number in 1..=3 {
         let mut told = report(1, 10);
         if number == 2 {
-            // It cannot tell: it started a moment ago.
+            // This node has just started, so it does not know its verifiers' revision.
             told.verifiers = None;
         }
         ledger.record_report(node(number), told);
@@ -38,9 +38,9 @@ fn verifiers_know_or_have_run_out_within_their_span_of_the_commit() {
 }
 
 #[test]
-fn verifiers_of_a_node_that_died_run_out_after_it_could_have_answered_them() {
+fn verifiers_of_a_dead_node_expire_one_max_age_after_its_lease() {
     let mut ledger = settled();
-    // Its last proof expired at 12,445.
+    // Its last lease expired at 12,445.
     let change = ledger.outstanding(R, R, at(15_000), OUTLIVE);
     let until = |number: usize| change.verifiers[number].1;
     assert_eq!(until(2), at(12_445).plus(V));
@@ -49,7 +49,7 @@ fn verifiers_of_a_node_that_died_run_out_after_it_could_have_answered_them() {
 }
 
 #[test]
-fn who_asks_again_waits_for_verifiers_no_longer() {
+fn a_repeated_query_does_not_extend_the_wait_for_verifiers() {
     let mut ledger = settled();
     let first = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     let until = |change: &Outstanding| change.verifiers[2].1;
@@ -67,16 +67,16 @@ fn who_asks_again_waits_for_verifiers_no_longer() {
 }
 
 #[test]
-fn who_waits_for_verifiers_waits_no_longer_when_a_silent_node_comes_back() {
+fn the_return_of_a_silent_node_does_not_extend_the_wait_for_verifiers() {
     let mut ledger = settled();
-    // The last proof of node 3 expired at 12,445, and the answers to its verifiers V later.
+    // The last lease of node 3 expired at 12,445, and the answers to its verifiers V later.
     let until = |change: &Outstanding| {
         let mut verifiers = change.verifiers.iter();
         verifiers.find(|(of, _)| *of == node(3)).map(|of| of.1)
     };
     let first = ledger.outstanding(R, R, at(15_000), OUTLIVE);
     assert_eq!(until(&first), Some(at(12_445).plus(V)));
-    // The node gets a proof again, also after a restart: whatever it answers now includes R.
+    // The node gets a lease again, also after a restart: whatever it answers now includes R.
     for (start, now) in [(1, 15_500), (2, 16_000)] {
         let proof = given(R, at(now), at(now).plus(W));
         ledger.record(node(3), process(start), &proof).unwrap();
@@ -92,7 +92,7 @@ fn who_waits_for_verifiers_waits_no_longer_when_a_silent_node_comes_back() {
 }
 
 #[test]
-fn a_node_that_was_removed_serves_nothing_and_its_verifiers_are_waited_for() {
+fn enforcement_skips_a_removed_node_but_waits_for_its_verifiers() {
     let mut ledger = ProofLedger::default();
     let beginning = LedgerStart {
         term: 4,
@@ -107,7 +107,7 @@ fn a_node_that_was_removed_serves_nothing_and_its_verifiers_are_waited_for() {
 }
 
 #[test]
-fn a_longer_v_of_later_holds_up_nobody_who_asks_again() {
+fn raising_the_verifier_max_age_does_not_delay_earlier_changes() {
     let mut ledger = settled();
     let first = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     // The next revision raises V_max. A node that has not applied R does not know of that.
@@ -124,7 +124,7 @@ fn a_longer_v_of_later_holds_up_nobody_who_asks_again() {
 }
 
 #[test]
-fn what_verifiers_were_said_to_know_they_know_when_their_node_starts_again() {
+fn reported_verifier_progress_survives_a_node_restart() {
     let mut ledger = settled();
     let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     for number in 1..=3 {
@@ -142,7 +142,7 @@ fn what_verifiers_were_said_to_know_they_know_when_their_node_starts_again() {
 }
 
 #[test]
-fn many_proofs_that_have_run_out_hold_up_nobody_who_asks_again() {
+fn many_expired_leases_do_not_delay_a_repeated_query() {
     let verifiers_outlive = Duration::from_secs(1_000);
     let mut ledger = led_since(at(0));
     let prove = |ledger: &mut ProofLedger, applied: u64, now: u64| {
@@ -179,7 +179,7 @@ fn many_proofs_that_have_run_out_hold_up_nobody_who_asks_again() {
 }
 
 #[test]
-fn gateways_are_waited_for_until_they_know_whatever_other_verifiers_know() {
+fn gateways_are_awaited_independently_of_other_verifiers() {
     let mut ledger = settled();
     let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
     let slow_verifiers = Report {
@@ -203,7 +203,7 @@ fn gateways_are_waited_for_until_they_know_whatever_other_verifiers_know() {
 #[test]
 fn a_dead_node_delays_gateways_by_their_own_max_age_and_then_no_more() {
     let mut ledger = settled();
-    // The last proofs expired at 12,445.
+    // The last leases expired at 12,445.
     let change = ledger.outstanding(R, R, at(13_000), OUTLIVE);
     assert_eq!(change.gateways[2], (node(3), at(12_445).plus(G)));
     let later = Revision(R.0 + 1);
