@@ -9,24 +9,24 @@ use chancery_credential::{NodeNumber, Revision};
 use parking_lot::Mutex;
 
 /// A digest is recorded at each revision that is a multiple of this.
-const MARK_EVERY: u64 = 32;
+const DIGEST_EVERY: u64 = 32;
 /// The number of digests kept (640 KiB). They cover the last half a million entries, or two minutes
 /// at 4,000 entries a second. A comparison takes only a few lease renewals and one commit.
-const MARKS_KEPT: usize = 16_384;
+const DIGESTS_KEPT: usize = 16_384;
 
 /// The digests of this node's state at the revisions at which every node records one.
 #[derive(Default)]
-pub(crate) struct Marks(Mutex<VecDeque<(Revision, [u8; 32])>>);
+pub(crate) struct StateDigests(Mutex<VecDeque<(Revision, [u8; 32])>>);
 
-impl Marks {
+impl StateDigests {
     /// Records the digest, if `revision` is one at which digests are recorded.
     pub(crate) fn pass(&self, revision: Revision, digest: impl FnOnce() -> [u8; 32]) {
-        if !revision.0.is_multiple_of(MARK_EVERY) {
+        if !revision.0.is_multiple_of(DIGEST_EVERY) {
             return;
         }
         let mut marks = self.0.lock();
         marks.push_back((revision, digest()));
-        while marks.len() > MARKS_KEPT {
+        while marks.len() > DIGESTS_KEPT {
             marks.pop_front();
         }
     }
@@ -65,7 +65,7 @@ impl Comparison {
     }
 
     /// Records the digest that node `from` reports for revision `at`.
-    pub(crate) fn hear(&self, from: NodeNumber, at: Revision, digest: [u8; 32]) {
+    pub(crate) fn record_report(&self, from: NodeNumber, at: Revision, digest: [u8; 32]) {
         if let Some(round) = self.0.lock().as_mut().filter(|round| round.at == at) {
             round.digests.insert(from, digest);
         }
@@ -111,14 +111,14 @@ mod tests {
     fn comparison_settles_only_once_a_majority_reports_the_same_digest() {
         let comparison = Comparison::default();
         comparison.begin(Revision(64));
-        comparison.hear(NodeNumber(1), Revision(64), BAD);
-        comparison.hear(NodeNumber(2), Revision(64), GOOD);
+        comparison.record_report(NodeNumber(1), Revision(64), BAD);
+        comparison.record_report(NodeNumber(2), Revision(64), GOOD);
         assert_eq!(comparison.settle(&voters(3)), None, "one against one");
-        comparison.hear(NodeNumber(3), Revision(32), GOOD);
+        comparison.record_report(NodeNumber(3), Revision(32), GOOD);
         assert_eq!(comparison.settle(&voters(3)), None, "of another revision");
-        comparison.hear(NodeNumber(9), Revision(64), GOOD);
+        comparison.record_report(NodeNumber(9), Revision(64), GOOD);
         assert_eq!(comparison.settle(&voters(3)), None, "of no voter");
-        comparison.hear(NodeNumber(3), Revision(64), GOOD);
+        comparison.record_report(NodeNumber(3), Revision(64), GOOD);
         let settled = Some((Revision(64), GOOD));
         assert_eq!(comparison.settle(&voters(3)), settled);
         assert_eq!(comparison.settle(&voters(3)), None, "once");
@@ -129,30 +129,30 @@ mod tests {
         let comparison = Comparison::default();
         comparison.begin(Revision(32));
         for (node, digest) in [(1, GOOD), (2, GOOD), (3, BAD), (4, BAD)] {
-            comparison.hear(NodeNumber(node), Revision(32), digest);
+            comparison.record_report(NodeNumber(node), Revision(32), digest);
         }
         assert_eq!(comparison.settle(&voters(4)), None);
     }
 
     #[test]
     fn digests_are_recorded_at_fixed_intervals_and_old_ones_are_dropped() {
-        let marks = Marks::default();
+        let marks = StateDigests::default();
         for revision in 1..=1_000_000 {
-            marks.pass(Revision(revision), || [(revision / MARK_EVERY) as u8; 32]);
+            marks.pass(Revision(revision), || [(revision / DIGEST_EVERY) as u8; 32]);
         }
         assert_eq!(marks.newest(), Some(Revision(1_000_000)));
         assert_eq!(marks.at(Revision(999_968)), Some([17; 32]));
         assert_eq!(marks.at(Revision(999_967)), None, "no mark");
         assert_eq!(marks.at(Revision(2_048)), None, "long ago");
-        assert_eq!(marks.0.lock().len(), MARKS_KEPT);
+        assert_eq!(marks.0.lock().len(), DIGESTS_KEPT);
     }
 
     /// However fast the log moves, an answer that comes a minute later finds its digest.
     #[test]
     fn digests_are_kept_for_a_minute_at_the_highest_write_rate() {
         const ENTRIES_A_MINUTE: u64 = 60 * 8_000;
-        let marks = Marks::default();
-        let first = Revision(MARK_EVERY);
+        let marks = StateDigests::default();
+        let first = Revision(DIGEST_EVERY);
         for revision in 1..=ENTRIES_A_MINUTE {
             marks.pass(Revision(revision), || [1; 32]);
         }

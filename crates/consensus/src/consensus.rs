@@ -12,13 +12,13 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinHandle};
 
 use crate::{
-    disk_work::on_a_thread,
+    disk_work::run_blocking,
     enforcement::{Enforcement, EnforcementClient, Reporter, Wait},
     error::{Ended, Removed},
     events::Events,
-    freshness::{Prover, Unproved},
+    freshness::{ReadLeases, Unproved},
     history::{self, HistoryPage, HistoryQuery},
-    membership::{Asked, ChangeError, Members, MembershipChange, Progress},
+    membership::{ChangeError, ChangeRequest, Members, MembershipChange, Progress},
     outcome::{Outcome, Proposal, ProposeError},
     peers::{dialer::Dialer, dismissal},
     propose::Proposer,
@@ -72,7 +72,7 @@ pub(crate) struct Inner {
     pub(crate) peer_public_key: Vec<u8>,
     pub(crate) raft: Raft,
     pub(crate) published: Arc<Published>,
-    pub(crate) prover: Arc<Prover>,
+    pub(crate) read_leases: Arc<ReadLeases>,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) members: Arc<Members>,
     pub(crate) reporter: Arc<Reporter>,
@@ -145,7 +145,7 @@ impl Consensus {
             &Sources {
                 raft: &self.inner.raft,
                 published: &self.inner.published,
-                prover: &self.inner.prover,
+                read_leases: &self.inner.read_leases,
                 transfers: &self.inner.transfers,
             },
         )
@@ -283,7 +283,7 @@ impl Consensus {
     /// # Errors
     /// [`Unproved`] when none came within the time.
     pub fn prove_now(&self, within: Duration) -> BoxFuture<'_, Result<(), Unproved>> {
-        async move { self.inner.prover.prove_now(within).await }.boxed()
+        async move { self.inner.read_leases.prove_now(within).await }.boxed()
     }
 
     /// Waits for a read lease that begins after this call: that of the next tick, or, if the tick
@@ -292,19 +292,19 @@ impl Consensus {
     /// # Errors
     /// [`Unproved`] when none came within the time.
     pub fn next_proof(&self, within: Duration) -> BoxFuture<'_, Result<(), Unproved>> {
-        async move { self.inner.prover.next_proof(within).await }.boxed()
+        async move { self.inner.read_leases.next_proof(within).await }.boxed()
     }
 
     /// On the leader: starts to compare the nodes' states, at the newest revision with a digest. A
     /// comparison that is still in progress is dropped.
     pub fn begin_comparison(&self) {
-        self.inner.prover.begin_comparison();
+        self.inner.read_leases.begin_comparison();
     }
 
     /// The state digest that most voters reported in the last comparison, with its revision, for
     /// a [`CompareState`](chancery_authority::Command::CompareState). It is returned once.
     pub fn compared(&self) -> Option<(Revision, [u8; 32])> {
-        self.inner.prover.compared()
+        self.inner.read_leases.compared()
     }
 
     /// Changes the membership, through the leader if another node leads. Returns when the change
@@ -319,7 +319,7 @@ impl Consensus {
     ) -> BoxFuture<'_, Result<Progress, ChangeError>> {
         async move {
             let look_only = false;
-            let asked = Asked { change, look_only };
+            let asked = ChangeRequest { change, look_only };
             self.inner.members.change(asked, within).await
         }
         .boxed()
@@ -337,7 +337,7 @@ impl Consensus {
     ) -> BoxFuture<'_, Result<Progress, ChangeError>> {
         async move {
             let look_only = true;
-            let asked = Asked { change, look_only };
+            let asked = ChangeRequest { change, look_only };
             self.inner.members.change(asked, within).await
         }
         .boxed()
@@ -347,10 +347,10 @@ impl Consensus {
     /// under this number it never gets a read lease again.
     pub fn removed(&self) -> impl Future<Output = Removed> + Send + 'static {
         let inner = self.inner.clone();
-        let mut dismissals = inner.dialer.dismissals().subscribe();
+        let mut removal_reports = inner.dialer.removal_reports().subscribe();
         async move {
             loop {
-                let by = dismissals.borrow_and_update().clone();
+                let by = removal_reports.borrow_and_update().clone();
                 let record = inner.published.state.read().node(inner.node).cloned();
                 let leaving = record.is_some_and(|record| !record.stands());
                 let voters = voters_of(&inner.raft);
@@ -360,7 +360,7 @@ impl Consensus {
                         by: by.into_iter().collect(),
                     };
                 }
-                if dismissals.changed().await.is_err() {
+                if removal_reports.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
             }
@@ -405,7 +405,7 @@ impl Consensus {
                 .members
                 .hand_over_before_stopping(GIVE_BACK_LIMIT)
                 .await;
-            self.inner.prover.withdraw();
+            self.inner.read_leases.withdraw();
             if !self.inner.reporter.report_end(GIVE_BACK_LIMIT).await {
                 tracing::warn!(
                     "no leader confirmed that this node released its read leases: changes may be \
@@ -431,7 +431,7 @@ impl Consensus {
             }
             let (reached, applied) = (self.inner.reached.clone(), self.inner.published.revision());
             // A disk that hangs must not keep the process from ending.
-            let note = on_a_thread(move || reached.note(applied.0));
+            let note = run_blocking(move || reached.note(applied.0));
             let _ = tokio::time::timeout(RELEASE_LIMIT, note).await;
             for task in running.tasks {
                 task.abort();

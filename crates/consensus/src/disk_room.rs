@@ -7,20 +7,20 @@ use chancery_credential::NodeNumber;
 use chancery_machine::{Disk, DiskSpace};
 use parking_lot::Mutex;
 
-use crate::disk_work::on_a_thread;
+use crate::disk_work::run_blocking;
 
 /// How often a node checks its disk.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The free space on this node's disk, and what peers have reported about theirs.
-pub(crate) struct DiskRoom {
+pub(crate) struct DiskMonitor {
     directory: PathBuf,
     own: Mutex<DiskSpace>,
     /// Whether only the reserved space is left on each peer's disk.
     full: Mutex<BTreeMap<NodeNumber, bool>>,
 }
 
-impl DiskRoom {
+impl DiskMonitor {
     pub(crate) fn new(directory: PathBuf) -> Self {
         Self {
             directory,
@@ -34,7 +34,7 @@ impl DiskRoom {
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {
             let directory = self.directory.clone();
-            if let Ok(Ok(disk)) = on_a_thread(move || Disk::of(&directory)).await {
+            if let Ok(Ok(disk)) = run_blocking(move || Disk::of(&directory)).await {
                 let room = disk.room();
                 measure(disk);
                 let before = std::mem::replace(&mut *self.own.lock(), room);
@@ -68,7 +68,7 @@ impl DiskRoom {
         *self.own.lock() == DiskSpace::Kept
     }
 
-    pub(crate) fn hear(&self, from: NodeNumber, is_full: bool) {
+    pub(crate) fn record_report(&self, from: NodeNumber, is_full: bool) {
         self.full.lock().insert(from, is_full);
     }
 
@@ -106,18 +106,18 @@ mod tests {
 
     #[test]
     fn non_urgent_changes_need_free_space_on_a_majority_of_voters() {
-        let room = DiskRoom::new(PathBuf::new());
+        let room = DiskMonitor::new(PathBuf::new());
         let own = NodeNumber(1);
         let is_short = || room.is_short(own, [1, 2, 3].into_iter().map(NodeNumber));
         assert!(!is_short());
         *room.own.lock() = DiskSpace::Scarce;
-        room.hear(NodeNumber(2), true);
+        room.record_report(NodeNumber(2), true);
         // A learner does not count.
-        room.hear(NodeNumber(4), true);
+        room.record_report(NodeNumber(4), true);
         assert!(!is_short());
         *room.own.lock() = DiskSpace::Kept;
         assert!(is_short());
-        room.hear(NodeNumber(2), false);
+        room.record_report(NodeNumber(2), false);
         assert!(!is_short());
         assert!(room.is_short(own, std::iter::once(own)));
     }

@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 /// # Errors
 /// `work` panicked.
 #[cfg(not(simulation))]
-pub(crate) async fn on_a_thread<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work)
@@ -22,7 +22,7 @@ pub(crate) async fn on_a_thread<T: Send + 'static>(
 /// # Errors
 /// None.
 #[cfg(simulation)]
-pub(crate) async fn on_a_thread<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     tokio::time::sleep(std::time::Duration::from_millis(1)).await;

@@ -9,7 +9,7 @@ use chancery_storage::{Row, Rows, Tally, TallyBuilder};
 use crate::{
     codec::decode_row,
     consensus::Consensus,
-    disk_work::on_a_thread,
+    disk_work::run_blocking,
     history::{self, HistoryBounds},
     peers::limits::MAX_CHUNK_BYTES,
     release::Hold,
@@ -52,7 +52,7 @@ impl Consensus {
     /// The disk failed, or this node is stopping.
     pub async fn export(&self) -> io::Result<Export> {
         let inner = self.inner.clone();
-        on_a_thread(move || {
+        run_blocking(move || {
             let Some((store, hold)) = inner.history.lock().clone() else {
                 return Err(history::stopping());
             };

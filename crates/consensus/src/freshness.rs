@@ -1,4 +1,4 @@
-//! Read leases, which some identifiers call `proof`. A lease shows that this node's state was
+//! Read leases, which some identifiers call `lease`. A lease shows that this node's state was
 //! current at a given moment of the node's own clock.
 //!
 //! ```text
@@ -34,7 +34,7 @@ use crate::{
         raft::{read_log_id, required},
     },
     comparison::Comparison,
-    disk_room::DiskRoom,
+    disk_room::DiskMonitor,
     enforcement::{Enforcer, Process},
     leadership::Leadership,
     peers::{
@@ -43,7 +43,7 @@ use crate::{
     },
     published::Published,
     raft::{LogId, Raft},
-    rest::PROOF_LIMIT,
+    renewal_pause::LEASE_TIMEOUT,
     skew::{MAX_SKEW_MS, OwnClock, Skew},
     status::{leader_of, voters_of},
     versions::Versions,
@@ -51,7 +51,7 @@ use crate::{
 
 /// How long a caller waits for the lease of the next tick before it requests one, and the pause
 /// after a request that failed.
-const PATIENCE: Duration = Duration::from_millis(100);
+const REQUEST_DELAY: Duration = Duration::from_millis(100);
 /// The shortest tick, whatever the settings say.
 const SHORTEST_TICK: Duration = Duration::from_millis(10);
 
@@ -69,7 +69,7 @@ pub(crate) struct ReadIndex {
 
 /// Why there is no lease.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ProofRefusal {
+pub(crate) enum LeaseRefusal {
     /// Not at this moment; a later request may succeed.
     #[error("no read index is available at the moment: {0}")]
     NotNow(String),
@@ -87,7 +87,7 @@ pub(crate) enum ProofRefusal {
 pub struct Unproved;
 
 /// Requests leases for this node, and answers the requests of others while this node leads.
-pub(crate) struct Prover {
+pub(crate) struct ReadLeases {
     pub(crate) own: NodeNumber,
     pub(crate) enforcement: Arc<Enforcer>,
     pub(crate) raft: Raft,
@@ -97,7 +97,7 @@ pub(crate) struct Prover {
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) clocks: Arc<dyn Clocks>,
     pub(crate) skew: Arc<Skew>,
-    pub(crate) room: Arc<DiskRoom>,
+    pub(crate) room: Arc<DiskMonitor>,
     pub(crate) versions: Arc<Versions>,
     pub(crate) comparison: Comparison,
     /// The revision whose state digest the leader asked for last.
@@ -120,7 +120,7 @@ pub(crate) struct Prover {
     pub(crate) withdrawn: AtomicBool,
 }
 
-impl Prover {
+impl ReadLeases {
     /// Requests a lease on each tick, and at once when a caller requests one, until dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::join!(
@@ -165,8 +165,8 @@ impl Prover {
     async fn when_requested(&self) {
         loop {
             self.requested.notified().await;
-            if !self.try_prove(Duration::ZERO).await {
-                tokio::time::sleep(PATIENCE).await;
+            if !self.try_renew(Duration::ZERO).await {
+                tokio::time::sleep(REQUEST_DELAY).await;
             }
         }
     }
@@ -178,7 +178,7 @@ impl Prover {
     }
 
     /// Returns whether the lease succeeded.
-    async fn try_prove(&self, heartbeat_wait: Duration) -> bool {
+    async fn try_renew(&self, heartbeat_wait: Duration) -> bool {
         if self.withdrawn.load(Ordering::Acquire) {
             return false;
         }
@@ -186,7 +186,7 @@ impl Prover {
         let reason = failure.as_ref().map(ToString::to_string);
         let before = std::mem::replace(&mut *self.last_failure.lock(), reason);
         match failure {
-            Some(ProofRefusal::NotThisNode(reason)) if before.is_none() => {
+            Some(LeaseRefusal::NotThisNode(reason)) if before.is_none() => {
                 tracing::warn!(%reason, "the leader refuses this node a read lease");
             }
             Some(reason) => tracing::debug!(%reason, "the read lease was not renewed"),
@@ -212,14 +212,14 @@ impl Prover {
 
     /// Obtains one lease: sends the request, waits until the read index is applied here, and
     /// publishes the lease.
-    async fn prove(&self, heartbeat_wait: Duration) -> Result<(), ProofRefusal> {
+    async fn prove(&self, heartbeat_wait: Duration) -> Result<(), LeaseRefusal> {
         let asked_at = self.clocks.boot();
-        let proof = async {
+        let lease = async {
             let answer = self.request_read_index(heartbeat_wait).await?;
             let revision = Revision(answer.read_index.index);
             self.greatest_read_index
                 .fetch_max(revision.0, Ordering::Relaxed);
-            if !self.published.reach(revision, PROOF_LIMIT).await {
+            if !self.published.reach(revision, LEASE_TIMEOUT).await {
                 return Err(not_now(
                     "this node has not applied the Raft log up to the read index",
                 ));
@@ -227,7 +227,7 @@ impl Prover {
             *self.compare_at.lock() = answer.compare_at;
             Ok(answer.freshness_ms)
         };
-        let freshness_ms = tokio::time::timeout(PROOF_LIMIT, proof)
+        let freshness_ms = tokio::time::timeout(LEASE_TIMEOUT, lease)
             .await
             .map_err(|_| not_now("the read lease request timed out"))??;
         // The state that was just reached may say that this node is being removed.
@@ -249,13 +249,13 @@ impl Prover {
     async fn request_read_index(
         &self,
         heartbeat_wait: Duration,
-    ) -> Result<ReadIndex, ProofRefusal> {
+    ) -> Result<ReadIndex, LeaseRefusal> {
         let leader = leader_of(&self.raft).ok_or_else(|| not_now("no leader is known"))?;
         if leader == self.own {
             self.record_own_digest();
             let process = self.enforcement.process;
             self.enforcement
-                .hear(self.own, self.enforcement.own_report());
+                .record_report(self.own, self.enforcement.own_report());
             let wall_ms = self.clocks.wall_ms();
             return self
                 .answer(self.own, process, wall_ms, heartbeat_wait)
@@ -281,12 +281,12 @@ impl Prover {
         let response = client.prove_fresh(request).await.map_err(|status| {
             let reason = status.message().to_owned();
             match status.code() {
-                tonic::Code::FailedPrecondition => ProofRefusal::NotThisNode(reason),
+                tonic::Code::FailedPrecondition => LeaseRefusal::NotThisNode(reason),
                 _ => not_now(reason),
             }
         })?;
         let response = response.into_inner();
-        (self.versions).hear(leader, response.knows_version, self.clocks.boot());
+        (self.versions).record_report(leader, response.knows_version, self.clocks.boot());
         let read_index = required(response.read_index, "prove_fresh.read_index")
             .and_then(read_log_id)
             .map_err(|error| not_now(error.to_string()))?;
@@ -308,7 +308,7 @@ impl Prover {
     fn record_own_digest(&self) {
         let at = self.comparison.asked();
         if let Some((at, digest)) = at.and_then(|at| Some((at, self.published.marks.at(at)?))) {
-            self.comparison.hear(self.own, at, digest);
+            self.comparison.record_report(self.own, at, digest);
         }
     }
 
@@ -335,7 +335,7 @@ impl Prover {
         process: Process,
         wall_ms: u64,
         heartbeat_wait: Duration,
-    ) -> Result<ReadIndex, ProofRefusal> {
+    ) -> Result<ReadIndex, LeaseRefusal> {
         self.check_clock(from, wall_ms)?;
         let freshness_ms = self
             .freshness_ms()
@@ -345,11 +345,11 @@ impl Prover {
         // is covered by the read index.
         self.record(from, process, freshness_ms)?;
         let taken = if heartbeat_wait.is_zero() {
-            self.leadership.read_index(PROOF_LIMIT).await
+            self.leadership.read_index(LEASE_TIMEOUT).await
         } else {
-            let heartbeat_wait = heartbeat_wait.min(PROOF_LIMIT);
+            let heartbeat_wait = heartbeat_wait.min(LEASE_TIMEOUT);
             self.leadership
-                .read_index_by_heartbeat(heartbeat_wait, PROOF_LIMIT)
+                .read_index_by_heartbeat(heartbeat_wait, LEASE_TIMEOUT)
                 .await
         };
         let read_index = taken.map_err(|why| not_now(why.to_string()))?;
@@ -365,16 +365,16 @@ impl Prover {
         from: NodeNumber,
         process: Process,
         freshness_ms: u64,
-    ) -> Result<(), ProofRefusal> {
+    ) -> Result<(), LeaseRefusal> {
         self.enforcement
             .record(from, process, freshness_ms)
-            .map_err(|why| ProofRefusal::NotThisNode(format!("node {from}: {why}")))
+            .map_err(|why| LeaseRefusal::NotThisNode(format!("node {from}: {why}")))
     }
 
     /// A node that is being removed gets no more leases. So when the lease expiry W has passed
     /// since that was committed, the node serves nothing, and can be taken out of the membership.
-    fn check_may_serve(&self, node: NodeNumber) -> Result<(), ProofRefusal> {
-        let refused = |why: &str| Err(ProofRefusal::NotThisNode(format!("node {node} {why}")));
+    fn check_may_serve(&self, node: NodeNumber) -> Result<(), LeaseRefusal> {
+        let refused = |why: &str| Err(LeaseRefusal::NotThisNode(format!("node {node} {why}")));
         match self.published.state.read().node(node) {
             None => refused("has not been added to the cluster"),
             Some(record) if record.retiring || record.removed_at.is_some() => {
@@ -386,7 +386,7 @@ impl Prover {
 
     /// A node whose clock is off gets no lease, this node included: it would check lifetimes
     /// against the wrong time.
-    fn check_clock(&self, from: NodeNumber, wall_ms: u64) -> Result<(), ProofRefusal> {
+    fn check_clock(&self, from: NodeNumber, wall_ms: u64) -> Result<(), LeaseRefusal> {
         let now = self.clocks.boot();
         if from != self.own {
             self.skew.record(from, wall_ms, now);
@@ -397,7 +397,7 @@ impl Prover {
             boot: now,
         };
         if self.skew.is_off(from, own, voters_of(&self.raft)) {
-            return Err(ProofRefusal::NotThisNode(format!(
+            return Err(LeaseRefusal::NotThisNode(format!(
                 "the clock of node {from} differs from the clocks of most voters by more than \
                  {MAX_SKEW_MS} ms: correct that clock"
             )));
@@ -413,36 +413,36 @@ impl Prover {
     /// Requests a lease, and waits for one that begins after this call. Callers that wait at the
     /// same time share it.
     pub(crate) async fn prove_now(&self, within: Duration) -> Result<(), Unproved> {
-        let proof = self.proof_from_now_on(within);
+        let lease = self.lease_from_now_on(within);
         self.requested.notify_one();
-        proof.await
+        lease.await
     }
 
     /// Waits for a lease that begins after this call: that of the next tick or, if the tick is
-    /// long, one that is requested after [`PATIENCE`]. Callers that wait at the same time share it.
+    /// long, one that is requested after [`REQUEST_DELAY`]. Callers that wait at the same time share it.
     pub(crate) fn next_proof(
         &self,
         within: Duration,
     ) -> impl Future<Output = Result<(), Unproved>> + Send + use<> {
-        let proof = self.proof_from_now_on(within);
+        let lease = self.lease_from_now_on(within);
         self.awaited.notify_one();
-        proof
+        lease
     }
 
-    /// Waits for a lease that begins after this call, and requests one after [`PATIENCE`].
-    fn proof_from_now_on(
+    /// Waits for a lease that begins after this call, and requests one after [`REQUEST_DELAY`].
+    fn lease_from_now_on(
         &self,
         within: Duration,
     ) -> impl Future<Output = Result<(), Unproved>> + Send + use<> {
         let called_at = self.clocks.boot();
         let (mut proved, requested) = (self.proved.subscribe(), self.requested.clone());
         async move {
-            let patience = PATIENCE.min(within);
+            let patience = REQUEST_DELAY.min(within);
             let mut begun_after = async |within| {
-                let proof = proved.wait_for(|at| at.is_some_and(|at| at >= called_at));
-                tokio::time::timeout(within, proof)
+                let lease = proved.wait_for(|at| at.is_some_and(|at| at >= called_at));
+                tokio::time::timeout(within, lease)
                     .await
-                    .map(|proof| proof.is_ok())
+                    .map(|lease| lease.is_ok())
             };
             let outcome = match begun_after(patience).await {
                 Err(_) => {
@@ -459,6 +459,6 @@ impl Prover {
     }
 }
 
-fn not_now(reason: impl Into<String>) -> ProofRefusal {
-    ProofRefusal::NotNow(reason.into())
+fn not_now(reason: impl Into<String>) -> LeaseRefusal {
+    LeaseRefusal::NotNow(reason.into())
 }

@@ -14,7 +14,7 @@ use prost::Message;
 
 use crate::{
     codec::{self, Undecodable, peer},
-    membership::Asked,
+    membership::ChangeRequest,
 };
 
 fn round_trips<T: PartialEq + Debug>(
@@ -112,7 +112,7 @@ pub fn membership_change(input: &[u8]) -> bool {
     let from = pb::ChangeMembershipRequest::decode(input).map_or(0, |request| request.from);
     message_round_trips(
         input,
-        |request| Asked::read(&request).ok_or("not known"),
+        |request| ChangeRequest::read(&request).ok_or("not known"),
         |asked| asked.request(NodeNumber(from)),
     )
 }

@@ -208,7 +208,7 @@ struct Electorate {
 
 #[derive(Default)]
 struct Probes {
-    under_way: usize,
+    in_progress: usize,
     /// Idle network clients, each with the stream that its last probe left open.
     networks: Vec<Network>,
     /// It could not be reached a moment ago, so it gets no probes.
@@ -218,7 +218,7 @@ struct Probes {
 /// Drops the probe state of nodes that are no longer voters, unless a probe is in flight: the node
 /// may be promoted again before that probe ends, and the in-flight count must stay correct.
 fn forget_former(probes: &mut BTreeMap<u64, Probes>, votes: impl Fn(u64) -> bool) {
-    probes.retain(|voter, probes| probes.under_way > 0 || votes(*voter));
+    probes.retain(|voter, probes| probes.in_progress > 0 || votes(*voter));
 }
 
 impl Electorate {
@@ -229,7 +229,7 @@ impl Electorate {
         let before = self.leader_state()?;
         // openraft checks its lease here. That costs no messages, and saves a round that would
         // fail anyway.
-        let read_index = self.taken(None).await?;
+        let read_index = self.raft_read_index(None).await?;
         match evidence {
             Evidence::Probes => self.probe_voters(before.vote, &before.membership).await?,
             Evidence::Heartbeats => self.hear_voters(before.vote, &before.membership).await,
@@ -247,7 +247,10 @@ impl Electorate {
     }
 
     /// openraft's read index.
-    async fn taken(&self, max_quorum_ack_age: Option<Duration>) -> Result<LogId, NotLeading> {
+    async fn raft_read_index(
+        &self,
+        max_quorum_ack_age: Option<Duration>,
+    ) -> Result<LogId, NotLeading> {
         let option = LinearizerOption::new(max_quorum_ack_age, true).with_wait_timeout(ROUND_LIMIT);
         let linearizer = self.raft.get_read_linearizer(option).await;
         let linearizer = linearizer.map_err(|error| NotLeading::Raft(error.to_string()))?;
@@ -317,10 +320,10 @@ impl Electorate {
         let kept = {
             let mut probes = self.probes.lock();
             let probes = probes.entry(voter).or_default();
-            if probes.is_paused || probes.under_way >= MAX_PROBES {
+            if probes.is_paused || probes.in_progress >= MAX_PROBES {
                 return;
             }
-            probes.under_way += 1;
+            probes.in_progress += 1;
             probes.networks.pop()
         };
         let mut network = kept.unwrap_or_else(|| self.networks.to_control(voter, record));
@@ -346,7 +349,7 @@ impl Electorate {
                 set_paused(false);
             }
             if let Some(probes) = probes.lock().get_mut(&voter) {
-                probes.under_way -= 1;
+                probes.in_progress -= 1;
                 probes.networks.push(network);
             }
         });
@@ -390,15 +393,19 @@ mod tests {
 
     #[test]
     fn a_voter_that_was_demoted_for_a_moment_is_probed_as_before() {
-        let under_way = |count| Probes {
-            under_way: count,
+        let in_progress = |count| Probes {
+            in_progress: count,
             ..Probes::default()
         };
-        let mut probes = BTreeMap::from([(2, under_way(0)), (3, under_way(0)), (4, under_way(2))]);
+        let mut probes = BTreeMap::from([
+            (2, in_progress(0)),
+            (3, in_progress(0)),
+            (4, in_progress(2)),
+        ]);
         forget_former(&mut probes, |voter| voter == 2);
         assert_eq!(probes.keys().collect::<Vec<_>>(), [&2, &4]);
         assert_eq!(
-            probes[&4].under_way, 2,
+            probes[&4].in_progress, 2,
             "they still end, and are subtracted"
         );
     }

@@ -22,7 +22,7 @@ use openraft::{
 
 use crate::{
     codec::{decode_entry, decode_log_id, decode_vote, encode_entry, encode_log_id, encode_vote},
-    disk_work::on_a_thread,
+    disk_work::run_blocking,
     election_backoff::ElectionBackoff,
     peers::limits::MAX_APPEND_BYTES,
     raft::{Entry, LogId, Types, Vote},
@@ -283,7 +283,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn purge(&mut self, through: LogId) -> io::Result<()> {
         if let Some(state) = self.state.clone() {
-            let sync = on_a_thread(move || synced_through(&state));
+            let sync = run_blocking(move || synced_through(&state));
             if sync.await?? < Some(through.index) {
                 return Err(damaged(format_args!(
                     "the state does not include entry {through}"

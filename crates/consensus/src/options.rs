@@ -109,7 +109,7 @@ pub struct Compaction {
     /// snapshot.
     pub entries_kept: u64,
     /// The fewest entries that are purged at once.
-    pub entries_cut: u64,
+    pub min_entries_purged: u64,
     /// A node that is more entries behind than this gets a snapshot instead of entries.
     pub lag_for_snapshot: u64,
 }
@@ -119,7 +119,7 @@ impl Default for Compaction {
         Self {
             entries_per_snapshot: 50_000,
             entries_kept: 10_000,
-            entries_cut: 1_024,
+            min_entries_purged: 1_024,
             lag_for_snapshot: 60_000,
         }
     }
@@ -189,7 +189,7 @@ pub(crate) fn raft_config(
         snapshot_policy: SnapshotPolicy::LogsSinceLast(compaction.entries_per_snapshot),
         replication_lag_threshold: compaction.lag_for_snapshot,
         max_in_snapshot_log_to_keep: compaction.entries_kept,
-        purge_batch_size: compaction.entries_cut,
+        purge_batch_size: compaction.min_entries_purged,
         max_payload_entries: 512,
         // A voter whose disk was rolled back violates the assumptions in SECURITY.md. Release
         // builds tolerate that: otherwise the leader would send the voter nothing usable, and could

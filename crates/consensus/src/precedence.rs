@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const BUDGET_KIB: u32 = 256;
 
 /// Whether a command goes before others.
-pub(crate) const fn goes_first(command: &Command, actor: &Actor) -> bool {
+pub(crate) const fn is_urgent(command: &Command, actor: &Actor) -> bool {
     // `RaiseVersion` must not queue, because the check that all nodes support the version happens
     // just before.
     command.is_stop()

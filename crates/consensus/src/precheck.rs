@@ -30,10 +30,10 @@ use std::{
 use chancery_authority::{Prechecked, Reason, Rejection, RequestKey, Stamped};
 use parking_lot::Mutex;
 
-use crate::{freshness::Prover, outcome::Outcome, published::Published};
+use crate::{freshness::ReadLeases, outcome::Outcome, published::Published};
 
 /// How long a lease is waited for: several ticks. Without one, the command goes into the log.
-const PROOF_WAIT: Duration = Duration::from_millis(500);
+const LEASE_WAIT: Duration = Duration::from_millis(500);
 
 /// Rejections that are remembered, at about 300 bytes each.
 const MAX_REJECTIONS: usize = 1 << 17;
@@ -41,7 +41,7 @@ const MAX_REJECTIONS: usize = 1 << 17;
 /// Decides on the leader which commands need no entry in the log.
 pub(crate) struct Precheck {
     published: Arc<Published>,
-    prover: Arc<Prover>,
+    read_leases: Arc<ReadLeases>,
     unlogged: Mutex<UnloggedRejections>,
     /// The requests that this node is appending to the log, and the number of copies of each. A
     /// request with two copies is left to the log: it must not be rejected here while the other
@@ -76,17 +76,17 @@ impl Drop for InFlight {
 }
 
 impl Precheck {
-    pub(crate) fn new(published: Arc<Published>, prover: Arc<Prover>) -> Self {
+    pub(crate) fn new(published: Arc<Published>, read_leases: Arc<ReadLeases>) -> Self {
         Self {
             published,
-            prover,
+            read_leases,
             unlogged: Mutex::default(),
             in_flight: Arc::default(),
         }
     }
 
-    pub(crate) fn prover(&self) -> &Prover {
-        &self.prover
+    pub(crate) fn read_leases(&self) -> &ReadLeases {
+        &self.read_leases
     }
 
     /// Begins to count a request as in flight.
@@ -118,7 +118,7 @@ impl Precheck {
         };
         if !doubtful
             || own.has_another()
-            || self.prover.next_proof(PROOF_WAIT).await.is_err()
+            || self.read_leases.next_proof(LEASE_WAIT).await.is_err()
             || own.has_another()
         {
             return None;

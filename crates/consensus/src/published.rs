@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use tokio::sync::{broadcast, watch};
 
 use crate::{
-    comparison::Marks,
+    comparison::StateDigests,
     consumer::Consumer,
     events::{Events, Step},
     raft::{LogId, StoredMembership},
@@ -53,7 +53,7 @@ pub(crate) struct Published {
     pub(crate) view: Arc<View>,
     pub(crate) state: RwLock<State>,
     pub(crate) position: RwLock<Position>,
-    pub(crate) marks: Marks,
+    pub(crate) marks: StateDigests,
     consumers: Vec<Arc<dyn Consumer>>,
     applied: watch::Sender<Revision>,
     steps: broadcast::Sender<Step>,
@@ -68,7 +68,7 @@ impl Published {
             view,
             state: RwLock::new(State::default()),
             position: RwLock::new(Position::default()),
-            marks: Marks::default(),
+            marks: StateDigests::default(),
             consumers,
             applied: watch::Sender::new(Revision(0)),
             steps: broadcast::Sender::new(steps),

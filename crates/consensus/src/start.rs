@@ -24,12 +24,12 @@ use tokio::{
 use crate::{
     comparison::Comparison,
     consensus::{Consensus, Inner, Running, Shared, TaskGuard},
-    disk_room::DiskRoom,
-    disk_work::on_a_thread,
+    disk_room::DiskMonitor,
+    disk_work::run_blocking,
     election_backoff::ElectionBackoff,
     enforcement::{EnforcementClient, EnforcementWaits, Enforcer, Process, Reporter},
     error::StartError,
-    freshness::Prover,
+    freshness::ReadLeases,
     heartbeats::Heartbeats,
     history::{HistoryBounds, Readers},
     leadership::Leadership,
@@ -40,14 +40,14 @@ use crate::{
     peer_service::{serve::serve, service::Peers},
     peers::{
         book::PeerBook,
-        copy_detection::{runs_elsewhere, went_on_elsewhere},
+        copy_detection::{has_run_elsewhere, runs_elsewhere},
         dialer::Dialer,
         introduction::Introduction,
         voters::VoterConnections,
     },
     precedence::Budget,
     precheck::Precheck,
-    propose::{Appender, Counted, Forwarder, Proposer},
+    propose::{Appender, Forwarder, LeaderLogTime, Proposer},
     published::Published,
     raft::{Raft, StoredMembership},
     release::{Hold, pair},
@@ -99,8 +99,8 @@ impl Consensus {
             let peers = known_peers(&opened.published, node);
             let last = opened.log.last_index();
             let last = last.unwrap_or(0).max(opened.published.revision().0);
-            if went_on_elsewhere(peers.into_iter(), &dialer, node, process, last).await {
-                opened.directory.give_up()?;
+            if has_run_elsewhere(peers.into_iter(), &dialer, node, process, last).await {
+                opened.directory.mark_outdated()?;
                 let path = opened.directory.path().to_owned();
                 let node = node.0;
                 return Err(chancery_storage::Error::Outdated { path, node }.into());
@@ -144,7 +144,7 @@ impl Consensus {
                 hold,
             } = opened;
             let skew = Arc::new(Skew::default());
-            let room = Arc::new(DiskRoom::new(options.directory));
+            let room = Arc::new(DiskMonitor::new(options.directory));
             let versions = Arc::new(Versions::default());
             let enforcement = Arc::new(Enforcer {
                 own: node,
@@ -170,7 +170,7 @@ impl Consensus {
                 book: book.clone(),
                 dialer: dialer.clone(),
             };
-            let prover = Arc::new(Prover {
+            let read_leases = Arc::new(ReadLeases {
                 own: node,
                 enforcement: enforcement.clone(),
                 raft: raft.clone(),
@@ -204,13 +204,13 @@ impl Consensus {
                 clocks: options.clocks.clone(),
                 entropy: options.entropy,
                 skew: skew.clone(),
-                precheck: Precheck::new(published.clone(), prover.clone()),
+                precheck: Precheck::new(published.clone(), read_leases.clone()),
                 awaited,
                 leadership: leadership.clone(),
                 budget: Budget::default(),
                 appender,
                 forwarder,
-                counted: Counted::default(),
+                counted: LeaderLogTime::default(),
                 room: room.clone(),
                 versions: versions.clone(),
             });
@@ -248,7 +248,7 @@ impl Consensus {
                 own: node,
                 book: book.clone(),
                 dialer: dialer.clone(),
-                proved: prover.proved.subscribe(),
+                proved: read_leases.proved.subscribe(),
             };
             let history = Mutex::new(Some((store.clone(), hold.clone())));
             let stopping = watch::Sender::new(false);
@@ -257,7 +257,7 @@ impl Consensus {
                 book,
                 store,
                 flushed: log.flushed().clone(),
-                prover: prover.clone(),
+                read_leases: read_leases.clone(),
                 proposer: proposer.clone(),
                 enforcement,
                 reporter: reporter.clone(),
@@ -281,9 +281,12 @@ impl Consensus {
                 spawn_guarded(&task_ended, server),
                 spawn_guarded(&task_ended, appending),
                 spawn_guarded(&task_ended, forwarding),
-                spawn_guarded(&task_ended, prover.clone().run()),
+                spawn_guarded(&task_ended, read_leases.clone().run()),
                 spawn_guarded(&task_ended, reporter.clone().run()),
-                spawn_guarded(&task_ended, prover.enforcement.clone().begin_each_term()),
+                spawn_guarded(
+                    &task_ended,
+                    read_leases.enforcement.clone().begin_each_term(),
+                ),
                 spawn_guarded(&task_ended, introduction.run()),
                 spawn_guarded(&task_ended, connections.run()),
                 spawn_guarded(&task_ended, members.clone().complete_joint_changes()),
@@ -300,7 +303,7 @@ impl Consensus {
                 peer_public_key: options.peer.spki().to_vec(),
                 raft,
                 published,
-                prover,
+                read_leases,
                 proposer,
                 members,
                 reporter,
@@ -335,7 +338,7 @@ async fn record_applied_revision(published: Arc<Published>, reached: Reached) {
             let reached = reached.clone();
             // This record only serves to detect a data directory that was replaced by an older
             // copy.
-            let done = on_a_thread(move || reached.note(applied.0)).await;
+            let done = run_blocking(move || reached.note(applied.0)).await;
             if let Ok(Err(error)) = done {
                 tracing::debug!(
                     %error,
@@ -363,7 +366,7 @@ fn spawn_guarded(
 /// Opens and reads what is on disk, off the runtime's own threads.
 async fn open(options: &Options, hold: Hold) -> Result<Opened, StartError> {
     let (path, identity) = (options.directory.clone(), options.identity);
-    let reading = on_a_thread(move || {
+    let reading = run_blocking(move || {
         let directory = DataDirectory::open(path, &identity.marker())?;
         let (log, store) = directory.open_stores()?;
         let loaded = load(store.rows(), store.applied(), identity.lineage)?;

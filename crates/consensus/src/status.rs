@@ -7,7 +7,7 @@ use chancery_credential::{NodeNumber, Revision};
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
 
 use crate::{
-    freshness::Prover,
+    freshness::ReadLeases,
     peer_record::PeerRecord,
     published::Published,
     raft::{Metrics, Raft},
@@ -76,7 +76,7 @@ pub struct Status {
 pub(crate) struct Sources<'a> {
     pub(crate) raft: &'a Raft,
     pub(crate) published: &'a Published,
-    pub(crate) prover: &'a Prover,
+    pub(crate) read_leases: &'a ReadLeases,
     pub(crate) transfers: &'a Transfers,
 }
 
@@ -104,34 +104,34 @@ pub(crate) fn lag_of(metrics: &Metrics, number: NodeNumber) -> Option<u64> {
 }
 
 /// How long ago the leader last heard from `number`.
-pub(crate) fn heard_of(metrics: &Metrics, number: NodeNumber) -> Option<Duration> {
+pub(crate) fn last_heard_from(metrics: &Metrics, number: NodeNumber) -> Option<Duration> {
     let heard = metrics.heartbeat.as_ref()?.get(&number.0)?;
     heard.map(|at| at.elapsed())
 }
 
 fn knows_version(from: &Sources<'_>, number: NodeNumber) -> Option<u32> {
-    let prover = from.prover;
+    let read_leases = from.read_leases;
     match (
-        leader_of(from.raft) == Some(prover.own),
-        number == prover.own,
+        leader_of(from.raft) == Some(read_leases.own),
+        number == read_leases.own,
     ) {
         (_, true) => Some(CLUSTER_VERSION),
-        (true, false) => prover.version_of(number),
+        (true, false) => read_leases.version_of(number),
         (false, false) => None,
     }
 }
 
 fn clock_ahead_ms(from: &Sources<'_>, number: NodeNumber) -> Option<i64> {
-    let prover = from.prover;
-    if leader_of(from.raft) != Some(prover.own) {
+    let read_leases = from.read_leases;
+    if leader_of(from.raft) != Some(read_leases.own) {
         return None;
     }
     let own = OwnClock {
-        node: prover.own,
-        wall_ms: prover.clocks.wall_ms(),
-        boot: prover.clocks.boot(),
+        node: read_leases.own,
+        wall_ms: read_leases.clocks.wall_ms(),
+        boot: read_leases.clocks.boot(),
     };
-    prover.skew.ahead_ms(number, own, voters_of(from.raft))
+    read_leases.skew.ahead_ms(number, own, voters_of(from.raft))
 }
 
 pub(crate) fn status(node: NodeNumber, from: &Sources<'_>) -> Status {
@@ -145,7 +145,7 @@ pub(crate) fn status(node: NodeNumber, from: &Sources<'_>) -> Status {
             record: record.clone(),
             voter: voters.contains(number),
             lag: lag_of(&metrics, NodeNumber(*number)),
-            heard: heard_of(&metrics, NodeNumber(*number)),
+            heard: last_heard_from(&metrics, NodeNumber(*number)),
             knows_version: knows_version(from, NodeNumber(*number)),
             clock_ahead_ms: clock_ahead_ms(from, NodeNumber(*number)),
             sending: from.transfers.sending(NodeNumber(*number)),
@@ -153,7 +153,7 @@ pub(crate) fn status(node: NodeNumber, from: &Sources<'_>) -> Status {
         .collect();
     let index = |id: Option<crate::raft::LogId>| Revision(id.map_or(0, |id| id.index));
     let applied = from.published.revision();
-    let known = (from.prover.greatest_read_index.load(Ordering::Relaxed))
+    let known = (from.read_leases.greatest_read_index.load(Ordering::Relaxed))
         .max(index(metrics.local_committed).0);
     Status {
         node,
@@ -167,7 +167,7 @@ pub(crate) fn status(node: NodeNumber, from: &Sources<'_>) -> Status {
         members,
         joint: membership.get_joint_config().len() > 1,
         quorum_confirmed: metrics.last_quorum_acked.map(|at| at.elapsed()),
-        unproved: from.prover.last_failure.lock().clone(),
+        unproved: from.read_leases.last_failure.lock().clone(),
         behind: known.saturating_sub(applied.0),
         receiving: from.transfers.receiving(),
     }

@@ -28,7 +28,7 @@ pub struct SnapshotProgress {
 /// All transfers that are in progress at this node: one that it receives, and one to each peer.
 #[derive(Default)]
 pub(crate) struct Transfers {
-    under_way: Mutex<BTreeMap<Direction, Arc<TransferCounts>>>,
+    in_progress: Mutex<BTreeMap<Direction, Arc<TransferCounts>>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,8 +61,8 @@ impl Transfers {
 
     /// The snapshot that is being received.
     pub(crate) fn receiving(&self) -> Option<SnapshotProgress> {
-        let under_way = self.under_way.lock();
-        let mut coming = under_way
+        let in_progress = self.in_progress.lock();
+        let mut coming = in_progress
             .iter()
             .filter(|(direction, _)| matches!(direction, Direction::From(_)))
             .map(|(_, counts)| counts.progress());
@@ -71,8 +71,8 @@ impl Transfers {
 
     /// The snapshot that is being sent to this peer.
     pub(crate) fn sending(&self, to: NodeNumber) -> Option<SnapshotProgress> {
-        let under_way = self.under_way.lock();
-        under_way
+        let in_progress = self.in_progress.lock();
+        in_progress
             .get(&Direction::To(to))
             .map(|counts| counts.progress())
     }
@@ -85,7 +85,7 @@ impl Transfers {
             of_rows,
         });
         // This replaces an earlier transfer between the same two nodes, which was given up.
-        self.under_way.lock().insert(direction, counts.clone());
+        self.in_progress.lock().insert(direction, counts.clone());
         Transfer {
             transfers: self.clone(),
             direction,
@@ -119,12 +119,12 @@ impl Transfer {
 
 impl Drop for Transfer {
     fn drop(&mut self) {
-        let mut under_way = self.transfers.under_way.lock();
-        let own = under_way
+        let mut in_progress = self.transfers.in_progress.lock();
+        let own = in_progress
             .get(&self.direction)
             .is_some_and(|counts| Arc::ptr_eq(counts, &self.counts));
         if own {
-            under_way.remove(&self.direction);
+            in_progress.remove(&self.direction);
         }
     }
 }

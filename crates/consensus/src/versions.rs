@@ -31,7 +31,7 @@ struct ReportedVersion {
 impl Versions {
     /// Records the newest version that the current process of a node knows; 0 from a build that
     /// cannot report it.
-    pub(crate) fn hear(&self, node: NodeNumber, knows: u32, at: BootTime) {
+    pub(crate) fn record_report(&self, node: NodeNumber, knows: u32, at: BootTime) {
         let knows = knows.max(FIRST);
         self.reported
             .lock()
@@ -47,10 +47,10 @@ impl Versions {
     /// The newest version that a node's build knows; `None` if its current process has not reported
     /// it lately.
     pub(crate) fn known_by(&self, node: NodeNumber, now: BootTime, tick: Duration) -> Option<u32> {
-        let patience = HEARD_WITHIN.max(tick * 2);
+        let max_age = HEARD_WITHIN.max(tick * 2);
         let reported = self.reported.lock().get(&node).copied()?;
         let ago = now.since(reported.at).unwrap_or_default();
-        (ago <= patience).then_some(reported.knows)
+        (ago <= max_age).then_some(reported.knows)
     }
 }
 
@@ -85,7 +85,7 @@ mod tests {
     fn a_reported_version_is_valid_only_while_the_process_keeps_reporting_it() {
         let versions = Versions::default();
         assert_eq!(versions.known_by(NODE, at(1), TICK), None);
-        versions.hear(NODE, 2, at(1));
+        versions.record_report(NODE, 2, at(1));
         assert_eq!(versions.known_by(NODE, at(6), TICK), Some(2));
         assert_eq!(versions.known_by(NODE, at(7), TICK), None, "it is away");
         let slow = Duration::from_secs(60);
@@ -93,7 +93,7 @@ mod tests {
         versions.forget(NODE);
         assert_eq!(versions.known_by(NODE, at(7), slow), None);
         // The node went back to a build that reports no version.
-        versions.hear(NODE, 0, at(7));
+        versions.record_report(NODE, 0, at(7));
         assert_eq!(versions.known_by(NODE, at(7), TICK), Some(1));
     }
 

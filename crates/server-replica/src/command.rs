@@ -23,7 +23,7 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(100);
 /// How far a request id may be ahead of the cluster's time: half of what `apply` allows ahead of
 /// log time. With more, a copy that was rejected through another node as too far ahead could wait
 /// here until its time is acceptable, and be applied after all.
-const MOST_AHEAD_MS: u64 = 30_000;
+const MAX_AHEAD_MS: u64 = 30_000;
 
 /// A committed command: its revision, its answer, and how far it is enforced.
 pub struct CommittedCommand {
@@ -150,7 +150,7 @@ pub fn request_id(wire: &v1::RequestId, now_ms: u64) -> Result<RequestId, Status
         .try_into()
         .map_err(|_| parse::invalid("meta.request_id.random", "expected 16 bytes"))?;
     let ahead_ms = wire.time_ms.saturating_sub(now_ms);
-    if ahead_ms > MOST_AHEAD_MS {
+    if ahead_ms > MAX_AHEAD_MS {
         let why = format!(
             "the time is {ahead_ms} ms ahead of the cluster's clock: compare `date -u` on the \
              client and on the nodes, because one of the clocks is wrong"
@@ -259,8 +259,8 @@ mod tests {
             };
             request_id(&wire, now_ms)
         };
-        assert!(at(now_ms + MOST_AHEAD_MS / 2).is_ok() && at(0).is_ok());
-        let status = at(now_ms + 2 * MOST_AHEAD_MS).unwrap_err();
+        assert!(at(now_ms + MAX_AHEAD_MS / 2).is_ok() && at(0).is_ok());
+        let status = at(now_ms + 2 * MAX_AHEAD_MS).unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument);
         assert!(status.message().contains("one of the clocks is wrong"));
     }

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 use crate::{Replica, parse};
 
 /// How long a call waits for a read lease.
-const PROOF_WAIT: Duration = Duration::from_millis(1500);
+const LEASE_WAIT: Duration = Duration::from_millis(1500);
 
 impl Replica {
     /// The consistency token of `revision` under the current cluster ID.
@@ -95,7 +95,7 @@ impl Replica {
         // Boxed, because few calls wait and the timers would otherwise enlarge every call's future.
         Box::pin(async {
             tokio::select! {
-                true = self.consensus.wait_revision(revision, PROOF_WAIT) => Ok(()),
+                true = self.consensus.wait_revision(revision, LEASE_WAIT) => Ok(()),
                 proved = self.next_proof() => proved,
                 else => Err(stale()),
             }
@@ -105,14 +105,14 @@ impl Replica {
 
     /// Waits for the node's next read lease that begins after this call.
     pub async fn next_proof(&self) -> Result<(), Status> {
-        let proof = self.consensus.next_proof(PROOF_WAIT);
+        let proof = self.consensus.next_proof(LEASE_WAIT);
         proof.await.map_err(|_| stale())
     }
 
     /// Requests a read lease now, and waits for it.
     pub async fn prove(&self) -> Result<(), Status> {
         self.consensus
-            .prove_now(PROOF_WAIT)
+            .prove_now(LEASE_WAIT)
             .await
             .map_err(|_| stale())
     }

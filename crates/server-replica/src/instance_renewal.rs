@@ -10,12 +10,12 @@ use tracing::warn;
 
 /// How often instances are checked for renewal. An active instance is due after an eighth of its
 /// lifetime, which is at least 37.5 s, so the interval must be shorter than that.
-const LOOK_EVERY: Duration = Duration::from_secs(15);
+const CHECK_EVERY: Duration = Duration::from_secs(15);
 const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
 
 /// Renews instances until the node stops.
 pub async fn run(consensus: Consensus) {
-    let mut interval = tokio::time::interval(LOOK_EVERY);
+    let mut interval = tokio::time::interval(CHECK_EVERY);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         interval.tick().await;

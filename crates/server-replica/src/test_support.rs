@@ -168,12 +168,12 @@ impl StateFixture {
 
     /// Opens a signing key of process 1 in the newest epoch. Returns its number and its key.
     pub fn open_issuer(&mut self) -> (IssuerNumber, SigningKey) {
-        let (opened, _) = self.open_issuer_telling();
+        let (opened, _) = self.open_issuer_with_events();
         opened
     }
 
     /// As [`open_issuer`](Self::open_issuer), and returns the events of the command too.
-    pub(crate) fn open_issuer_telling(&mut self) -> ((IssuerNumber, SigningKey), Vec<Event>) {
+    pub(crate) fn open_issuer_with_events(&mut self) -> ((IssuerNumber, SigningKey), Vec<Event>) {
         self.requests += 1;
         let seed = [u8::try_from(self.requests).unwrap(); 32];
         let signing = SigningKey::from_seed(&seed);

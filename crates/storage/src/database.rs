@@ -46,12 +46,12 @@ pub(crate) struct Database {
 /// The database's directory, which is removed on drop if the database was marked for deletion.
 struct DatabaseFiles {
     path: PathBuf,
-    condemned: AtomicBool,
+    delete_on_drop: AtomicBool,
 }
 
 impl Drop for DatabaseFiles {
     fn drop(&mut self) {
-        if !self.condemned.load(Ordering::Acquire) {
+        if !self.delete_on_drop.load(Ordering::Acquire) {
             return;
         }
         if let Err(error) = durable::remove(&self.path) {
@@ -142,7 +142,7 @@ impl Database {
     fn new(raw: DB, options: Options, path: &Path) -> Self {
         let files = DatabaseFiles {
             path: path.to_owned(),
-            condemned: AtomicBool::new(false),
+            delete_on_drop: AtomicBool::new(false),
         };
         Self {
             raw,
@@ -286,8 +286,10 @@ impl Database {
     }
 
     /// Sets whether the files are removed when the database is dropped.
-    pub(crate) fn condemn(&self, condemned: bool) {
-        self.files.condemned.store(condemned, Ordering::Release);
+    pub(crate) fn set_delete_on_drop(&self, delete_on_drop: bool) {
+        self.files
+            .delete_on_drop
+            .store(delete_on_drop, Ordering::Release);
     }
 }
 

@@ -208,7 +208,7 @@ impl DataDirectory {
     ///
     /// # Errors
     /// A disk I/O error.
-    pub fn give_up(&self) -> Result<()> {
+    pub fn mark_outdated(&self) -> Result<()> {
         self.inner.marker.write(&self.inner.path, Phase::Outdated)
     }
 

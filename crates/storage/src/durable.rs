@@ -19,7 +19,7 @@ const DIRECTORY_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
 /// How long to wait for another holder of a lock, and how often to retry.
-const LOCK_PATIENCE: Duration = Duration::from_secs(1);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_RETRY: Duration = Duration::from_millis(10);
 
 /// Makes a directory and its missing parents, with access for the owner only. An existing directory
@@ -55,7 +55,7 @@ impl File {
     /// A process that is ending, or a forked one that has not started its own program yet, holds
     /// the lock for a moment longer. So the lock is retried for a while.
     pub(crate) fn lock(&self, path: &Path) -> Result<bool> {
-        let deadline = Instant::now() + LOCK_PATIENCE;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
             match FileExt::try_lock(&self.0) {
                 Ok(()) => return Ok(true),

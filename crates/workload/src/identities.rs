@@ -14,9 +14,9 @@ use tonic::Code;
 
 /// How often the agent's identity and grants are refreshed. This also keeps an instance from
 /// expiring, and bounds how long a revoked credential is served.
-const ASK_EVERY: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// The retry delay when no node responds, in addition to the client's own retries.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The workload agent's identities. A route that needs a missing identity returns an error.
 #[derive(Clone, Debug)]
@@ -175,7 +175,7 @@ impl Identities {
     pub fn of(agent: Option<Client>, service: Option<&Client>) -> Self {
         let (sender, receiver) = watch::channel(None);
         if let Some(client) = agent {
-            tokio::spawn(keep_asking(client, sender));
+            tokio::spawn(poll_identity(client, sender));
         }
         Self {
             agent: receiver,
@@ -187,7 +187,7 @@ impl Identities {
 }
 
 /// Polls `WhoAmI` and publishes the result, until all receivers are dropped.
-async fn keep_asking(client: Client, sender: watch::Sender<Option<Arc<Agent>>>) {
+async fn poll_identity(client: Client, sender: watch::Sender<Option<Arc<Agent>>>) {
     loop {
         let asked = tokio::select! {
             asked = who_am_i(&client) => asked,
@@ -198,9 +198,9 @@ async fn keep_asking(client: Client, sender: watch::Sender<Option<Arc<Agent>>>) 
             tracing::warn!(%error, "cannot read the agent's grants from the cluster");
         }
         let pause = match asked {
-            Ok(_) => ASK_EVERY,
-            Err(Error::Refused(_)) if sender.borrow().is_some() => ASK_EVERY,
-            Err(_) => ASK_AGAIN,
+            Ok(_) => REFRESH_INTERVAL,
+            Err(Error::Refused(_)) if sender.borrow().is_some() => REFRESH_INTERVAL,
+            Err(_) => RETRY_DELAY,
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}

@@ -25,18 +25,18 @@ use crate::{
 
 /// The maximum number of concurrent connections; further ones wait. Each open `follow` request
 /// holds one.
-const MOST_CONNECTIONS: usize = 16_384;
+const MAX_CONNECTIONS: usize = 16_384;
 /// The most requests at once on one connection.
-const MOST_STREAMS: u32 = 16_384;
+const MAX_STREAMS: u32 = 16_384;
 /// The idle timeout of a connection, including the time to send request headers. Clients'
 /// connection pools use shorter timeouts.
 const IDLE: Duration = Duration::from_secs(300);
 /// How long a refused process may keep its connection while it receives the error.
 const REFUSED_WITHIN: Duration = Duration::from_secs(1);
 /// The maximum size of a request's headers, enough for two tokens and a DPoP proof.
-const LONGEST_HEAD: usize = 64 * 1024;
+const MAX_HEADER_BYTES: usize = 64 * 1024;
 /// The pause after accepting a connection failed for lack of resources.
-const NO_ROOM: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// The timeout for reporting buffered calls at shutdown.
 const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 
@@ -57,14 +57,14 @@ pub async fn serve(
     stop: CancellationToken,
 ) -> io::Result<()> {
     let router = routes(&identities);
-    let room = Arc::new(Semaphore::new(MOST_CONNECTIONS));
+    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut server = Builder::new(TokioExecutor::new());
     server
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE)
-        .max_buf_size(LONGEST_HEAD);
-    server.http2().max_concurrent_streams(MOST_STREAMS);
+        .max_buf_size(MAX_HEADER_BYTES);
+    server.http2().max_concurrent_streams(MAX_STREAMS);
     loop {
         let accepting = async {
             let slot = room.clone().acquire_owned().await;
@@ -78,7 +78,7 @@ pub async fn serve(
             Ok((peer, _)) => peer,
             Err(error) => {
                 tracing::warn!(%error, "failed to accept a connection");
-                tokio::time::sleep(NO_ROOM).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
         };

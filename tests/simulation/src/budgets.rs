@@ -27,7 +27,7 @@ pub async fn start(client: &mut Client) {
             keys: vec![gateway_key(number)],
             addresses: vec![format!("gateway-{number}.example.org:443")],
         };
-        client.insist(Command::PutGateway(spec)).await;
+        client.retry_until_applied(Command::PutGateway(spec)).await;
     }
     while client.board.is_before_healing() {
         match client.order(put_connection(), None, 5).await {
@@ -66,7 +66,9 @@ async fn raise(client: &mut Client) {
         unit: BudgetUnit::Calls,
         period: BudgetPeriod::Hour,
     };
-    client.insist(Command::PutBudget { key, limit }).await;
+    client
+        .retry_until_applied(Command::PutBudget { key, limit })
+        .await;
 }
 
 /// Makes one attempt at any node. As in `LeaseBudgets`, the response is read from that node's state

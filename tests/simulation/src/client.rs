@@ -177,7 +177,7 @@ impl Client {
     }
 
     /// Sends a command until it is applied, or the fault phase is over.
-    pub async fn insist(&mut self, command: Command) {
+    pub async fn retry_until_applied(&mut self, command: Command) {
         while self.board.is_before_healing() {
             if matches!(self.order(command.clone(), None, 5).await, Some(Ok(_))) {
                 return;

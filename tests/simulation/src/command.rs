@@ -10,8 +10,8 @@ use chancery_mutation::Mutation;
 use clap::{Args, Parser, Subcommand};
 
 use crate::{
-    crew::{ProcessPool, RunResult},
     plan::Plan,
+    process_pool::{ProcessPool, RunResult},
     world::{Report, World},
 };
 
@@ -180,7 +180,7 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
 }
 
 #[derive(Default)]
-struct Sums {
+struct Totals {
     seeds: u64,
     simulated_us: u64,
     /// The simulated time in clusters with the default durations.
@@ -195,7 +195,7 @@ struct Sums {
     violations: u64,
 }
 
-impl Sums {
+impl Totals {
     fn add(&mut self, seed: u64, result: &RunResult) {
         self.seeds += 1;
         self.simulated_us += result.simulated_us;
@@ -239,7 +239,7 @@ fn soak_for(soak: &Soak) -> ExitCode {
     let began = Instant::now();
     let limit = Duration::from_secs_f64(soak.hours * 3_600.0);
     let mut pool = ProcessPool::of(soak.jobs);
-    let mut sums = Sums::default();
+    let mut sums = Totals::default();
     let mut next = soak.from;
     let mut printed = Instant::now();
     loop {

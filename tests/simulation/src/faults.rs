@@ -11,9 +11,9 @@ pub enum Fault {
     /// A process ends, or a machine loses power. It starts again later.
     Crash(u64, Crash, u64),
     /// A process ends, and after its restart all links to its node are slow.
-    Limp(u64, u64, Impairment),
+    RestartWithSlowLinks(u64, u64, Impairment),
     /// A machine loses power the next time that this event occurs on its disk.
-    Ambush(u64, Moment, u64),
+    CrashAtDiskEvent(u64, Moment, u64),
     /// All machines crash at the same time.
     Blackout(Crash, u64),
     /// A process drains, ends and starts again.
@@ -21,7 +21,7 @@ pub enum Fault {
     /// A process or a machine is stopped, while its boot clock continues.
     Stop(u64, Stopped, u64),
     /// The leader is stopped when it has sent entries that no node has answered yet.
-    StopInTheMidst(Stopped, u64),
+    StopWhileReplicating(Stopped, u64),
     /// A node is cut off from all others.
     Isolate(u64, u64),
     /// One direction of one link is cut.
@@ -154,11 +154,11 @@ impl Fault {
             3..6 => {
                 let moments = [Moment::Vote, Moment::Vote, Moment::Purge, Moment::Install];
                 let moment = random.choice(moments).unwrap_or(Moment::Vote);
-                Self::Ambush(one, moment, away)
+                Self::CrashAtDiskEvent(one, moment, away)
             }
             6..9 => {
                 let latest_us = if random.bool() { 5_000 } else { 220_000 };
-                Self::Limp(one, away, impairment(random, latest_us))
+                Self::RestartWithSlowLinks(one, away, impairment(random, latest_us))
             }
             _ => Self::Crash(one, how, away),
         }
@@ -167,7 +167,7 @@ impl Fault {
     fn pause(random: &mut fastrand::Rng, one: u64, _: &[u64]) -> Self {
         match random.bool() {
             // Long enough for another election, while its connections still exist.
-            true => Self::StopInTheMidst(stopped(random), random.u64(700_000..2_800_000)),
+            true => Self::StopWhileReplicating(stopped(random), random.u64(700_000..2_800_000)),
             false => Self::Stop(one, stopped(random), random.u64(100_000..6_000_000)),
         }
     }

@@ -30,8 +30,6 @@ mod cluster;
 #[cfg(simulation)]
 mod command;
 #[cfg(simulation)]
-mod crew;
-#[cfg(simulation)]
 mod entropy;
 #[cfg(simulation)]
 mod faults;
@@ -53,6 +51,8 @@ mod operators;
 mod oracle;
 #[cfg(simulation)]
 mod plan;
+#[cfg(simulation)]
+mod process_pool;
 #[cfg(simulation)]
 mod redeeming;
 #[cfg(simulation)]

@@ -9,7 +9,7 @@ use chancery_credential::NodeNumber;
 use crate::{board::Phase, client::Client, cluster::peer_signer};
 
 /// The greatest number of members.
-const MOST: usize = 7;
+const MAX_MEMBERS: usize = 7;
 /// How often a removal that has begun is requested: until it is complete, whatever happens
 /// meanwhile, since a retiring node serves no more.
 const UNTIL_DONE: usize = 1_000;
@@ -39,7 +39,7 @@ pub async fn work(mut client: Client) {
             continue;
         };
         match client.random.u8(0..10) {
-            0..4 if members.len() < MOST => {
+            0..4 if members.len() < MAX_MEMBERS => {
                 if let Some(number) = client.join(6).await
                     && client.random.bool()
                 {

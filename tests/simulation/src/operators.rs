@@ -81,7 +81,9 @@ async fn upgrade_later(mut client: Client) {
 }
 
 async fn upgrade(client: &mut Client) {
-    client.insist(Command::RaiseVersion(CLUSTER_VERSION)).await;
+    client
+        .retry_until_applied(Command::RaiseVersion(CLUSTER_VERSION))
+        .await;
 }
 
 /// Waits until writes succeed, and then until every node and verifier that can be fresh is.

@@ -3,7 +3,7 @@
 //! applied or not.
 
 mod budgets;
-mod in_force;
+mod enforcement;
 mod stops;
 mod uses;
 
@@ -16,7 +16,7 @@ use chancery_authority::{Event, State};
 use chancery_credential::{Claims, IssuerNumber, KeyId, Revision, Subject};
 use chancery_revocation::{Freshness, Standing};
 
-use self::{budgets::Spending, stops::Stops, uses::Uses};
+use self::{budgets::Spending, stops::Suspensions, uses::Uses};
 use crate::{
     cluster::settings,
     plan::Plan,
@@ -149,7 +149,7 @@ pub struct Oracle {
     /// By when each revision should be enforced, on nodes (`false`) or in verifiers too (`true`),
     /// as the current leader said.
     promises: BTreeMap<(u64, bool), (Option<(u64, u64)>, u64)>,
-    stops: Stops,
+    stops: Suspensions,
     /// The single-use tokens.
     pub uses: Uses,
     pub spending: Spending,
@@ -157,7 +157,7 @@ pub struct Oracle {
 
 /// The highest revisions that were reported as enforced, on nodes and in verifiers.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct InForce {
+pub struct EnforcedRevisions {
     pub on_nodes: u64,
     pub in_verifiers: u64,
 }
@@ -203,7 +203,7 @@ impl Oracle {
         Self {
             bounds,
             truth: Truth::remembering(plan.v_ms() * 6 * 1_000),
-            stops: Stops::of(plan),
+            stops: Suspensions::of(plan),
             ..Self::default()
         }
     }
@@ -303,9 +303,9 @@ impl Oracle {
         }
     }
 
-    pub fn in_force(&self) -> InForce {
+    pub fn enforced_through(&self) -> EnforcedRevisions {
         let newest = |called: &BTreeMap<u64, u64>| called.last_key_value().map_or(0, |(at, _)| *at);
-        InForce {
+        EnforcedRevisions {
             on_nodes: newest(&self.enforced),
             in_verifiers: newest(&self.enforced_in_verifiers),
         }
@@ -313,10 +313,10 @@ impl Oracle {
 
     /// Checks a machine that would accept tokens now, with a state of this revision: it must
     /// include what was reported as enforced before.
-    pub fn serves(&mut self, machine: u64, revision: Revision, in_force: u64) {
-        if revision.0 < in_force {
+    pub fn serves(&mut self, machine: u64, revision: Revision, enforced_through: u64) {
+        if revision.0 < enforced_through {
             self.violated(format!(
-                "node {machine} serves by revision {revision}, after {in_force} was called in force"
+                "node {machine} serves by revision {revision}, after {enforced_through} was called in force"
             ));
         }
     }

@@ -72,7 +72,7 @@ impl Plan {
             compaction: Compaction {
                 entries_per_snapshot: entries,
                 entries_kept: entries / 4,
-                entries_cut: 4,
+                min_entries_purged: 4,
                 lag_for_snapshot: entries,
             },
             clients: random.usize(2..=8),

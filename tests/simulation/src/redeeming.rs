@@ -13,7 +13,7 @@ const ASKING: Duration = Duration::from_millis(1_500);
 
 impl Service {
     /// Mints a single-use token. Only its id matters here.
-    pub fn mint_for_one_use(&mut self) {
+    pub fn mint_single_use(&mut self) {
         let Some(active) = self.signer.active().filter(|_| self.random.u8(0..4) == 0) else {
             return;
         };

@@ -41,7 +41,7 @@ pub async fn work(mut client: Client) {
 
 /// Suspends an agent, and retries until that is enforced.
 async fn stop(client: &mut Client, agent: &Subject) {
-    client.oracle.lock().stop_is_asked(agent);
+    client.oracle.lock().suspension_requested(agent);
     let mut proposal = client.proposal(Command::Suspend(agent.clone()));
     // It is sent through several nodes at once.
     proposal.retried = true;
@@ -62,7 +62,7 @@ async fn stop(client: &mut Client, agent: &Subject) {
     while !client.await_enforced(revision, Wait::Nodes).await {
         client.rest(20..100).await;
     }
-    client.oracle.lock().stop_is_in_force(agent);
+    client.oracle.lock().suspension_enforced(agent);
 }
 
 /// Sends a command through all nodes, and returns the first outcome.

@@ -45,7 +45,7 @@ pub struct Service {
 }
 
 /// What is minted.
-struct Order {
+struct MintSpec {
     agent: usize,
     /// Whether the token is signed.
     signed: bool,
@@ -77,7 +77,7 @@ impl Service {
             for _ in 0..CHECKS {
                 self.check();
             }
-            self.mint_for_one_use();
+            self.mint_single_use();
             self.redeem();
         }
     }
@@ -126,12 +126,12 @@ impl Service {
         tokio::time::sleep(Duration::from_millis(ms)).await;
     }
 
-    fn draw(&mut self) -> Order {
+    fn draw(&mut self) -> MintSpec {
         let is_exchange = self.random.u8(0..3) == 0;
         let oracle = self.oracle.lock();
         let parents = if is_exchange { oracle.tokens.len() } else { 0 };
         let which = self.random.usize(0..parents.max(1));
-        Order {
+        MintSpec {
             agent: self.random.usize(0..AGENTS),
             signed: self.random.u32(0..SIGNED) == 0,
             parent: oracle
@@ -143,7 +143,7 @@ impl Service {
         }
     }
 
-    fn sign(&self, serving: &Serving, order: &Order) -> Result<Minted, Refused> {
+    fn sign(&self, serving: &Serving, order: &MintSpec) -> Result<Minted, Refused> {
         let agent = order.agent;
         let rev = serving.view_revision();
         let active = self.issuer().ok_or(Refused::Other)?;

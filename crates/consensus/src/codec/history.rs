@@ -12,7 +12,7 @@ use super::{
     command::{command, read_command},
     meta::{meta, read_meta},
 };
-use crate::history::{Amount, HistoryEntry};
+use crate::history::{HistoryEntry, PartitionSize};
 
 pub(crate) fn encode_history_entry(entry: &HistoryEntry) -> Bytes {
     let message = pb::HistoryEntry {
@@ -44,12 +44,12 @@ pub(crate) fn decode_history_entry(bytes: Bytes) -> Result<HistoryEntry, Undecod
     })
 }
 
-pub(crate) fn encode_amount(amount: Amount) -> Bytes {
-    let Amount { entries, bytes } = amount;
+pub(crate) fn encode_amount(amount: PartitionSize) -> Bytes {
+    let PartitionSize { entries, bytes } = amount;
     pb::HistoryAmount { entries, bytes }.encode_to_vec().into()
 }
 
-pub(crate) fn decode_amount(bytes: Bytes) -> Result<Amount, Undecodable> {
+pub(crate) fn decode_amount(bytes: Bytes) -> Result<PartitionSize, Undecodable> {
     let pb::HistoryAmount { entries, bytes } = pb::HistoryAmount::decode(bytes)?;
-    Ok(Amount { entries, bytes })
+    Ok(PartitionSize { entries, bytes })
 }

@@ -6,7 +6,7 @@ use std::{collections::VecDeque, time::Duration};
 use chancery_credential::Revision;
 use chancery_revocation::BootTime;
 
-use super::proofs::GRAINS;
+use super::leases::GRAINS;
 
 /// When revisions were applied, as a list of steps in log order.
 #[derive(Debug, Default)]

@@ -21,8 +21,8 @@ use chancery_revocation::BootTime;
 
 use super::{
     applied_times::AppliedTimes,
+    leases::{Leases, PendingLease},
     process::Process,
-    proofs::{PendingProof, Proofs},
 };
 
 /// What a process reports about itself.
@@ -40,14 +40,14 @@ pub(crate) struct Report {
 /// How long verifiers and gateways may rely on an answer: their longest max age times the clock
 /// drift factor κ.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Outlive {
+pub(crate) struct VerifierExpiry {
     pub(crate) verifiers: Duration,
     pub(crate) gateways: Duration,
 }
 
 /// Why a process gets no lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NoProof {
+pub(crate) enum LeaseDenied {
     #[error(
         "the request is from {0}, but a newer process of the same node has contacted the leader: \
          the older process should have exited"
@@ -74,10 +74,10 @@ pub(crate) struct LedgerStart {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct ProofLedger {
+pub(crate) struct LeaseLedger {
     /// The term of this ledger; `None` before this process led.
     term: Option<u64>,
-    rows: BTreeMap<NodeNumber, ProofRow>,
+    rows: BTreeMap<NodeNumber, LeaseRow>,
     /// The latest report of each node. It is valid in any term.
     reports: BTreeMap<NodeNumber, LatestReport>,
     /// The last known peer key of each node.
@@ -92,12 +92,12 @@ pub(crate) struct ProofLedger {
 }
 
 #[derive(Clone, Debug)]
-struct ProofRow {
+struct LeaseRow {
     /// Until when any process of the node may serve on a lease of an earlier leader.
     earlier_leaders_until: BootTime,
     /// Leases of processes that have a previous peer key of the node: the node's reports say
     /// nothing about these processes.
-    former_key: Proofs,
+    former_key: Leases,
     /// The leases that this leader gave to the node's newest process, and to those before it, which
     /// have ended.
     newest: Option<NewestProcess>,
@@ -106,14 +106,14 @@ struct ProofRow {
 #[derive(Clone, Debug)]
 struct NewestProcess {
     process: Process,
-    proofs: Proofs,
+    leases: Leases,
 }
 
 /// Earlier than any lease.
 const NEVER: BootTime = BootTime(0);
 
-impl ProofRow {
-    fn until(earlier_leaders_until: BootTime, former_key: Proofs) -> Self {
+impl LeaseRow {
+    fn until(earlier_leaders_until: BootTime, former_key: Leases) -> Self {
         Self {
             earlier_leaders_until,
             former_key,
@@ -124,7 +124,7 @@ impl ProofRow {
     /// Until when the node may have answered verifiers from a state without the revision.
     fn answered_without(&self, revision: Revision) -> BootTime {
         let newest = self.newest.as_ref();
-        let newest = newest.and_then(|newest| newest.proofs.expiry_without(revision));
+        let newest = newest.and_then(|newest| newest.leases.expiry_without(revision));
         let former_key = self.former_key.expiry_without(revision);
         self.earlier_leaders_until
             .max(newest.max(former_key).unwrap_or(NEVER))
@@ -139,7 +139,7 @@ struct LatestReport {
     ended: bool,
 }
 
-impl ProofLedger {
+impl LeaseLedger {
     pub(crate) fn is_of(&self, term: u64) -> bool {
         self.term == Some(term)
     }
@@ -164,7 +164,7 @@ impl ProofLedger {
                 Duration::ZERO
             };
             let former_key = former.remove(&node).map(|row| row.former_key);
-            let row = ProofRow::until(start.now.plus(outlives), former_key.unwrap_or_default());
+            let row = LeaseRow::until(start.now.plus(outlives), former_key.unwrap_or_default());
             self.rows.insert(node, row);
         }
         let rows = &self.rows;
@@ -180,27 +180,27 @@ impl ProofLedger {
     /// is taken.
     ///
     /// # Errors
-    /// [`NoProof`]: the process must get no lease.
+    /// [`LeaseDenied`]: the process must get no lease.
     pub(crate) fn record(
         &mut self,
         node: NodeNumber,
         process: Process,
-        proof: &PendingProof,
-    ) -> Result<(), NoProof> {
+        lease: &PendingLease,
+    ) -> Result<(), LeaseDenied> {
         self.check_may_hold(node, process)?;
         // A node without a row was admitted after this ledger began.
         let row = self.rows.entry(node);
-        let row = row.or_insert_with(|| ProofRow::until(NEVER, Proofs::default()));
+        let row = row.or_insert_with(|| LeaseRow::until(NEVER, Leases::default()));
         let newest = row.newest.get_or_insert_with(|| NewestProcess {
             process,
-            proofs: Proofs::default(),
+            leases: Leases::default(),
         });
         if newest.process != process {
             // A later process shows that the earlier ones have ended.
-            newest.proofs.expire(proof.now);
+            newest.leases.expire(lease.now);
             newest.process = process;
         }
-        newest.proofs.add(proof);
+        newest.leases.add(lease);
         Ok(())
     }
 
@@ -213,7 +213,7 @@ impl ProofLedger {
         }
         self.reports.remove(&node);
         if let Some(row) = self.rows.get_mut(&node) {
-            let newest = row.newest.take().map(|newest| newest.proofs);
+            let newest = row.newest.take().map(|newest| newest.leases);
             row.former_key
                 .join(newest.unwrap_or_default(), row.earlier_leaders_until);
         }
@@ -224,7 +224,7 @@ impl ProofLedger {
         self.reports.get(&node).map(|latest| latest.report.process)
     }
 
-    fn check_may_hold(&self, node: NodeNumber, process: Process) -> Result<(), NoProof> {
+    fn check_may_hold(&self, node: NodeNumber, process: Process) -> Result<(), LeaseDenied> {
         let newest = (self.rows.get(&node)).and_then(|row| Some(row.newest.as_ref()?.process));
         let latest = self.reports.get(&node);
         for known in newest
@@ -232,15 +232,15 @@ impl ProofLedger {
             .chain(latest.map(|latest| latest.report.process))
         {
             if process.is_copy_of(&known) {
-                return Err(NoProof::Copy(process));
+                return Err(LeaseDenied::Copy(process));
             }
             if process < known {
-                return Err(NoProof::Earlier(process));
+                return Err(LeaseDenied::Earlier(process));
             }
         }
         match latest {
             Some(latest) if latest.ended && latest.report.process == process => {
-                Err(NoProof::Ended(process))
+                Err(LeaseDenied::Ended(process))
             }
             _ => Ok(()),
         }
@@ -300,14 +300,14 @@ impl ProofLedger {
         }
         latest.ended = true;
         // The row may belong to a later process by now.
-        let is_last = |row: &&mut ProofRow| {
+        let is_last = |row: &&mut LeaseRow| {
             (row.newest.as_ref()).is_none_or(|newest| newest.process <= report.process)
         };
         if let Some(row) = self.rows.get_mut(&node).filter(is_last) {
             // The process served until now, and verifiers may rely on its answers.
             row.earlier_leaders_until = row.earlier_leaders_until.min(now);
             if let Some(newest) = &mut row.newest {
-                newest.proofs.expire(now);
+                newest.leases.expire(now);
             }
         }
         true
@@ -320,7 +320,7 @@ impl ProofLedger {
         revision: Revision,
         applied: Revision,
         now: BootTime,
-        longest: Outlive,
+        longest: VerifierExpiry,
     ) -> Outstanding {
         let verifiers_outlive = longest.verifiers;
         self.applied_times.note(applied, now, verifiers_outlive);
@@ -336,19 +336,19 @@ impl ProofLedger {
             if row.earlier_leaders_until > now {
                 outstanding
                     .holders
-                    .push((*node, ProofHolder::Any, row.earlier_leaders_until));
+                    .push((*node, LeaseHolder::Any, row.earlier_leaders_until));
             }
             let former_key = row.former_key.expiry_without(revision);
             if let Some(until) = former_key.filter(|until| *until > now) {
                 outstanding
                     .holders
-                    .push((*node, ProofHolder::FormerKey, until));
+                    .push((*node, LeaseHolder::FormerKey, until));
             }
             if let Some(newest) = &row.newest
-                && let Some(until) = newest.proofs.expiry_without(revision)
+                && let Some(until) = newest.leases.expiry_without(revision)
                 && until > now
             {
-                let holder = ProofHolder::Process(newest.process);
+                let holder = LeaseHolder::Process(newest.process);
                 outstanding.holders.push((*node, holder, until));
             }
             // A verifier relies on no answer that is older than its max age V by its own clock,
@@ -416,7 +416,10 @@ impl ProofLedger {
             .retain(|node| !waiting.iter().any(|(waited, _)| waited == node));
         let waiting = |rows: &[(NodeNumber, BootTime)], known: fn(&Report) -> Option<Revision>| {
             let waits = |(node, until): &&(NodeNumber, BootTime)| {
-                let known = self.reports.get(node).and_then(|it| known(&it.report));
+                let known = self
+                    .reports
+                    .get(node)
+                    .and_then(|latest| known(&latest.report));
                 *until > now && known < Some(outstanding.revision)
             };
             rows.iter().filter(waits).copied().collect()
@@ -428,24 +431,24 @@ impl ProofLedger {
 
     /// True once every new request at this holder sees the revision, whichever earlier lease it is
     /// served on.
-    fn has_applied(&self, node: NodeNumber, holder: ProofHolder, revision: Revision) -> bool {
+    fn has_applied(&self, node: NodeNumber, holder: LeaseHolder, revision: Revision) -> bool {
         let Some(LatestReport { report, ended }) = self.reports.get(&node) else {
             return false;
         };
         match holder {
-            ProofHolder::FormerKey => false,
-            ProofHolder::Process(holder) if report.process.is_copy_of(&holder) => false,
+            LeaseHolder::FormerKey => false,
+            LeaseHolder::Process(holder) if report.process.is_copy_of(&holder) => false,
             // A later process started after the holder had ended.
-            ProofHolder::Process(holder) if report.process > holder => true,
-            ProofHolder::Process(holder) if report.process < holder => false,
-            ProofHolder::Process(_) | ProofHolder::Any => *ended || report.applied >= revision,
+            LeaseHolder::Process(holder) if report.process > holder => true,
+            LeaseHolder::Process(holder) if report.process < holder => false,
+            LeaseHolder::Process(_) | LeaseHolder::Any => *ended || report.applied >= revision,
         }
     }
 }
 
 /// The process or processes of a node that may hold a lease.
 #[derive(Clone, Copy, Debug)]
-enum ProofHolder {
+enum LeaseHolder {
     Process(Process),
     /// Any process of the node.
     Any,
@@ -458,7 +461,7 @@ enum ProofHolder {
 pub(crate) struct Outstanding {
     revision: Revision,
     /// The holders, and until when each may serve on an older lease.
-    holders: Vec<(NodeNumber, ProofHolder, BootTime)>,
+    holders: Vec<(NodeNumber, LeaseHolder, BootTime)>,
     /// The nodes whose verifiers may rely on an older answer, and until when.
     verifiers: Vec<(NodeNumber, BootTime)>,
     /// Like `verifiers`, for gateways only.

@@ -7,17 +7,17 @@
 //! the commit and the start of this leader's term. Commits never wait for it, only the answer
 //! ENFORCED does.
 //!
-//! - `ledger`, `proofs`, `applied_times`, `process`: which processes may hold a lease, and which
+//! - `ledger`, `leases`, `applied_times`, `process`: which processes may hold a lease, and which
 //!   revision each node has applied; pure;
 //! - `state`: the enforcement state of a change;
 //! - `report`: a node reports its applied revision, immediately if a caller waits;
-//! - `asking`: the same answer from any node.
+//! - `client`: the same answer from any node.
 
 mod applied_times;
-mod asking;
+mod client;
+mod leases;
 mod ledger;
 mod process;
-mod proofs;
 mod report;
 mod state;
 mod verifiers;
@@ -36,11 +36,11 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-pub(crate) use asking::EnforcementClient;
-use ledger::{LedgerStart, Outlive, Outstanding, ProofLedger};
-pub(crate) use ledger::{NoProof, Report};
+pub(crate) use client::EnforcementClient;
+use leases::PendingLease;
+pub(crate) use ledger::{LeaseDenied, Report};
+use ledger::{LeaseLedger, LedgerStart, Outstanding, VerifierExpiry};
 pub(crate) use process::Process;
-use proofs::PendingProof;
 pub(crate) use report::Reporter;
 pub use state::{Enforcement, EnforcementState, Wait};
 pub use verifiers::{GATEWAY_MAX_AGE_MS, NoVerifiers, VerifierLevel, Verifiers};
@@ -85,7 +85,7 @@ pub(crate) struct Enforcer {
     pub(crate) clocks: Arc<dyn Clocks>,
     pub(crate) verifiers: Arc<dyn Verifiers>,
     pub(crate) awaited: Arc<EnforcementWaits>,
-    pub(crate) ledger: Mutex<ProofLedger>,
+    pub(crate) ledger: Mutex<LeaseLedger>,
     /// Notified when a node has reported anything new.
     pub(crate) reported: watch::Sender<()>,
 }
@@ -95,13 +95,13 @@ impl Enforcer {
     /// which it has sent already. Call this before the read index of the lease is taken.
     ///
     /// # Errors
-    /// [`NoProof`]: the process must get no lease.
+    /// [`LeaseDenied`]: the process must get no lease.
     pub(crate) fn record(
         &self,
         node: NodeNumber,
         process: Process,
         freshness_ms: u64,
-    ) -> Result<(), NoProof> {
+    ) -> Result<(), LeaseDenied> {
         let key = self.key_of(node);
         let mut ledger = self.ledger.lock();
         self.begin(&mut ledger);
@@ -117,13 +117,13 @@ impl Enforcer {
             return Ok(());
         };
         let outlives = Duration::from_millis(settings.times_kappa(freshness_ms));
-        let proof = PendingProof {
+        let lease = PendingLease {
             applied,
             now,
             until: now.plus(outlives),
             verifiers_outlive: outlive(&settings).verifiers,
         };
-        ledger.record(node, process, &proof)
+        ledger.record(node, process, &lease)
     }
 
     /// The last process of a node that this one has heard from.
@@ -132,7 +132,7 @@ impl Enforcer {
     }
 
     /// Records a progress report from a process of `node`.
-    pub(crate) fn hear(&self, node: NodeNumber, report: Report) {
+    pub(crate) fn record_report(&self, node: NodeNumber, report: Report) {
         let key = self.key_of(node);
         let mut ledger = self.ledger.lock();
         if let Some(key) = key {
@@ -267,7 +267,7 @@ impl Enforcer {
     /// An applied entry of this node's own term shows that the node was elected in that term, and
     /// no other node has committed anything in it. So the metrics may be late, and are right about
     /// that term all the same. Leases of later terms have later read indices.
-    fn begin(&self, ledger: &mut ProofLedger) -> bool {
+    fn begin(&self, ledger: &mut LeaseLedger) -> bool {
         let Some(term) = self.applied_term() else {
             return false;
         };
@@ -319,8 +319,8 @@ fn forgotten(on_record: usize) -> Option<(NodeNumber, bool)> {
     (on_record >= MAX_NODES).then_some((NodeNumber(0), false))
 }
 
-fn outlive(settings: &Settings) -> Outlive {
-    Outlive {
+fn outlive(settings: &Settings) -> VerifierExpiry {
+    VerifierExpiry {
         verifiers: Duration::from_millis(VerifierLevel::All.outlive_ms(settings)),
         gateways: Duration::from_millis(VerifierLevel::Gateways.outlive_ms(settings)),
     }

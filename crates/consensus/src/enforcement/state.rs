@@ -98,7 +98,7 @@ impl Enforcement {
     }
 
     /// Returns whichever of `self` and `other` shows more progress, and `self` on a tie.
-    pub(super) fn or_further(self, other: Option<Self>) -> Self {
+    pub(super) fn max_progress(self, other: Option<Self>) -> Self {
         let reached = |it: &Self| (it.state, it.verifiers, it.gateways);
         match other {
             Some(other) if reached(&other) > reached(&self) => other,
@@ -276,15 +276,16 @@ mod tests {
             enforcement(&[], &[(1, 5)]),
             enforcement(&[], &[]),
         );
-        let after =
-            |now: &Enforcement, before: &Enforcement| now.clone().or_further(Some(before.clone()));
+        let after = |now: &Enforcement, before: &Enforcement| {
+            now.clone().max_progress(Some(before.clone()))
+        };
         assert_eq!(after(&early, &in_nodes), in_nodes);
         assert_eq!(after(&in_nodes, &everywhere), everywhere);
         assert_eq!(after(&everywhere, &early), everywhere);
         // On equal progress the later answer wins, because its remaining time is more recent.
         let later = enforcement(&[(2, 200)], &[]);
         assert_eq!(after(&later, &early), later);
-        assert_eq!(early.clone().or_further(None), early);
+        assert_eq!(early.clone().max_progress(None), early);
     }
 
     #[test]

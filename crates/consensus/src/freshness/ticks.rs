@@ -1,5 +1,5 @@
 //! Schedules read lease renewals. A node renews one tick after its last request if a caller is
-//! waiting, or if that request was not answered. Otherwise it renews after a [`rest`], the longest
+//! waiting, or if that request was not answered. Otherwise it renews after a [`renewal_pause`], the longest
 //! pause that the lease duration F allows, and shortly before a heartbeat, so that the leader can
 //! use the heartbeats to confirm its answer.
 
@@ -14,17 +14,17 @@ use std::{
 
 use tokio::sync::Semaphore;
 
-use super::Prover;
-use crate::rest::{before_heartbeat, rest};
+use super::ReadLeases;
+use crate::renewal_pause::{before_heartbeat, renewal_pause};
 
 /// The most leases that are in progress at once. At the default tick of 50 ms, 20 begin within the
 /// limit of one.
-const PROOFS_AT_ONCE: usize = 32;
+const MAX_CONCURRENT_REQUESTS: usize = 32;
 
-impl Prover {
+impl ReadLeases {
     /// Never returns.
     pub(super) async fn on_each_tick(self: Arc<Self>) {
-        let permits = Arc::new(Semaphore::new(PROOFS_AT_ONCE));
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS));
         let mut settings = self.published.settings_changed();
         let mut heartbeat_wait = Duration::ZERO;
         loop {
@@ -35,7 +35,7 @@ impl Prover {
                 let this = self.clone();
                 tokio::spawn(async move {
                     let _permit = permit;
-                    this.try_prove(heartbeat_wait).await
+                    this.try_renew(heartbeat_wait).await
                 })
             });
             let answered = async {
@@ -67,16 +67,16 @@ impl Prover {
                 until(tick).await;
                 return Duration::ZERO;
             }
-            let rest = self.rest(tick);
+            let renewal_pause = self.renewal_pause(tick);
             // A later answer was not confirmed by a heartbeat, so it does not predict when the next
             // heartbeat is due.
             let due = if passed() < heartbeat_wait {
-                passed() + before_heartbeat(rest, self.heartbeat())
+                passed() + before_heartbeat(renewal_pause, self.heartbeat())
             } else {
                 Duration::ZERO
             };
             until(due.max(tick)).await;
-            rest.saturating_sub(passed())
+            renewal_pause.saturating_sub(passed())
         };
         let is_awaited = AtomicBool::new(false);
         let hurried = async {
@@ -101,14 +101,14 @@ impl Prover {
     }
 
     /// How long after an answered request the next one is due if nobody waits for it.
-    fn rest(&self, tick: Duration) -> Duration {
+    fn renewal_pause(&self, tick: Duration) -> Duration {
         let settings = self.published.directory.settings();
         // Raft adopts changed election timeouts only on restart, so use the longer of the running
         // and the configured value.
         let election_ms = self.raft.config().election_timeout_max;
         settings.map_or(tick, |settings| {
             let election_ms = settings.election_max_ms.max(election_ms);
-            rest(tick, settings.freshness_ms, election_ms)
+            renewal_pause(tick, settings.freshness_ms, election_ms)
         })
     }
 }

@@ -16,8 +16,8 @@ use crate::{
     Departure, HistoryEntry, MembershipChange,
     codec::{self, AppliedRecord, peer, samples},
     command::EncodedCommand,
-    history::Amount,
-    membership::Asked,
+    history::PartitionSize,
+    membership::ChangeRequest,
     outcome::Outcome,
     peer_record::PeerRecord,
     raft::{CommittedLeaderId, Entry, LeaderId, LogId, Membership, StoredMembership, Vote},
@@ -91,7 +91,7 @@ fn changes() -> [(&'static str, MembershipChange); 7] {
 }
 
 /// A sample audit log entry at revision `number`, with a random command and verdict.
-fn told(samples: &mut Samples, number: u64) -> HistoryEntry {
+fn audit_entry(samples: &mut Samples, number: u64) -> HistoryEntry {
     HistoryEntry {
         revision: Revision(number),
         log_time_ms: 1_800_000_000_000,
@@ -108,11 +108,11 @@ fn told(samples: &mut Samples, number: u64) -> HistoryEntry {
 fn audit_log_rows_are_in_the_corpus() {
     let mut samples = Samples(TestRunner::deterministic());
     for number in 1..=4 {
-        let entry = codec::encode_history_entry(&told(&mut samples, number));
+        let entry = codec::encode_history_entry(&audit_entry(&mut samples, number));
         keep("history_entry", &format!("ok-entry-{number}"), &entry);
     }
     keep("history_entry", "bad-nothing", b"");
-    let amount = Amount {
+    let amount = PartitionSize {
         entries: 3,
         bytes: 400,
     };
@@ -223,7 +223,7 @@ fn every_message_between_peers_is_in_the_corpus() {
     let head = peer::snapshot_header(&head);
     message("snapshot_header", "ok-of-two", head.encode_to_vec());
     for (name, change) in changes() {
-        let asked = Asked {
+        let asked = ChangeRequest {
             change,
             look_only: name == "ok-promote",
         };

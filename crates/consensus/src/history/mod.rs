@@ -93,12 +93,12 @@ impl Default for HistoryBounds {
 
 /// The number and total size of the entries in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Amount {
+pub(crate) struct PartitionSize {
     pub(crate) entries: u64,
     pub(crate) bytes: u64,
 }
 
-impl Amount {
+impl PartitionSize {
     fn add(&mut self, value: &Bytes) {
         self.entries = self.entries.saturating_add(1);
         self.bytes = self.bytes.saturating_add(value.len() as u64);

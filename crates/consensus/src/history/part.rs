@@ -41,12 +41,12 @@ impl Class {
 /// The entries of one class that came through one node. The actor in an entry is only what that
 /// node claims, but the leader itself determined the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Part {
+pub(super) struct Partition {
     pub(super) class: Class,
     pub(super) via: NodeNumber,
 }
 
-impl Part {
+impl Partition {
     pub(super) fn of(entry: &HistoryEntry) -> Self {
         Self {
             class: Class::of(entry),

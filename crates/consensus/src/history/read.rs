@@ -6,7 +6,7 @@ use bytes::Bytes;
 use chancery_credential::{NodeNumber, Revision};
 use chancery_storage::{Row, StateStore};
 
-use super::{HistoryEntry, TABLE, named::RESUMES, part::Part};
+use super::{HistoryEntry, TABLE, named::RESUMES, part::Partition};
 use crate::codec::decode_history_entry;
 
 /// Entries of a partition that are read at once.
@@ -75,7 +75,7 @@ pub(crate) fn page(
     let after = Revision(applied.saturating_add(1));
     let before = query.before.map_or(after, |before| before.min(after));
     let of_heads = query.command.as_deref() == Some(HEADS);
-    let mut parts = Parts::new(store, before, of_heads, is_wanted)?;
+    let mut parts = Partitions::new(store, before, of_heads, is_wanted)?;
     let mut page = HistoryPage {
         entries: Vec::new(),
         next: None,
@@ -135,25 +135,25 @@ impl HistoryQuery {
 }
 
 /// Merges all partitions, or only those with issuance log heads, newest entry first.
-struct Parts<'a> {
+struct Partitions<'a> {
     store: &'a StateStore,
     is_wanted: &'a dyn Fn() -> bool,
     /// Bytes that each partition may have read ahead.
     share: usize,
-    parts: Vec<PartReader>,
+    parts: Vec<PartitionReader>,
 }
 
-impl<'a> Parts<'a> {
+impl<'a> Partitions<'a> {
     fn new(
         store: &'a StateStore,
         before: Revision,
         of_heads: bool,
         is_wanted: &'a dyn Fn() -> bool,
     ) -> io::Result<Self> {
-        let parts: Vec<_> = Part::all(store)?
+        let parts: Vec<_> = Partition::all(store)?
             .into_iter()
             .filter(|part| part.has_heads() == of_heads)
-            .map(|part| PartReader::new(part, before))
+            .map(|part| PartitionReader::new(part, before))
             .collect();
         Ok(Self {
             store,
@@ -193,7 +193,7 @@ impl<'a> Parts<'a> {
 
     /// The revision of a partition's newest entry that was not returned yet.
     fn peek(&mut self, index: usize) -> io::Result<Option<Revision>> {
-        let is_due = |part: &&mut PartReader| part.ahead.is_empty() && !part.ended;
+        let is_due = |part: &&mut PartitionReader| part.ahead.is_empty() && !part.ended;
         if self.parts.get_mut(index).as_ref().is_some_and(is_due) {
             self.must_be_wanted()?;
         }
@@ -202,7 +202,7 @@ impl<'a> Parts<'a> {
         };
         part.read_ahead(self.store, self.share)?;
         let front = part.ahead.front();
-        Ok(front.map(|ahead| Part::revision(&ahead.key)))
+        Ok(front.map(|ahead| Partition::revision(&ahead.key)))
     }
 
     fn must_be_wanted(&self) -> io::Result<()> {
@@ -215,8 +215,8 @@ impl<'a> Parts<'a> {
 }
 
 /// A partition, read from its newest entry on.
-struct PartReader {
-    part: Part,
+struct PartitionReader {
+    part: Partition,
     /// Entries before this key are not read yet.
     to: Vec<u8>,
     ahead: VecDeque<ReadAhead>,
@@ -229,8 +229,8 @@ struct ReadAhead {
     value: Option<Bytes>,
 }
 
-impl PartReader {
-    fn new(part: Part, before: Revision) -> Self {
+impl PartitionReader {
+    fn new(part: Partition, before: Revision) -> Self {
         Self {
             part,
             to: part.key(before),
@@ -274,7 +274,7 @@ mod tests {
             history.apply(&batch);
         }
         let before = Revision(history.applied().0 + 1);
-        let mut parts = Parts::new(&history.store, before, false, &|| true).unwrap();
+        let mut parts = Partitions::new(&history.store, before, false, &|| true).unwrap();
         for _ in 0..1_000 {
             parts.newest().unwrap().unwrap();
             let ahead = parts.parts.iter().flat_map(|part| &part.ahead);

@@ -11,7 +11,7 @@ use std::{
 
 use tokio::sync::Semaphore;
 
-use crate::disk_work::on_a_thread;
+use crate::disk_work::run_blocking;
 
 /// How many pages are read at once, each on a thread of its own.
 const AT_ONCE: usize = 4;
@@ -40,13 +40,13 @@ impl Readers {
     ) -> io::Result<T> {
         let permits = self.0.clone();
         let permit = permits.acquire_owned().await.map_err(|_| stopping())?;
-        let wanted = WantedGuard(Arc::new(AtomicBool::new(true)));
+        let wanted = CancelGuard(Arc::new(AtomicBool::new(true)));
         let (is_wanted, permits) = (wanted.0.clone(), self.0.clone());
         let reading = move || {
             let _permit = permit;
             read(&|| is_wanted.load(Ordering::Relaxed) && !permits.is_closed())
         };
-        let done = on_a_thread(reading).await;
+        let done = run_blocking(reading).await;
         drop(wanted);
         done?
     }
@@ -63,9 +63,9 @@ impl Readers {
 }
 
 /// Sets its flag to false when it is dropped.
-struct WantedGuard(Arc<AtomicBool>);
+struct CancelGuard(Arc<AtomicBool>);
 
-impl Drop for WantedGuard {
+impl Drop for CancelGuard {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Relaxed);
     }

@@ -13,8 +13,8 @@ use chancery_storage::{Row, RowWrite, StateStore};
 use parking_lot::Mutex;
 
 use super::{
-    Amount, HistoryBounds, HistoryEntry, TABLE,
-    part::{Class, Part},
+    HistoryBounds, HistoryEntry, PartitionSize, TABLE,
+    part::{Class, Partition},
 };
 use crate::codec::{decode_amount, decode_history_entry, encode_amount, encode_history_entry};
 
@@ -28,12 +28,12 @@ const EXTRA_BYTES_REMOVED: u64 = 256 << 10;
 const READ_AT_ONCE: usize = 16;
 
 /// The partitions that hold entries: at most seven for each node that is left in the audit log.
-type PartStates = BTreeMap<Part, PartState>;
+type PartitionStates = BTreeMap<Partition, PartitionState>;
 
 /// What is known of a partition without reading the disk.
 #[derive(Clone, Debug, Default)]
-struct PartState {
-    amount: Amount,
+struct PartitionState {
+    amount: PartitionSize,
     /// No entry of the partition on the disk is before this revision, except for those in `oldest`.
     /// To search from the beginning of the partition would be to scan the tombstones of all entries
     /// that were ever removed.
@@ -59,7 +59,7 @@ struct OldEntry {
 pub(crate) struct Writer {
     store: StateStore,
     bounds: HistoryBounds,
-    kept: Mutex<PartStates>,
+    kept: Mutex<PartitionStates>,
 }
 
 impl Writer {
@@ -99,7 +99,7 @@ impl Writer {
         let mut kept = self.kept.lock();
         let mut batch = Batch::default();
         for entry in entries {
-            batch.add(entry, kept.entry(Part::of(entry)).or_default());
+            batch.add(entry, kept.entry(Partition::of(entry)).or_default());
         }
         for class in Class::ALL {
             self.remove_expired(class, log_time_ms, &mut kept, &mut batch)?;
@@ -121,7 +121,7 @@ impl Writer {
         &self,
         class: Class,
         log_time_ms: u64,
-        kept: &mut PartStates,
+        kept: &mut PartitionStates,
         batch: &mut Batch,
     ) -> io::Result<()> {
         let age_ms = u64::try_from(self.bounds.age.as_millis()).unwrap_or(u64::MAX);
@@ -155,7 +155,7 @@ impl Writer {
     fn remove_excess(
         &self,
         class: Class,
-        kept: &mut PartStates,
+        kept: &mut PartitionStates,
         batch: &mut Batch,
     ) -> io::Result<()> {
         let added = batch.added.get(&class).copied().unwrap_or_default();
@@ -181,12 +181,16 @@ impl Writer {
     }
 
     /// The oldest entry of a partition on the disk.
-    fn peek<'a>(&self, part: Part, kept: &'a mut PartState) -> io::Result<Option<&'a OldEntry>> {
+    fn peek<'a>(
+        &self,
+        part: Partition,
+        kept: &'a mut PartitionState,
+    ) -> io::Result<Option<&'a OldEntry>> {
         if kept.oldest.is_empty() && kept.amount.entries > 0 {
             let from = part.key(kept.from);
             let rows = self.store.first(TABLE, &from, &part.end(), READ_AT_ONCE)?;
             if let Some(last) = rows.last() {
-                kept.from = Revision(Part::revision(&last.key).0.saturating_add(1));
+                kept.from = Revision(Partition::revision(&last.key).0.saturating_add(1));
             }
             kept.oldest.extend(rows.into_iter().map(OldEntry::new));
         }
@@ -198,14 +202,14 @@ impl Writer {
 #[derive(Default)]
 struct Batch {
     rows: Vec<RowWrite>,
-    changed: BTreeSet<Part>,
+    changed: BTreeSet<Partition>,
     /// The bytes that are added to each class.
     added: BTreeMap<Class, u64>,
 }
 
 impl Batch {
-    fn add(&mut self, entry: &HistoryEntry, kept: &mut PartState) {
-        let part = Part::of(entry);
+    fn add(&mut self, entry: &HistoryEntry, kept: &mut PartitionState) {
+        let part = Partition::of(entry);
         let value = encode_history_entry(entry);
         if kept.amount.entries == 0 {
             (kept.from, kept.oldest_ms) = (entry.revision, Some(entry.log_time_ms));
@@ -217,7 +221,7 @@ impl Batch {
     }
 
     /// Removes the oldest entry of a partition, which must have been read before.
-    fn remove_oldest(&mut self, part: Part, kept: &mut PartState) {
+    fn remove_oldest(&mut self, part: Partition, kept: &mut PartitionState) {
         if let Some(oldest) = kept.oldest.pop_front() {
             kept.amount.remove(oldest.bytes);
             kept.oldest_ms = kept.oldest.front().and_then(|next| next.at_ms);
@@ -247,16 +251,16 @@ fn row(key: Vec<u8>, value: Option<Bytes>) -> RowWrite {
     }
 }
 
-fn read_amounts(store: &StateStore) -> io::Result<PartStates> {
-    let mut kept = PartStates::new();
-    for part in Part::all(store)? {
+fn read_amounts(store: &StateStore) -> io::Result<PartitionStates> {
+    let mut kept = PartitionStates::new();
+    for part in Partition::all(store)? {
         let amount = match store.get(TABLE, &part.amount_key())? {
             Some(value) => decode_amount(value)?,
-            None => Amount::default(),
+            None => PartitionSize::default(),
         };
-        let known = PartState {
+        let known = PartitionState {
             amount,
-            ..PartState::default()
+            ..PartitionState::default()
         };
         kept.insert(part, known);
     }

@@ -15,7 +15,7 @@ use openraft::{
 };
 
 use super::{
-    Asked, ChangeError, Departure, Members, MembershipChange, PAUSE, Progress,
+    ChangeError, ChangeRequest, Departure, Members, MembershipChange, PAUSE, Progress,
     departure::DepartureStep,
     plan::{MembershipState, Plan, Refusal, plan},
     requested::check_requested,
@@ -23,7 +23,7 @@ use super::{
 use crate::{
     peer_record::PeerRecord,
     raft::{Metrics, Types},
-    status::{heard_of, lag_of, leader_of, metrics_of},
+    status::{lag_of, last_heard_from, leader_of, metrics_of},
 };
 
 /// A node that the leader has heard from within this time is not considered lost.
@@ -38,11 +38,11 @@ const WRITE_LIMIT: Duration = Duration::from_secs(8);
 
 impl Members {
     /// Makes the change, if this node leads and a command asked for it.
-    pub(crate) async fn change_here(&self, asked: Asked) -> Result<Progress, ChangeError> {
-        let Asked { change, look_only } = asked;
+    pub(crate) async fn change_here(&self, asked: ChangeRequest) -> Result<Progress, ChangeError> {
+        let ChangeRequest { change, look_only } = asked;
         let turn = tokio::time::timeout(TURN_LIMIT, self.turn.lock()).await;
         let Ok(_turn) = turn else {
-            return Err(under_way());
+            return Err(in_progress());
         };
         if let MembershipChange::Remove(node, how) = change {
             return self.remove(node, how, look_only).await;
@@ -147,9 +147,9 @@ impl Members {
             let refusal = match plan(&self.membership_state(waited)?, change) {
                 // A leader that was just elected has not heard from any node yet, so it waits for
                 // a while before it takes one to be lost.
-                Ok(Plan::Remove(_)) if lost && waited < ANSWER_LIMIT => under_way(),
+                Ok(Plan::Remove(_)) if lost && waited < ANSWER_LIMIT => in_progress(),
                 Ok(plan) if self.is_decided() => return Ok(plan),
-                Ok(_) => under_way(),
+                Ok(_) => in_progress(),
                 Err(refusal) if refusal.may_be_premature() && self.is_leader_changing() => {
                     ChangeError::NotLeader(None)
                 }
@@ -227,7 +227,7 @@ impl Members {
         // ask for read leases meanwhile.
         let heard = |node: &NodeNumber| {
             *node == self.own
-                || heard_of(metrics, *node).is_some_and(|ago| ago <= span)
+                || last_heard_from(metrics, *node).is_some_and(|ago| ago <= span)
                 || self.skew.heard_within(*node, span, now)
         };
         members.iter().copied().filter(heard).collect()
@@ -269,7 +269,7 @@ impl Members {
                 self.write(ChangeMembers::RemoveVoters(one(node)), true)
                     .await?;
             }
-            Plan::Remove(node) => self.take_out(node).await?,
+            Plan::Remove(node) => self.remove_member(node).await?,
             Plan::HandOver(node) => {
                 self.hand_over(node).await?;
                 if !matches!(change, MembershipChange::Transfer(_)) {
@@ -282,7 +282,7 @@ impl Members {
 
     /// Removes a node from the membership. A voter loses its vote and its record in a single
     /// change.
-    async fn take_out(&self, node: NodeNumber) -> Result<(), ChangeError> {
+    async fn remove_member(&self, node: NodeNumber) -> Result<(), ChangeError> {
         let votes = metrics_of(&self.raft)
             .membership_config
             .voter_ids()
@@ -373,7 +373,7 @@ const fn expected(plan: Plan, change: MembershipChange) -> Progress {
     Progress::Possible(node)
 }
 
-fn under_way() -> ChangeError {
+fn in_progress() -> ChangeError {
     ChangeError::NotYet("another membership change is in progress: try again".into())
 }
 
@@ -399,7 +399,7 @@ fn read_error(error: RaftError<Types, ClientWriteError<Types>>) -> ChangeError {
         }
         RaftError::APIError(ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::InProgress(_),
-        )) => under_way(),
+        )) => in_progress(),
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
             ChangeError::Refused(format!(
                 "the membership cannot be changed at the moment ({error}): try again"

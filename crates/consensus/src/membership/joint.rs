@@ -10,7 +10,7 @@ use openraft::ChangeMembers;
 use super::{ChangeError, Members};
 use crate::{
     raft::Metrics,
-    status::{heard_of, lag_of, metrics_of},
+    status::{lag_of, last_heard_from, metrics_of},
 };
 
 /// How often a leader checks for a change to complete.
@@ -70,7 +70,7 @@ impl Members {
             return Ok(None);
         };
         let fit = |node: &NodeNumber| {
-            heard_of(metrics, *node).is_some_and(|ago| ago <= HEARD_WITHIN)
+            last_heard_from(metrics, *node).is_some_and(|ago| ago <= HEARD_WITHIN)
                 && lag_of(metrics, *node).is_some()
         };
         let heard = remaining.iter().copied().map(NodeNumber).filter(fit);

@@ -14,14 +14,14 @@
 //! - `joint`: completes changes that a previous leader began;
 //! - `stepping_down`: when a leader stops leading by itself;
 //! - `transfer`: makes another voter the leader;
-//! - `asked`: the requests and answers between nodes;
+//! - `messages`: the requests and answers between nodes;
 //! - `change`: carries the step out;
 //! - `departure`: how long a node that leaves may still serve.
 
-mod asked;
 mod change;
 pub(crate) mod departure;
 mod joint;
+mod messages;
 mod plan;
 mod requested;
 mod stepping_down;
@@ -48,8 +48,8 @@ use crate::{
     skew::Skew,
     status::leader_of,
 };
-pub(crate) use asked::{Asked, answered};
 use departure::Departures;
+pub(crate) use messages::{ChangeRequest, answered};
 
 /// How long to wait before the next attempt.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -109,7 +109,7 @@ impl Members {
     /// Makes the change, through the leader if another node leads.
     pub(crate) async fn change(
         &self,
-        asked: Asked,
+        asked: ChangeRequest,
         within: Duration,
     ) -> Result<Progress, ChangeError> {
         let attempts = async {
@@ -134,7 +134,7 @@ impl Members {
     async fn forward(
         &self,
         leader: NodeNumber,
-        asked: Asked,
+        asked: ChangeRequest,
         within: Duration,
     ) -> Result<Progress, ChangeError> {
         use pb::change_membership_response::Outcome;

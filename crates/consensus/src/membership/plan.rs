@@ -98,11 +98,11 @@ pub(crate) enum Refusal {
     )]
     OnlyVoter(NodeNumber),
     #[error("{0}: {remedy}", remedy = .0.remedy())]
-    Quorum(Arithmetic),
+    Quorum(VoterCounts),
     #[error("{arithmetic}: first promote another node, or demote node {node}")]
     Renewal {
         node: NodeNumber,
-        arithmetic: Arithmetic,
+        arithmetic: VoterCounts,
     },
     #[error(
         "the leader has not heard from node {0} in the last 2 s: check that the node is running, \
@@ -165,7 +165,7 @@ impl Refusal {
 
 /// The voter counts before and after a change, which explain a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Arithmetic {
+pub(crate) struct VoterCounts {
     now: Count,
     /// The change, and the voters after it; `None` if too few voters answer already now.
     then: Option<(VoterChange, Count)>,
@@ -211,7 +211,7 @@ impl fmt::Display for Count {
     }
 }
 
-impl Arithmetic {
+impl VoterCounts {
     /// If too few voters answer already, a promotion does not help: it would need a quorum too.
     const fn remedy(&self) -> &'static str {
         match self.then {
@@ -224,7 +224,7 @@ impl Arithmetic {
     }
 }
 
-impl fmt::Display for Arithmetic {
+impl fmt::Display for VoterCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (now, needed) = (self.now, |count: Count| {
             let needed = count.needed();
@@ -297,7 +297,7 @@ impl MembershipState {
             };
             if !then.is_quorum() {
                 let then = Some((VoterChange::Unheard(node), then));
-                let arithmetic = Arithmetic { now, then };
+                let arithmetic = VoterCounts { now, then };
                 return Err(Refusal::Renewal { node, arithmetic });
             }
         }
@@ -439,7 +439,7 @@ impl MembershipState {
         if now.is_quorum() {
             return Ok(());
         }
-        Err(Refusal::Quorum(Arithmetic { now, then: None }))
+        Err(Refusal::Quorum(VoterCounts { now, then: None }))
     }
 
     fn check_quorum_after(&self, change: VoterChange) -> Result<(), Refusal> {
@@ -454,7 +454,7 @@ impl MembershipState {
         if then.is_quorum() {
             return Ok(());
         }
-        Err(Refusal::Quorum(Arithmetic {
+        Err(Refusal::Quorum(VoterCounts {
             now: self.count(&self.voters),
             then: Some((change, then)),
         }))

@@ -13,7 +13,7 @@ use super::Members;
 use crate::{
     raft::Metrics,
     skew::OwnClock,
-    status::{heard_of, lag_of, metrics_of, voters_of},
+    status::{lag_of, last_heard_from, metrics_of, voters_of},
 };
 
 /// How often a leader checks itself.
@@ -107,7 +107,7 @@ impl Members {
              leader"
         );
         self.heartbeats.pause(true);
-        let _ = tokio::time::timeout(self.silence(), self.until_entries_are_carried_out()).await;
+        let _ = tokio::time::timeout(self.silence(), self.until_entries_are_applied()).await;
         self.heartbeats.pause(false);
     }
 
@@ -121,7 +121,7 @@ impl Members {
     }
 
     /// Waits until another node leads, or this one applies entries again.
-    async fn until_entries_are_carried_out(&self) {
+    async fn until_entries_are_applied(&self) {
         let applied = self.published.revision();
         loop {
             let leader = metrics_of(&self.raft).current_leader;
@@ -141,7 +141,7 @@ impl Members {
         }
         let not_accepting = |node: &NodeNumber| {
             *node != self.own
-                && heard_of(metrics, *node).is_some_and(|ago| ago <= HEARD_WITHIN)
+                && last_heard_from(metrics, *node).is_some_and(|ago| ago <= HEARD_WITHIN)
                 && lag_of(metrics, *node).is_some_and(|lag| lag > 0)
         };
         let not_accepting: Vec<_> = voters_of(&self.raft)
@@ -167,7 +167,7 @@ impl Members {
     fn log_silent_nodes(&self, metrics: &Metrics, silent_nodes: &mut BTreeSet<u64>) {
         for (number, record) in metrics.membership_config.nodes() {
             let node = NodeNumber(*number);
-            let Some(ago) = heard_of(metrics, node).filter(|_| node != self.own) else {
+            let Some(ago) = last_heard_from(metrics, node).filter(|_| node != self.own) else {
                 continue;
             };
             let (name, address) = (&record.name, &record.peer_address);
@@ -247,7 +247,7 @@ impl Members {
     fn successor(&self, metrics: &Metrics) -> Option<NodeNumber> {
         let fit = |node: &NodeNumber| {
             *node != self.own
-                && heard_of(metrics, *node).is_some_and(|ago| ago <= HEARD_WITHIN)
+                && last_heard_from(metrics, *node).is_some_and(|ago| ago <= HEARD_WITHIN)
                 && lag_of(metrics, *node).is_some()
                 && !self.is_off(*node)
         };

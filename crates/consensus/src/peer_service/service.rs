@@ -19,8 +19,8 @@ use crate::{
     codec::{self, peer as peer_codec, raft as raft_codec},
     election_backoff::ElectionBackoff,
     enforcement::{Enforcement, Enforcer, Report, Reporter, Wait},
-    freshness::{ProofRefusal, Prover},
-    membership::{Asked, ChangeError, Members, answered},
+    freshness::{LeaseRefusal, ReadLeases},
+    membership::{ChangeError, ChangeRequest, Members, answered},
     messaging::{PeerContext, PeerHandlers, PeerMessage},
     peers::{book::PeerBook, limits::MAX_GROUP_COMMANDS},
     propose::{FORWARDING, Proposer},
@@ -42,7 +42,7 @@ pub(crate) struct Peers {
     pub(crate) store: StateStore,
     /// How far the log is on the disk.
     pub(crate) flushed: Arc<FlushedIndex>,
-    pub(crate) prover: Arc<Prover>,
+    pub(crate) read_leases: Arc<ReadLeases>,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) enforcement: Arc<Enforcer>,
     pub(crate) reporter: Arc<Reporter>,
@@ -151,9 +151,9 @@ impl Peers {
         let handler = handler.ok_or_else(|| Status::unimplemented(""))?;
         let context = PeerContext {
             from,
-            to: self.prover.own,
-            published: &self.prover.published,
-            clocks: &*self.prover.clocks,
+            to: self.read_leases.own,
+            published: &self.read_leases.published,
+            clocks: &*self.read_leases.clocks,
         };
         let response = handler.handle(context, request.into_inner()).await?;
         Ok(Response::new(response))
@@ -283,7 +283,10 @@ impl PeerService for Peers {
             check_elected(vote)?;
             check_vote_sender(&self.book, from, vote)
         };
-        let (store, lineage) = (self.store.clone(), self.prover.published.view.lineage());
+        let (store, lineage) = (
+            self.store.clone(),
+            self.read_leases.published.view.lineage(),
+        );
         let (vote, snapshot) =
             receive_snapshot::receive(store, lineage, from, &self.transfers, may_send, chunks)
                 .await?;
@@ -308,16 +311,21 @@ impl PeerService for Peers {
         let wall_ms = request.get_ref().wall_ms;
         if let Some(reported) = &request.get_ref().state_digest {
             let (at, digest) = peer_codec::read_state_digest(reported).map_err(invalid)?;
-            self.prover.comparison.hear(from, at, digest);
+            self.read_leases.comparison.record_report(from, at, digest);
         }
         let report = read_report(request.get_ref().report)?;
-        self.enforcement.hear(from, report);
-        self.proposer.room.hear(from, request.get_ref().disk_full);
-        let (knows, now) = (request.get_ref().knows_version, self.prover.clocks.boot());
-        self.proposer.versions.hear(from, knows, now);
+        self.enforcement.record_report(from, report);
+        self.proposer
+            .room
+            .record_report(from, request.get_ref().disk_full);
+        let (knows, now) = (
+            request.get_ref().knows_version,
+            self.read_leases.clocks.boot(),
+        );
+        self.proposer.versions.record_report(from, knows, now);
         let heartbeat_wait = Duration::from_millis(request.get_ref().heartbeat_wait_ms.into());
         let answer = self
-            .prover
+            .read_leases
             .answer(from, report.process, wall_ms, heartbeat_wait);
         match answer.await {
             Ok(answer) => Ok(Response::new(pb::ProveFreshResponse {
@@ -326,8 +334,8 @@ impl PeerService for Peers {
                 compare_at: answer.compare_at.map(|at| at.0),
                 knows_version: CLUSTER_VERSION,
             })),
-            Err(refused @ ProofRefusal::NotNow(_)) => Err(Status::unavailable(refused.to_string())),
-            Err(refused @ ProofRefusal::NotThisNode(_)) => {
+            Err(refused @ LeaseRefusal::NotNow(_)) => Err(Status::unavailable(refused.to_string())),
+            Err(refused @ LeaseRefusal::NotThisNode(_)) => {
                 Err(Status::failed_precondition(refused.to_string()))
             }
         }
@@ -339,9 +347,12 @@ impl PeerService for Peers {
     ) -> Result<Response<pb::RecallResponse>, Status> {
         let from = sender(&self.book, &request, request.get_ref().from)?;
         let metrics = metrics_of(&self.raft);
-        let held = metrics.replication.as_ref().and_then(|it| it.get(&from.0));
+        let held = metrics
+            .replication
+            .as_ref()
+            .and_then(|matched| matched.get(&from.0));
         // Report only committed entries, because another leader may truncate the rest.
-        let committed = self.prover.published.revision().0;
+        let committed = self.read_leases.published.revision().0;
         Ok(Response::new(pb::RecallResponse {
             process: (self.enforcement.last_process(from)).map(|process| process.wire()),
             held: (held.copied().flatten()).map_or(0, |entry| entry.index.min(committed)),
@@ -361,7 +372,7 @@ impl PeerService for Peers {
             self.proposer.versions.forget(from);
         }
         match request.ended_in {
-            None => self.enforcement.hear(from, report),
+            None => self.enforcement.record_report(from, report),
             Some(term) if self.enforcement.end(from, report, term) => {}
             Some(term) => {
                 return Err(Status::unavailable(format!(
@@ -434,7 +445,7 @@ impl PeerService for Peers {
         self.proposer
             .may_forward(from)
             .map_err(|error| Status::permission_denied(error.to_string()))?;
-        let asked = Asked::read(request.get_ref()).ok_or_else(|| {
+        let asked = ChangeRequest::read(request.get_ref()).ok_or_else(|| {
             Status::invalid_argument(
                 "this build does not know the requested change: upgrade this node",
             )

@@ -54,7 +54,7 @@ pub(crate) async fn runs_elsewhere(
 
 /// Whether a peer has seen this node get further than the process `own` and its last log entry
 /// `last`, which means that the data directory is an outdated copy.
-pub(crate) async fn went_on_elsewhere(
+pub(crate) async fn has_run_elsewhere(
     peers: impl Iterator<Item = (NodeNumber, PeerRecord)>,
     dialer: &Dialer,
     node: NodeNumber,

@@ -12,7 +12,7 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::{
-    dismissal::{Dismissals, ObservedStream},
+    dismissal::{ObservedStream, RemovalReports},
     limits::{MAX_MESSAGE_BYTES, STREAM_WINDOW},
     tls::PeerIdentity,
     transport::Transport,
@@ -54,7 +54,7 @@ pub(crate) struct Dialer {
     identity: PeerIdentity,
     transport: Arc<dyn Transport>,
     open: Mutex<BTreeMap<(NodeNumber, Lane), (PeerRecord, PeerClient)>>,
-    dismissals: Dismissals,
+    removal_reports: RemovalReports,
 }
 
 impl Dialer {
@@ -63,18 +63,18 @@ impl Dialer {
             identity,
             transport,
             open: Mutex::new(BTreeMap::new()),
-            dismissals: Dismissals::default(),
+            removal_reports: RemovalReports::default(),
         }
     }
 
     /// The peers that ended this node's handshakes because it was removed.
-    pub(crate) const fn dismissals(&self) -> &Dismissals {
-        &self.dismissals
+    pub(crate) const fn removal_reports(&self) -> &RemovalReports {
+        &self.removal_reports
     }
 
     /// Drops the connection to `number` over `lane`. The next request opens another one, whose
     /// handshake shows whether this node was removed.
-    pub(crate) fn hang_up(&self, number: NodeNumber, lane: Lane) {
+    pub(crate) fn disconnect(&self, number: NodeNumber, lane: Lane) {
         self.open.lock().remove(&(number, lane));
     }
 
@@ -113,19 +113,20 @@ impl Dialer {
         let connector = TlsConnector::from(Arc::new(tls));
         let transport = self.transport.clone();
         let address: Arc<str> = Arc::from(record.peer_address.as_str());
-        let dismissals = self.dismissals.clone();
+        let removal_reports = self.removal_reports.clone();
         let dial = tower::service_fn(move |_: Uri| {
             let (connector, transport) = (connector.clone(), transport.clone());
             let (address, name) = (address.clone(), name.clone());
-            let dismissals = dismissals.clone();
+            let removal_reports = removal_reports.clone();
             async move {
                 let connection = transport.dial(&address).await?;
                 let connected = connector.connect(name, connection).await;
-                let stream = connected.inspect_err(|error| dismissals.observe(number, error))?;
+                let stream =
+                    connected.inspect_err(|error| removal_reports.observe(number, error))?;
                 std::io::Result::Ok(TokioIo::new(ObservedStream {
                     stream,
                     peer: number,
-                    dismissals,
+                    removal_reports,
                 }))
             }
         });

@@ -19,15 +19,15 @@ use tokio::{
 
 /// The peers that reported to this process that its node was removed.
 #[derive(Clone, Debug)]
-pub(crate) struct Dismissals(Arc<watch::Sender<BTreeSet<NodeNumber>>>);
+pub(crate) struct RemovalReports(Arc<watch::Sender<BTreeSet<NodeNumber>>>);
 
-impl Default for Dismissals {
+impl Default for RemovalReports {
     fn default() -> Self {
         Self(Arc::new(watch::Sender::new(BTreeSet::new())))
     }
 }
 
-impl Dismissals {
+impl RemovalReports {
     /// Returns a receiver that is notified when a peer reports this node's removal.
     pub(crate) fn subscribe(&self) -> watch::Receiver<BTreeSet<NodeNumber>> {
         self.0.subscribe()
@@ -35,7 +35,7 @@ impl Dismissals {
 
     /// Records `peer` if its connection ended with an error that reports the removal.
     pub(crate) fn observe(&self, peer: NodeNumber, error: &io::Error) {
-        if is_dismissal(error) {
+        if is_removal_alert(error) {
             self.0.send_modify(|by| {
                 by.insert(peer);
             });
@@ -43,7 +43,7 @@ impl Dismissals {
     }
 }
 
-fn is_dismissal(error: &io::Error) -> bool {
+fn is_removal_alert(error: &io::Error) -> bool {
     let inner = error.get_ref();
     let alert = inner.and_then(|inner| inner.downcast_ref::<rustls::Error>());
     matches!(
@@ -72,7 +72,7 @@ pub(crate) fn settles(
 pub(crate) struct ObservedStream<S> {
     pub(crate) stream: S,
     pub(crate) peer: NodeNumber,
-    pub(crate) dismissals: Dismissals,
+    pub(crate) removal_reports: RemovalReports,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for ObservedStream<S> {
@@ -83,7 +83,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ObservedStream<S> {
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         if let Poll::Ready(Err(error)) = &read {
-            self.dismissals.observe(self.peer, error);
+            self.removal_reports.observe(self.peer, error);
         }
         read
     }
@@ -134,10 +134,10 @@ mod tests {
     fn only_the_certificate_revoked_alert_signals_removal() {
         let ended = |alert| {
             let error = rustls::Error::AlertReceived(alert);
-            is_dismissal(&io::Error::new(io::ErrorKind::InvalidData, error))
+            is_removal_alert(&io::Error::new(io::ErrorKind::InvalidData, error))
         };
         assert!(ended(AlertDescription::CertificateRevoked));
         assert!(!ended(AlertDescription::AccessDenied), "for an unknown key");
-        assert!(!is_dismissal(&io::ErrorKind::ConnectionReset.into()));
+        assert!(!is_removal_alert(&io::ErrorKind::ConnectionReset.into()));
     }
 }

@@ -72,7 +72,7 @@ impl Introduction {
             // The peer no longer accepts this node. The next handshake shows whether this node was
             // removed.
             if status.code() == tonic::Code::PermissionDenied {
-                self.dialer.hang_up(number, Lane::Control);
+                self.dialer.disconnect(number, Lane::Control);
             }
         });
         let answer = answer.ok()?.into_inner();

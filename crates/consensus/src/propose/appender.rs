@@ -19,7 +19,7 @@ use crate::{
 
 /// The maximum batch size: as many commands as the [budget](crate::precedence::Budget) allows in
 /// flight.
-const MOST_TOGETHER: usize = 256;
+const MAX_BATCH: usize = 256;
 /// The longest that a command waits for the round before its own.
 const LONGEST_WAIT: Duration = Duration::from_millis(5);
 
@@ -44,10 +44,7 @@ impl Appender {
             queue,
         };
         let work = move |group| write(raft.clone(), group);
-        (
-            appender,
-            in_groups(commands, MOST_TOGETHER, LONGEST_WAIT, work),
-        )
+        (appender, in_groups(commands, MAX_BATCH, LONGEST_WAIT, work))
     }
 
     /// Appends a command, and returns its outcome. `guards` are kept for as long as the command is
@@ -55,13 +52,13 @@ impl Appender {
     pub(super) async fn append(
         &self,
         command: EncodedCommand,
-        goes_first: bool,
+        is_urgent: bool,
         guards: impl Send + 'static,
     ) -> Result<Outcome, AttemptError> {
         let (answer, answered) = oneshot::channel();
         let guards = Box::new(guards);
         let waiting = (command, Waiter { guards, answer });
-        if goes_first {
+        if is_urgent {
             tokio::spawn(write(self.raft.clone(), vec![waiting]));
         } else if self.queue.send(waiting).is_err() {
             return Err(ProposeError::Stopped.into());

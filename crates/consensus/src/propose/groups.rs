@@ -56,7 +56,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         drop(end);
-        let (second, _under_way) = begun.recv().await.unwrap();
+        let (second, _in_progress) = begun.recv().await.unwrap();
         assert_eq!(second, [2, 3, 4]);
         assert_eq!(begun.recv().await.unwrap().0, [5, 6, 7], "it is full");
     }

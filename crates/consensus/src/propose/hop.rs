@@ -13,7 +13,7 @@ use crate::{
     codec,
     outcome::{Outcome, ProposeError},
     peers::{dialer::Lane, limits::MAX_GROUPED_BYTES},
-    precedence::goes_first,
+    precedence::is_urgent,
     spans,
 };
 
@@ -34,7 +34,7 @@ impl Proposer {
             .book
             .record_of(leader)
             .ok_or_else(|| retry(format!("the address and key of node {leader} are unknown")))?;
-        let lane = if goes_first(&encoded.command, &encoded.meta.actor) {
+        let lane = if is_urgent(&encoded.command, &encoded.meta.actor) {
             Lane::Control
         } else {
             Lane::Changes

@@ -21,18 +21,18 @@ use request::{Encoded, was_refused_for_its_time};
 pub(crate) use appender::Appender;
 pub(crate) use forwarded::Forwarded;
 pub(crate) use forwarder::Forwarder;
-pub(crate) use times::Counted;
+pub(crate) use times::LeaderLogTime;
 
 use crate::{
     clock::{Clocks, Entropy},
     codec,
     command::EncodedCommand,
-    disk_room::DiskRoom,
+    disk_room::DiskMonitor,
     enforcement::EnforcementWaits,
     leadership::Leadership,
     outcome::{Outcome, Proposal, ProposeError},
     peers::{book::PeerBook, dialer::Dialer},
-    precedence::{Budget, goes_first},
+    precedence::{Budget, is_urgent},
     precheck::Precheck,
     published::Published,
     raft::Raft,
@@ -82,10 +82,10 @@ pub(crate) struct Proposer {
     pub(crate) budget: Budget,
     pub(crate) appender: Appender,
     pub(crate) forwarder: Forwarder,
-    pub(crate) room: Arc<DiskRoom>,
+    pub(crate) room: Arc<DiskMonitor>,
     pub(crate) versions: Arc<Versions>,
     /// Log time while this node leads.
-    pub(crate) counted: Counted,
+    pub(crate) counted: LeaderLogTime,
 }
 
 impl Proposer {
@@ -252,8 +252,8 @@ impl Proposer {
             return Ok(outcome);
         }
         let mut part = None;
-        let goes_first = goes_first(&encoded.command, &encoded.meta.actor);
-        if !goes_first {
+        let is_urgent = is_urgent(&encoded.command, &encoded.meta.actor);
+        if !is_urgent {
             let taking = self.budget.take(encoded.proposal.len());
             part = tokio::time::timeout(self.left(now, within), taking)
                 .await
@@ -269,7 +269,7 @@ impl Proposer {
         }
         let command = EncodedCommand(codec::encode_stamped(&encoded.proposal, &stamped.stamp));
         let awaiting = flags.awaited.then(|| self.awaited.begin());
-        let writing = (self.appender).append(command, goes_first, (in_flight, awaiting, part));
+        let writing = (self.appender).append(command, is_urgent, (in_flight, awaiting, part));
         let written = spans::within("commit", writing).await;
         if let Some(took) = self.clocks.boot().since(now) {
             metrics::histogram!("chancery_commit_seconds").record(took);

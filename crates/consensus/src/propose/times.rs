@@ -13,13 +13,13 @@ use crate::{skew::OwnClock, status::voters_of};
 
 /// How far the time of a new request id may be ahead of the cluster wall clock: half of what
 /// `apply` accepts.
-const MOST_AHEAD_MS: u64 = 30_000;
+const MAX_AHEAD_MS: u64 = 30_000;
 /// How many pauses a suspension or revocation waits for clock readings from a majority.
 const CLOCK_PAUSES: u32 = 20;
 
 /// Log time as a leader advances it, from the log time that it had applied when its term began.
 #[derive(Default)]
-pub(crate) struct Counted(Mutex<Option<CountStart>>);
+pub(crate) struct LeaderLogTime(Mutex<Option<CountStart>>);
 
 #[derive(Clone, Copy)]
 struct CountStart {
@@ -28,7 +28,7 @@ struct CountStart {
     at: BootTime,
 }
 
-impl Counted {
+impl LeaderLogTime {
     /// The current log time. `applied_ms` is the log time that this node has applied.
     fn read(&self, term: u64, applied_ms: u64, now: BootTime) -> u64 {
         let mut start = self.0.lock();
@@ -85,7 +85,7 @@ impl Proposer {
         if calendar_ms == 0 {
             return wall_ms;
         }
-        wall_ms.clamp(calendar_ms, calendar_ms.saturating_add(MOST_AHEAD_MS))
+        wall_ms.clamp(calendar_ms, calendar_ms.saturating_add(MAX_AHEAD_MS))
     }
 
     /// A new request id. The log accepts its time whatever this machine's clock shows.
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn log_time_advances_from_the_start_of_each_term_and_never_regresses() {
-        let counted = Counted::default();
+        let counted = LeaderLogTime::default();
         assert_eq!(counted.read(1, 5_000, at(10)), 5_000);
         assert_eq!(counted.read(1, 5_000, at(12)), 7_000);
         // The applied log time is a little behind the stamped one.

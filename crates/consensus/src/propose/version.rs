@@ -10,7 +10,7 @@ use crate::{outcome::Outcome, status::metrics_of, versions::common};
 
 /// How long to wait for a read lease that confirms that the cluster version is too low for a
 /// command.
-const PROOF_WAIT: Duration = Duration::from_secs(1);
+const LEASE_WAIT: Duration = Duration::from_secs(1);
 
 impl Proposer {
     /// The newest cluster version that every member knows, if it is at least `wanted`; otherwise a
@@ -23,7 +23,7 @@ impl Proposer {
             let node = NodeNumber(*number);
             let knows = match node == self.own {
                 true => Some(CLUSTER_VERSION),
-                false => self.precheck.prover().version_of(node),
+                false => self.precheck.read_leases().version_of(node),
             };
             (node, knows)
         });
@@ -61,7 +61,7 @@ impl Proposer {
             return None;
         }
         // The version may have been raised just now. Without a lease the answer stays the same.
-        let _ = self.precheck.prover().next_proof(PROOF_WAIT).await;
+        let _ = self.precheck.read_leases().next_proof(LEASE_WAIT).await;
         is_too_low().then(|| Outcome {
             revision: self.published.state.read().revision(),
             verdict: Err(Rejection::new(Reason::VersionTooLow, needed)),

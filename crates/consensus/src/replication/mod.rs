@@ -2,8 +2,8 @@
 //! its own.
 
 pub(crate) mod acceptances;
-mod conversation;
 pub(crate) mod network;
 pub(crate) mod receive_appends;
 pub(crate) mod receive_snapshot;
+mod reused_stream;
 mod send_snapshot;

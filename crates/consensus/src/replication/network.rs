@@ -25,7 +25,7 @@ use openraft::{
 use parking_lot::Mutex;
 use tonic::Status;
 
-use super::{acceptances::Acceptances, conversation::Conversation, send_snapshot};
+use super::{acceptances::Acceptances, reused_stream::ReusedStream, send_snapshot};
 use crate::{
     codec::{Undecodable, peer as codec},
     election_backoff::ElectionBackoff,
@@ -133,19 +133,19 @@ pub(crate) struct Network {
     pause: Duration,
     /// The stream of the last single append, kept for reuse. The mutex is never locked: it only
     /// makes this type `Sync`, as openraft requires.
-    conversation: Mutex<Option<Conversation>>,
+    conversation: Mutex<Option<ReusedStream>>,
 }
 
 impl Network {
     /// The peer's current record: openraft may have made this network before the peer's key was replaced.
-    fn present_record(&self) -> PeerRecord {
+    fn current_record(&self) -> PeerRecord {
         let known = self.book.record_of(self.target);
         known.unwrap_or_else(|| self.record.clone())
     }
 
     fn client(&self, lane: Lane) -> Rpc<PeerClient> {
         self.dialer
-            .client(self.target, &self.present_record(), lane)
+            .client(self.target, &self.current_record(), lane)
             .map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
@@ -249,7 +249,7 @@ impl Network {
         request: AppendEntriesRequest<Types>,
         option: &RPCOption,
     ) -> Rpc<StreamAppendResult<Types>> {
-        let record = self.present_record();
+        let record = self.current_record();
         // Take the stream out, so that it is dropped with this call unless the response arrives.
         let kept = self.conversation.get_mut().take();
         if let Some(mut conversation) = kept.filter(|kept| kept.record == record)
@@ -263,7 +263,7 @@ impl Network {
         // cost a second round trip, and openraft's heartbeat timeout allows only one.
         let _ = requests.unbounded_send(request);
         let answers = self.open(input, option).await?;
-        let mut conversation = Conversation {
+        let mut conversation = ReusedStream {
             record,
             requests,
             answers,

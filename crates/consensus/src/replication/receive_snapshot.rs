@@ -16,7 +16,7 @@ use tonic::Status;
 use super::send_snapshot::bytes_of;
 use crate::{
     codec::{AppliedRecord, peer as codec},
-    disk_work::on_a_thread,
+    disk_work::run_blocking,
     raft::{Raft, Snapshot, Types, Vote},
     state_machine::{Received, SnapshotSource, applied_of},
     transfers::{Transfer, Transfers},
@@ -192,7 +192,7 @@ async fn finish(
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Status> {
-    match on_a_thread(work).await {
+    match run_blocking(work).await {
         Ok(Ok(done)) => Ok(done),
         Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => Err(
             Status::invalid_argument(format!("the snapshot cannot be used: {error}")),

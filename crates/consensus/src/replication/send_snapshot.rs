@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
     codec::{Undecodable, decode_applied, peer as codec, raft::read_vote},
-    disk_work::on_a_thread,
+    disk_work::run_blocking,
     peers::dialer::PeerClient,
     raft::{Snapshot, Types, Vote},
     state_machine::{SnapshotSource, StateMachine, next_chunk},
@@ -85,7 +85,7 @@ pub(crate) async fn send(
                 .send_all(header, &image)
                 .or_else(|error| replace_unreadable_image(&machine, &image, &error))
         };
-        on_a_thread(read).await?
+        run_blocking(read).await?
     });
     let sent = Arc::new(AtomicU64::new(0));
     let counted = sent.clone();

@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 
 use crate::{
     clock::{Clocks as _, SystemClocks},
-    disk_work::on_a_thread,
+    disk_work::run_blocking,
     history::{self, HistoryBounds},
     published::Published,
     raft::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types},
@@ -174,7 +174,7 @@ fn length(entry: &Entry) -> usize {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    on_a_thread(work).await?
+    run_blocking(work).await?
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ use crate::{
 /// command removes ([`SWEPT_ROWS`], whose longest keys name an agent), the rows that it changes,
 /// its entry in the audit log, and the old entries that are removed for that. The largest change is
 /// the revocation of an epoch in which every node has as many signing keys as it can have.
-const MOST_BYTES: usize = 12 << 20;
+const MAX_BYTES: usize = 12 << 20;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 
@@ -244,7 +244,7 @@ fn the_removal_of_expired_rows_is_bounded() {
         written > SWEPT_ROWS * 2_048,
         "{written} bytes: the longest rows were removed"
     );
-    assert!(written <= MOST_BYTES, "{written} bytes");
+    assert!(written <= MAX_BYTES, "{written} bytes");
 }
 
 #[test]
@@ -263,7 +263,7 @@ fn the_revocation_of_a_whole_epoch_is_bounded() {
         .filter(|issuer| revoked(issuer))
         .count();
     assert_eq!(count, MAX_NODES * MAX_NODE_ISSUERS);
-    assert!(written <= MOST_BYTES, "{written} bytes");
+    assert!(written <= MAX_BYTES, "{written} bytes");
 }
 
 #[test]
@@ -339,7 +339,7 @@ fn the_largest_connection_and_its_budgets_are_bounded() {
             upstreams: (0..MAX_UPSTREAMS).map(upstream).collect(),
             mcp_path: format!("/{:0>255}", 0),
             error_format: "anthropic".into(),
-            key_variables: (0..8).map(|it| format!("V{it:0>59}_KEY")).collect(),
+            key_variables: (0..8).map(|index| format!("V{index:0>59}_KEY")).collect(),
             placeholder_prefix: "p".repeat(32),
             base_url_variable: format!("V{:0>59}_URL", 0),
             base_url_path: format!("/{:0>255}", 0),
@@ -413,8 +413,5 @@ fn check_budgets_are_bounded(world: &mut World, connection: &ConnectionName) {
     };
     let reports = (0..MAX_SLICE_REPORTS as u64).map(report).collect();
     let written = world.write(gateway, Command::LeaseBudgets(reports));
-    assert!(
-        (10 << 20..=MOST_BYTES).contains(&written),
-        "{written} bytes"
-    );
+    assert!((10 << 20..=MAX_BYTES).contains(&written), "{written} bytes");
 }

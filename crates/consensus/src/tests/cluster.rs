@@ -28,7 +28,7 @@ pub(super) const LINEAGE: Lineage = Lineage {
 };
 
 /// How long any step may take on a machine that is busy with other work.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Slower than the defaults, because a test machine has other work to do, too.
 pub(super) const TIMING: Timing = Timing {
@@ -160,7 +160,7 @@ impl Cluster {
         cluster.start(1).await;
         let bootstrap = cluster.bootstrap();
         let outcome = cluster.nodes[&1]
-            .bootstrap(bootstrap, cluster.request(), PATIENCE)
+            .bootstrap(bootstrap, cluster.request(), TIMEOUT)
             .await
             .unwrap();
         assert_eq!(outcome.verdict, Ok(Answer::Node(NodeNumber(1))));
@@ -274,7 +274,7 @@ impl Cluster {
         self.start(number).await;
         let leader = self.leader().await;
         self.nodes[&leader]
-            .change_membership(MembershipChange::Enrol(NodeNumber(number)), PATIENCE)
+            .change_membership(MembershipChange::Enrol(NodeNumber(number)), TIMEOUT)
             .await
             .unwrap();
         self.caught_up(number).await;
@@ -329,7 +329,7 @@ impl Cluster {
         eventually("promoted", async || {
             let leader = self.leader().await;
             self.nodes[&leader]
-                .change_membership(MembershipChange::Promote(NodeNumber(number)), PATIENCE)
+                .change_membership(MembershipChange::Promote(NodeNumber(number)), TIMEOUT)
                 .await
                 .is_ok()
         })
@@ -362,7 +362,7 @@ impl Cluster {
         let applied = self.nodes.values().map(|node| node.status().applied);
         let target = applied.max().unwrap();
         assert!(
-            self.nodes[&number].wait_revision(target, PATIENCE).await,
+            self.nodes[&number].wait_revision(target, TIMEOUT).await,
             "node {number} lags"
         );
     }
@@ -400,7 +400,7 @@ impl Cluster {
         let proposal = self.proposal(command);
         let node = &self.nodes[&number];
         loop {
-            match node.propose(proposal.clone(), PATIENCE).await {
+            match node.propose(proposal.clone(), TIMEOUT).await {
                 Err(ProposeError::Unknown(_)) => {}
                 known => return known,
             }
@@ -450,7 +450,7 @@ pub(super) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool)
         }
     };
     assert!(
-        tokio::time::timeout(PATIENCE, polling).await.is_ok(),
+        tokio::time::timeout(TIMEOUT, polling).await.is_ok(),
         "never: {what}"
     );
 }

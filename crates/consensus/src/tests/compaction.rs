@@ -14,7 +14,7 @@ use crate::{
 const SHORT: Compaction = Compaction {
     entries_per_snapshot: 20,
     entries_kept: 2,
-    entries_cut: 1,
+    min_entries_purged: 1,
     lag_for_snapshot: 10,
 };
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chancery_authority::{Answer, Command, Meta, OwnerRecord, Row, Stamp, Stamped};
 use chancery_credential::Revision;
 
-use super::cluster::{Cluster, PATIENCE, eventually};
+use super::cluster::{Cluster, TIMEOUT, eventually};
 use crate::{Clocks, Consensus, SystemClocks, codec, command::EncodedCommand};
 
 /// Enough entries for digests to be recorded in between.
@@ -41,14 +41,14 @@ async fn compare(cluster: &Cluster, leader: u64) {
     proposal.actor = chancery_authority::Actor::Node(node.node());
     proposal.evidence = chancery_authority::Evidence::Nothing;
     // A leader whose own state differs gives no answer.
-    if let Ok(outcome) = node.propose(proposal, PATIENCE).await {
+    if let Ok(outcome) = node.propose(proposal, TIMEOUT).await {
         assert_eq!(outcome.verdict, Ok(Answer::Nothing));
     }
 }
 
 async fn stops(cluster: &mut Cluster, number: u64) {
     let ended = cluster.nodes[&number].fatal();
-    let ended = tokio::time::timeout(PATIENCE, ended).await;
+    let ended = tokio::time::timeout(TIMEOUT, ended).await;
     assert!(
         ended.is_ok(),
         "node {number} goes on with a state of its own"

@@ -5,7 +5,7 @@ use std::time::Duration;
 use chancery_authority::{Command, Seat, SettingsChange};
 use chancery_credential::{KeyThumbprint, NodeNumber, PeerPublicKey};
 
-use super::cluster::{Cluster, PATIENCE, eventually, new_peer_key};
+use super::cluster::{Cluster, TIMEOUT, eventually, new_peer_key};
 use crate::{
     ChangeError, Clocks, Consensus, Departure, MembershipChange, Progress, ProposeError,
     SystemClocks,
@@ -31,7 +31,7 @@ async fn removed(through: &Consensus, number: u64, how: Departure) -> bool {
     let mut waited = false;
     loop {
         match through
-            .change_membership(removal(number, how), PATIENCE)
+            .change_membership(removal(number, how), TIMEOUT)
             .await
         {
             Ok(Progress::Done) => return waited,
@@ -76,7 +76,7 @@ async fn a_removed_leader_transfers_leadership_stops_serving_and_learns_of_its_r
     eventually("fresh", async || is_fresh(node)).await;
 
     let early = through
-        .change_membership(removal(leaving, Departure::Graceful), PATIENCE)
+        .change_membership(removal(leaving, Departure::Graceful), TIMEOUT)
         .await;
     assert!(
         matches!(&early, Err(ChangeError::Refused(why)) if why.contains("no admin")),
@@ -94,7 +94,7 @@ async fn a_removed_leader_transfers_leadership_stops_serving_and_learns_of_its_r
     let unsaid = tokio::time::timeout(Duration::from_millis(500), node.removed()).await;
     assert!(unsaid.is_err(), "{unsaid:?}");
     must(&cluster, other, final_removal(&cluster, leaving)).await;
-    let report = tokio::time::timeout(PATIENCE, node.removed()).await;
+    let report = tokio::time::timeout(TIMEOUT, node.removed()).await;
     assert_eq!(report.unwrap().node, NodeNumber(leaving));
     cluster.add_owner(other, "after").await;
     assert!(!cluster.knows_owner(leaving, "after"));
@@ -106,7 +106,7 @@ async fn a_node_removed_as_lost_does_not_disrupt_the_cluster_when_it_returns() {
     let mut cluster = Cluster::of_three().await;
     let lost = 3;
     let answers = cluster.nodes[&1]
-        .may_change_membership(removal(lost, Departure::Lost), PATIENCE)
+        .may_change_membership(removal(lost, Departure::Lost), TIMEOUT)
         .await;
     assert!(
         matches!(&answers, Err(ChangeError::Refused(why)) if why.contains("not lost")),
@@ -115,12 +115,12 @@ async fn a_node_removed_as_lost_does_not_disrupt_the_cluster_when_it_returns() {
     cluster.stop(lost).await;
     eventually("it is silent", async || {
         let through = &cluster.nodes[&1];
-        let may = through.may_change_membership(removal(lost, Departure::Lost), PATIENCE);
+        let may = through.may_change_membership(removal(lost, Departure::Lost), TIMEOUT);
         may.await == Ok(Progress::Possible(NodeNumber(lost)))
     })
     .await;
     let last = cluster.nodes[&1]
-        .may_change_membership(removal(2, Departure::Graceful), PATIENCE)
+        .may_change_membership(removal(2, Departure::Graceful), TIMEOUT)
         .await;
     let Err(ChangeError::Refused(why)) = last else {
         panic!("{last:?}");
@@ -143,7 +143,7 @@ async fn a_node_removed_as_lost_does_not_disrupt_the_cluster_when_it_returns() {
 
     // The node does not know of its removal, and would stand for election.
     cluster.start(lost).await;
-    let report = tokio::time::timeout(PATIENCE, cluster.nodes[&lost].removed()).await;
+    let report = tokio::time::timeout(TIMEOUT, cluster.nodes[&lost].removed()).await;
     let report = report.unwrap();
     assert_eq!(report.by, [NodeNumber(1), NodeNumber(2)], "one could lie");
     assert!(!is_fresh(&cluster.nodes[&lost]));
@@ -160,7 +160,7 @@ async fn a_revoked_node_comes_back_with_another_key() {
     let enrol = MembershipChange::Enrol(NodeNumber(3));
     for _ in 0..2 {
         let enrolled = cluster.nodes[&through]
-            .change_membership(enrol, PATIENCE)
+            .change_membership(enrol, TIMEOUT)
             .await;
         assert_eq!(enrolled, Ok(Progress::Done));
     }
@@ -195,13 +195,13 @@ async fn a_node_with_a_replaced_key_is_refused() {
 
     let stolen = &cluster.nodes[&3];
     let command = cluster.proposal(super::cluster::owner("stolen"));
-    let answer = stolen.propose(command, PATIENCE).await;
+    let answer = stolen.propose(command, TIMEOUT).await;
     assert!(
         matches!(answer, Err(ProposeError::Refused(_))),
         "{answer:?}"
     );
     let promote = MembershipChange::Promote(NodeNumber(2));
-    let asked = stolen.change_membership(promote, PATIENCE).await;
+    let asked = stolen.change_membership(promote, TIMEOUT).await;
     assert!(asked.is_err(), "{asked:?}");
     eventually("no proof", async || !is_fresh(stolen)).await;
     cluster.caught_up(through).await;
@@ -217,7 +217,7 @@ async fn leadership_transfers_to_the_requested_node_and_a_demoted_leader_keeps_r
         let through = &cluster.nodes[&other_than(to)];
         eventually("handed over", async || {
             cluster.seat(to, Seat::Leader).await;
-            through.change_membership(asked, PATIENCE).await == Ok(Progress::Done)
+            through.change_membership(asked, TIMEOUT).await == Ok(Progress::Done)
                 && through.status().leader == Some(NodeNumber(to))
         })
         .await;
@@ -227,7 +227,7 @@ async fn leadership_transfers_to_the_requested_node_and_a_demoted_leader_keeps_r
     cluster.seat(leader, Seat::Learner).await;
     let demote = MembershipChange::Demote(NodeNumber(leader));
     eventually("demoted", async || {
-        other.change_membership(demote, PATIENCE).await == Ok(Progress::Done)
+        other.change_membership(demote, TIMEOUT).await == Ok(Progress::Done)
     })
     .await;
     eventually("a learner", async || {
@@ -268,7 +268,7 @@ async fn a_new_leader_waits_for_leases_granted_before_the_duration_was_lowered()
     eventually("it waits", async || {
         let change = removal(leaving, Departure::Graceful);
         let asked = cluster.nodes[&leader]
-            .change_membership(change, PATIENCE)
+            .change_membership(change, TIMEOUT)
             .await;
         first = asked.ok();
         first.is_some()
@@ -294,7 +294,7 @@ async fn two_concurrent_removals_both_complete() {
         let mut waited_for_the_other = false;
         loop {
             let node = &cluster.nodes[&through];
-            match node.change_membership(change, PATIENCE).await {
+            match node.change_membership(change, TIMEOUT).await {
                 Ok(Progress::Done) => break,
                 Ok(Progress::Waits(wait)) => tokio::time::sleep(wait).await,
                 Err(ChangeError::Refused(why))

@@ -6,7 +6,7 @@ use chancery_authority::{Command, SettingsChange};
 use chancery_credential::{NodeNumber, Revision};
 
 use super::{
-    cluster::{Cluster, PATIENCE, eventually, owner},
+    cluster::{Cluster, TIMEOUT, eventually, owner},
     freshness::tick,
 };
 use crate::{
@@ -19,7 +19,7 @@ const LONG: Duration = Duration::from_secs(3600);
 
 async fn enforced(cluster: &Cluster, asked_of: u64, revision: Revision) -> Enforcement {
     let enforcement = cluster.nodes[&asked_of].enforcement(revision, Wait::Nodes, LONG);
-    let enforcement = tokio::time::timeout(PATIENCE, enforcement).await.unwrap();
+    let enforcement = tokio::time::timeout(TIMEOUT, enforcement).await.unwrap();
     assert_eq!(
         enforcement.state,
         EnforcementState::Enforced,
@@ -55,14 +55,14 @@ async fn settled(cluster: &Cluster) {
 }
 
 /// Makes nodes request no more read leases during the test, and lets no lease expire.
-async fn no_more_proofs(cluster: &Cluster) {
+async fn stop_lease_renewals(cluster: &Cluster) {
     let outcome = cluster.command(1, tick(600_000)).await.unwrap();
     outcome.verdict.unwrap();
     for number in [1, 2, 3] {
-        let current_tick = &cluster.nodes[&number].inner.prover.current_tick;
+        let current_tick = &cluster.nodes[&number].inner.read_leases.current_tick;
         let mut current_tick = current_tick.subscribe();
         let long = current_tick.wait_for(|tick| *tick == Duration::from_millis(600_000));
-        tokio::time::timeout(PATIENCE, long).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, long).await.unwrap().unwrap();
     }
 }
 
@@ -79,7 +79,7 @@ async fn any_node_reports_enforcement_only_after_all_nodes_applied_the_change() 
         let mut proposal = cluster.proposal(owner(&name));
         proposal.awaited = true;
         let node = &cluster.nodes[&through];
-        let outcome = node.propose(proposal, PATIENCE).await.unwrap();
+        let outcome = node.propose(proposal, TIMEOUT).await.unwrap();
         let enforcement = enforced(&cluster, through, outcome.revision).await;
         assert_eq!(enforcement.waited_out, []);
         for number in [1, 2, 3] {
@@ -226,7 +226,7 @@ async fn an_uncommitted_revision_is_never_reported_as_enforced() {
 async fn followers_report_awaited_changes_without_waiting_for_a_lease_renewal() {
     let cluster = Cluster::of_three().await;
     settled(&cluster).await;
-    no_more_proofs(&cluster).await;
+    stop_lease_renewals(&cluster).await;
     let through = another_than(cluster.leader().await);
     let revision = cluster.add_owner(through, "said-at-once").await;
     let enforcement = enforced(&cluster, through, revision).await;
@@ -253,15 +253,15 @@ async fn reports_sent_with_a_stolen_key_do_not_lock_out_the_rekeyed_node() {
         gateways: None,
     };
     for node in cluster.nodes.values() {
-        let enforcement = &node.inner.prover.enforcement;
-        enforcement.hear(NodeNumber(robbed), later_than_any);
+        let enforcement = &node.inner.read_leases.enforcement;
+        enforcement.record_report(NodeNumber(robbed), later_than_any);
     }
     eventually("it is kept out", async || !serves(&cluster, robbed)).await;
 
     cluster.replace_key(leader, robbed).await;
     let enrol = MembershipChange::Enrol(NodeNumber(robbed));
     eventually("it is enrolled", async || {
-        let enrolled = cluster.nodes[&leader].change_membership(enrol, PATIENCE);
+        let enrolled = cluster.nodes[&leader].change_membership(enrol, TIMEOUT);
         enrolled.await.is_ok()
     })
     .await;
@@ -275,7 +275,7 @@ async fn reports_sent_with_a_stolen_key_do_not_lock_out_the_rekeyed_node() {
 async fn a_leader_starts_its_ledger_before_the_first_lease_request() {
     let cluster = Cluster::of_three().await;
     settled(&cluster).await;
-    no_more_proofs(&cluster).await;
+    stop_lease_renewals(&cluster).await;
     let next = another_than(cluster.leader().await);
     eventually("another leads", async || {
         let leader = cluster.leader().await;
@@ -286,7 +286,7 @@ async fn a_leader_starts_its_ledger_before_the_first_lease_request() {
     .await;
     let node = &cluster.nodes[&next];
     eventually("its table has begun", async || {
-        let table = node.inner.prover.enforcement.ledger.lock();
+        let table = node.inner.read_leases.enforcement.ledger.lock();
         table.is_of(node.status().term)
     })
     .await;

@@ -2,7 +2,7 @@
 
 use chancery_credential::NodeNumber;
 
-use super::cluster::{Cluster, PATIENCE, eventually, owner};
+use super::cluster::{Cluster, TIMEOUT, eventually, owner};
 use crate::{Consensus, StartError, peers::tls::PeerIdentity};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,7 +63,7 @@ async fn a_whole_cluster_starts_again_from_its_disks() {
     for number in [1, 2, 3] {
         assert!(
             cluster.nodes[&number]
-                .wait_revision(revision, PATIENCE)
+                .wait_revision(revision, TIMEOUT)
                 .await
         );
         assert!(cluster.knows_owner(number, "kept"));

@@ -7,7 +7,7 @@ use chancery_revocation::{BootTime, View};
 use chancery_authority::{Command, SettingsChange};
 
 use super::{
-    cluster::{Cluster, PATIENCE, eventually, owner},
+    cluster::{Cluster, TIMEOUT, eventually, owner},
     switchboard::Direction,
 };
 use crate::{Clocks, SystemClocks};
@@ -58,7 +58,7 @@ async fn a_leader_without_a_quorum_gets_no_read_lease() {
     let cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let node = cluster.nodes[&leader].clone();
-    node.prove_now(PATIENCE).await.unwrap();
+    node.prove_now(TIMEOUT).await.unwrap();
     cluster.board.isolate(leader);
     eventually("stale", async || !is_fresh(node.view())).await;
     let proof = node.prove_now(Duration::from_millis(500)).await;
@@ -87,7 +87,7 @@ async fn delayed_responses_do_not_confirm_a_deposed_leader() {
     // The leader's requests reach both followers, and no answer comes back.
     let last = node.status().last_log;
     let (proposer, proposal) = (node.clone(), cluster.proposal(owner("before")));
-    let asking = tokio::spawn(async move { proposer.propose(proposal, PATIENCE).await });
+    let asking = tokio::spawn(async move { proposer.propose(proposal, TIMEOUT).await });
     for follower in [one, other] {
         let follower_has_it = async || cluster.nodes[&follower].status().last_log > last;
         eventually("it has the entry", follower_has_it).await;
@@ -116,7 +116,7 @@ async fn delayed_responses_do_not_confirm_a_deposed_leader() {
     board.release(leader, other, Direction::Backward);
     for _ in 0..20 {
         let _ = node.prove_now(Duration::from_millis(25)).await;
-        let leadership = &node.inner.prover.leadership;
+        let leadership = &node.inner.read_leases.leadership;
         let (heartbeat_wait, limit) = (Duration::from_millis(15), Duration::from_millis(5));
         let read_index = leadership.read_index_by_heartbeat(heartbeat_wait, limit);
         if read_index.await.is_ok() {
@@ -138,7 +138,7 @@ async fn a_requested_lease_starts_after_the_request() {
     for number in [1, 2, 3] {
         let node = &cluster.nodes[&number];
         let before = SystemClocks.boot();
-        let askers = (0..8).map(|_| node.prove_now(PATIENCE));
+        let askers = (0..8).map(|_| node.prove_now(TIMEOUT));
         for answer in futures::future::join_all(askers).await {
             answer.unwrap();
         }
@@ -156,7 +156,7 @@ async fn a_node_with_a_new_lease_sees_all_acknowledged_writes() {
         let name = format!("owner-{round}");
         cluster.add_owner(1, &name).await;
         for number in [2, 3] {
-            cluster.nodes[&number].prove_now(PATIENCE).await.unwrap();
+            cluster.nodes[&number].prove_now(TIMEOUT).await.unwrap();
             assert!(
                 cluster.knows_owner(number, &name),
                 "node {number}, round {round}"
@@ -183,16 +183,16 @@ pub(super) fn tick(tick_ms: u64) -> Command {
 async fn a_shortened_renewal_interval_takes_effect_immediately() {
     let cluster = Cluster::bootstrapped().await;
     let node = &cluster.nodes[&1];
-    let proved = &node.inner.prover.proved;
+    let proved = &node.inner.read_leases.proved;
     let set = async |tick_ms| {
         let outcome = cluster.command(1, tick(tick_ms)).await.unwrap();
         outcome.verdict.unwrap();
     };
     set(600_000).await;
-    let mut current_tick = node.inner.prover.current_tick.subscribe();
+    let mut current_tick = node.inner.read_leases.current_tick.subscribe();
     let long = current_tick.wait_for(|tick| *tick == Duration::from_millis(600_000));
-    tokio::time::timeout(PATIENCE, long).await.unwrap().unwrap();
-    let waited = node.next_proof(PATIENCE).await;
+    tokio::time::timeout(TIMEOUT, long).await.unwrap().unwrap();
+    let waited = node.next_proof(TIMEOUT).await;
     assert!(
         waited.is_ok(),
         "a caller that waits for a proof does not wait for a long tick"
@@ -201,7 +201,7 @@ async fn a_shortened_renewal_interval_takes_effect_immediately() {
     set(50).await;
     let mut proofs = proved.subscribe();
     let next = proofs.wait_for(|at| *at > asleep);
-    let woken = tokio::time::timeout(PATIENCE, next).await.is_ok();
+    let woken = tokio::time::timeout(TIMEOUT, next).await.is_ok();
     assert!(woken, "at once, and not when the long one is over");
     cluster.end().await;
 }

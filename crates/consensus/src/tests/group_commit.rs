@@ -6,7 +6,7 @@ use chancery_authority::{Answer, CLUSTER_VERSION, Command};
 use futures::future::join_all;
 
 use super::{
-    cluster::{Cluster, PATIENCE, eventually, owner},
+    cluster::{Cluster, TIMEOUT, eventually, owner},
     switchboard::Direction,
 };
 use crate::ProposeError;
@@ -30,7 +30,7 @@ async fn proposals_that_are_made_at_once_share_their_syncs() {
     let before = written();
     let proposals = (0..AT_ONCE).map(|number| {
         let proposal = cluster.proposal(owner(&format!("together-{number}")));
-        node.propose(proposal, PATIENCE)
+        node.propose(proposal, TIMEOUT)
     });
     for outcome in join_all(proposals).await {
         assert!(outcome.unwrap().verdict.is_ok());
@@ -67,7 +67,7 @@ async fn each_command_of_a_forwarded_group_gets_its_own_outcome() {
             _ => format!("new-{number}"),
         })
         .collect();
-    let propose = |name| cluster.nodes[&2].propose(cluster.proposal(owner(name)), PATIENCE);
+    let propose = |name| cluster.nodes[&2].propose(cluster.proposal(owner(name)), TIMEOUT);
     let outcomes = join_all(names.iter().map(String::as_str).map(propose)).await;
     for (name, outcome) in names.iter().zip(outcomes) {
         let outcome = outcome.unwrap();

@@ -3,7 +3,7 @@
 use chancery_authority::{Answer, Reason};
 use chancery_credential::NodeNumber;
 
-use super::cluster::{Cluster, PATIENCE, eventually, owner};
+use super::cluster::{Cluster, TIMEOUT, eventually, owner};
 use crate::{BootstrapError, ChangeError, MembershipChange, Progress, Step};
 
 fn enrol(number: u64) -> MembershipChange {
@@ -37,11 +37,11 @@ async fn a_cluster_grows_from_one_node_to_three_voters() {
     // The same changes have no further effect.
     let leader = cluster.leader().await;
     cluster.nodes[&leader]
-        .change_membership(enrol(2), PATIENCE)
+        .change_membership(enrol(2), TIMEOUT)
         .await
         .unwrap();
     cluster.nodes[&leader]
-        .change_membership(promote(2), PATIENCE)
+        .change_membership(promote(2), TIMEOUT)
         .await
         .unwrap();
     cluster.end().await;
@@ -51,7 +51,7 @@ async fn a_cluster_grows_from_one_node_to_three_voters() {
 async fn a_cluster_is_created_once() {
     let cluster = Cluster::bootstrapped().await;
     let again = cluster.nodes[&1]
-        .bootstrap(cluster.bootstrap(), cluster.request(), PATIENCE)
+        .bootstrap(cluster.bootstrap(), cluster.request(), TIMEOUT)
         .await;
     let rejection = again.unwrap().verdict.unwrap_err();
     assert_eq!(rejection.reason(), Reason::AlreadyBootstrapped);
@@ -59,7 +59,7 @@ async fn a_cluster_is_created_once() {
     let mut other = cluster.bootstrap();
     other.lineage.random += 1;
     let refused = cluster.nodes[&1]
-        .bootstrap(other, cluster.request(), PATIENCE)
+        .bootstrap(other, cluster.request(), TIMEOUT)
         .await;
     assert!(
         matches!(refused, Err(BootstrapError::NotHere(_))),
@@ -102,18 +102,18 @@ async fn a_request_that_is_sent_twice_is_carried_out_once() {
     let cluster = Cluster::of_three().await;
     let proposal = cluster.proposal(owner("treasury"));
     let first = cluster.nodes[&2]
-        .propose(proposal.clone(), PATIENCE)
+        .propose(proposal.clone(), TIMEOUT)
         .await
         .unwrap();
     let again = cluster.nodes[&3]
-        .propose(proposal.clone(), PATIENCE)
+        .propose(proposal.clone(), TIMEOUT)
         .await
         .unwrap();
     assert_eq!(first, again, "the outcome of the first time");
 
     let mut other = proposal;
     other.command = owner("another");
-    let refused = cluster.nodes[&1].propose(other, PATIENCE).await.unwrap();
+    let refused = cluster.nodes[&1].propose(other, TIMEOUT).await.unwrap();
     assert_eq!(refused.verdict.unwrap_err().reason(), Reason::RequestReused);
     cluster.end().await;
 }
@@ -126,18 +126,18 @@ async fn only_admitted_learners_that_caught_up_become_voters() {
         other => panic!("{other:?}"),
     };
     let node = cluster.nodes[&1].clone();
-    let why = refused(node.change_membership(enrol(9), PATIENCE).await);
+    let why = refused(node.change_membership(enrol(9), TIMEOUT).await);
     assert!(why.contains("has not been added"), "{why}");
 
     cluster.install_machine(2).await;
     cluster.admit(2).await;
-    let why = refused(node.change_membership(promote(2), PATIENCE).await);
+    let why = refused(node.change_membership(promote(2), TIMEOUT).await);
     assert!(why.contains("not a member"), "{why}");
 
     // Its process does not run yet, so it cannot have caught up.
-    node.change_membership(enrol(2), PATIENCE).await.unwrap();
+    node.change_membership(enrol(2), TIMEOUT).await.unwrap();
     assert_eq!(node.status().members.len(), 2);
-    let why = refused(node.change_membership(promote(2), PATIENCE).await);
+    let why = refused(node.change_membership(promote(2), TIMEOUT).await);
     assert!(why.contains("not heard from"), "{why}");
 
     cluster.start(2).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use chancery_authority::{Actor, Command, Meta, Stamp, Stamped};
 use chancery_credential::{NodeNumber, Revision, Subject};
 
-use super::cluster::{Cluster, PATIENCE, owner};
+use super::cluster::{Cluster, TIMEOUT, owner};
 use crate::{
     Clocks as _, Compaction, HistoryBounds, HistoryEntry, HistoryQuery, Proposal, SystemClocks,
     codec::{command_digest, samples::encoded},
@@ -55,7 +55,7 @@ async fn append(cluster: &Cluster, via: u64, proposal: Proposal) {
     let written = raft.client_write(entry).await.unwrap();
     let applied = Revision(written.log_id.index);
     for node in cluster.nodes.values() {
-        assert!(node.wait_revision(applied, PATIENCE).await);
+        assert!(node.wait_revision(applied, TIMEOUT).await);
     }
 }
 
@@ -159,8 +159,8 @@ async fn entries_show_the_actor_the_command_and_its_outcome() {
 async fn a_retried_request_is_marked_as_a_duplicate() {
     let cluster = Cluster::bootstrapped().await;
     let proposal = cluster.proposal(owner("alice"));
-    let first = cluster.nodes[&1].propose(proposal.clone(), PATIENCE).await;
-    let again = cluster.nodes[&1].propose(proposal.clone(), PATIENCE).await;
+    let first = cluster.nodes[&1].propose(proposal.clone(), TIMEOUT).await;
+    let again = cluster.nodes[&1].propose(proposal.clone(), TIMEOUT).await;
     assert_eq!(first, again);
     assert_eq!(entries_of(&cluster, 1, about("owner:alice")).await.len(), 1);
     append(&cluster, 1, proposal).await;
@@ -176,7 +176,7 @@ async fn a_node_that_joins_by_snapshot_receives_the_audit_log() {
     let mut cluster = Cluster::with_compaction(Compaction {
         entries_per_snapshot: 50,
         entries_kept: 5,
-        entries_cut: 1,
+        min_entries_purged: 1,
         lag_for_snapshot: 10,
     })
     .await;
@@ -310,7 +310,7 @@ async fn entries_past_the_retention_age_are_removed() {
     cluster.start(1).await;
     let mut late = cluster.proposal(owner("late"));
     late.request.time_ms += 3_600_000;
-    let outcome = cluster.nodes[&1].propose(late, PATIENCE).await.unwrap();
+    let outcome = cluster.nodes[&1].propose(late, TIMEOUT).await.unwrap();
     assert!(outcome.verdict.is_ok());
     assert_eq!(entries_of(&cluster, 1, about("owner:early")).await, []);
     assert_eq!(entries_of(&cluster, 1, about("owner:late")).await.len(), 1);

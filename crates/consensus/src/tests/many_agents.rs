@@ -103,7 +103,7 @@ async fn the_progress_of_a_joining_node_is_reported() {
     let compaction = Compaction {
         entries_per_snapshot: 20,
         entries_kept: 2,
-        entries_cut: 1,
+        min_entries_purged: 1,
         lag_for_snapshot: 10,
     };
     let (mut cluster, _) = start_with(AGENTS, compaction).await;
@@ -119,7 +119,7 @@ async fn the_progress_of_a_joining_node_is_reported() {
     cluster.start(2).await;
     let (leader, joining) = (&cluster.nodes[&1], &cluster.nodes[&2]);
     let mut seen: (Vec<SnapshotProgress>, Vec<SnapshotProgress>) = Default::default();
-    let within = super::cluster::PATIENCE;
+    let within = super::cluster::TIMEOUT;
     leader
         .change_membership(MembershipChange::Enrol(joining.node()), within)
         .await

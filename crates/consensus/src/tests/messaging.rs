@@ -8,7 +8,7 @@ use chancery_wire::peer as pb;
 use tonic::{Code, Status};
 
 use super::{
-    cluster::{Cluster, PATIENCE, new_peer_key},
+    cluster::{Cluster, TIMEOUT, new_peer_key},
     strangers::{connect, refusal},
 };
 use crate::{PeerContext, PeerHandler, PeerHandlers, PeerIdentity, SendError};
@@ -46,7 +46,7 @@ async fn two_nodes() -> Cluster {
     let mut cluster = Cluster::bootstrapped().await;
     cluster.handlers = || PeerHandlers::default().with(Arc::new(Echo));
     cluster.join(2).await;
-    cluster.nodes[&2].prove_now(PATIENCE).await.unwrap();
+    cluster.nodes[&2].prove_now(TIMEOUT).await.unwrap();
     cluster
 }
 
@@ -60,7 +60,7 @@ fn status<T: std::fmt::Debug>(result: Result<T, SendError>) -> Status {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handler_gets_the_sender_and_its_response_or_error_is_returned() {
     let cluster = two_nodes().await;
-    let send = || cluster.nodes[&1].send(NodeNumber(2), Message::default(), PATIENCE);
+    let send = || cluster.nodes[&1].send(NodeNumber(2), Message::default(), TIMEOUT);
     assert_eq!(send().await.unwrap().list.unwrap().compressed, "1 to 2");
 
     cluster.nodes[&2].give_back().await;
@@ -74,7 +74,7 @@ async fn a_handler_gets_the_sender_and_its_response_or_error_is_returned() {
 async fn a_kind_without_a_handler_is_unimplemented() {
     let cluster = two_nodes().await;
     let other_kind = pb::RedeemRequest::default();
-    let sent = cluster.nodes[&1].send(NodeNumber(2), other_kind, PATIENCE);
+    let sent = cluster.nodes[&1].send(NodeNumber(2), other_kind, TIMEOUT);
     assert_eq!(status(sent.await).code(), Code::Unimplemented);
     cluster.end().await;
 }
@@ -82,7 +82,7 @@ async fn a_kind_without_a_handler_is_unimplemented() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_sent_to_a_node_that_is_not_a_member() {
     let cluster = Cluster::bootstrapped().await;
-    let sent = cluster.nodes[&1].send(NodeNumber(9), Message::default(), PATIENCE);
+    let sent = cluster.nodes[&1].send(NodeNumber(9), Message::default(), TIMEOUT);
     assert_eq!(
         sent.await.unwrap_err().to_string(),
         "the node is not a member of the cluster"
@@ -98,7 +98,7 @@ async fn a_handler_that_hangs_costs_the_sender_only_its_timeout() {
         ..Message::default()
     };
     let sent = cluster.nodes[&1].send(NodeNumber(2), message, Duration::from_millis(100));
-    match tokio::time::timeout(PATIENCE, sent).await.unwrap() {
+    match tokio::time::timeout(TIMEOUT, sent).await.unwrap() {
         Err(SendError::Timeout) => {}
         // gRPC enforces the same deadline, and may be first.
         other => assert_eq!(status(other).code(), Code::Cancelled),

@@ -6,7 +6,7 @@ use chancery_authority::{AgentSpec, Answer, Command, Reason};
 use chancery_credential::{KeyThumbprint, NodeNumber, Subject};
 use futures::future::join_all;
 
-use super::cluster::{Cluster, PATIENCE, eventually, owner};
+use super::cluster::{Cluster, TIMEOUT, eventually, owner};
 use crate::{Outcome, Proposal, ProposeError};
 
 fn agent(name: &str) -> chancery_credential::SpiffeId {
@@ -22,7 +22,7 @@ fn register(name: &str) -> Command {
 impl Cluster {
     async fn propose(&self, number: u64, proposal: &Proposal) -> Outcome {
         let node = &self.nodes[&number];
-        node.propose(proposal.clone(), PATIENCE).await.unwrap()
+        node.propose(proposal.clone(), TIMEOUT).await.unwrap()
     }
 
     /// The reason why a command through `number` is rejected.
@@ -195,7 +195,7 @@ async fn a_partitioned_leader_does_not_reject_commands_from_stale_state() {
 
     cluster.board.heal();
     eventually("the request is carried out", async || {
-        let sent = cluster.nodes[&survivor].propose(removal.clone(), PATIENCE);
+        let sent = cluster.nodes[&survivor].propose(removal.clone(), TIMEOUT);
         match sent.await {
             Ok(outcome) => {
                 assert_eq!(outcome.verdict, Ok(Answer::Nothing));

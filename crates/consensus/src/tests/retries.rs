@@ -7,7 +7,7 @@ use chancery_authority::{Command, Reason};
 use chancery_credential::Subject;
 use tokio::task::JoinHandle;
 
-use super::cluster::{Cluster, PATIENCE, eventually};
+use super::cluster::{Cluster, TIMEOUT, eventually};
 use crate::{Clocks, Consensus, Outcome, Proposal, ProposeError, SystemClocks};
 
 fn subject(name: &str) -> Subject {
@@ -23,9 +23,9 @@ fn resume(name: &str) -> Command {
 }
 
 /// Sends a request through a node until its outcome is known, as a client does.
-async fn insist(node: &Consensus, proposal: &Proposal) -> Outcome {
+async fn propose_until_known(node: &Consensus, proposal: &Proposal) -> Outcome {
     loop {
-        match node.propose(proposal.clone(), PATIENCE).await {
+        match node.propose(proposal.clone(), TIMEOUT).await {
             Ok(outcome) => return outcome,
             Err(ProposeError::Unknown(_)) => {}
             Err(error) => panic!("{error}"),
@@ -34,15 +34,15 @@ async fn insist(node: &Consensus, proposal: &Proposal) -> Outcome {
 }
 
 impl Cluster {
-    async fn insist(&self, number: u64, proposal: &Proposal) -> Outcome {
-        insist(&self.nodes[&number], proposal).await
+    async fn propose_until_known(&self, number: u64, proposal: &Proposal) -> Outcome {
+        propose_until_known(&self.nodes[&number], proposal).await
     }
 
     /// Sends a request through node `number` on a separate task, and retries until its outcome is
     /// known.
     fn send(&self, number: u64, proposal: &Proposal) -> JoinHandle<Outcome> {
         let (node, proposal) = (self.nodes[&number].clone(), proposal.clone());
-        tokio::spawn(async move { insist(&node, &proposal).await })
+        tokio::spawn(async move { propose_until_known(&node, &proposal).await })
     }
 
     /// A node that does not lead.
@@ -99,7 +99,7 @@ async fn a_resume_that_was_held_up_does_not_undo_a_later_suspension() {
 
     // The client gets no answer and tries another node. Then the owner is suspended again.
     let leader = cluster.leader_among(cut_off).await;
-    let first = cluster.insist(leader, &request).await;
+    let first = cluster.propose_until_known(leader, &request).await;
     assert!(first.verdict.is_ok());
     let suspended = cluster.command(leader, suspend("payments")).await.unwrap();
     assert!(suspended.revision > first.revision);
@@ -131,7 +131,11 @@ async fn a_resume_that_was_held_up_for_too_long_is_refused() {
     let leader = cluster.leader_among(cut_off).await;
     let mut suspension = cluster.proposal(suspend("payments"));
     suspension.request.time_ms += LATE_MS;
-    cluster.insist(leader, &suspension).await.verdict.unwrap();
+    cluster
+        .propose_until_known(leader, &suspension)
+        .await
+        .verdict
+        .unwrap();
 
     cluster.board.heal();
     let late = held_up.await.unwrap();
@@ -190,8 +194,12 @@ async fn play(cluster: &Cluster, script: Script, name: &str) {
     let mut answers = Vec::new();
     let mut held_up = None;
     match script.first {
-        First::LostAtTheLeader => drop(cluster.insist(cluster.leader().await, &request).await),
-        First::LostOnTheWay => drop(cluster.insist(follower, &request).await),
+        First::LostAtTheLeader => drop(
+            cluster
+                .propose_until_known(cluster.leader().await, &request)
+                .await,
+        ),
+        First::LostOnTheWay => drop(cluster.propose_until_known(follower, &request).await),
         First::HeldUp => {
             cluster.board.isolate(follower);
             held_up = Some(cluster.send(follower, &request));
@@ -203,7 +211,7 @@ async fn play(cluster: &Cluster, script: Script, name: &str) {
     }
     if script.retried {
         let other = cluster.leader_among(follower).await;
-        answers.push(cluster.insist(other, &request).await);
+        answers.push(cluster.propose_until_known(other, &request).await);
     }
     let leader = cluster.leader_among(follower).await;
     // A request of the same millisecond does not count as later.
@@ -220,7 +228,7 @@ async fn play(cluster: &Cluster, script: Script, name: &str) {
         answers.push(held_up.await.unwrap());
     }
     for number in [1, 2, 3] {
-        answers.push(cluster.insist(number, &request).await);
+        answers.push(cluster.propose_until_known(number, &request).await);
     }
 
     let first = answers[0].clone();

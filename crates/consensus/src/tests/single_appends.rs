@@ -23,7 +23,7 @@ async fn the_first_append_of_a_stream_needs_no_answer_to_reach_the_peer() {
     let peer = if leader == 1 { 2 } else { 1 };
     let node = &cluster.nodes[&leader];
     let dialer = node.inner.dialer.clone();
-    let networks = Networks::of_a_test(node.node(), dialer, FirstHeld::default());
+    let networks = Networks::for_test(node.node(), dialer, FirstHeld::default());
     let mut network = networks.to_control(peer, &cluster.machines[&peer].record());
 
     cluster.board.hold(leader, peer, Direction::Backward);

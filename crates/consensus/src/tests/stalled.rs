@@ -3,7 +3,7 @@
 use chancery_authority::{Answer, Command};
 use chancery_credential::Subject;
 
-use super::cluster::{Cluster, PATIENCE, eventually, owner};
+use super::cluster::{Cluster, TIMEOUT, eventually, owner};
 use crate::{Clocks, SystemClocks};
 
 impl Cluster {
@@ -18,7 +18,7 @@ impl Cluster {
         large.reason = "x".repeat(8_000);
         large.retried = true;
         let node = self.nodes[&leader].clone();
-        tokio::spawn(async move { node.propose(large, PATIENCE).await });
+        tokio::spawn(async move { node.propose(large, TIMEOUT).await });
         eventually("the entry is in the log", async || {
             let status = self.nodes[&leader].status();
             status.last_log > status.committed

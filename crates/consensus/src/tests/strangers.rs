@@ -6,7 +6,7 @@ use chancery_credential::{NodeNumber, Revision};
 use chancery_wire::peer as pb;
 use tonic::{Code, Status};
 
-use super::cluster::{Cluster, PATIENCE, eventually, new_peer_key, owner};
+use super::cluster::{Cluster, TIMEOUT, eventually, new_peer_key, owner};
 use crate::{
     Clocks, Departure, MembershipChange, PeerMessage, SystemClocks, codec,
     peer_service::listener::{HANDSHAKE_LIMIT, HANDSHAKES},
@@ -437,7 +437,7 @@ async fn half_a_snapshot_is_never_installed() {
         vec![trailer],
     ] {
         let call = client.install_snapshot(futures::stream::iter(chunks));
-        let answer = tokio::time::timeout(PATIENCE, call).await.unwrap();
+        let answer = tokio::time::timeout(TIMEOUT, call).await.unwrap();
         assert!(answer.is_err());
     }
     assert_eq!(cluster.nodes[&2].state_digest(), before);
@@ -458,7 +458,7 @@ async fn unfinished_handshakes_hold_up_no_other_peer() {
     let mut oldest = silent.swap_remove(0);
     let mut rest = Vec::new();
     let read = tokio::io::AsyncReadExt::read_to_end(&mut oldest, &mut rest);
-    tokio::time::timeout(PATIENCE, read).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, read).await.unwrap().unwrap();
     drop(silent);
     cluster.end().await;
 }
@@ -482,7 +482,7 @@ async fn a_removed_peer_is_disconnected() {
     let remove = MembershipChange::Remove(node, how);
     eventually("out of the membership", async || {
         let leader = &cluster.nodes[&through];
-        let _ = leader.change_membership(remove, PATIENCE).await;
+        let _ = leader.change_membership(remove, TIMEOUT).await;
         leader
             .status()
             .members
@@ -490,9 +490,7 @@ async fn a_removed_peer_is_disconnected() {
             .all(|member| member.number != node)
     })
     .await;
-    let ended = tokio::time::timeout(PATIENCE, held.message())
-        .await
-        .unwrap();
+    let ended = tokio::time::timeout(TIMEOUT, held.message()).await.unwrap();
     assert!(!matches!(ended, Ok(Some(_))), "{ended:?}");
     cluster.end().await;
 }
@@ -517,7 +515,7 @@ async fn a_handshake_flood_evicts_no_handshake_from_another_address() {
         }
         let mut rest = Vec::new();
         let read = tokio::io::AsyncReadExt::read_to_end(&mut flood[0], &mut rest);
-        tokio::time::timeout(PATIENCE, read).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, read).await.unwrap().unwrap();
         let slow = slow.into_std().unwrap();
         let read = slow.peek(&mut [0]).map_err(|error| error.kind());
         // On a very slow machine the connection may have been closed for its slowness.

@@ -4,7 +4,7 @@
 use chancery_authority::{Answer, Command, Reason};
 use chancery_credential::{NodeNumber, Subject};
 
-use super::cluster::{Cluster, PATIENCE, eventually, owner};
+use super::cluster::{Cluster, TIMEOUT, eventually, owner};
 use crate::{Clocks, MembershipChange, SystemClocks};
 
 const AHEAD_MS: u64 = 3_600_000;
@@ -62,7 +62,7 @@ async fn a_follower_whose_clock_is_off_reports_that_and_stops_serving() {
     cluster.add_owner(leader, "meanwhile").await;
     let lead = MembershipChange::Transfer(Some(NodeNumber(other)));
     let asked = cluster.nodes[&leader]
-        .may_change_membership(lead, PATIENCE)
+        .may_change_membership(lead, TIMEOUT)
         .await;
     let refusal = asked.unwrap_err().to_string();
     assert!(
@@ -126,7 +126,7 @@ async fn suspensions_succeed_after_all_clocks_were_wrong() {
         for time_ms in [0, SystemClocks.wall_ms(), u64::MAX] {
             let mut proposal = cluster.proposal(Command::Suspend(subject.clone()));
             proposal.request.time_ms = time_ms;
-            let outcome = cluster.nodes[&number].propose(proposal, PATIENCE).await;
+            let outcome = cluster.nodes[&number].propose(proposal, TIMEOUT).await;
             assert_eq!(outcome.unwrap().verdict, Ok(Answer::Nothing), "{time_ms}");
         }
         let request = cluster.nodes[&number].new_request().unwrap();

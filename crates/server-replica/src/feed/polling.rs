@@ -68,16 +68,16 @@ impl RevocationFeed {
                     .await?;
                 match self.recent_changes(token.revision, weight)? {
                     Some(page) => Ok(page),
-                    None => self.list_in_force(None, weight).await,
+                    None => self.list_full_state(None, weight).await,
                 }
             }
-            Since::Within(began, place) if began.lineage == lineage => {
+            Since::Within(began, cursor) if began.lineage == lineage => {
                 self.replica
                     .wait_for_revision("since", began.revision)
                     .await?;
-                self.list_in_force(Some((began, place)), weight).await
+                self.list_full_state(Some((began, cursor)), weight).await
             }
-            _ => self.list_in_force(None, weight).await,
+            _ => self.list_full_state(None, weight).await,
         }
     }
 
@@ -121,7 +121,7 @@ impl RevocationFeed {
     }
 
     /// A page of the full revocation state: the first, or the one after a cursor.
-    async fn list_in_force(
+    async fn list_full_state(
         &self,
         within: Option<(ConsistencyToken, ViewCursor)>,
         weight: usize,
@@ -129,8 +129,8 @@ impl RevocationFeed {
         let read = || {
             // Read before the state, which is then at least as recent.
             let began = self.replica.consensus.view().consistency_token();
-            let place = within.as_ref().map(|(_, place)| place);
-            let part = (self.replica.consensus).read_state(|state| Part::of(state, place, weight));
+            let cursor = within.as_ref().map(|(_, cursor)| cursor);
+            let part = (self.replica.consensus).read_state(|state| Part::of(state, cursor, weight));
             (began, part)
         };
         let ((now, part), current) = self.replica.read(read)?;
@@ -139,9 +139,9 @@ impl RevocationFeed {
         self.replica.catch_up_to(part.revision).await?;
         let resync = within.is_none();
         let began = within.map_or(now, |(began, _)| began);
-        let is_complete = resync && part.place.is_none();
-        let next = match part.place {
-            Some(place) => Since::Within(began, place).to_string(),
+        let is_complete = resync && part.cursor.is_none();
+        let next = match part.cursor {
+            Some(cursor) => Since::Within(began, cursor).to_string(),
             None => began.to_string(),
         };
         Ok(Page {
@@ -179,12 +179,12 @@ impl FromStr for Since {
             return Ok(Self::Beginning);
         }
         let token = |text: &str| text.parse::<ConsistencyToken>().map_err(|_| InvalidSince);
-        let Some((began, place)) = text.split_once('~') else {
+        let Some((began, cursor)) = text.split_once('~') else {
             return token(text).map(Self::Known);
         };
         Ok(Self::Within(
             token(began)?,
-            parse_place(place).ok_or(InvalidSince)?,
+            parse_place(cursor).ok_or(InvalidSince)?,
         ))
     }
 }
@@ -236,8 +236,8 @@ mod tests {
 
     #[test]
     fn malformed_since_values_are_rejected() {
-        for place in ["~", "~i", "~ix", "~wzz", "~w00", "~t", "~x1", "~i1~i2"] {
-            let text = format!("{TOKEN}{place}");
+        for cursor in ["~", "~i", "~ix", "~wzz", "~w00", "~t", "~x1", "~i1~i2"] {
+            let text = format!("{TOKEN}{cursor}");
             assert_eq!(text.parse::<Since>(), Err(InvalidSince), "{text}");
         }
         for text in ["x", "~i1", "%20"] {

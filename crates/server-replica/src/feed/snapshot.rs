@@ -11,7 +11,7 @@ use crate::feed::recent::weight_of;
 pub(super) struct Part {
     pub changes: Vec<Change>,
     /// The cursor after which the next part begins; `None` after the last part.
-    pub place: Option<ViewCursor>,
+    pub cursor: Option<ViewCursor>,
     /// The revision of the state that the part was read from, which can be ahead of what readers
     /// see.
     pub revision: Revision,
@@ -25,21 +25,21 @@ impl Part {
         let mut taken = 0;
         let mut changes = Vec::new();
         let mut last = None;
-        for (place, change) in state.view_after(after) {
+        for (cursor, change) in state.view_after(after) {
             if taken >= weight {
                 return Self {
                     changes,
-                    place: last,
+                    cursor: last,
                     revision,
                 };
             }
             taken = taken.saturating_add(weight_of(&change));
             changes.push(change);
-            last = Some(place);
+            last = Some(cursor);
         }
         Self {
             changes,
-            place: None,
+            cursor: None,
             revision,
         }
     }

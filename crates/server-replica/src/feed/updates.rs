@@ -108,7 +108,7 @@ enum Stage {
     /// A snapshot is being sent.
     Snapshot {
         /// The cursor that was reached; `None` before the first part.
-        place: Option<ViewCursor>,
+        cursor: Option<ViewCursor>,
         /// The changes up to here were sent, or are in every part.
         at: Revision,
     },
@@ -130,8 +130,8 @@ impl<S: Source> Feed<S> {
     /// The feed of a watcher that begins, or has to begin again. `at` is a revision that readers
     /// saw before this call.
     pub(super) const fn beginning(source: S, at: Revision) -> Self {
-        let place = None;
-        Self::at(source, Stage::Snapshot { place, at })
+        let cursor = None;
+        Self::at(source, Stage::Snapshot { cursor, at })
     }
 
     /// The feed of a watcher that has everything up to `at`. Its first update is a delta, which is
@@ -161,7 +161,7 @@ impl<S: Source> Feed<S> {
     /// while it waits, unless the feed is dropped too.
     pub(super) async fn next(&mut self) -> Option<Result<Update, Ended>> {
         let update = match std::mem::replace(&mut self.stage, Stage::Ended) {
-            Stage::Snapshot { place, at } => self.part(place, at).await,
+            Stage::Snapshot { cursor, at } => self.part(cursor, at).await,
             Stage::SnapshotChanges { at, through } => self.snapshot_changes(at, through).await,
             Stage::Live { at, is_unconfirmed } => self.delta(at, is_unconfirmed).await,
             Stage::Invalid { at } => Ok(Update::Delta {
@@ -176,13 +176,17 @@ impl<S: Source> Feed<S> {
 
     /// The changes since the part before, then the next part, whose state is at least as recent. So
     /// a snapshot needs only the changes between two parts to be kept.
-    async fn part(&mut self, place: Option<ViewCursor>, mut at: Revision) -> Result<Update, Ended> {
+    async fn part(
+        &mut self,
+        cursor: Option<ViewCursor>,
+        mut at: Revision,
+    ) -> Result<Update, Ended> {
         let through = self.source.revision();
         let mut changes = self.changed(&mut at, through)?;
-        let part = self.source.part(place.as_ref(), PART_BYTES).await;
+        let part = self.source.part(cursor.as_ref(), PART_BYTES).await;
         changes.extend(part.changes);
-        self.stage = match part.place {
-            place @ Some(_) => Stage::Snapshot { place, at },
+        self.stage = match part.cursor {
+            cursor @ Some(_) => Stage::Snapshot { cursor, at },
             None => Stage::SnapshotChanges {
                 at,
                 through: part.revision,
@@ -265,6 +269,5 @@ impl<S: Source> Feed<S> {
     }
 }
 
-// The simulator includes this file with `#[path]`, so the tests need an explicit path too.
 #[cfg(test)]
 mod tests;

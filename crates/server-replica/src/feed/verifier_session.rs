@@ -31,7 +31,7 @@ use crate::{
 /// The time between a pong and the reading of the next ping: at most a hundred pings a second.
 const PAUSE: Duration = Duration::from_millis(10);
 /// How long to wait for a read lease before looking again whether there is one.
-const PROOF_WAIT: Duration = Duration::from_secs(2);
+const LEASE_WAIT: Duration = Duration::from_secs(2);
 
 /// The session of one verifier, on the stream of its watch.
 pub(super) struct VerifierSession {
@@ -136,7 +136,7 @@ impl VerifierSession {
             tokio::select! {
                 ping = self.pings.next(), if !is_pending => self.receive(ping?)?,
                 // The ping cannot be answered until this node has proved that its state is recent.
-                _ = consensus.next_proof(PROOF_WAIT), if is_pending => {}
+                _ = consensus.next_proof(LEASE_WAIT), if is_pending => {}
                 () = consensus.wait_past(sent) => return Ok(Wake::Changes),
                 _ = self.settings.changed() => self.may_be_outdated = true,
             }

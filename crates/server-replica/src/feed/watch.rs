@@ -32,7 +32,7 @@ impl RevocationFeed {
         mut requests: Streaming<v1::WatchRequest>,
     ) -> Result<Responses, Status> {
         let first = first(&mut requests).await?;
-        may_ask(self, first.max_age_ms)?;
+        check_max_age(self, first.max_age_ms)?;
         let since = since(self, &first.since).await?;
         responses(self.clone(), watcher, first.max_age_ms, since, requests)
     }
@@ -51,7 +51,7 @@ async fn first(requests: &mut Streaming<v1::WatchRequest>) -> Result<v1::WatchRe
 }
 
 /// Checks the max age that the verifier requests for its view against the maximum of the cluster.
-fn may_ask(context: &RevocationFeed, requested_ms: u64) -> Result<(), Status> {
+fn check_max_age(context: &RevocationFeed, requested_ms: u64) -> Result<(), Status> {
     let settings = context
         .replica
         .consensus

@@ -87,7 +87,7 @@ impl CommitShared {
                     self.flushed.lower(from);
                 }
                 book.enqueue(change, on_flushed);
-                self.nudge();
+                self.wake_writer();
                 Ok(())
             }
             Err(error) => {
@@ -99,7 +99,7 @@ impl CommitShared {
     }
 
     /// Wakes the group-commit thread.
-    pub(super) fn nudge(&self) {
+    pub(super) fn wake_writer(&self) {
         self.work.notify_one();
         #[cfg(simulation)]
         self.called.notify_one();
@@ -108,7 +108,7 @@ impl CommitShared {
     /// Ends the group-commit thread once the queue is empty; the last handle was dropped.
     pub(super) fn close(&self) {
         self.book.lock().closed = true;
-        self.nudge();
+        self.wake_writer();
     }
 
     /// Takes the next batch of queued changes without blocking.
@@ -179,7 +179,7 @@ impl CommitShared {
 
     /// Reports the outcome of a batch: first raises the flushed index, then calls each callback in
     /// order.
-    pub(super) fn tell(&self, drained: Drained, outcome: &Result<()>) {
+    pub(super) fn report_outcome(&self, drained: Drained, outcome: &Result<()>) {
         if outcome.is_ok() {
             let mut book = self.book.lock();
             let flushed = book.settle(&drained, self.flushed.get());
@@ -196,9 +196,9 @@ impl CommitShared {
 
 /// Writes queued changes until the last handle is dropped and the queue is empty.
 #[cfg(not(simulation))]
-pub(super) fn run(desk: &CommitShared, mut sink: Sink) {
-    while let Some(drained) = desk.take() {
-        let outcome = desk.written(&mut sink, &drained);
-        desk.tell(drained, &outcome);
+pub(super) fn run(shared: &CommitShared, mut sink: Sink) {
+    while let Some(drained) = shared.take() {
+        let outcome = shared.written(&mut sink, &drained);
+        shared.report_outcome(drained, &outcome);
     }
 }

@@ -9,14 +9,14 @@ use crate::{Error, Result, database::Database};
 
 /// The entries of `range` that the log holds, until they exceed `max_bytes`, but at least one.
 pub(super) fn entries(
-    desk: &CommitShared,
+    shared: &CommitShared,
     database: &Database,
     range: &Range<u64>,
     max_bytes: usize,
 ) -> Result<Entries> {
     loop {
-        desk.failure.check()?;
-        let plan = desk.book.lock().ledger.plan(range, max_bytes);
+        shared.failure.check()?;
+        let plan = shared.book.lock().ledger.plan(range, max_bytes);
         let mut read = Read {
             entries: Vec::new(),
             bytes: 0,
@@ -25,7 +25,7 @@ pub(super) fn entries(
         let end = read.take_disk(database, plan.disk)?;
         // After a truncation or a purge, the entries from the disk and those from memory may not
         // belong together, so the read starts again.
-        if desk.book.lock().ledger.cuts() != plan.cuts {
+        if shared.book.lock().ledger.cuts() != plan.cuts {
             continue;
         }
         match end {

@@ -33,7 +33,7 @@ pub struct LogStore {
 }
 
 struct Handle {
-    desk: Arc<CommitShared>,
+    shared: Arc<CommitShared>,
     database: Arc<Database>,
     writer: Writer,
     // Dropped last: the directory stays locked until everything in it is closed.
@@ -122,15 +122,15 @@ impl LogStore {
         let flushed = ledger.extent().map(|(_, last)| last).max(purged);
         let failure = directory.failure().clone();
         let flushed = Arc::new(FlushedIndex::new(flushed, failure.clone()));
-        let desk = Arc::new(CommitShared::new(
+        let shared = Arc::new(CommitShared::new(
             LedgerAndQueue::new(ledger),
             flushed,
             failure,
         ));
-        let writer = Writer::start(desk.clone(), sink, directory.path())?;
+        let writer = Writer::start(shared.clone(), sink, directory.path())?;
         Ok(Self {
             handle: Arc::new(Handle {
-                desk,
+                shared,
                 database,
                 writer,
                 _directory: directory,
@@ -148,7 +148,7 @@ impl LogStore {
     /// # Errors
     /// [`Error::NotConsecutive`] (nothing is appended), [`Error::Failed`].
     pub fn append(&self, entries: Vec<(u64, Bytes)>, on_flushed: OnFlushed) -> Result<()> {
-        self.handle.desk.submit(on_flushed, true, |book| {
+        self.handle.shared.submit(on_flushed, true, |book| {
             book.ledger.append(&entries)?;
             let first = entries.first().map_or(0, |(index, _)| *index);
             let entries = entries.into_iter().map(|(_, entry)| entry).collect();
@@ -161,7 +161,7 @@ impl LogStore {
     /// # Errors
     /// [`Error::Failed`].
     pub fn save_vote(&self, vote: Bytes, on_flushed: OnFlushed) -> Result<()> {
-        self.handle.desk.submit(on_flushed, false, |book| {
+        self.handle.shared.submit(on_flushed, false, |book| {
             book.ledger.vote = Some(vote.clone());
             Ok(Change::Vote(vote))
         })
@@ -173,7 +173,7 @@ impl LogStore {
     /// # Errors
     /// [`Error::Failed`].
     pub fn truncate_from(&self, from: u64, on_flushed: OnFlushed) -> Result<()> {
-        self.handle.desk.submit(on_flushed, false, |book| {
+        self.handle.shared.submit(on_flushed, false, |book| {
             let cut = book.ledger.truncate(from);
             Ok(Change::Truncate {
                 from: cut.start,
@@ -193,7 +193,7 @@ impl LogStore {
     /// # Errors
     /// [`Error::Failed`]; [`Error::NotConsecutive`] for `u64::MAX`, which no entry can follow.
     pub fn purge_through(&self, through: u64, log_id: Bytes, on_flushed: OnFlushed) -> Result<()> {
-        self.handle.desk.submit(on_flushed, false, |book| {
+        self.handle.shared.submit(on_flushed, false, |book| {
             Ok(match book.ledger.purge(through, log_id.clone())? {
                 Some(first) => Change::Purge {
                     first,
@@ -214,32 +214,32 @@ impl LogStore {
     /// # Errors
     /// [`Error::Failed`].
     pub fn save_committed(&self, committed: Bytes) -> Result<()> {
-        let desk = &self.handle.desk;
-        desk.failure.check()?;
-        desk.book.lock().set_committed(committed);
-        desk.nudge();
+        let shared = &self.handle.shared;
+        shared.failure.check()?;
+        shared.book.lock().set_committed(committed);
+        shared.wake_writer();
         Ok(())
     }
 
     /// The committed log id that was saved last.
     pub fn committed(&self) -> Option<Bytes> {
-        self.handle.desk.book.lock().ledger.committed.clone()
+        self.handle.shared.book.lock().ledger.committed.clone()
     }
 
     /// The last saved vote, which may not be on disk yet.
     pub fn vote(&self) -> Option<Bytes> {
-        self.handle.desk.book.lock().ledger.vote.clone()
+        self.handle.shared.book.lock().ledger.vote.clone()
     }
 
     /// The last entry that was purged.
     pub fn purged(&self) -> Option<Purged> {
-        self.handle.desk.book.lock().ledger.purged.clone()
+        self.handle.shared.book.lock().ledger.purged.clone()
     }
 
     /// The first entry's index; `None` when there is no entry.
     pub fn first_index(&self) -> Option<u64> {
         self.handle
-            .desk
+            .shared
             .book
             .lock()
             .ledger
@@ -250,7 +250,7 @@ impl LogStore {
     /// The last entry's index; `None` when there is no entry.
     pub fn last_index(&self) -> Option<u64> {
         self.handle
-            .desk
+            .shared
             .book
             .lock()
             .ledger
@@ -266,13 +266,15 @@ impl LogStore {
     /// [`Error::Corrupt`] when an entry that should be there is not, [`Error::Failed`], or a disk
     /// I/O error.
     pub fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<(u64, Bytes)>> {
-        let Handle { desk, database, .. } = &*self.handle;
-        read::entries(desk, database, &range, max_bytes)
+        let Handle {
+            shared, database, ..
+        } = &*self.handle;
+        read::entries(shared, database, &range, max_bytes)
     }
 
     /// The index through which the log is on this disk.
     pub fn flushed(&self) -> &Arc<FlushedIndex> {
-        &self.handle.desk.flushed
+        &self.handle.shared.flushed
     }
 
     /// A handle that reads the log's statistics and does not keep the log open.
@@ -283,7 +285,7 @@ impl LogStore {
 
     /// The statistics since the log was opened.
     pub fn statistics(&self) -> LogStatistics {
-        let counters = &self.handle.desk.counters;
+        let counters = &self.handle.shared.counters;
         LogStatistics {
             syncs: self.handle.database.syncs(),
             entries: counters.entries.load(Ordering::Relaxed),
@@ -296,15 +298,15 @@ impl LogStore {
 impl fmt::Debug for LogStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LogStore")
-            .field("extent", &self.handle.desk.book.lock().ledger.extent())
-            .field("flushed", &self.handle.desk.flushed)
+            .field("extent", &self.handle.shared.book.lock().ledger.extent())
+            .field("flushed", &self.handle.shared.flushed)
             .finish_non_exhaustive()
     }
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.desk.close();
+        self.shared.close();
         self.writer.end();
     }
 }

@@ -15,10 +15,10 @@ use crate::{Error, Result};
 pub(super) struct Writer(Mutex<Option<JoinHandle<()>>>);
 
 impl Writer {
-    pub(super) fn start(desk: Arc<CommitShared>, sink: Sink, path: &Path) -> Result<Self> {
+    pub(super) fn start(shared: Arc<CommitShared>, sink: Sink, path: &Path) -> Result<Self> {
         let thread = thread::Builder::new()
             .name("log-commit".into())
-            .spawn(move || commit::run(&desk, sink))
+            .spawn(move || commit::run(&shared, sink))
             .map_err(Error::io(path, "start the group-commit thread"))?;
         Ok(Self(Mutex::new(Some(thread))))
     }

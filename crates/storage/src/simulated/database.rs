@@ -178,7 +178,7 @@ impl Content {
 pub(crate) struct Database {
     content: Arc<Mutex<Content>>,
     path: PathBuf,
-    condemned: AtomicBool,
+    delete_on_drop: AtomicBool,
     syncs: AtomicU64,
     life: u64,
     _holds: Option<Box<dyn std::any::Any + Send + Sync>>,
@@ -187,7 +187,7 @@ pub(crate) struct Database {
 impl Drop for Database {
     fn drop(&mut self) {
         let is_alive = with(|disks| disks.life_of(&self.path)) == self.life;
-        if self.condemned.load(Ordering::Acquire) && is_alive {
+        if self.delete_on_drop.load(Ordering::Acquire) && is_alive {
             // Removal cannot fail on a simulated disk.
             let _ = durable::remove(&self.path);
         }
@@ -243,7 +243,7 @@ impl Database {
         Self {
             content,
             path: path.to_owned(),
-            condemned: AtomicBool::new(false),
+            delete_on_drop: AtomicBool::new(false),
             syncs: AtomicU64::new(0),
             life: with(|disks| disks.life_of(path)),
             _holds: holds,
@@ -352,8 +352,8 @@ impl Database {
         Ok(())
     }
 
-    pub(crate) fn condemn(&self, condemned: bool) {
-        self.condemned.store(condemned, Ordering::Release);
+    pub(crate) fn set_delete_on_drop(&self, delete_on_drop: bool) {
+        self.delete_on_drop.store(delete_on_drop, Ordering::Release);
     }
 }
 

@@ -106,7 +106,7 @@ pub fn moments(root: &Path, moment: Moment) -> u64 {
     with(|disks| disks.machine(root).moments[moment as usize])
 }
 
-pub(crate) fn has_come(path: &Path, moment: Moment) {
+pub(crate) fn record_event(path: &Path, moment: Moment) {
     with(|disks| {
         let mut machines = disks.machines.iter_mut();
         if let Some((_, machine)) = machines.find(|(root, _)| path.starts_with(root)) {

@@ -19,7 +19,7 @@ use crate::{
 
 /// Writes queued changes until its [`CommitShared`] is closed.
 pub(super) struct Writer {
-    desk: Arc<CommitShared>,
+    shared: Arc<CommitShared>,
     disk: Arc<Mutex<Disk>>,
 }
 
@@ -31,34 +31,38 @@ struct Disk {
 
 impl Writer {
     #[allow(clippy::unnecessary_wraps, reason = "a thread may not be had")]
-    pub(super) fn start(desk: Arc<CommitShared>, sink: Sink, path: &Path) -> Result<Self> {
+    pub(super) fn start(shared: Arc<CommitShared>, sink: Sink, path: &Path) -> Result<Self> {
         let writing = None;
         let disk = Arc::new(Mutex::new(Disk { sink, writing }));
-        tokio::spawn(write(Arc::downgrade(&desk), disk.clone(), path.to_owned()));
-        Ok(Self { desk, disk })
+        tokio::spawn(write(
+            Arc::downgrade(&shared),
+            disk.clone(),
+            path.to_owned(),
+        ));
+        Ok(Self { shared, disk })
     }
 
     /// Writes all queued changes immediately.
     pub(super) fn end(&self) {
         let mut disk = self.disk.lock();
-        while let Some(drained) = disk.writing.take().or_else(|| self.desk.take_now()) {
-            let outcome = self.desk.written(&mut disk.sink, &drained);
-            self.desk.tell(drained, &outcome);
+        while let Some(drained) = disk.writing.take().or_else(|| self.shared.take_now()) {
+            let outcome = self.shared.written(&mut disk.sink, &drained);
+            self.shared.report_outcome(drained, &outcome);
         }
     }
 }
 
-async fn write(desk: Weak<CommitShared>, disk: Arc<Mutex<Disk>>, path: PathBuf) {
+async fn write(shared: Weak<CommitShared>, disk: Arc<Mutex<Disk>>, path: PathBuf) {
     let root = path;
     loop {
-        let Some(desk) = desk.upgrade() else {
+        let Some(shared) = shared.upgrade() else {
             return;
         };
-        let called = desk.called.clone();
-        if let Some(drained) = desk.take_now() {
+        let called = shared.called.clone();
+        if let Some(drained) = shared.take_now() {
             disk.lock().writing = Some(drained);
             tokio::time::sleep(simulated::moment(&root)).await;
-            let Some((drained, outcome)) = written(&desk, &disk) else {
+            let Some((drained, outcome)) = written(&shared, &disk) else {
                 return;
             };
             // Leave a window in which the batch is durable but not yet acknowledged.
@@ -68,26 +72,26 @@ async fn write(desk: Weak<CommitShared>, disk: Arc<Mutex<Disk>>, path: PathBuf) 
             }
             for waiting in &drained.waiting {
                 match waiting.change {
-                    Change::Vote(_) => simulated::has_come(&root, Moment::Vote),
-                    Change::Purge { .. } => simulated::has_come(&root, Moment::Purge),
+                    Change::Vote(_) => simulated::record_event(&root, Moment::Vote),
+                    Change::Purge { .. } => simulated::record_event(&root, Moment::Purge),
                     Change::Append { .. } | Change::Truncate { .. } => {}
                 }
             }
-            desk.tell(drained, &outcome);
+            shared.report_outcome(drained, &outcome);
             continue;
         }
-        if desk.is_closed() {
+        if shared.is_closed() {
             return;
         }
-        drop(desk);
+        drop(shared);
         called.notified().await;
     }
 }
 
 /// Writes the in-flight batch, and returns it with the result; `None` if it was written already.
-fn written(desk: &CommitShared, disk: &Mutex<Disk>) -> Option<(Drained, Result<()>)> {
+fn written(shared: &CommitShared, disk: &Mutex<Disk>) -> Option<(Drained, Result<()>)> {
     let mut disk = disk.lock();
     let drained = disk.writing.take()?;
-    let outcome = desk.written(&mut disk.sink, &drained);
+    let outcome = shared.written(&mut disk.sink, &drained);
     Some((drained, outcome))
 }

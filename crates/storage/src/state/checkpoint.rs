@@ -11,7 +11,7 @@ use super::{Applied, installed};
 use crate::{DataDirectory, Error, Result, Rows, chain, database::Database, durable};
 
 /// How many checkpoints are kept, besides those whose rows are being read.
-const KEPT_IMAGES: usize = 2;
+const KEPT_CHECKPOINTS: usize = 2;
 /// The directory in which a checkpoint is made until it is complete.
 const UNFINISHED: &str = "making";
 
@@ -164,7 +164,7 @@ impl Images {
     /// later call.
     fn retire(&mut self) {
         let root = &self.root;
-        let newest = self.known.len().saturating_sub(KEPT_IMAGES);
+        let newest = self.known.len().saturating_sub(KEPT_CHECKPOINTS);
         let old: Vec<u64> = self.known.keys().copied().take(newest).collect();
         for index in old {
             let read = self.known.get(&index).and_then(Option::as_ref);

@@ -36,7 +36,7 @@ impl StagedState {
     pub(super) fn create(root: &Path, number: u64, directory: &DataDirectory) -> Result<Self> {
         let path = installed::path(root, number);
         let database = Database::create(&path, directory.cache(), directory.marker())?;
-        database.condemn(true);
+        database.set_delete_on_drop(true);
         Ok(Self {
             number,
             database,

@@ -265,11 +265,11 @@ impl StateStore {
         current.must_not_go_back(finished.applied().index)?;
         let (number, database, applied) = finished.into_parts();
         // From here on its files must not be removed: the pointer may name them.
-        database.condemn(false);
+        database.set_delete_on_drop(false);
         self.watch(installed::write(&self.inner.root, number))?;
         #[cfg(simulation)]
-        crate::simulated::has_come(&self.inner.root, crate::simulated::Moment::Install);
-        current.database.condemn(true);
+        crate::simulated::record_event(&self.inner.root, crate::simulated::Moment::Install);
+        current.database.set_delete_on_drop(true);
         *current = Current {
             database,
             chain: Chain::BEGUN,

@@ -20,7 +20,7 @@ use super::{
         authorization_server::{Authorization, AuthorizationServer},
         check_response::HttpResponse,
     },
-    route::Demand,
+    route::Requirement,
 };
 use crate::{
     identities::{Checking, Identities},
@@ -57,7 +57,7 @@ impl Authorization for Authorizer {
         request: Request<CheckRequest>,
     ) -> Result<Response<CheckResponse>, Status> {
         let attributes = request.into_inner().attributes.unwrap_or_default();
-        let judged = self.judge(attributes).await;
+        let judged = self.validate(attributes).await;
         Ok(Response::new(judged.unwrap_or_else(denied)))
     }
 }
@@ -66,7 +66,7 @@ impl Authorization for Authorizer {
 type Denied = http::Response<()>;
 
 impl Authorizer {
-    async fn judge(&self, attributes: AttributeContext) -> Result<CheckResponse, Denied> {
+    async fn validate(&self, attributes: AttributeContext) -> Result<CheckResponse, Denied> {
         let Some(verifier) = self.verifier.get() else {
             tracing::error!(
                 "cannot authorize Envoy's request: the workload agent was started without a \
@@ -76,20 +76,20 @@ impl Authorizer {
         };
         let http = attributes.request.and_then(|request| request.http);
         let http = http.unwrap_or_default();
-        let demand = Demand::of(&attributes.context_extensions, &http).map_err(|why| {
+        let demand = Requirement::of(&attributes.context_extensions, &http).map_err(|why| {
             tracing::error!(why, "invalid `context_extensions` in Envoy's configuration");
             status(StatusCode::INTERNAL_SERVER_ERROR)
         })?;
         let certificate = attributes.source.unwrap_or_default().certificate;
         let certificate = certificate_of(&certificate)?;
         match demand {
-            Demand::Certificate => {
+            Requirement::Certificate => {
                 let agent = self.certified(verifier, certificate).await?;
                 let throttled = verifier.throttle_claims(&agent.claims);
                 throttled.map_err(|rejected| rejected.to_http())?;
                 Ok(allowed(agent.claims.sub.as_str(), ""))
             }
-            Demand::Token {
+            Requirement::Token {
                 audience,
                 scopes,
                 origin,
@@ -104,7 +104,7 @@ impl Authorizer {
                     let certificate = ClientCertificate::of(certificate);
                     request.extensions_mut().insert(certificate);
                 }
-                judge_token(protect, request).await
+                validate_token(protect, request).await
             }
         }
     }
@@ -129,7 +129,7 @@ impl Authorizer {
         let mut authorities = self.authorities.get().await.map_err(unavailable)?;
         if authorities.issuer_of(&certificate).is_none() {
             // Refresh the CAs: a node that has just joined may have issued the certificate.
-            authorities = self.authorities.read_again().await.map_err(unavailable)?;
+            authorities = self.authorities.refresh().await.map_err(unavailable)?;
         }
         // Envoy sends the client's certificate without that of the CA.
         let Some(ca) = authorities.issuer_of(&certificate) else {
@@ -156,7 +156,7 @@ impl Authorizer {
 
 /// Validates the request's token with [`Protect`], whose rejection becomes the response to the
 /// client.
-async fn judge_token(
+async fn validate_token(
     protect: Protect,
     request: http::Request<()>,
 ) -> Result<CheckResponse, Denied> {

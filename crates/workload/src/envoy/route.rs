@@ -13,7 +13,7 @@ const ACCEPT: &str = "accept";
 
 /// The credential that a route requires from callers.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Demand {
+pub(super) enum Requirement {
     /// A token for the audience that allows the scopes.
     Token {
         audience: Audience,
@@ -25,7 +25,7 @@ pub(super) enum Demand {
     Certificate,
 }
 
-impl Demand {
+impl Requirement {
     /// Reads the requirement from a route's `context_extensions`.
     ///
     /// # Errors
@@ -81,7 +81,7 @@ fn origin_of(request: &HttpRequest) -> String {
 mod tests {
     use super::*;
 
-    fn demand(extensions: &[(&str, &str)]) -> Result<Demand, String> {
+    fn demand(extensions: &[(&str, &str)]) -> Result<Requirement, String> {
         let extensions = extensions
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_string()));
@@ -90,13 +90,13 @@ mod tests {
             host: "Ledger.example:443".to_owned(),
             ..HttpRequest::default()
         };
-        Demand::of(&extensions.collect(), &request)
+        Requirement::of(&extensions.collect(), &request)
     }
 
     #[test]
     fn the_audience_comes_from_the_route_or_defaults_to_the_host() {
         let of = |audience: &str, scopes: &str| {
-            Ok(Demand::Token {
+            Ok(Requirement::Token {
                 audience: audience.parse().unwrap(),
                 scopes: scopes.parse().unwrap(),
                 origin: None,
@@ -107,13 +107,13 @@ mod tests {
         assert_eq!(demand(&[resource, ("scope", "a b")]), of(resource.1, "a b"));
         assert_eq!(
             demand(&[("accept", "certificate")]),
-            Ok(Demand::Certificate)
+            Ok(Requirement::Certificate)
         );
     }
 
     #[test]
     fn a_misconfigured_route_never_weakens_the_requirement() {
-        for (extensions, wrong) in [
+        for (extensions, unprocessable) in [
             (vec![("scopes", "a")], "`scopes`"),
             (vec![("scope", "a,\"b")], "`scope`"),
             (vec![("resource", "")], "`resource`"),
@@ -121,7 +121,7 @@ mod tests {
             (vec![("accept", "certificate"), ("scope", "a")], "scopes"),
         ] {
             let why = demand(&extensions).unwrap_err();
-            assert!(why.contains(wrong), "{why}");
+            assert!(why.contains(unprocessable), "{why}");
         }
     }
 }

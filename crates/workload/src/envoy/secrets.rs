@@ -58,7 +58,7 @@ impl SecretDiscoveryService for Secrets {
         let stream = SecretStream {
             requests: request.into_inner(),
             subscription: Subscription::default(),
-            present: Present::of(&self.0),
+            present: SecretSources::of(&self.0),
         };
         let answers = stream::unfold(Some(stream), |stream| async move {
             let mut stream: SecretStream = stream?;
@@ -74,8 +74,8 @@ impl SecretDiscoveryService for Secrets {
         &self,
         request: Request<DiscoveryRequest>,
     ) -> Result<Response<DiscoveryResponse>, Status> {
-        let wanted = RequestedSecrets::first(request.into_inner().resource_names);
-        let resources = Present::of(&self.0).secrets(&wanted).await?;
+        let requested = RequestedSecrets::first(request.into_inner().resource_names);
+        let resources = SecretSources::of(&self.0).secrets(&requested).await?;
         Ok(Response::new(answer(resources, String::new())))
     }
 }
@@ -83,7 +83,7 @@ impl SecretDiscoveryService for Secrets {
 struct SecretStream {
     requests: Streaming<DiscoveryRequest>,
     subscription: Subscription,
-    present: Present,
+    present: SecretSources,
 }
 
 impl SecretStream {
@@ -95,13 +95,13 @@ impl SecretStream {
                     Some(request) => self.subscription.receive(request),
                     None => return Ok(None),
                 },
-                changed = self.present.changed(&self.subscription.wanted) => {
+                changed = self.present.changed(&self.subscription.requested) => {
                     changed?;
                     true
                 }
             };
             if is_due {
-                let secrets = self.present.secrets(&self.subscription.wanted).await?;
+                let secrets = self.present.secrets(&self.subscription.requested).await?;
                 return Ok(Some(answer(secrets, self.subscription.number())));
             }
         }
@@ -118,13 +118,13 @@ fn answer(resources: Vec<Any>, number: String) -> DiscoveryResponse {
 }
 
 /// One stream's subscriptions to the certificate and the trust bundles.
-struct Present {
+struct SecretSources {
     certificates: Follower<Certificate>,
     authorities: Follower<Authorities>,
     federated: Follower<Federated>,
 }
 
-impl Present {
+impl SecretSources {
     fn of(credentials: &Credentials) -> Self {
         Self {
             certificates: credentials.certificate.follow(),
@@ -134,9 +134,9 @@ impl Present {
     }
 
     /// Builds the requested secrets, each under the name by which it was requested.
-    async fn secrets(&mut self, wanted: &RequestedSecrets) -> Result<Vec<Any>, Status> {
+    async fn secrets(&mut self, requested: &RequestedSecrets) -> Result<Vec<Any>, Status> {
         let mut secrets = Vec::new();
-        match wanted {
+        match requested {
             RequestedSecrets::Nothing => {}
             RequestedSecrets::All => {
                 let certificate = self.certificates.present().await?;
@@ -201,9 +201,9 @@ impl Present {
 
     async fn unknown(&mut self, name: &str) -> Status {
         let agent = self.certificates.present().await;
-        let agent = agent.map_or_else(|_| String::new(), |it| format!("`{}`, ", it.spiffe_id));
+        let agent = agent.map_or_else(|_| String::new(), |svid| format!("`{}`, ", svid.spiffe_id));
         let domain = self.authorities.present().await;
-        let domain = domain.map_or_else(|_| String::new(), |it| format!("`{}`, ", it.trust_domain));
+        let domain = domain.map_or_else(|_| String::new(), |ca| format!("`{}`, ", ca.trust_domain));
         Status::invalid_argument(format!(
             "Envoy requested the unknown secret `{name}`: request the certificate as \
              {agent}`{CERTIFICATE}`, or the root CA as {domain}`{ROOT}`, `{ALL}`"
@@ -211,8 +211,8 @@ impl Present {
     }
 
     /// Waits until one of the requested secrets changes.
-    async fn changed(&mut self, wanted: &RequestedSecrets) -> Result<(), Status> {
-        let (certificate, root, others) = match wanted {
+    async fn changed(&mut self, requested: &RequestedSecrets) -> Result<(), Status> {
+        let (certificate, root, others) = match requested {
             RequestedSecrets::Nothing => (false, false, false),
             RequestedSecrets::All => (true, true, true),
             RequestedSecrets::Named(names) => (

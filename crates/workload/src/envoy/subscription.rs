@@ -30,7 +30,7 @@ impl RequestedSecrets {
     fn later(&self, names: Vec<String>) -> Self {
         match (Self::first(names), self) {
             (Self::All, Self::Named(_) | Self::Nothing) => Self::Nothing,
-            (wanted, _) => wanted,
+            (requested, _) => requested,
         }
     }
 }
@@ -38,7 +38,7 @@ impl RequestedSecrets {
 /// The state of one stream: the secrets that it requested, and how many responses it was sent.
 #[derive(Debug, Default)]
 pub(super) struct Subscription {
-    pub(super) wanted: RequestedSecrets,
+    pub(super) requested: RequestedSecrets,
     began: bool,
     sent: u64,
 }
@@ -49,7 +49,7 @@ impl Subscription {
     pub(super) fn receive(&mut self, request: DiscoveryRequest) -> bool {
         if !self.began {
             self.began = true;
-            self.wanted = RequestedSecrets::first(request.resource_names);
+            self.requested = RequestedSecrets::first(request.resource_names);
             return true;
         }
         // Envoy acknowledges every response. Ignore acknowledgements of all but the latest.
@@ -61,10 +61,10 @@ impl Subscription {
             let why = error.message;
             tracing::warn!(names = ?request.resource_names, why, "Envoy rejected a secret that the workload agent sent over SDS");
         }
-        let wanted = self.wanted.later(request.resource_names);
-        let is_changed = wanted != self.wanted;
-        self.wanted = wanted;
-        is_changed && self.wanted != RequestedSecrets::Nothing
+        let requested = self.requested.later(request.resource_names);
+        let is_changed = requested != self.requested;
+        self.requested = requested;
+        is_changed && self.requested != RequestedSecrets::Nothing
     }
 
     /// Allocates the number of the next response, which serves as its version and nonce.
@@ -97,7 +97,7 @@ mod tests {
         assert!(!stream.receive(request(&["default"], &first)), "late");
         assert!(!stream.receive(request(&["ROOTCA", "default"], &second)));
         assert!(!stream.receive(request(&[], &second)));
-        assert_eq!(stream.wanted, RequestedSecrets::Nothing);
+        assert_eq!(stream.requested, RequestedSecrets::Nothing);
         assert!(stream.receive(request(&["ROOTCA"], &second)));
     }
 
@@ -121,7 +121,7 @@ mod tests {
         assert!(stream.receive(request(&[], "")));
         let first = stream.number();
         assert!(!stream.receive(request(&[], &first)));
-        assert_eq!(stream.wanted, RequestedSecrets::All);
+        assert_eq!(stream.requested, RequestedSecrets::All);
         assert!(stream.receive(request(&["default"], &first)));
     }
 }

@@ -13,7 +13,7 @@ use http::{
 use super::{
     answer::Problem,
     parameters::Parameters,
-    verify::{judge, verifier},
+    verify::{validate, verifier},
 };
 use crate::identities::Identities;
 
@@ -36,7 +36,7 @@ pub(super) async fn auth(
             method: method.and_then(|it| it.to_str().ok()).unwrap_or_default(),
             ..IncomingCall::default()
         };
-        judge(
+        validate(
             verifier,
             token(&headers),
             &expected,
@@ -52,7 +52,7 @@ pub(super) async fn auth(
 }
 
 fn expected(parameters: &Parameters<'_>) -> Result<Expectations, Problem> {
-    let wrong = |why: String| {
+    let unprocessable = |why: String| {
         let description = format!("the proxy is misconfigured: {why}");
         Problem::new(
             StatusCode::UNPROCESSABLE_ENTITY,
@@ -65,19 +65,19 @@ fn expected(parameters: &Parameters<'_>) -> Result<Expectations, Problem> {
         let why = format!("the parameter `{name}` is not known: use `resource` and `scope`");
         // Log the error, because nginx does not show the response body to anyone.
         tracing::error!(why, "invalid query for /auth in the proxy's configuration");
-        return Err(wrong(why));
+        return Err(unprocessable(why));
     }
     let resource = parameters.get("resource");
     let resource =
-        resource.ok_or_else(|| wrong("the parameter `resource` is missing".to_owned()))?;
+        resource.ok_or_else(|| unprocessable("the parameter `resource` is missing".to_owned()))?;
     let scopes = parameters.get("scope").unwrap_or_default();
     Ok(Expectations {
         audience: resource
             .parse()
-            .map_err(|why| wrong(format!("`resource`: {why}")))?,
+            .map_err(|why| unprocessable(format!("`resource`: {why}")))?,
         scopes: scopes
             .parse()
-            .map_err(|why| wrong(format!("`scope`: {why}")))?,
+            .map_err(|why| unprocessable(format!("`scope`: {why}")))?,
     })
 }
 

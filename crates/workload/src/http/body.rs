@@ -15,11 +15,11 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use super::answer::Problem;
 
 /// The maximum body size, far above that of any token or DPoP proof.
-const LONGEST: usize = 64 * 1024;
+const MAX_BYTES: usize = 64 * 1024;
 /// How much of an oversized body is read and discarded before responding.
 const DISCARDED: usize = 16 << 20;
 /// The timeout for receiving a body.
-const WITHIN: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads the body, which has to be of this media type.
 pub(super) async fn read(request: Request, media_type: &str) -> Result<Bytes, Problem> {
@@ -45,12 +45,12 @@ pub(super) async fn read(request: Request, media_type: &str) -> Result<Bytes, Pr
         .get(CONTENT_LENGTH)
         .and_then(|it| it.to_str().ok()?.parse::<usize>().ok());
     let mut body = request.into_body();
-    if length.is_some_and(|length| length > LONGEST) {
+    if length.is_some_and(|length| length > MAX_BYTES) {
         discard(body).await;
         return Err(too_long());
     }
-    let limited = Limited::new(&mut body, LONGEST).collect();
-    match tokio::time::timeout(WITHIN, limited).await {
+    let limited = Limited::new(&mut body, MAX_BYTES).collect();
+    match tokio::time::timeout(TIMEOUT, limited).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
             discard(body).await;
@@ -64,7 +64,7 @@ pub(super) async fn read(request: Request, media_type: &str) -> Result<Bytes, Pr
             StatusCode::REQUEST_TIMEOUT,
             "invalid_request",
             format!(
-                "the request body did not arrive within {WITHIN:?}: send it right after the \
+                "the request body did not arrive within {TIMEOUT:?}: send it right after the \
                  headers"
             ),
         )),
@@ -90,6 +90,6 @@ fn too_long() -> Problem {
     Problem::new(
         StatusCode::PAYLOAD_TOO_LARGE,
         "invalid_request",
-        format!("the request body is longer than {LONGEST} bytes: send less in one request"),
+        format!("the request body is longer than {MAX_BYTES} bytes: send less in one request"),
     )
 }

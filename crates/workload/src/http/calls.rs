@@ -11,7 +11,7 @@ use chancery_credential::Audience;
 use http::StatusCode;
 use serde::Deserialize;
 
-use super::{answer::Problem, body, question::wrong, verify::ready_verifier};
+use super::{answer::Problem, body, question::unprocessable, verify::ready_verifier};
 use crate::identities::Identities;
 
 #[derive(Deserialize)]
@@ -61,7 +61,7 @@ impl<'a> CallReport<'a> {
     pub(super) fn parse(json: &'a [u8]) -> Result<Self, Problem> {
         // Omit the parser's own message, which could quote a misplaced token.
         let body: Body<'a> = serde_json::from_slice(json).map_err(|why| {
-            wrong(format!(
+            unprocessable(format!(
                 "the JSON request body is not a report of calls (line {}, column {}): see \
                  docs/guides/workload-agent.md",
                 why.line(),
@@ -70,8 +70,8 @@ impl<'a> CallReport<'a> {
         })?;
         let token = |sent: TokenBody<'a>| {
             let audience = sent.resource.parse();
-            let audience =
-                audience.map_err(|why| wrong(format!("the `resource` field is invalid: {why}")))?;
+            let audience = audience
+                .map_err(|why| unprocessable(format!("the `resource` field is invalid: {why}")))?;
             let calls = sent.calls.into_iter().map(Into::into).collect();
             Ok((audience, sent.token, calls))
         };

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::{
     answer::{Problem, json},
     body,
-    question::wrong,
+    question::unprocessable,
     verify::ready_verifier,
 };
 use crate::identities::Identities;
@@ -29,10 +29,11 @@ pub(super) async fn ended(
     request: Request,
 ) -> Result<Response, Problem> {
     let body = body::read(request, "application/json").await?;
-    let body: Body = serde_json::from_slice(&body)
-        .map_err(|_| wrong("the JSON request body must have exactly `resource` and `token`"))?;
+    let body: Body = serde_json::from_slice(&body).map_err(|_| {
+        unprocessable("the JSON request body must have exactly `resource` and `token`")
+    })?;
     let audience: Audience = (body.resource.parse())
-        .map_err(|why| wrong(format!("the `resource` field is invalid: {why}")))?;
+        .map_err(|why| unprocessable(format!("the `resource` field is invalid: {why}")))?;
     let ended = ready_verifier(&identities)
         .await?
         .has_ended(&audience, &body.token);

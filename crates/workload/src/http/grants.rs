@@ -42,16 +42,16 @@ impl Grants {
         Self(grants.iter().filter_map(Grant::of).collect())
     }
 
-    /// The scopes to request: those in `wanted`, or by default all literal scopes of the grant that
+    /// The scopes to request: those in `requested`, or by default all literal scopes of the grant that
     /// matches the audience most closely.
     pub(super) fn scopes(
         &self,
         audience: &Audience,
-        wanted: Option<&Scopes>,
+        requested: Option<&Scopes>,
         now_s: u64,
     ) -> Result<Scopes, NotGranted> {
-        match wanted {
-            Some(wanted) => self.check(audience, wanted).map(|()| wanted.clone()),
+        match requested {
+            Some(requested) => self.check(audience, requested).map(|()| requested.clone()),
             None => self.all_single(audience, now_s),
         }
     }
@@ -72,16 +72,16 @@ impl Grants {
             let is_for_proxy = grant.audience.connection_name().is_some() && !grant.bearer;
             !is_for_proxy && !grant.audience.to_string().starts_with("dns:")
         };
-        let mut valid = (self.0.iter()).filter(|it| it.counts_at(now_s) && is_for_tokens(it));
+        let mut valid = (self.0.iter()).filter(|it| it.is_valid_at(now_s) && is_for_tokens(it));
         let first = &valid.next()?.audience;
         let audience = first.to_string().parse().ok()?;
         valid.all(|it| it.audience == *first).then_some(audience)
     }
 
-    fn check(&self, audience: &Audience, wanted: &Scopes) -> Result<(), NotGranted> {
+    fn check(&self, audience: &Audience, requested: &Scopes) -> Result<(), NotGranted> {
         let mut closest = NotGranted::Audience;
         for grant in self.for_audience(audience) {
-            let missing = match grant.missing(wanted) {
+            let missing = match grant.missing(requested) {
                 Some(scope) => NotGranted::Scope(scope.clone()),
                 None if !grant.bearer => NotGranted::Bearer,
                 None => return Ok(()),
@@ -97,8 +97,8 @@ impl Grants {
         let closest = self.for_audience(audience).max_by_key(|grant| {
             let pattern = grant.audience.to_string();
             let is_exact = pattern == audience.as_str();
-            let scopes = grant.single_scopes().count();
-            let counts = grant.counts_at(now_s);
+            let scopes = grant.literal_scopes().count();
+            let counts = grant.is_valid_at(now_s);
             (grant.bearer, counts, is_exact, pattern.len(), scopes)
         });
         let grant = closest.ok_or(NotGranted::Audience)?;
@@ -109,7 +109,7 @@ impl Grants {
             let patterns = grant.scopes.iter().map(ToString::to_string);
             NotGranted::Patterns(patterns.collect::<Vec<_>>().join(" "))
         };
-        let scopes = Scopes::new(grant.single_scopes()).map_err(|_| patterns())?;
+        let scopes = Scopes::new(grant.literal_scopes()).map_err(|_| patterns())?;
         if scopes.is_empty() && !grant.scopes.is_empty() {
             return Err(patterns());
         }
@@ -139,17 +139,17 @@ impl Grant {
         })
     }
 
-    const fn counts_at(&self, now_s: u64) -> bool {
+    const fn is_valid_at(&self, now_s: u64) -> bool {
         self.from <= now_s && (self.until == 0 || now_s < self.until)
     }
 
-    fn missing<'a>(&self, wanted: &'a Scopes) -> Option<&'a Scope> {
+    fn missing<'a>(&self, requested: &'a Scopes) -> Option<&'a Scope> {
         let is_granted = |scope: &&Scope| self.scopes.iter().any(|pattern| pattern.matches(scope));
-        wanted.iter().find(|scope| !is_granted(scope))
+        requested.iter().find(|scope| !is_granted(scope))
     }
 
     /// The grant's literal scopes, without wildcard patterns.
-    fn single_scopes(&self) -> impl Iterator<Item = Scope> {
+    fn literal_scopes(&self) -> impl Iterator<Item = Scope> {
         let texts = self.scopes.iter().map(ToString::to_string);
         texts.filter_map(|text| text.parse().ok())
     }
@@ -222,11 +222,11 @@ mod tests {
     fn found(
         grants: &[v1::Grant],
         audience: &str,
-        wanted: Option<&str>,
+        requested: Option<&str>,
     ) -> Result<String, NotGranted> {
-        let wanted = wanted.map(|wanted| wanted.parse().unwrap());
+        let requested = requested.map(|requested| requested.parse().unwrap());
         Grants::of(grants)
-            .scopes(&audience.parse().unwrap(), wanted.as_ref(), 100)
+            .scopes(&audience.parse().unwrap(), requested.as_ref(), 100)
             .map(|scopes| scopes.to_string())
     }
 
@@ -279,7 +279,7 @@ mod tests {
             grant("https://d/v1", "", true),
         ];
         let scope = |scope: &str| NotGranted::Scope(scope.parse().unwrap());
-        for (audience, wanted, expected) in [
+        for (audience, requested, expected) in [
             (
                 "https://a/v1",
                 Some("files:x read"),
@@ -298,9 +298,9 @@ mod tests {
             ("https://d/v1", None, Ok(String::new())),
         ] {
             assert_eq!(
-                found(&grants, audience, wanted),
+                found(&grants, audience, requested),
                 expected,
-                "{audience} {wanted:?}"
+                "{audience} {requested:?}"
             );
         }
     }

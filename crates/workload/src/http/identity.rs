@@ -11,7 +11,7 @@ use super::answer::json;
 use crate::identities::Identities;
 
 /// The timeout for fetching the issuer URL from the cluster. Everything else is known locally.
-const WITHIN: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize)]
 struct IdentityBody<'a> {
@@ -26,7 +26,7 @@ struct IdentityBody<'a> {
 pub(super) async fn identity(State(identities): State<Identities>) -> Response {
     let agent = identities.agent.borrow().clone();
     let issuer = match (identities.verifier.get().and_then(|it| it.issuer()), &agent) {
-        (None, Some(agent)) => issuer_by(&agent.client).await,
+        (None, Some(agent)) => fetch_issuer(&agent.client).await,
         (known, _) => known,
     };
     let who = agent.as_ref().map(|agent| &agent.who);
@@ -40,8 +40,8 @@ pub(super) async fn identity(State(identities): State<Identities>) -> Response {
 }
 
 /// Fetches the cluster's issuer URL, which nodes return with a DPoP nonce.
-async fn issuer_by(client: &Client) -> Option<String> {
+async fn fetch_issuer(client: &Client) -> Option<String> {
     let asked = client.dpop_nonce(v1::NonceRequest {});
-    let answer: v1::NonceResponse = tokio::time::timeout(WITHIN, asked).await.ok()?.ok()?;
+    let answer: v1::NonceResponse = tokio::time::timeout(TIMEOUT, asked).await.ok()?.ok()?;
     Some(answer.url)
 }

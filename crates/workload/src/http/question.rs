@@ -56,11 +56,13 @@ impl Body<'_> {
         let digest = URL_SAFE_NO_PAD.decode(digest.as_bytes()).ok();
         let body_sha256 = digest.and_then(|digest| digest.try_into().ok());
         let body_sha256 = body_sha256.ok_or_else(|| {
-            wrong("the `body_sha256` field is invalid: expected a SHA-256 in unpadded base64url")
+            unprocessable(
+                "the `body_sha256` field is invalid: expected a SHA-256 in unpadded base64url",
+            )
         })?;
         let method = self.method.as_deref().filter(|method| !method.is_empty());
         let (method, url) = method.zip(self.url.as_deref()).ok_or_else(|| {
-            wrong("`body_sha256` describes one request: also send its `method` and `url`")
+            unprocessable("`body_sha256` describes one request: also send its `method` and `url`")
         })?;
         Ok(Some(Transaction {
             method: method.to_owned(),
@@ -81,26 +83,31 @@ pub(super) struct VerifyParameters<'a> {
 
 impl<'a> VerifyParameters<'a> {
     pub(super) fn parse(json: &'a [u8]) -> Result<Self, Problem> {
-        let mut body: Body<'_> = serde_json::from_slice(json)
-            .map_err(|why| wrong(format!("the JSON request body cannot be parsed: {why}")))?;
+        let mut body: Body<'_> = serde_json::from_slice(json).map_err(|why| {
+            unprocessable(format!("the JSON request body cannot be parsed: {why}"))
+        })?;
         let audience = body.resource.parse();
-        let audience =
-            audience.map_err(|why| wrong(format!("the `resource` field is invalid: {why}")))?;
+        let audience = audience
+            .map_err(|why| unprocessable(format!("the `resource` field is invalid: {why}")))?;
         let scopes = body.scope.as_deref().unwrap_or_default().parse();
-        let scopes = scopes.map_err(|why| wrong(format!("the `scope` field is invalid: {why}")))?;
+        let scopes =
+            scopes.map_err(|why| unprocessable(format!("the `scope` field is invalid: {why}")))?;
         let certificate = body.certificate_sha256.as_deref().map(str::parse);
         let certificate = certificate.transpose();
-        let certificate = certificate
-            .map_err(|why| wrong(format!("the `certificate_sha256` field is invalid: {why}")))?;
+        let certificate = certificate.map_err(|why| {
+            unprocessable(format!("the `certificate_sha256` field is invalid: {why}"))
+        })?;
         if body.dpop.is_some() && (body.method.is_none() || body.url.is_none()) {
             let description = "a `dpop` proof is valid for one request: also send that request's `method` and \
                  `url`";
-            return Err(wrong(description));
+            return Err(unprocessable(description));
         }
         if body.tool.is_some() {
             body.arguments.get_or_insert_default();
         } else if body.arguments.is_some() {
-            return Err(wrong("`arguments` belong to a tool call: also send `tool`"));
+            return Err(unprocessable(
+                "`arguments` belong to a tool call: also send `tool`",
+            ));
         }
         Ok(Self {
             transaction: body.transaction()?,
@@ -151,7 +158,7 @@ impl<'a> VerifyParameters<'a> {
 
 /// An error in the service's own request. Its status differs from all those that a service passes
 /// on to its caller.
-pub(super) fn wrong(description: impl Into<String>) -> Problem {
+pub(super) fn unprocessable(description: impl Into<String>) -> Problem {
     Problem::new(
         StatusCode::UNPROCESSABLE_ENTITY,
         "invalid_request",

@@ -41,13 +41,16 @@ impl RecentAnswer {
         issue: impl Future<Output = Result<Minted, Error>>,
     ) -> Result<Arc<Minted>, Error> {
         let mut cached = self.0.lock().await;
-        cached.take_if(|it| matches!(&it.outcome, Ok(minted) if refused == Some(&*minted.token)));
+        cached.take_if(
+            |answer| matches!(&answer.outcome, Ok(minted) if refused == Some(&*minted.token)),
+        );
         let requested = now();
         let outcome = match cached.as_mut() {
             Some(answer) if answer.is_recent(requested) => return answer.outcome.clone(),
             Some(answer) if answer.is_valid_for(RENEWAL_TIMEOUT, requested) => {
                 let renewed = tokio::time::timeout(RENEWAL_TIMEOUT, issue).await.ok();
-                let Some(outcome) = renewed.filter(|it| !it.as_ref().is_err_and(is_temporary))
+                let Some(outcome) =
+                    renewed.filter(|result| !result.as_ref().is_err_and(is_temporary))
                 else {
                     answer.checked = now();
                     return answer.outcome.clone();

@@ -8,7 +8,7 @@ use tonic::Code;
 use super::answer::Problem;
 
 /// When a program may retry, if the cluster names no delay.
-pub(super) const AGAIN: Duration = Duration::from_secs(2);
+pub(super) const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 pub(super) fn problem(error: &Error) -> Problem {
     let refusal = match error {
@@ -17,9 +17,12 @@ pub(super) fn problem(error: &Error) -> Problem {
             refusal: Some(refusal),
             ..
         } => &**refusal,
-        _ => return Problem::unavailable(AGAIN, error.to_string()),
+        _ => return Problem::unavailable(RETRY_AFTER, error.to_string()),
     };
-    let (text, after) = (error.to_string(), refusal.retry_after.unwrap_or(AGAIN));
+    let (text, after) = (
+        error.to_string(),
+        refusal.retry_after.unwrap_or(RETRY_AFTER),
+    );
     let problem = match &*refusal.reason {
         reasons::RATE_LIMITED => Problem::throttled(after, text),
         _ if is_temporary(error) => Problem::unavailable(after, text),

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::{
     answer::Problem,
     body,
-    question::wrong,
+    question::unprocessable,
     verify::{problem, verifier},
 };
 use crate::identities::Identities;
@@ -28,10 +28,10 @@ pub(super) async fn throttle(State(identities): State<Identities>, request: Requ
     let answer = async {
         let body = body::read(request, "application/json").await?;
         let body: Body = serde_json::from_slice(&body).map_err(|_| {
-            wrong("the JSON request body must have exactly `resource`, `token` and `count`")
+            unprocessable("the JSON request body must have exactly `resource`, `token` and `count`")
         })?;
         let audience: Audience = (body.resource.parse())
-            .map_err(|why| wrong(format!("the `resource` field is invalid: {why}")))?;
+            .map_err(|why| unprocessable(format!("the `resource` field is invalid: {why}")))?;
         let counted =
             verifier(&identities)
                 .await?

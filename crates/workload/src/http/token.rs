@@ -15,7 +15,7 @@ use super::{
     answer::{Problem, json},
     body,
     parameters::Parameters,
-    token_request::{ELSEWHERE, TokenRequest},
+    token_request::{OTHER_TOKENS_HINT, TokenRequest},
     tokens::{IssuedToken, Tokens},
 };
 
@@ -35,14 +35,15 @@ pub(super) async fn token(State(tokens): State<Arc<Tokens>>, request: Request) -
             return Err(Problem::bad_request("invalid_request", description));
         }
         if has_proof {
-            let description =
-                format!("the workload agent does not support the `DPoP` header: {ELSEWHERE}");
+            let description = format!(
+                "the workload agent does not support the `DPoP` header: {OTHER_TOKENS_HINT}"
+            );
             return Err(Problem::bad_request("invalid_request", description));
         }
         let parameters = Parameters::parse(&encoded)?;
-        let wanted = TokenRequest::of(&parameters)?;
-        let issued = tokens.get(&wanted).await?;
-        let body = TokenBody::of(&issued, wanted.subject_token.is_some());
+        let requested = TokenRequest::of(&parameters)?;
+        let issued = tokens.get(&requested).await?;
+        let body = TokenBody::of(&issued, requested.subject_token.is_some());
         Ok(json(StatusCode::OK, &body))
     };
     given.await.unwrap_or_else(Problem::into_response)

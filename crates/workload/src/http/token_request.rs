@@ -33,7 +33,7 @@ const OTHERS: [&str; 11] = [
     "client_assertion_type",
 ];
 /// Where to get a token that this workload agent does not serve.
-pub(super) const ELSEWHERE: &str =
+pub(super) const OTHER_TOKENS_HINT: &str =
     "for key-bound tokens and other options, use a node's /oauth/token or `chancery token`";
 
 /// What a program asks for.
@@ -151,7 +151,7 @@ fn check_names(parameters: &Parameters<'_>) -> Result<(), Problem> {
         // Truncated, because a token that is sent without a name is read as a name.
         return Err(invalid(format!(
             "the parameter `{name:.32}` is not supported: the workload agent accepts `resource`, \
-             `scope`, `may_act` and `{}`; {ELSEWHERE}",
+             `scope`, `may_act` and `{}`; {OTHER_TOKENS_HINT}",
             RESTRICTING.join("`, `")
         )));
     }

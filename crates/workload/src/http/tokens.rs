@@ -14,7 +14,7 @@ use super::{
     answer::Problem,
     grants::{Grants, NotGranted},
     recent::RecentAnswer,
-    refusal::{AGAIN, is_stop, problem},
+    refusal::{RETRY_AFTER, is_stop, problem},
     token_request::{TokenRequest, bearer_request, missing_resource},
 };
 use crate::identities::{Agent, who_am_i};
@@ -25,7 +25,7 @@ const CACHE_ENTRIES: usize = 1_024;
 /// that many agents do not all mint at once.
 const LONGEST_WAIT: Duration = Duration::from_secs(15);
 /// Grants that were read within this time are not read again.
-const GRANTS_LAST: Duration = Duration::from_secs(1);
+const GRANTS_TTL: Duration = Duration::from_secs(1);
 
 /// Programs wait for their next token, so the pauses after refusals are short.
 const POLICY: TokenPolicy = TokenPolicy {
@@ -44,7 +44,7 @@ pub(super) struct IssuedToken {
 /// The token caches of the agent that the workload agent currently acts as.
 pub(super) struct Tokens {
     agent: watch::Receiver<Option<Arc<Agent>>>,
-    of_agent: Mutex<Option<Arc<OfAgent>>>,
+    of_agent: Mutex<Option<Arc<AgentTokens>>>,
 }
 
 type CacheKey = [u8; 32];
@@ -67,7 +67,7 @@ impl Default for Caches {
 }
 
 /// The tokens of one instance of an agent.
-struct OfAgent {
+struct AgentTokens {
     agent: Arc<Agent>,
     caches: Arc<Caches>,
     /// The agent's most recently fetched grants.
@@ -85,24 +85,24 @@ impl Tokens {
     }
 
     /// Returns a valid token, usually from the cache.
-    pub(super) async fn get(&self, wanted: &TokenRequest<'_>) -> Result<IssuedToken, Problem> {
+    pub(super) async fn get(&self, requested: &TokenRequest<'_>) -> Result<IssuedToken, Problem> {
         let of_agent = self.of_agent().ok_or_else(|| {
             Problem::unavailable(
-                AGAIN,
+                RETRY_AFTER,
                 "the workload agent has no agent identity yet: no node has responded, the cluster \
                  refuses the agent, or no agent profile was given; see the workload agent's log",
             )
         })?;
-        match tokio::time::timeout(LONGEST_WAIT, of_agent.get(wanted)).await {
+        match tokio::time::timeout(LONGEST_WAIT, of_agent.get(requested)).await {
             Ok(given) => given,
             Err(_) => Err(Problem::unavailable(
-                AGAIN,
+                RETRY_AFTER,
                 "timed out waiting for a token: retry the request to continue waiting",
             )),
         }
     }
 
-    fn of_agent(&self) -> Option<Arc<OfAgent>> {
+    fn of_agent(&self) -> Option<Arc<AgentTokens>> {
         let agent = self.agent.borrow().clone()?;
         let mut of_agent = self.of_agent.lock();
         if let Some(present) = of_agent
@@ -113,7 +113,7 @@ impl Tokens {
         }
         let former = of_agent.take();
         let kept = former.filter(|former| agent.keeps_credentials_of(&former.agent));
-        let present = Arc::new(OfAgent {
+        let present = Arc::new(AgentTokens {
             caches: kept.map(|it| it.caches.clone()).unwrap_or_default(),
             grants: Mutex::new(Arc::new(Grants::of(&agent.who.grants))),
             read: AsyncMutex::default(),
@@ -124,26 +124,26 @@ impl Tokens {
     }
 }
 
-impl OfAgent {
-    async fn get(&self, wanted: &TokenRequest<'_>) -> Result<IssuedToken, Problem> {
-        let (audience, scopes) = match self.granted(wanted)? {
+impl AgentTokens {
+    async fn get(&self, requested: &TokenRequest<'_>) -> Result<IssuedToken, Problem> {
+        let (audience, scopes) = match self.granted(requested)? {
             (audience, Ok(scopes)) => (audience, scopes),
             // The cached grants may be outdated, so fetch them again.
-            (_, Err(_)) => self.granted_now(wanted).await?,
+            (_, Err(_)) => self.granted_now(requested).await?,
         };
-        let request = wanted.message(&audience, &scopes, &self.agent.who.trust_domain);
-        let minted = if wanted.transaction.is_some() {
-            let minted = self.issue(wanted.subject_token, request).await;
+        let request = requested.message(&audience, &scopes, &self.agent.who.trust_domain);
+        let minted = if requested.transaction.is_some() {
+            let minted = self.issue(requested.subject_token, request).await;
             minted.map(Arc::new)
-        } else if wanted.subject_token.is_some() || wanted.may_act.is_some() {
-            self.recent(wanted.subject_token, request, wanted.refused)
+        } else if requested.subject_token.is_some() || requested.may_act.is_some() {
+            self.recent(requested.subject_token, request, requested.refused)
                 .await
         } else {
-            current(&self.source(request), wanted.refused).await
+            current(&self.source(request), requested.refused).await
         };
         match minted {
             Ok(minted) => Ok(IssuedToken { minted, scopes }),
-            Err(error) => Err(self.problem(error, wanted).await),
+            Err(error) => Err(self.problem(error, requested).await),
         }
     }
 
@@ -181,29 +181,32 @@ impl OfAgent {
     /// The audience to request, and the scopes that the grants which were last read allow for it.
     fn granted(
         &self,
-        wanted: &TokenRequest<'_>,
+        requested: &TokenRequest<'_>,
     ) -> Result<(Audience, Result<Scopes, NotGranted>), Problem> {
         let (grants, now_s) = (self.grants.lock().clone(), SystemClock.now().wall);
-        let audience = match &wanted.audience {
+        let audience = match &requested.audience {
             Some(named) => grants.as_granted(named),
             // As at a node, a person's token needs no `resource` if there is only one choice.
             None => grants.only_audience(now_s).ok_or_else(missing_resource)?,
         };
-        let scopes = grants.scopes(&audience, wanted.scopes.as_ref(), now_s);
+        let scopes = grants.scopes(&audience, requested.scopes.as_ref(), now_s);
         Ok((audience, scopes))
     }
 
     /// Like `granted`, but fetches the current grants first.
-    async fn granted_now(&self, wanted: &TokenRequest<'_>) -> Result<(Audience, Scopes), Problem> {
+    async fn granted_now(
+        &self,
+        requested: &TokenRequest<'_>,
+    ) -> Result<(Audience, Scopes), Problem> {
         self.read_grants().await.map_err(|error| problem(&error))?;
-        let (audience, why) = match self.granted(wanted)? {
+        let (audience, why) = match self.granted(requested)? {
             (audience, Ok(scopes)) => return Ok((audience, scopes)),
             (audience, Err(why)) => (audience, why),
         };
         // The fetched grants omit suspended grant sets. Only an attempted mint reveals such a
         // suspension.
         if !matches!(why, NotGranted::Patterns(_)) {
-            let scopes = wanted.scopes.clone().unwrap_or_default();
+            let scopes = requested.scopes.clone().unwrap_or_default();
             let request = bearer_request(&audience, &scopes);
             if let Err(Error::Refused(refusal)) = self.recent(None, request, None).await
                 && is_stop(&refusal)
@@ -218,7 +221,7 @@ impl OfAgent {
     async fn read_grants(&self) -> Result<(), Error> {
         let mut read = self.read.lock().await;
         let age = read.and_then(|read| SystemClock::boot().since(read));
-        if age.is_some_and(|age| age < GRANTS_LAST) {
+        if age.is_some_and(|age| age < GRANTS_TTL) {
             return Ok(());
         }
         let who = who_am_i(&self.agent.client).await?;
@@ -229,9 +232,9 @@ impl OfAgent {
 
     /// Converts a failed mint to an error response. A missing grant is explained in terms of the
     /// program's request.
-    async fn problem(&self, error: Error, wanted: &TokenRequest<'_>) -> Problem {
+    async fn problem(&self, error: Error, requested: &TokenRequest<'_>) -> Problem {
         if matches!(error.reason(), Some("NOT_GRANTED" | "BEARER_NOT_GRANTED"))
-            && let Err(problem) = self.granted_now(wanted).await
+            && let Err(problem) = self.granted_now(requested).await
         {
             return problem;
         }

@@ -16,13 +16,13 @@ use super::{
     body,
     claims::ClaimsBody,
     follow,
-    question::{VerifyParameters, wrong},
+    question::{VerifyParameters, unprocessable},
 };
 use crate::identities::Identities;
 
 const JSON: &str = "application/json";
 /// The retry delay that is suggested to a service.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) async fn verify(State(identities): State<Identities>, request: Request) -> Response {
     let answer = async {
@@ -30,13 +30,13 @@ pub(super) async fn verify(State(identities): State<Identities>, request: Reques
         let record = record_of(request.headers());
         let body = body::read(request, JSON).await?;
         if has_query {
-            return Err(wrong(
+            return Err(unprocessable(
                 "/verify does not accept query parameters: send every requirement in the body",
             ));
         }
         let question = VerifyParameters::parse(&body)?;
         let verifier = verifier(&identities).await?;
-        let accepted = judge(
+        let accepted = validate(
             verifier,
             question.token(),
             &question.expected,
@@ -60,19 +60,21 @@ fn record_of(headers: &HeaderMap) -> Result<RecordCall, Problem> {
         None => Ok(RecordCall::Now),
         Some(b"deferred") => Ok(RecordCall::IfRefused),
         Some(b"none") => Ok(RecordCall::Recheck),
-        Some(_) => Err(wrong("`Chancery-Report` must be `deferred` or `none`")),
+        Some(_) => Err(unprocessable(
+            "`Chancery-Report` must be `deferred` or `none`",
+        )),
     }
 }
 
 /// Just after the start, this waits a moment for a node, so that a restart fails no call.
 pub(super) async fn verifier(identities: &Identities) -> Result<&Verifier, Problem> {
     let checking = &identities.verifier;
-    checking.started(AGAIN).await;
+    checking.started(RETRY_AFTER).await;
     checking.get().ok_or_else(|| {
         if checking.is_awaited() {
             let description = "the workload agent is still waiting for the cluster to say which identity its \
                  profile belongs to: try again";
-            return Problem::unavailable(AGAIN, description);
+            return Problem::unavailable(RETRY_AFTER, description);
         }
         Problem::new(
             StatusCode::NOT_IMPLEMENTED,
@@ -87,13 +89,13 @@ pub(super) async fn verifier(identities: &Identities) -> Result<&Verifier, Probl
 pub(super) async fn ready_verifier(identities: &Identities) -> Result<&Verifier, Problem> {
     let verifier = verifier(identities).await?;
     let why = "the workload agent has not reached a node yet: try again";
-    (verifier.ready(Duration::ZERO).await).map_err(|_| Problem::unavailable(AGAIN, why))?;
+    (verifier.ready(Duration::ZERO).await).map_err(|_| Problem::unavailable(RETRY_AFTER, why))?;
     Ok(verifier)
 }
 
 /// Validates a request's token. On failure, returns the response that the service should send to
 /// its caller.
-pub(super) async fn judge(
+pub(super) async fn validate(
     verifier: &Verifier,
     token: Option<&str>,
     expected: &Expectations,

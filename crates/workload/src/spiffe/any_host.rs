@@ -89,7 +89,7 @@ impl<S> AnyHost<S> {
                         return;
                     }
                     let frame = self.received.split_to(length);
-                    let renamed = with_another_host(&frame);
+                    let renamed = replace_authority(&frame);
                     self.ready
                         .extend_from_slice(renamed.as_deref().unwrap_or(&frame));
                     continue;
@@ -163,7 +163,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for AnyHost<S> {
 
 /// Returns the frame with its `:authority` replaced. Returns `None` if it has none or is malformed,
 /// which hyper then reports.
-pub(super) fn with_another_host(frame: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn replace_authority(frame: &[u8]) -> Option<Vec<u8>> {
     let flags = *frame.get(4)?;
     let padded = usize::from(flags & PADDED != 0);
     let priority = if flags & PRIORITY != 0 { 5 } else { 0 };
@@ -354,10 +354,10 @@ mod tests {
     #[test]
     fn truncated_headers_are_passed_to_hyper_unchanged() {
         for end in 0..CODED.len() {
-            assert_eq!(with_another_host(&frame(HEADERS, 4, &CODED[..end])), None);
+            assert_eq!(replace_authority(&frame(HEADERS, 4, &CODED[..end])), None);
         }
         assert_eq!(
-            with_another_host(&frame(HEADERS, 4 | PADDED, &[255, 0x41])),
+            replace_authority(&frame(HEADERS, 4 | PADDED, &[255, 0x41])),
             None
         );
     }

@@ -6,11 +6,11 @@ use chancery_client::{Error, v1};
 use tonic::Status;
 use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
-use super::kept::Source;
+use super::cache::Source;
 use crate::identities::Agent;
 
 /// The refresh interval, which bounds how long a new root goes unnoticed.
-const AGAIN_AFTER: Duration = Duration::from_secs(30);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(PartialEq)]
 pub(crate) struct Authorities {
@@ -66,7 +66,7 @@ impl Source for Authorities {
     async fn fetch(agent: &Agent, _: Option<&Self>) -> Result<(Self, Duration), Error> {
         let answer = agent.client.authorities(v1::AuthoritiesRequest::default());
         let value = Self::of(trust_domain_id(&agent.who), answer.await?);
-        Ok((value, AGAIN_AFTER))
+        Ok((value, REFRESH_INTERVAL))
     }
 
     fn is_outdated(before: &Agent, now: &Agent) -> bool {
@@ -74,7 +74,7 @@ impl Source for Authorities {
     }
 
     /// Never expires, so that peers can still be verified while the cluster is unreachable.
-    fn is_over(&self) -> bool {
+    fn is_expired(&self) -> bool {
         false
     }
 }

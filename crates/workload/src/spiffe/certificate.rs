@@ -5,11 +5,11 @@ use std::time::{Duration, SystemTime};
 use chancery_client::{CertifiedKey, Error, v1};
 use zeroize::Zeroizing;
 
-use super::kept::Source;
+use super::cache::Source;
 use crate::identities::Agent;
 
 /// The maximum number of DNS names that the cluster accepts in one request.
-const MOST_NAMES: usize = 16;
+const MAX_NAMES: usize = 16;
 
 /// The agent's certificate and key, both as PEM and as DER.
 #[derive(PartialEq)]
@@ -50,7 +50,7 @@ impl Source for Certificate {
         !now.keeps_credentials_of(before)
     }
 
-    fn is_over(&self) -> bool {
+    fn is_expired(&self) -> bool {
         SystemTime::now() >= self.expires_at
     }
 }
@@ -92,7 +92,7 @@ fn dns_names(grants: &[v1::Grant]) -> Vec<&str> {
         .collect();
     names.sort_unstable();
     names.dedup();
-    names.truncate(MOST_NAMES);
+    names.truncate(MAX_NAMES);
     names
 }
 

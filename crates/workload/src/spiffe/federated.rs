@@ -8,14 +8,14 @@ use std::{
 
 use chancery_client::{Error, v1};
 
-use super::kept::Source;
+use super::cache::Source;
 use crate::identities::Agent;
 
 /// The refresh interval, which bounds how long an added or removed trust domain goes unnoticed. The
 /// response is small if nothing has changed.
-const AGAIN_AFTER: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// The refresh interval when the nodes' release does not support federation.
-const UNKNOWN_FOR: Duration = Duration::from_secs(30);
+const UNSUPPORTED_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The bundles of all other trust domains, by their SPIFFE IDs.
 #[derive(Clone, Default, PartialEq)]
@@ -85,13 +85,13 @@ impl Source for Federated {
         };
         let answer = match agent.client.trust_bundles(request).await {
             Err(Error::Refused(refusal)) if refusal.reason == "METHOD_NOT_IN_TABLE" => {
-                return Ok((Self::default(), UNKNOWN_FOR));
+                return Ok((Self::default(), UNSUPPORTED_REFRESH_INTERVAL));
             }
             answer => answer?,
         };
         let present = former.filter(|former| former.version == answer.version);
         let present = present.cloned().unwrap_or_else(|| Self::read(answer));
-        Ok((present, AGAIN_AFTER))
+        Ok((present, REFRESH_INTERVAL))
     }
 
     fn is_outdated(before: &Agent, now: &Agent) -> bool {
@@ -99,7 +99,7 @@ impl Source for Federated {
     }
 
     /// Never expires, so that peers can still be verified while the cluster is unreachable.
-    fn is_over(&self) -> bool {
+    fn is_expired(&self) -> bool {
         false
     }
 }

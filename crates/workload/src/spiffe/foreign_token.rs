@@ -139,12 +139,12 @@ mod tests {
         let forged = token("one", "JWT", "spiffe://dev.internal/web", later);
         let why = verify(&forged, AUDIENCE, &bundle).unwrap_err();
         assert!(why.contains("does not know"), "{why}");
-        for wrong in [
+        for unprocessable in [
             token("one", "at+jwt", theirs, later),
             token("two", "JWT", theirs, later),
             token("one", "JWT", theirs, 1_000),
         ] {
-            assert!(verify(&wrong, AUDIENCE, &bundle).is_err());
+            assert!(verify(&unprocessable, AUDIENCE, &bundle).is_err());
         }
     }
 }

@@ -6,12 +6,12 @@ use chancery_client::{Error, v1};
 use chancery_credential::{Jwks, P256PublicKey, TokenKey};
 use v1::issuer::State;
 
-use super::{authorities::trust_domain_id, kept::Source};
+use super::{authorities::trust_domain_id, cache::Source};
 use crate::identities::Agent;
 
 /// The refresh interval: half of the default JWKS cache lifetime. A new key starts signing only
 /// after that lifetime.
-const AGAIN_AFTER: Duration = Duration::from_secs(30);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(PartialEq)]
 pub(crate) struct Keys {
@@ -31,7 +31,7 @@ impl Source for Keys {
             trust_domain: trust_domain_id(&agent.who),
             jwks: Jwks::of(keys.issuers.iter().filter_map(p256)).to_json(),
         };
-        Ok((value, AGAIN_AFTER))
+        Ok((value, REFRESH_INTERVAL))
     }
 
     fn is_outdated(before: &Agent, now: &Agent) -> bool {
@@ -39,7 +39,7 @@ impl Source for Keys {
     }
 
     /// Never expires, so that peers can still be verified while the cluster is unreachable.
-    fn is_over(&self) -> bool {
+    fn is_expired(&self) -> bool {
         false
     }
 }

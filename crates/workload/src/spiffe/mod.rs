@@ -3,6 +3,7 @@
 
 mod any_host;
 mod authorities;
+mod cache;
 mod certificate;
 mod federated;
 mod foreign_token;
@@ -15,7 +16,6 @@ mod foreign_token;
     clippy::indexing_slicing
 )]
 pub(crate) mod fuzz_targets;
-mod kept;
 mod keys;
 mod protocol;
 mod refusal;
@@ -31,12 +31,12 @@ use tonic::{Request, Response, Status, service::interceptor::InterceptedService}
 
 pub(crate) use any_host::AnyHost;
 pub(crate) use authorities::Authorities;
+pub(crate) use cache::{Cached, Follower};
 pub(crate) use certificate::Certificate;
 pub(crate) use federated::{Bundle, Federated};
-pub(crate) use kept::{Cached, Follower};
 
 use crate::identities::{Agent, Checking, Identities};
-use kept::Source;
+use cache::Source;
 use keys::Keys;
 use protocol::{
     JwtBundlesRequest, JwtBundlesResponse, JwtsvidRequest, JwtsvidResponse, ValidateJwtsvidRequest,
@@ -77,13 +77,13 @@ pub(crate) fn routes(identities: &Identities, credentials: &Credentials) -> Rout
         verifier: identities.verifier.clone(),
     };
     let server = SpiffeWorkloadApiServer::new(api).max_decoding_message_size(MAX_REQUEST);
-    let server = InterceptedService::new(server, knows_the_protocol);
+    let server = InterceptedService::new(server, require_spiffe_header);
     Router::new().route_service("/SpiffeWorkloadAPI/{method}", server)
 }
 
 /// Requires the `workload.spiffe.io` header, as the specification demands. It prevents request
 /// forgery: a program that was tricked into calling the socket does not send it.
-fn knows_the_protocol(request: Request<()>) -> Result<Request<()>, Status> {
+fn require_spiffe_header(request: Request<()>) -> Result<Request<()>, Status> {
     match request.metadata().get("workload.spiffe.io") {
         Some(value) if value == "true" => Ok(request),
         _ => Err(Status::invalid_argument(
@@ -103,13 +103,13 @@ struct WorkloadApi {
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Subscriptions to a value of the local trust domain and to the federated bundles.
-struct Both<S: Source> {
+struct WithFederated<S: Source> {
     own: Follower<S>,
     federated: Follower<Federated>,
     began: bool,
 }
 
-impl<S: Source> Both<S> {
+impl<S: Source> WithFederated<S> {
     fn of(own: &Cached<S>, credentials: &Credentials) -> Self {
         Self {
             own: own.follow(),
@@ -132,7 +132,7 @@ impl<S: Source> Both<S> {
 
 /// Streams a response for each new value, until the cluster refuses the agent.
 fn answers<S: Source, T: 'static>(
-    both: Both<S>,
+    both: WithFederated<S>,
     answer: fn(&S, &Federated) -> Result<T, Status>,
 ) -> Response<Answers<T>> {
     let answers = stream::unfold(Some(both), move |both| async move {
@@ -156,7 +156,7 @@ impl SpiffeWorkloadApi for WorkloadApi {
         &self,
         _request: Request<X509svidRequest>,
     ) -> Result<Response<Self::FetchX509SVIDStream>, Status> {
-        let both = Both::of(&self.credentials.certificate, &self.credentials);
+        let both = WithFederated::of(&self.credentials.certificate, &self.credentials);
         Ok(answers(both, |certificate, federated| {
             let svid = X509svid {
                 spiffe_id: certificate.spiffe_id.clone(),
@@ -177,7 +177,7 @@ impl SpiffeWorkloadApi for WorkloadApi {
         &self,
         _request: Request<X509BundlesRequest>,
     ) -> Result<Response<Self::FetchX509BundlesStream>, Status> {
-        let both = Both::of(&self.credentials.authorities, &self.credentials);
+        let both = WithFederated::of(&self.credentials.authorities, &self.credentials);
         Ok(answers(both, |authorities, federated| {
             let mut bundles = federated.certificates();
             let root = authorities.root()?.to_vec();
@@ -208,7 +208,7 @@ impl SpiffeWorkloadApi for WorkloadApi {
         &self,
         _request: Request<JwtBundlesRequest>,
     ) -> Result<Response<Self::FetchJWTBundlesStream>, Status> {
-        let both = Both::of(&self.keys, &self.credentials);
+        let both = WithFederated::of(&self.keys, &self.credentials);
         Ok(answers(both, |keys, federated| {
             let mut bundles = federated.key_sets();
             let key_set = keys.jwks.clone().into_bytes();

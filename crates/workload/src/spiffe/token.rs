@@ -15,7 +15,7 @@ use super::{certificate::agent_id, protocol::Jwtsvid, refusal::status_of};
 use crate::identities::Agent;
 
 /// The maximum number of audiences with a cached token.
-const MOST_AUDIENCES: usize = 256;
+const MAX_AUDIENCES: usize = 256;
 
 /// The agent's JWT-SVIDs, one for each audience.
 pub(super) struct Tokens {
@@ -32,7 +32,7 @@ impl Tokens {
     pub(super) fn of(agent: watch::Receiver<Option<Arc<Agent>>>) -> Self {
         let sources = Sources {
             of: None,
-            by_audience: Cache::new(MOST_AUDIENCES),
+            by_audience: Cache::new(MAX_AUDIENCES),
         };
         Self {
             agent,
@@ -71,7 +71,7 @@ impl Tokens {
         let mut sources = self.sources.lock();
         let is_same = |of: &Arc<Agent>| Arc::ptr_eq(of, &agent);
         if !sources.of.as_ref().is_some_and(is_same) {
-            sources.by_audience = Cache::new(MOST_AUDIENCES);
+            sources.by_audience = Cache::new(MAX_AUDIENCES);
         }
         if let Some(source) = sources.by_audience.get(audience) {
             return source.clone();

@@ -83,7 +83,7 @@ impl Network {
         self.wires.lock().cut.insert((from, to));
     }
 
-    pub fn mend(&self, from: u64, to: u64) {
+    pub fn heal_link(&self, from: u64, to: u64) {
         let mut wires = self.wires.lock();
         wires.cut.remove(&(from, to));
         wires.resume();
@@ -109,7 +109,7 @@ impl Network {
         wires.widen();
     }
 
-    pub fn mend_all(&self) {
+    pub fn heal_all_links(&self) {
         let mut wires = self.wires.lock();
         wires.cut.clear();
         wires.impaired.clear();

@@ -160,7 +160,7 @@ impl Wires {
 
     /// Sends again, after a while, what waited for links that work again.
     pub(super) fn resume(&mut self) {
-        let mended: Vec<u64> = self
+        let healed: Vec<u64> = self
             .pipes
             .iter()
             .filter(|(_, pipe)| pipe.waits && pipe.still_passes != Some(0))
@@ -168,7 +168,7 @@ impl Wires {
             .filter(|(_, pipe)| !self.is_cut(pipe.from, pipe.to))
             .map(|(id, _)| *id)
             .collect();
-        for id in mended {
+        for id in healed {
             let wait = self.random.u64(0..RETRANSMISSION.as_micros() as u64);
             let Some(pipe) = self.pipes.get_mut(&id) else {
                 continue;

@@ -15,15 +15,15 @@ use crate::plan::Plan;
 const BOUND_MS: u64 = 10_000;
 
 #[derive(Default)]
-pub(super) struct Stops {
+pub(super) struct Suspensions {
     bound_us: u64,
     /// When each suspension that is not enforced yet was first requested.
     asked: BTreeMap<Subject, u64>,
     /// Since when a majority of voters has been running and connected.
-    well_since_us: u64,
+    healthy_since_us: u64,
 }
 
-impl Stops {
+impl Suspensions {
     pub(super) fn of(plan: &Plan) -> Self {
         Self {
             bound_us: BOUND_MS * plan.pace * 1_000,
@@ -33,17 +33,17 @@ impl Stops {
 }
 
 impl Oracle {
-    pub fn is_well_since(&mut self, since_us: u64) {
-        self.stops.well_since_us = since_us;
+    pub fn set_healthy_since(&mut self, since_us: u64) {
+        self.stops.healthy_since_us = since_us;
     }
 
     /// A client requests a suspension, which nobody undoes before it is enforced.
-    pub fn stop_is_asked(&mut self, subject: &Subject) {
+    pub fn suspension_requested(&mut self, subject: &Subject) {
         self.note(format_args!("the suspension of {subject:?} is requested"));
         self.stops.asked.insert(subject.clone(), self.true_us);
     }
 
-    pub fn stop_is_in_force(&mut self, subject: &Subject) {
+    pub fn suspension_enforced(&mut self, subject: &Subject) {
         if let Some(asked_us) = self.stops.asked.remove(subject) {
             let took_us = self.true_us - asked_us;
             self.counts.stops += 1;
@@ -55,17 +55,17 @@ impl Oracle {
 
     /// A node has issued something for `subject`, in an operation that began at `began_us`.
     pub(super) fn check_issuance(&mut self, node: u64, subject: &Subject, began_us: u64) {
-        let Stops {
+        let Suspensions {
             bound_us,
             asked,
-            well_since_us,
+            healthy_since_us,
         } = &self.stops;
         let Some(asked_us) = asked.get(subject) else {
             return;
         };
-        let since_us = *asked_us.max(well_since_us);
+        let since_us = *asked_us.max(healthy_since_us);
         if since_us.saturating_add(*bound_us) < began_us {
-            let (late, well) = (began_us - asked_us, began_us - well_since_us);
+            let (late, well) = (began_us - asked_us, began_us - healthy_since_us);
             self.violated(format!(
                 "node {node} mints for {subject:?} {late} us after a suspension was requested, \
                  which is not enforced although a majority was healthy for {well} us"

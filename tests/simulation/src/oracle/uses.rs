@@ -15,11 +15,11 @@ const TOKENS: usize = 64;
 pub struct Uses {
     /// The process of each node, and when it began.
     processes: BTreeMap<u64, (u64, u64)>,
-    tokens: VecDeque<OneUse>,
+    tokens: VecDeque<SingleUseToken>,
 }
 
 /// A single-use token.
-struct OneUse {
+struct SingleUseToken {
     id: TokenId,
     node: u64,
     process: u64,
@@ -36,7 +36,7 @@ impl Uses {
     }
 
     pub fn minted(&mut self, id: TokenId, node: u64, process: u64) {
-        self.tokens.push_back(OneUse {
+        self.tokens.push_back(SingleUseToken {
             id,
             node,
             process,

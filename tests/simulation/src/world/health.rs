@@ -61,13 +61,13 @@ impl World {
     fn stopped_by(&self, fault: &Fault) -> Vec<u64> {
         match fault {
             Fault::Crash(node, ..)
-            | Fault::Limp(node, ..)
-            | Fault::Ambush(node, ..)
+            | Fault::RestartWithSlowLinks(node, ..)
+            | Fault::CrashAtDiskEvent(node, ..)
             | Fault::Drain(node, _)
             | Fault::Stop(node, ..)
             | Fault::SlowDisk(node, ..) => vec![*node],
             // Any node may be the leader then.
-            Fault::Blackout(..) | Fault::StopInTheMidst(..) => self.nodes(),
+            Fault::Blackout(..) | Fault::StopWhileReplicating(..) => self.nodes(),
             _ => Vec::new(),
         }
     }
@@ -128,6 +128,6 @@ impl World {
         self.check_leader_elected(since_us);
         // The limit for suspensions assumes fast disks.
         let since_us = self.plan.slow_sync_us.map_or(since_us, |_| u64::MAX);
-        self.oracle.lock().is_well_since(since_us);
+        self.oracle.lock().set_healthy_since(since_us);
     }
 }

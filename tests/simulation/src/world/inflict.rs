@@ -89,14 +89,14 @@ impl World {
                 self.crash(*node, *how, *away);
                 return;
             }
-            Fault::Limp(node, away, impairment) => {
+            Fault::RestartWithSlowLinks(node, away, impairment) => {
                 self.crash(*node, Crash::Process, *away);
                 for (from, to) in self.links(&fault) {
                     self.network.impair(from, to, impairment.clone());
                 }
                 until(*away + LIMPS_US)
             }
-            Fault::Ambush(node, moment, away) => {
+            Fault::CrashAtDiskEvent(node, moment, away) => {
                 if let Some(machine) = self.machines.get(node) {
                     let came = simulated::moments(&machine.root, *moment);
                     self.ambushes.push((*node, *moment, came, *away));
@@ -115,7 +115,7 @@ impl World {
                 }
                 return;
             }
-            Fault::StopInTheMidst(what, span) => {
+            Fault::StopWhileReplicating(what, span) => {
                 self.stop_when_sending = Some((*what, *span));
                 return;
             }
@@ -194,7 +194,7 @@ impl World {
                 let others: Vec<u64> = self.nodes().into_iter().filter(|n| n != node).collect();
                 between(&[*node], &others)
             }
-            Fault::Limp(node, ..) => {
+            Fault::RestartWithSlowLinks(node, ..) => {
                 let others = self.nodes().into_iter().filter(|other| other != node);
                 others.map(|other| (other, *node)).collect()
             }
@@ -221,14 +221,14 @@ impl World {
                 }
                 Fault::Impair(from, to, ..) => self.network.relieve(*from, *to),
                 Fault::Stop(node, ..) => self.resume_links(*node),
-                Fault::Limp(..) => {
+                Fault::RestartWithSlowLinks(..) => {
                     for (from, to) in self.links(&fault) {
                         self.network.relieve(from, to);
                     }
                 }
                 _ => {
                     for (from, to) in self.links(&fault) {
-                        self.network.mend(from, to);
+                        self.network.heal_link(from, to);
                     }
                 }
             }

@@ -4,7 +4,7 @@
 mod elections;
 mod health;
 mod inflict;
-mod looks;
+mod observe;
 
 use std::{
     collections::BTreeMap,
@@ -28,7 +28,7 @@ use crate::{
     machine::{Machine, Stopped, TRUE_RATE},
     network::Network,
     node, operators,
-    oracle::{Counts, InForce, Oracle},
+    oracle::{Counts, EnforcedRevisions, Oracle},
     plan::Plan,
     verifier::{self, VERIFIERS},
 };
@@ -78,7 +78,7 @@ pub struct World {
     ends_at_us: u64,
     proofs: BTreeMap<u64, Freshness>,
     /// The revisions that were reported as enforced before this step.
-    in_force: InForce,
+    enforced_through: EnforcedRevisions,
     observed_us: u64,
     /// How long each draining node stays down afterwards.
     drains: BTreeMap<u64, u64>,
@@ -115,7 +115,7 @@ impl World {
             ends: Vec::new(),
             ends_at_us: MAKING_US * plan.pace,
             proofs: BTreeMap::new(),
-            in_force: InForce::default(),
+            enforced_through: EnforcedRevisions::default(),
             observed_us: 0,
             stop_when_sending: None,
             ambushes: Vec::new(),
@@ -262,7 +262,7 @@ impl World {
         {
             let mut oracle = self.oracle.lock();
             oracle.true_us = now_us;
-            self.in_force = oracle.in_force();
+            self.enforced_through = oracle.enforced_through();
             oracle.trace.count(sent);
         }
         for wanted in self.board.take_wanted() {
@@ -348,7 +348,7 @@ impl World {
         self.elections.healed_us = Some(self.now_us.max(self.health.last_node_outage_us()));
         self.ambushes.clear();
         self.stop_when_sending = None;
-        self.network.mend_all();
+        self.network.heal_all_links();
         for machine in self.machines.values_mut() {
             machine.resume();
             machine.restart_at_us = machine.restart_at_us.map(|_| self.now_us);

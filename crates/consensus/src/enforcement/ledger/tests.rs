@@ -1,8 +1,8 @@
-mod stories;
+mod scenarios;
 mod verifiers;
 
 use super::{
-    super::proofs::{GRAINS, MAX_GROUPS},
+    super::leases::{GRAINS, MAX_GROUPS},
     *,
 };
 
@@ -10,7 +10,7 @@ pub(super) const W: Duration = Duration::from_millis(2_445);
 pub(super) const V: Duration = Duration::from_millis(6_112);
 /// How long a gateway may rely on an answer.
 pub(super) const G: Duration = Duration::from_millis(3_000);
-pub(super) const OUTLIVE: Outlive = Outlive {
+pub(super) const VERIFIER_EXPIRY: VerifierExpiry = VerifierExpiry {
     verifiers: V,
     gateways: G,
 };
@@ -43,13 +43,13 @@ pub(super) fn report(start: u64, applied: u64) -> Report {
 }
 
 /// The ledger of a leader that began at `now` among three nodes.
-pub(super) fn led_since(now: BootTime) -> ProofLedger {
-    let mut ledger = ProofLedger::default();
+pub(super) fn led_since(now: BootTime) -> LeaseLedger {
+    let mut ledger = LeaseLedger::default();
     begin(&mut ledger, 1, now);
     ledger
 }
 
-pub(super) fn begin(ledger: &mut ProofLedger, term: u64, now: BootTime) {
+pub(super) fn begin(ledger: &mut LeaseLedger, term: u64, now: BootTime) {
     let outlives = W;
     let beginning = LedgerStart {
         term,
@@ -60,8 +60,8 @@ pub(super) fn begin(ledger: &mut ProofLedger, term: u64, now: BootTime) {
 }
 
 /// A lease that is given at `now` by a leader that has applied `applied`.
-pub(super) fn given(applied: Revision, now: BootTime, until: BootTime) -> PendingProof {
-    PendingProof {
+pub(super) fn given(applied: Revision, now: BootTime, until: BootTime) -> PendingLease {
+    PendingLease {
         applied,
         now,
         until,
@@ -69,22 +69,22 @@ pub(super) fn given(applied: Revision, now: BootTime, until: BootTime) -> Pendin
     }
 }
 
-pub(super) fn proved(
-    ledger: &mut ProofLedger,
+pub(super) fn grant_lease(
+    ledger: &mut LeaseLedger,
     number: u64,
     start: u64,
     now: BootTime,
-) -> Result<(), NoProof> {
+) -> Result<(), LeaseDenied> {
     let given = given(Revision(0), now, now.plus(W));
     ledger.record(node(number), process(start), &given)
 }
 
 /// A ledger in which the leases of earlier leaders have expired, and all three nodes were granted
 /// leases at `at(10_000)`.
-pub(super) fn settled() -> ProofLedger {
+pub(super) fn settled() -> LeaseLedger {
     let mut ledger = led_since(at(0));
     for number in 1..=3 {
-        proved(&mut ledger, number, 1, at(10_000)).unwrap();
+        grant_lease(&mut ledger, number, 1, at(10_000)).unwrap();
     }
     ledger
 }
@@ -104,7 +104,7 @@ fn waited_out(progress: &EnforcementProgress) -> Vec<u64> {
 #[test]
 fn a_change_is_enforced_once_every_lease_holder_reports_it() {
     let mut ledger = settled();
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     for number in 1..=3 {
         assert!(waiting(&ledger.progress(&change, at(10_101))).contains(&number));
         ledger.record_report(node(number), report(1, 9));
@@ -121,12 +121,12 @@ fn a_change_is_enforced_once_every_lease_holder_reports_it() {
 #[test]
 fn a_silent_node_delays_enforcement_only_until_its_older_lease_expires() {
     let mut ledger = settled();
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     for number in 1..=2 {
         ledger.record_report(node(number), report(1, 10));
     }
     // A lease granted now has a read index of R or later.
-    proved(&mut ledger, 3, 1, at(12_000)).unwrap();
+    grant_lease(&mut ledger, 3, 1, at(12_000)).unwrap();
     assert_eq!(waiting(&ledger.progress(&change, at(12_444))), [3]);
     let progress = ledger.progress(&change, at(12_445));
     assert_eq!(
@@ -143,11 +143,16 @@ fn a_repeated_query_ignores_leases_granted_after_the_change() {
     }
     // Node 3 is given another lease when R is applied here, and then stays silent.
     let until = at(12_000).plus(W);
-    let proof = given(R, at(12_000), until);
-    ledger.record(node(3), process(1), &proof).unwrap();
-    let again = ledger.outstanding(R, R, at(12_500), OUTLIVE);
+    let lease = given(R, at(12_000), until);
+    ledger.record(node(3), process(1), &lease).unwrap();
+    let again = ledger.outstanding(R, R, at(12_500), VERIFIER_EXPIRY);
     assert!(waiting(&ledger.progress(&again, at(12_500))).is_empty());
-    let later = ledger.outstanding(Revision(R.0 + 1), Revision(R.0 + 1), at(12_500), OUTLIVE);
+    let later = ledger.outstanding(
+        Revision(R.0 + 1),
+        Revision(R.0 + 1),
+        at(12_500),
+        VERIFIER_EXPIRY,
+    );
     let progress = ledger.progress(&later, at(12_500));
     assert!(progress.waiting_for.contains(&(node(3), until)));
 }
@@ -157,12 +162,12 @@ fn leases_beyond_the_group_limit_merge_into_the_earliest_group() {
     let mut ledger = settled();
     for applied in 1..=5_000 {
         // Each lease is shorter than the previous one.
-        let proof = given(Revision(applied), at(10_000), at(60_000 - applied));
-        ledger.record(node(3), process(1), &proof).unwrap();
+        let lease = given(Revision(applied), at(10_000), at(60_000 - applied));
+        ledger.record(node(3), process(1), &lease).unwrap();
     }
     let newest = ledger.rows[&node(3)].newest.as_ref().unwrap();
-    assert_eq!(newest.proofs.len(), MAX_GROUPS);
-    let change = ledger.outstanding(Revision(1), Revision(5_000), at(10_100), OUTLIVE);
+    assert_eq!(newest.leases.len(), MAX_GROUPS);
+    let change = ledger.outstanding(Revision(1), Revision(5_000), at(10_100), VERIFIER_EXPIRY);
     let progress = ledger.progress(&change, at(59_998));
     assert_eq!(progress.waiting_for, [(node(3), at(59_999))]);
 }
@@ -172,7 +177,7 @@ fn nodes_with_expired_leases_do_not_delay_enforcement() {
     let mut ledger = settled();
     // Check just after the last leases have expired, and long after.
     for now in [at(12_445), at(20_000)] {
-        let change = ledger.outstanding(R, R, now, OUTLIVE);
+        let change = ledger.outstanding(R, R, now, VERIFIER_EXPIRY);
         let progress = ledger.progress(&change, now);
         assert_eq!(
             (waiting(&progress), waited_out(&progress)),
@@ -180,7 +185,7 @@ fn nodes_with_expired_leases_do_not_delay_enforcement() {
         );
     }
     let mut ledger = led_since(at(0));
-    let change = ledger.outstanding(R, R, at(2_445), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(2_445), VERIFIER_EXPIRY);
     let progress = ledger.progress(&change, at(2_445));
     assert_eq!(
         (waiting(&progress), waited_out(&progress)),
@@ -192,20 +197,20 @@ fn nodes_with_expired_leases_do_not_delay_enforcement() {
 fn a_report_from_a_newer_process_ends_the_wait_for_its_predecessor() {
     let mut ledger = settled();
     ledger.record_report(node(3), report(1, 5));
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     ledger.record_report(node(3), report(2, 0));
     assert_eq!(waiting(&ledger.progress(&change, at(10_101))), [1, 2]);
     // A delayed report of the process that has ended changes nothing.
     assert!(!ledger.record_report(node(3), report(1, 10)));
-    let refused = proved(&mut ledger, 3, 1, at(10_102));
-    assert_eq!(refused, Err(NoProof::Earlier(process(1))));
+    let refused = grant_lease(&mut ledger, 3, 1, at(10_102));
+    assert_eq!(refused, Err(LeaseDenied::Earlier(process(1))));
 }
 
 #[test]
 fn enforcement_waits_for_a_restarted_nodes_own_lease() {
     let mut ledger = settled();
-    proved(&mut ledger, 3, 2, at(10_050)).unwrap();
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    grant_lease(&mut ledger, 3, 2, at(10_050)).unwrap();
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     ledger.record_report(node(3), report(2, 9));
     assert!(waiting(&ledger.progress(&change, at(10_101))).contains(&3));
 }
@@ -214,7 +219,7 @@ fn enforcement_waits_for_a_restarted_nodes_own_lease() {
 fn a_new_leader_waits_for_a_report_from_any_process_of_each_node() {
     let mut ledger = settled();
     begin(&mut ledger, 2, at(10_050));
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     assert_eq!(waiting(&ledger.progress(&change, at(10_100))), [1, 2, 3]);
     ledger.record_report(node(1), report(1, 10));
     // Node 2 has restarted, and has applied the change since.
@@ -232,7 +237,7 @@ fn a_new_leader_waits_for_a_report_from_any_process_of_each_node() {
 fn beginning_the_same_term_again_keeps_the_ledger() {
     let mut ledger = settled();
     begin(&mut ledger, 1, at(50_000));
-    let change = ledger.outstanding(R, R, at(50_000), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(50_000), VERIFIER_EXPIRY);
     assert!(waiting(&ledger.progress(&change, at(50_000))).is_empty());
 }
 
@@ -248,8 +253,8 @@ fn two_processes_on_copies_of_one_directory_do_not_both_serve() {
         copy,
         &given(Revision(0), at(10_100), at(10_100).plus(W)),
     );
-    assert_eq!(refused, Err(NoProof::Copy(copy)));
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    assert_eq!(refused, Err(LeaseDenied::Copy(copy)));
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     let of_copy = Report {
         process: copy,
         ..report(1, 10)
@@ -264,9 +269,9 @@ fn two_processes_on_copies_of_one_directory_do_not_both_serve() {
 #[test]
 fn a_process_that_released_its_leases_is_not_awaited_and_gets_no_new_lease() {
     let mut ledger = settled();
-    let before = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let before = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     ledger.end(node(3), report(1, 5), 1, at(10_200));
-    let after = ledger.outstanding(R, R, at(10_200), OUTLIVE);
+    let after = ledger.outstanding(R, R, at(10_200), VERIFIER_EXPIRY);
     for change in [&before, &after] {
         let progress = ledger.progress(change, at(10_201));
         assert_eq!(
@@ -275,20 +280,20 @@ fn a_process_that_released_its_leases_is_not_awaited_and_gets_no_new_lease() {
         );
     }
     // A lease request that was still in flight is refused.
-    let refused = proved(&mut ledger, 3, 1, at(10_202));
-    assert_eq!(refused, Err(NoProof::Ended(process(1))));
-    proved(&mut ledger, 3, 2, at(10_300)).unwrap();
-    let change = ledger.outstanding(R, R, at(10_400), OUTLIVE);
+    let refused = grant_lease(&mut ledger, 3, 1, at(10_202));
+    assert_eq!(refused, Err(LeaseDenied::Ended(process(1))));
+    grant_lease(&mut ledger, 3, 2, at(10_300)).unwrap();
+    let change = ledger.outstanding(R, R, at(10_400), VERIFIER_EXPIRY);
     assert!(waiting(&ledger.progress(&change, at(10_400))).contains(&3));
 }
 
 #[test]
 fn an_older_process_cannot_release_the_leases_of_a_newer_one() {
     let mut ledger = settled();
-    proved(&mut ledger, 3, 2, at(10_050)).unwrap();
+    grant_lease(&mut ledger, 3, 2, at(10_050)).unwrap();
     ledger.record_report(node(3), report(2, 5));
     ledger.end(node(3), report(1, 5), 1, at(10_060));
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     assert!(waiting(&ledger.progress(&change, at(10_100))).contains(&3));
 }
 
@@ -299,11 +304,11 @@ fn changing_a_nodes_peer_key_discards_its_earlier_reports() {
     ledger.set_key(node(3), key(1));
     ledger.record_report(node(3), report(u64::MAX / 8, 9));
     ledger.set_key(node(3), key(1));
-    assert!(proved(&mut ledger, 3, 2, at(10_100)).is_err());
+    assert!(grant_lease(&mut ledger, 3, 2, at(10_100)).is_err());
     ledger.set_key(node(3), key(2));
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     assert!(waiting(&ledger.progress(&change, at(10_100))).contains(&3));
-    proved(&mut ledger, 3, 2, at(10_200)).unwrap();
+    grant_lease(&mut ledger, 3, 2, at(10_200)).unwrap();
     ledger.record_report(node(3), report(2, 10));
     // Reports with the previous key no longer count, and its holder may serve on its lease.
     assert!(waiting(&ledger.progress(&change, at(12_444))).contains(&3));
@@ -317,8 +322,8 @@ fn a_shorter_new_lease_does_not_shorten_the_wait_for_an_older_one() {
     ledger
         .record(node(3), process(1), &given(Revision(0), at(10_050), longer))
         .unwrap();
-    proved(&mut ledger, 3, 1, at(10_060)).unwrap();
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    grant_lease(&mut ledger, 3, 1, at(10_060)).unwrap();
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     let until = ledger
         .progress(&change, at(10_100))
         .waiting_for
@@ -336,12 +341,17 @@ fn lease_renewals_of_a_stuck_node_do_not_extend_the_wait() {
     for ms in 0..100_000 {
         let now = at(10_000 + ms);
         let applied = Revision(100 + ms);
-        let proof = given(applied, now, now.plus(lasts));
-        ledger.record(node(3), process(1), &proof).unwrap();
+        let lease = given(applied, now, now.plus(lasts));
+        ledger.record(node(3), process(1), &lease).unwrap();
     }
     let newest = ledger.rows[&node(3)].newest.as_ref().unwrap();
-    assert!(newest.proofs.len() <= MAX_GROUPS);
-    let change = ledger.outstanding(Revision(101), Revision(200_000), at(110_000), OUTLIVE);
+    assert!(newest.leases.len() <= MAX_GROUPS);
+    let change = ledger.outstanding(
+        Revision(101),
+        Revision(200_000),
+        at(110_000),
+        VERIFIER_EXPIRY,
+    );
     // The expiry of the first lease, and of what is grouped with it.
     let until = change.holders.iter().map(|(_, _, until)| *until).max();
     assert!(
@@ -353,7 +363,7 @@ fn lease_renewals_of_a_stuck_node_do_not_extend_the_wait() {
 #[test]
 fn an_enforced_change_stays_enforced_across_restarts_and_terms() {
     let mut ledger = settled();
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     for number in 1..=3 {
         ledger.record_report(node(number), report(1, 10));
     }
@@ -364,13 +374,13 @@ fn an_enforced_change_stays_enforced_across_restarts_and_terms() {
     // Another process of node 3 has lost what was not on its disk; and another term begins.
     ledger.record_report(node(3), report(2, 9));
     begin(&mut ledger, 2, at(10_200));
-    let again = ledger.outstanding(R, R, at(10_201), OUTLIVE);
+    let again = ledger.outstanding(R, R, at(10_201), VERIFIER_EXPIRY);
     assert_eq!(
         ledger.progress(&again, at(10_201)),
         EnforcementProgress::default()
     );
     let next = Revision(11);
-    let next = ledger.outstanding(next, next, at(10_201), OUTLIVE);
+    let next = ledger.outstanding(next, next, at(10_201), VERIFIER_EXPIRY);
     assert_eq!(waiting(&ledger.progress(&next, at(10_201))), [1, 2, 3]);
 }
 
@@ -379,18 +389,18 @@ fn changing_a_nodes_peer_key_does_not_extend_the_wait() {
     let mut ledger = settled();
     let key = |byte: u8| KeyThumbprint::of_spki(&[byte]);
     ledger.set_key(node(3), key(1));
-    let first = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let first = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     // The holder of the previous key may serve on this lease, too, and it includes R.
-    let proof = given(R, at(12_000), at(12_000).plus(W));
-    ledger.record(node(3), process(1), &proof).unwrap();
+    let lease = given(R, at(12_000), at(12_000).plus(W));
+    ledger.record(node(3), process(1), &lease).unwrap();
     ledger.set_key(node(3), key(2));
-    let again = ledger.outstanding(R, R, at(12_100), OUTLIVE);
+    let again = ledger.outstanding(R, R, at(12_100), VERIFIER_EXPIRY);
     let until = |change: &Outstanding| change.holders.iter().map(|(.., until)| *until).max();
     assert_eq!(until(&again), until(&first));
     // A new term begins. No later report comes from the process with the previous key.
     begin(&mut ledger, 2, at(12_200));
     let later = Revision(R.0 + 1);
-    let change = ledger.outstanding(later, later, at(12_300), OUTLIVE);
+    let change = ledger.outstanding(later, later, at(12_300), VERIFIER_EXPIRY);
     for number in 1..=3 {
         ledger.record_report(node(number), report(2, later.0));
     }
@@ -401,15 +411,15 @@ fn changing_a_nodes_peer_key_does_not_extend_the_wait() {
 #[test]
 fn the_lease_of_a_dead_process_is_ignored_once_its_successor_has_the_change() {
     let mut ledger = settled();
-    let proof = given(R, at(10_500), at(10_500).plus(W));
-    ledger.record(node(3), process(2), &proof).unwrap();
-    let change = ledger.outstanding(R, R, at(10_600), OUTLIVE);
+    let lease = given(R, at(10_500), at(10_500).plus(W));
+    ledger.record(node(3), process(2), &lease).unwrap();
+    let change = ledger.outstanding(R, R, at(10_600), VERIFIER_EXPIRY);
     assert_eq!(waiting(&ledger.progress(&change, at(10_600))), [1, 2]);
 }
 
 #[test]
 fn a_lease_refusal_names_the_process() {
-    let refusal = NoProof::Ended(process(3)).to_string();
+    let refusal = LeaseDenied::Ended(process(3)).to_string();
     assert_eq!(
         refusal,
         "process 3 of data directory generation 1 has released its read leases"
@@ -425,19 +435,19 @@ fn a_delayed_report_does_not_undo_progress() {
         !ledger.record_report(node(3), report(1, 9)),
         "it says nothing new"
     );
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     assert_eq!(waiting(&ledger.progress(&change, at(10_100))), [1, 2]);
     ledger.end(node(3), report(1, 10), 1, at(10_200));
     ledger.record_report(node(3), report(1, 10));
-    let refused = proved(&mut ledger, 3, 1, at(10_201));
-    assert_eq!(refused, Err(NoProof::Ended(process(1))));
+    let refused = grant_lease(&mut ledger, 3, 1, at(10_201));
+    assert_eq!(refused, Err(LeaseDenied::Ended(process(1))));
 }
 
 #[test]
 fn a_node_with_one_unexpired_lease_is_not_listed_as_expired() {
     let mut ledger = led_since(at(0));
-    proved(&mut ledger, 3, 1, at(2_000)).unwrap();
-    let change = ledger.outstanding(R, R, at(2_100), OUTLIVE);
+    grant_lease(&mut ledger, 3, 1, at(2_000)).unwrap();
+    let change = ledger.outstanding(R, R, at(2_100), VERIFIER_EXPIRY);
     // The lease that the previous leader gave node 3 has expired, and the one of this leader has
     // not.
     let progress = ledger.progress(&change, at(3_000));

@@ -31,7 +31,7 @@ impl Transport for Refusing {
 
 impl Networks {
     /// A network factory for tests, with an empty peer book.
-    pub(crate) fn of_a_test(own: NodeNumber, dialer: Arc<Dialer>, first_held: FirstHeld) -> Self {
+    pub(crate) fn for_test(own: NodeNumber, dialer: Arc<Dialer>, first_held: FirstHeld) -> Self {
         let (admission, membership) = (Admission::default(), StoredMembership::default());
         Self {
             own,
@@ -48,7 +48,7 @@ impl Networks {
 }
 
 /// Retries at once, as openraft does.
-async fn try_on_and_on(mut network: Network) {
+async fn retry_forever(mut network: Network) {
     loop {
         let option = RPCOption::new(Duration::from_millis(60));
         let opened = network
@@ -68,7 +68,7 @@ async fn entries_to_a_peer(refusing: Arc<Refusing>, first_held: FirstHeld) -> Ne
         peer_public_key: identity.spki().to_vec(),
     };
     let dialer = Arc::new(Dialer::new(identity, refusing));
-    let mut networks = Networks::of_a_test(NodeNumber(1), dialer, first_held);
+    let mut networks = Networks::for_test(NodeNumber(1), dialer, first_held);
     networks.new_client(2, &record).await
 }
 
@@ -77,7 +77,7 @@ async fn reconnecting_to_a_refusing_peer_backs_off() {
     let refusing = Arc::new(Refusing::default());
     let entries = entries_to_a_peer(refusing.clone(), FirstHeld::default()).await;
     // Attempts happen after 0, 20, 60 and 140 ms; later on a busy machine, but never sooner.
-    let trying = tokio::time::timeout(LONGEST_PAUSE, try_on_and_on(entries));
+    let trying = tokio::time::timeout(LONGEST_PAUSE, retry_forever(entries));
     assert!(trying.await.is_err());
     let calls = refusing.0.load(Ordering::Relaxed);
     assert!((1..=4).contains(&calls), "{calls} calls");

@@ -118,7 +118,7 @@ impl Fake {
 
     fn open_issuer(&self) {
         self.order(Command::OpenEpoch { emergency: false });
-        self.happen(|fixture| fixture.open_issuer_telling().1);
+        self.happen(|fixture| fixture.open_issuer_with_events().1);
     }
 
     fn revoke(&self, issuer: u32, number: u64) {
@@ -360,12 +360,12 @@ fn a_returning_watcher_continues_and_gets_a_delta_that_confirms_it() {
 }
 
 /// A feed source with a pending pong that is based on a given revision.
-struct Owing<'a> {
+struct PendingPong<'a> {
     fake: &'a Fake,
     owed: Option<Revision>,
 }
 
-impl Source for Owing<'_> {
+impl Source for PendingPong<'_> {
     fn revision(&self) -> Revision {
         self.fake.revision()
     }
@@ -416,7 +416,7 @@ fn a_pong_is_sent_after_earlier_changes_and_before_later_ones() {
     fake.revoke_tokens("aaa");
     let owed = fake.fixture.lock().view.revision();
     fake.revoke_tokens("zzz");
-    let owing = Owing {
+    let owing = PendingPong {
         fake: &fake,
         owed: Some(owed),
     };

@@ -18,7 +18,7 @@ use http::{
 };
 use hyper_util::rt::TokioIo;
 
-use super::{answer::Problem, question::wrong, verify::verifier};
+use super::{answer::Problem, question::unprocessable, verify::verifier};
 use crate::{identities::Identities, server::ConnectionContext};
 
 const PROTOCOL: &str = "chancery-lease/1";
@@ -33,12 +33,12 @@ pub(super) async fn upgrade(
         .get(UPGRADE)
         .is_none_or(|it| it != PROTOCOL)
     {
-        return Err(wrong(format!(
+        return Err(unprocessable(format!(
             "/lease needs HTTP/1.1 and the header `Upgrade: {PROTOCOL}`"
         )));
     }
     if request.uri().query().is_some_and(|it| !it.is_empty()) {
-        return Err(wrong(
+        return Err(unprocessable(
             "/lease does not accept query parameters: send every requirement with its token",
         ));
     }

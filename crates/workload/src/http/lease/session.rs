@@ -23,7 +23,7 @@ use crate::http::{
     answer::Problem,
     claims::ClaimsBody,
     question::VerifyParameters,
-    verify::{judge, problem},
+    verify::{problem, validate},
 };
 
 /// The longest lease, and so the longest time by which a blocked process delays a suspension.
@@ -212,7 +212,7 @@ impl Session<'_> {
 async fn verify(verifier: &Verifier, body: String) -> Result<Admitted, Problem> {
     let request = VerifyParameters::parse(body.as_bytes())?;
     let (presented, call) = (request.presented(), request.call(RecordCall::IfRefused));
-    let token = judge(
+    let token = validate(
         verifier,
         request.token(),
         &request.expected,

@@ -8,8 +8,8 @@
     clippy::indexing_slicing
 )]
 
-mod bad_days;
 pub mod client;
+mod failures;
 mod following;
 mod leases;
 pub mod node;

@@ -40,7 +40,7 @@
 
 mod protocol;
 
-use protocol::{Action, Log, Mutant, PROOFS, Protocol, Size, Stage, State, TERMS, contains};
+use protocol::{Action, LEASES, Log, Mutant, Protocol, Size, Stage, State, TERMS, contains};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use std::time::Instant;
 
@@ -48,7 +48,7 @@ use std::time::Instant;
 const FOUNDER: Size = Size {
     terms: 2,
     processes: 1,
-    proofs: 1,
+    leases: 1,
     membership: false,
     settings: false,
 };
@@ -74,7 +74,7 @@ const ELECTIONS: Size = Size {
     ..FOUNDER
 };
 const OVERLAPPING: Size = Size {
-    proofs: 2,
+    leases: 2,
     ..RESTARTED
 };
 
@@ -93,9 +93,9 @@ const MUTANTS: [(Mutant, Size, Promise); 21] = [
     (Mutant::LedgerBegunBeforeOwnBlank, FOUNDER, ENFORCED),
     (Mutant::LedgerBegunWithCurrentF, SETTINGS, ENFORCED),
     (Mutant::FreshnessReadAfterRecord, SETTINGS, ENFORCED),
-    (Mutant::ProofCountedFromReply, FOUNDER, ENFORCED),
+    (Mutant::LeaseCountedFromReply, FOUNDER, ENFORCED),
     (Mutant::FreshnessSurvivesRestart, RESTARTED, ENFORCED),
-    (Mutant::ServesBeforeFirstProof, RESTARTED, ENFORCED),
+    (Mutant::ServesBeforeFirstLease, RESTARTED, ENFORCED),
     (Mutant::ReplyTakenByLaterProcess, RESTARTED, ENFORCED),
     (Mutant::PublishedBeforeApplied, FOUNDER, ENFORCED),
     (Mutant::AcknowledgedBeforeApplied, FOUNDER, ENFORCED),
@@ -145,7 +145,7 @@ impl Model for Protocol {
             applied: 0,
             former_applied: 0,
             fresh: 0,
-            proofs: [None; PROOFS],
+            leases: [None; LEASES],
             leaders: [None; TERMS],
             elected: 0,
             retired_proposed: false,
@@ -179,9 +179,9 @@ impl Model for Protocol {
         actions.extend((0..2 << self.size.terms).map(Tick));
         for term in 0..self.size.terms {
             actions.extend([Begin(term), LeaderApply(term), Acknowledge(term)]);
-            actions.extend((0..self.size.proofs).map(|slot| Record(slot, term)));
+            actions.extend((0..self.size.leases).map(|slot| Record(slot, term)));
         }
-        for slot in 0..self.size.proofs {
+        for slot in 0..self.size.leases {
             actions.extend([Confirm(slot), Publish(slot)]);
         }
     }
@@ -245,7 +245,7 @@ impl Model for Protocol {
 /// Whether the leader of this term waits for a quorum to confirm a read index.
 fn is_reading(s: &State, term: usize) -> bool {
     let stage = Stage::Reading { term };
-    s.proofs.iter().flatten().any(|p| p.stage == stage)
+    s.leases.iter().flatten().any(|p| p.stage == stage)
 }
 
 /// Whether `action` would let a leader answer `ENFORCED`, whose term is `since` or later.

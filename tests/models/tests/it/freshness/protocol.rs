@@ -7,7 +7,7 @@ pub const SHORT: u8 = 1;
 /// The ratio between the rates of the fastest and the slowest clock.
 pub const KAPPA: u8 = 2;
 pub const TERMS: usize = 3;
-pub const PROOFS: usize = 2;
+pub const LEASES: usize = 2;
 
 /// The limits of one exhaustive search.
 #[derive(Copy, Clone, Debug)]
@@ -15,7 +15,7 @@ pub struct Size {
     pub terms: usize,
     pub processes: u8,
     /// The most leases that the observed node requests at once.
-    pub proofs: usize,
+    pub leases: usize,
     /// Whether the observed node joins or leaves.
     pub membership: bool,
     /// Whether F is lowered or raised once.
@@ -35,10 +35,10 @@ pub enum Mutant {
     LedgerBegunWithCurrentF,
     /// A lease is answered with another F than it was recorded with.
     FreshnessReadAfterRecord,
-    ProofCountedFromReply,
+    LeaseCountedFromReply,
     FreshnessSurvivesRestart,
     /// A process starts as if it had a lease already.
-    ServesBeforeFirstProof,
+    ServesBeforeFirstLease,
     ReplyTakenByLaterProcess,
     PublishedBeforeApplied,
     AcknowledgedBeforeApplied,
@@ -109,7 +109,7 @@ pub enum Stage {
 
 /// A lease that the node has requested.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Proof {
+pub struct Lease {
     pub stage: Stage,
     /// The time since t0, by the node's clock.
     pub age: u8,
@@ -135,7 +135,7 @@ pub struct State {
     pub former_applied: Revision,
     /// How long the process may still serve.
     pub fresh: u8,
-    pub proofs: [Option<Proof>; PROOFS],
+    pub leases: [Option<Lease>; LEASES],
     /// By term. A leader that restarts is removed.
     pub leaders: [Option<Leader>; TERMS],
     pub elected: usize,
@@ -190,9 +190,9 @@ impl Protocol {
         if s.log.admit == 0 {
             return None;
         }
-        let slot = (0..self.size.proofs).find(|slot| s.proofs[*slot].is_none())?;
+        let slot = (0..self.size.leases).find(|slot| s.leases[*slot].is_none())?;
         let (stage, committed) = (Stage::Requested, s.log.last);
-        s.proofs[slot] = Some(Proof {
+        s.leases[slot] = Some(Lease {
             stage,
             age: 0,
             committed,
@@ -208,13 +208,13 @@ impl Protocol {
             return None;
         }
         let (freshness, _) = freshness_bounds(s.raised, &s.log, leader.applied);
-        let proof = s.proofs[slot]
+        let lease = s.leases[slot]
             .as_mut()
             .filter(|p| p.stage == Stage::Requested)?;
-        (proof.stage, proof.freshness, proof.index) =
+        (lease.stage, lease.freshness, lease.index) =
             (Stage::Reading { term }, freshness, leader.known);
-        if proof.age >= freshness {
-            s.proofs[slot] = None;
+        if lease.age >= freshness {
+            s.leases[slot] = None;
         }
         if !self.is(HolderRecordedAfterReadIndex) {
             self.record_holder(leader, freshness);
@@ -223,32 +223,32 @@ impl Protocol {
     }
 
     pub fn confirm(&self, s: &mut State, slot: usize) -> Option<()> {
-        let proof = s.proofs[slot].as_mut()?;
-        let Stage::Reading { term } = proof.stage else {
+        let lease = s.leases[slot].as_mut()?;
+        let Stage::Reading { term } = lease.stage else {
             return None;
         };
         if term + 1 != s.elected && !self.is(GrantWithoutQuorum) {
             return None;
         }
         let leader = s.leaders[term].as_mut()?;
-        proof.stage = Stage::Granted;
+        lease.stage = Stage::Granted;
         if self.is(FreshnessReadAfterRecord) {
-            proof.freshness = freshness_bounds(s.raised, &s.log, leader.applied).0;
+            lease.freshness = freshness_bounds(s.raised, &s.log, leader.applied).0;
         }
         if self.is(HolderRecordedAfterReadIndex) {
-            self.record_holder(leader, proof.freshness);
+            self.record_holder(leader, lease.freshness);
         }
         Some(())
     }
 
     pub fn publish(&self, s: &mut State, slot: usize) -> Option<()> {
-        let proof = s.proofs[slot].filter(|p| p.stage == Stage::Granted)?;
-        if s.applied < proof.index && !self.is(PublishedBeforeApplied) {
+        let lease = s.leases[slot].filter(|p| p.stage == Stage::Granted)?;
+        if s.applied < lease.index && !self.is(PublishedBeforeApplied) {
             return None;
         }
-        s.outdated |= s.applied < proof.committed;
-        s.fresh = s.fresh.max(proof.freshness.saturating_sub(proof.age));
-        s.proofs[slot] = None;
+        s.outdated |= s.applied < lease.committed;
+        s.fresh = s.fresh.max(lease.freshness.saturating_sub(lease.age));
+        s.leases[slot] = None;
         Some(())
     }
 
@@ -268,13 +268,13 @@ impl Protocol {
     pub fn restart(&self, s: &mut State) -> Option<()> {
         s.process = Some(s.process + 1).filter(|p| *p < self.size.processes)?;
         (s.former_applied, s.applied) = (s.applied, 0);
-        if self.is(ServesBeforeFirstProof) {
+        if self.is(ServesBeforeFirstLease) {
             s.fresh = LONG;
         } else if !self.is(FreshnessSurvivesRestart) {
             s.fresh = 0;
         }
         if !self.is(ReplyTakenByLaterProcess) {
-            s.proofs = [None; PROOFS];
+            s.leases = [None; LEASES];
         }
         for leader in &mut s.leaders {
             *leader = leader.filter(|l| !l.here);
@@ -429,12 +429,12 @@ impl Protocol {
         let rate = |clock: usize| 1 + (fast >> clock & 1);
         let mut timing = u8::from(s.fresh > 0);
         s.fresh = s.fresh.saturating_sub(rate(0));
-        for slot in &mut s.proofs {
-            let timed = slot.as_mut().filter(|_| !self.is(ProofCountedFromReply));
-            let Some(proof) = timed else { continue };
+        for slot in &mut s.leases {
+            let timed = slot.as_mut().filter(|_| !self.is(LeaseCountedFromReply));
+            let Some(lease) = timed else { continue };
             timing |= 1;
-            proof.age += rate(0);
-            if proof.age >= proof.freshness {
+            lease.age += rate(0);
+            if lease.age >= lease.freshness {
                 *slot = None;
             }
         }
@@ -473,7 +473,7 @@ impl Protocol {
         if s.enforced {
             (s.former_applied, s.retired_proposed) = (0, false);
         }
-        s.proofs.sort_unstable_by(|a, b| b.cmp(a));
+        s.leases.sort_unstable_by(|a, b| b.cmp(a));
     }
 }
 

@@ -1,15 +1,16 @@
 //! Tests of how long enforcement waits for verifiers and gateways.
 
 use super::{
-    G, OUTLIVE, R, V, W, at, given, led_since, node, process, proved, report, settled, waiting,
+    G, R, V, VERIFIER_EXPIRY, W, at, given, grant_lease, led_since, node, process, report, settled,
+    waiting,
 };
-use crate::enforcement::{ledger::*, proofs::GRAINS};
+use crate::enforcement::{leases::GRAINS, ledger::*};
 
 #[test]
 fn verifiers_are_awaited_after_their_node_releases_its_leases() {
     let mut ledger = settled();
     ledger.end(node(3), report(1, 5), 1, at(10_200));
-    let change = ledger.outstanding(R, R, at(11_000), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(11_000), VERIFIER_EXPIRY);
     let progress = ledger.progress(&change, at(11_000));
     assert!(!waiting(&progress).contains(&3));
     let of_it = progress.verifiers.iter().find(|(of, _)| *of == node(3));
@@ -19,7 +20,7 @@ fn verifiers_are_awaited_after_their_node_releases_its_leases() {
 #[test]
 fn the_wait_for_verifiers_ends_within_their_max_age_of_the_commit() {
     let mut ledger = settled();
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     for number in 1..=3 {
         let mut told = report(1, 10);
         if number == 2 {
@@ -41,27 +42,27 @@ fn the_wait_for_verifiers_ends_within_their_max_age_of_the_commit() {
 fn verifiers_of_a_dead_node_expire_one_max_age_after_its_lease() {
     let mut ledger = settled();
     // Its last lease expired at 12,445.
-    let change = ledger.outstanding(R, R, at(15_000), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(15_000), VERIFIER_EXPIRY);
     let until = |number: usize| change.verifiers[number].1;
     assert_eq!(until(2), at(12_445).plus(V));
-    let long_dead = ledger.outstanding(R, R, at(12_445).plus(V), OUTLIVE);
+    let long_dead = ledger.outstanding(R, R, at(12_445).plus(V), VERIFIER_EXPIRY);
     assert!(long_dead.verifiers.is_empty());
 }
 
 #[test]
 fn a_repeated_query_does_not_extend_the_wait_for_verifiers() {
     let mut ledger = settled();
-    let first = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let first = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     let until = |change: &Outstanding| change.verifiers[2].1;
     assert_eq!(until(&first), at(10_100).plus(V));
     // Node 3 starts again and again, and cannot tell what its verifiers know.
     for start in 2..6 {
         let now = at(10_100 + start * 1_000);
-        proved(&mut ledger, 3, start, now).unwrap();
+        grant_lease(&mut ledger, 3, start, now).unwrap();
         let later = Revision(10 + start);
-        let again = ledger.outstanding(R, later, now, OUTLIVE);
+        let again = ledger.outstanding(R, later, now, VERIFIER_EXPIRY);
         assert_eq!(until(&again), at(10_100).plus(V), "start {start}");
-        let other = ledger.outstanding(later, later, now, OUTLIVE);
+        let other = ledger.outstanding(later, later, now, VERIFIER_EXPIRY);
         assert_eq!(until(&other), now.plus(V), "of what was applied now");
     }
 }
@@ -74,33 +75,33 @@ fn the_return_of_a_silent_node_does_not_extend_the_wait_for_verifiers() {
         let mut verifiers = change.verifiers.iter();
         verifiers.find(|(of, _)| *of == node(3)).map(|of| of.1)
     };
-    let first = ledger.outstanding(R, R, at(15_000), OUTLIVE);
+    let first = ledger.outstanding(R, R, at(15_000), VERIFIER_EXPIRY);
     assert_eq!(until(&first), Some(at(12_445).plus(V)));
     // The node gets a lease again, also after a restart: whatever it answers now includes R.
     for (start, now) in [(1, 15_500), (2, 16_000)] {
-        let proof = given(R, at(now), at(now).plus(W));
-        ledger.record(node(3), process(start), &proof).unwrap();
-        let again = ledger.outstanding(R, R, at(now + 100), OUTLIVE);
+        let lease = given(R, at(now), at(now).plus(W));
+        ledger.record(node(3), process(start), &lease).unwrap();
+        let again = ledger.outstanding(R, R, at(now + 100), VERIFIER_EXPIRY);
         assert_eq!(until(&again), Some(at(12_445).plus(V)), "process {start}");
     }
     ledger.end(node(3), report(2, 10), 1, at(17_000));
-    let again = ledger.outstanding(R, R, at(17_100), OUTLIVE);
+    let again = ledger.outstanding(R, R, at(17_100), VERIFIER_EXPIRY);
     assert_eq!(until(&again), Some(at(12_445).plus(V)), "it has ended");
     let later = Revision(R.0 + 1);
-    let other = ledger.outstanding(later, later, at(17_100), OUTLIVE);
+    let other = ledger.outstanding(later, later, at(17_100), VERIFIER_EXPIRY);
     assert_eq!(until(&other), Some(at(17_000).plus(V)), "of what it lacked");
 }
 
 #[test]
 fn enforcement_skips_a_removed_node_but_waits_for_its_verifiers() {
-    let mut ledger = ProofLedger::default();
+    let mut ledger = LeaseLedger::default();
     let beginning = LedgerStart {
         term: 4,
         now: at(1_000),
         outlives: W,
     };
     ledger.begin(&beginning, [(node(9), false)].into_iter());
-    let change = ledger.outstanding(R, R, at(1_100), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(1_100), VERIFIER_EXPIRY);
     let progress = ledger.progress(&change, at(1_100));
     assert!(progress.waiting_for.is_empty());
     assert_eq!(progress.verifiers, [(node(9), at(1_000).plus(V))]);
@@ -109,15 +110,15 @@ fn enforcement_skips_a_removed_node_but_waits_for_its_verifiers() {
 #[test]
 fn raising_the_verifier_max_age_does_not_delay_earlier_changes() {
     let mut ledger = settled();
-    let first = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let first = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     // The next revision raises V_max. A node that has not applied R does not know of that.
     let again = ledger.outstanding(
         R,
         Revision(R.0 + 1),
         at(10_200),
-        Outlive {
+        VerifierExpiry {
             verifiers: V * 4,
-            ..OUTLIVE
+            ..VERIFIER_EXPIRY
         },
     );
     assert_eq!(first.verifiers, again.verifiers);
@@ -126,7 +127,7 @@ fn raising_the_verifier_max_age_does_not_delay_earlier_changes() {
 #[test]
 fn reported_verifier_progress_survives_a_node_restart() {
     let mut ledger = settled();
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     for number in 1..=3 {
         ledger.record_report(node(number), report(1, 10));
     }
@@ -145,22 +146,22 @@ fn reported_verifier_progress_survives_a_node_restart() {
 fn many_expired_leases_do_not_delay_a_repeated_query() {
     let verifiers_outlive = Duration::from_secs(1_000);
     let mut ledger = led_since(at(0));
-    let prove = |ledger: &mut ProofLedger, applied: u64, now: u64| {
-        let proof = given(Revision(applied), at(now), at(now).plus(W));
-        let proof = PendingProof {
+    let prove = |ledger: &mut LeaseLedger, applied: u64, now: u64| {
+        let lease = given(Revision(applied), at(now), at(now).plus(W));
+        let lease = PendingLease {
             verifiers_outlive,
-            ..proof
+            ..lease
         };
-        ledger.record(node(3), process(1), &proof).unwrap();
+        ledger.record(node(3), process(1), &lease).unwrap();
     };
-    let asks = |ledger: &mut ProofLedger, applied: u64, now: u64| {
+    let asks = |ledger: &mut LeaseLedger, applied: u64, now: u64| {
         let change = ledger.outstanding(
             R,
             Revision(applied),
             at(now),
-            Outlive {
+            VerifierExpiry {
                 verifiers: verifiers_outlive,
-                ..OUTLIVE
+                ..VERIFIER_EXPIRY
             },
         );
         change.verifiers.iter().map(|(_, until)| *until).max()
@@ -181,7 +182,7 @@ fn many_expired_leases_do_not_delay_a_repeated_query() {
 #[test]
 fn gateways_are_awaited_independently_of_other_verifiers() {
     let mut ledger = settled();
-    let change = ledger.outstanding(R, R, at(10_100), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(10_100), VERIFIER_EXPIRY);
     let slow_verifiers = Report {
         verifiers: Some(Revision(9)),
         ..report(1, 10)
@@ -204,9 +205,9 @@ fn gateways_are_awaited_independently_of_other_verifiers() {
 fn a_dead_node_delays_gateways_by_their_own_max_age_and_then_no_more() {
     let mut ledger = settled();
     // The last leases expired at 12,445.
-    let change = ledger.outstanding(R, R, at(13_000), OUTLIVE);
+    let change = ledger.outstanding(R, R, at(13_000), VERIFIER_EXPIRY);
     assert_eq!(change.gateways[2], (node(3), at(12_445).plus(G)));
     let later = Revision(R.0 + 1);
-    let change = ledger.outstanding(later, later, at(12_445).plus(G), OUTLIVE);
+    let change = ledger.outstanding(later, later, at(12_445).plus(G), VERIFIER_EXPIRY);
     assert_eq!((change.gateways.len(), change.verifiers.len()), (0, 3));
 }

@@ -4,29 +4,29 @@ use std::time::Duration;
 
 /// The timeout of a lease request: two intercontinental round trips. Requests overlap, so a lost
 /// one delays no other.
-pub(crate) const PROOF_LIMIT: Duration = Duration::from_secs(1);
+pub(crate) const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the first lease after an election takes at most where nodes are close to each other.
-const NEXT_PROOF: Duration = Duration::from_millis(300);
+const FIRST_RENEWAL: Duration = Duration::from_millis(300);
 /// The longest pause between two leases, unless the tick is longer.
-const LONGEST_REST: Duration = Duration::from_millis(250);
+const MAX_RENEWAL_PAUSE: Duration = Duration::from_millis(250);
 
 /// The longest pause between lease renewals that still survives a failover: the lease must outlast
 /// the pause, three elections, a tick and one more renewal. It is never shorter than the tick,
 /// which the settings allow for.
-pub(crate) fn rest(tick: Duration, freshness_ms: u64, election_max_ms: u64) -> Duration {
+pub(crate) fn renewal_pause(tick: Duration, freshness_ms: u64, election_max_ms: u64) -> Duration {
     let elections = Duration::from_millis(election_max_ms.saturating_mul(3));
-    let needed = elections + tick + NEXT_PROOF;
+    let needed = elections + tick + FIRST_RENEWAL;
     let room = Duration::from_millis(freshness_ms).saturating_sub(needed);
-    room.min(LONGEST_REST).max(tick)
+    room.min(MAX_RENEWAL_PAUSE).max(tick)
 }
 
 /// How long before a heartbeat a request is sent, so that it reaches the leader in time.
 const AHEAD: Duration = Duration::from_millis(10);
 
 /// How long after an answer that came with a heartbeat the next request is due: shortly before the last
-/// heartbeat with which an answer still comes within a [`rest`]. Zero if none does.
-pub(crate) fn before_heartbeat(rest: Duration, every: Duration) -> Duration {
-    let room = rest.saturating_sub(2 * AHEAD).as_millis();
+/// heartbeat with which an answer still comes within a [`renewal_pause`]. Zero if none does.
+pub(crate) fn before_heartbeat(renewal_pause: Duration, every: Duration) -> Duration {
+    let room = renewal_pause.saturating_sub(2 * AHEAD).as_millis();
     let heartbeats = room.checked_div(every.as_millis()).unwrap_or(0);
     let until_it_comes = every * u32::try_from(heartbeats).unwrap_or(0);
     until_it_comes.saturating_sub(AHEAD)
@@ -43,14 +43,14 @@ mod tests {
     #[test]
     fn the_renewal_pause_leaves_time_for_a_failover() {
         // The defaults: 2,000 - 3*500 - 50 - 300.
-        assert_eq!(rest(ms(50), 2_000, 500), ms(150));
+        assert_eq!(renewal_pause(ms(50), 2_000, 500), ms(150));
         assert_eq!(
-            rest(ms(50), 1_900, 500),
+            renewal_pause(ms(50), 1_900, 500),
             ms(50),
             "the shortest F of these settings"
         );
-        assert_eq!(rest(ms(50), 10_000, 500), LONGEST_REST);
-        assert_eq!(rest(ms(600_000), 1_800_000, 500), ms(600_000));
+        assert_eq!(renewal_pause(ms(50), 10_000, 500), MAX_RENEWAL_PAUSE);
+        assert_eq!(renewal_pause(ms(600_000), 1_800_000, 500), ms(600_000));
     }
 
     #[test]

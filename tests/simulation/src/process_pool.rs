@@ -67,7 +67,7 @@ type Written = (u64, Vec<u8>, Vec<u8>);
 pub struct ProcessPool {
     jobs: usize,
     begun: u64,
-    under_way: BTreeMap<u64, (u64, Child)>,
+    in_progress: BTreeMap<u64, (u64, Child)>,
     written: (mpsc::Sender<Written>, mpsc::Receiver<Written>),
 }
 
@@ -77,7 +77,7 @@ impl ProcessPool {
         Self {
             jobs: jobs.unwrap_or_else(cores).max(1),
             begun: 0,
-            under_way: BTreeMap::new(),
+            in_progress: BTreeMap::new(),
             written: mpsc::channel(),
         }
     }
@@ -105,19 +105,19 @@ impl ProcessPool {
             // Sending fails only if the pool was stopped.
             let _ = written.send((turn, stdout, stderr));
         });
-        self.under_way.insert(turn, (seed, child));
+        self.in_progress.insert(turn, (seed, child));
     }
 
     /// Waits for the next process to end, and returns its seed and result; none when no process is
     /// running.
     pub fn end_one(&mut self) -> Option<(u64, RunResult)> {
-        if self.under_way.is_empty() {
+        if self.in_progress.is_empty() {
             return None;
         }
         loop {
             let (turn, stdout, stderr) = self.written.1.recv().ok()?;
             // A process that was stopped.
-            let Some((seed, mut child)) = self.under_way.remove(&turn) else {
+            let Some((seed, mut child)) = self.in_progress.remove(&turn) else {
                 continue;
             };
             let status = child.wait().expect("how a process ended");
@@ -126,16 +126,16 @@ impl ProcessPool {
     }
 
     pub fn is_full(&self) -> bool {
-        self.under_way.len() >= self.jobs
+        self.in_progress.len() >= self.jobs
     }
 
     pub fn stop_all(&mut self) {
-        for (_, child) in self.under_way.values_mut() {
+        for (_, child) in self.in_progress.values_mut() {
             // It may have ended already.
             let _ = child.kill();
             let _ = child.wait();
         }
-        self.under_way.clear();
+        self.in_progress.clear();
     }
 }
 

@@ -38,8 +38,10 @@ impl World {
             && !machine.is_stopped(self.now_us)
             && let Some(Ok(current)) = machine.within(|| view.begin().finish(&*machine.clock))
         {
-            let in_force = self.in_force.on_nodes;
-            self.oracle.lock().serves(node, current.revision, in_force);
+            let enforced_through = self.enforced_through.on_nodes;
+            self.oracle
+                .lock()
+                .serves(node, current.revision, enforced_through);
         }
     }
 
@@ -72,9 +74,9 @@ impl World {
             if !machine.is_stopped(self.now_us)
                 && let Some(Some(standing)) = machine.within(|| verifier.standing())
             {
-                let in_force = self.in_force.in_verifiers;
+                let enforced_through = self.enforced_through.in_verifiers;
                 let mut oracle = self.oracle.lock();
-                oracle.serves(number, standing.revision, in_force);
+                oracle.serves(number, standing.revision, enforced_through);
             }
         }
     }

@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 
-use super::{G, OUTLIVE, V, W, at, begin, given, node, process, report};
-use crate::enforcement::{ledger::*, proofs::GRAINS};
+use super::{G, V, VERIFIER_EXPIRY, W, at, begin, given, node, process, report};
+use crate::enforcement::{leases::GRAINS, ledger::*};
 
 /// An event among a leader and three nodes.
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ struct RunningProcess {
     /// When the process started.
     since: u64,
     /// Leases in flight.
-    coming: Vec<Coming>,
+    coming: Vec<InFlightLease>,
     /// When the process requested its current lease, and when that lease expires.
     asked: u64,
     serves_until: u64,
@@ -83,7 +83,7 @@ struct RunningProcess {
 
 /// A lease that a process has requested.
 #[derive(Clone, Copy)]
-struct Coming {
+struct InFlightLease {
     asked: u64,
     comes: u64,
     until: u64,
@@ -108,10 +108,11 @@ impl RunningProcess {
     }
 
     /// Takes the leases that came by now, and whose read index it has applied.
-    fn take_proofs(&mut self, now: u64) {
+    fn take_leases(&mut self, now: u64) {
         let (applied, ended) = (self.applied, self.ended);
-        let is_there =
-            |coming: &mut Coming| coming.comes <= now && coming.read_index <= applied && !ended;
+        let is_there = |coming: &mut InFlightLease| {
+            coming.comes <= now && coming.read_index <= applied && !ended
+        };
         for came in self.coming.extract_if(.., is_there) {
             if came.asked >= self.asked {
                 (self.asked, self.serves_until) = (came.asked, came.until);
@@ -149,26 +150,26 @@ proptest! {
     /// Once it is called enforced in verifiers or at gateways, none of those may rely on an answer
     /// without it either.
     #[test]
-    fn enforcement_is_never_reported_early(story in prop::collection::vec(any_event(), 1..80)) {
+    fn enforcement_is_never_reported_early(scenario in prop::collection::vec(any_event(), 1..80)) {
         let (mut now, mut committed, mut term) = (100_000_u64, 0_u64, 1);
         let mut elsewhere = false;
-        let mut ledger = ProofLedger::default();
+        let mut ledger = LeaseLedger::default();
         begin(&mut ledger, term, at(now));
         let mut nodes = vec![RunningProcess::started(1, now); 3];
         let (mut verifiers, mut gateways) = (Vec::new(), Vec::new());
         // Each change, with the term in which its rows were copied.
         let mut changes: Vec<(u64, Outstanding)> = Vec::new();
-        for event in story {
+        for event in scenario {
             match event {
                 Event::Asks { node: number, late_ms, f_ms } => {
                     let running = &mut nodes[number as usize - 1];
                     let asks = process(running.start);
                     // Scale the lease expiry W to this lease's duration.
                     let until = at(now).plus(W * u32::try_from(f_ms).unwrap() / 2_000);
-                    let proof = given(Revision(committed), at(now), until);
-                    let is_given = elsewhere || ledger.record(node(number), asks, &proof).is_ok();
+                    let lease = given(Revision(committed), at(now), until);
+                    let is_given = elsewhere || ledger.record(node(number), asks, &lease).is_ok();
                     if is_given && !running.ended {
-                        running.coming.push(Coming {
+                        running.coming.push(InFlightLease {
                             asked: now,
                             comes: now + late_ms,
                             until: now + f_ms,
@@ -235,7 +236,7 @@ proptest! {
                         continue;
                     }
                     let applied = Revision(committed);
-                    changes.push((term, ledger.outstanding(applied, applied, at(now), OUTLIVE)));
+                    changes.push((term, ledger.outstanding(applied, applied, at(now), VERIFIER_EXPIRY)));
                 }
                 Event::AnotherTerm { elsewhere: goes_elsewhere } => {
                     // All requests to the previous leader came before this.
@@ -248,14 +249,14 @@ proptest! {
                 Event::Passes(ms) => now += ms,
             }
             for running in &mut nodes {
-                running.take_proofs(now);
+                running.take_leases(now);
             }
             for (copied_in, change) in &changes {
                 let mut progress = ledger.progress(change, at(now));
                 if !elsewhere {
                     // A repeated question gets the same answer, and waits no longer.
                     let applied = Revision(committed);
-                    let again = ledger.outstanding(change.revision, applied, at(now), OUTLIVE);
+                    let again = ledger.outstanding(change.revision, applied, at(now), VERIFIER_EXPIRY);
                     let repeated = ledger.progress(&again, at(now));
                     if *copied_in == term {
                         let last = |rows: &[(NodeNumber, BootTime)]| {

@@ -13,15 +13,15 @@ use super::refusal;
 use crate::identities::Agent;
 
 /// How long a program waits for the first answer of the cluster.
-const FIRST_WITHIN: Duration = Duration::from_secs(10);
+const FIRST_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest sleep. Certificates also age while the machine is suspended, and the clock of the runtime
 /// stops then.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The minimum interval between fetches, however many callers request a refresh.
-const SOONEST: Duration = Duration::from_secs(1);
+const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a request from Envoy may wait. Envoy times out after three seconds.
-const SOON: Duration = Duration::from_secs(2);
+const ENVOY_WAIT: Duration = Duration::from_secs(2);
 
 /// A value that is fetched from the cluster.
 pub(crate) trait Source: PartialEq + Send + Sync + Sized + 'static {
@@ -38,7 +38,7 @@ pub(crate) trait Source: PartialEq + Send + Sync + Sized + 'static {
         false
     }
     /// Whether the value has expired.
-    fn is_over(&self) -> bool;
+    fn is_expired(&self) -> bool;
 }
 
 enum State<T> {
@@ -93,18 +93,18 @@ impl<S: Source> Cached<S> {
     /// why.
     pub(crate) async fn get(&self) -> Result<Arc<S>, Status> {
         let mut follower = self.follow();
-        let first = tokio::time::timeout(SOON, follower.next()).await;
+        let first = tokio::time::timeout(ENVOY_WAIT, follower.next()).await;
         first.unwrap_or_else(|_| Err(follower.awaited()))
     }
 
     /// Refreshes the value, for a caller that found the cached one incomplete. Concurrent callers
     /// share one fetch, and there is at most one fetch per second.
-    pub(crate) async fn read_again(&self) -> Result<Arc<S>, Status> {
+    pub(crate) async fn refresh(&self) -> Result<Arc<S>, Status> {
         let since = SystemClock::boot();
         let mut read = self.0.read.subscribe();
         self.0.asked.notify_one();
         let is_later = read.wait_for(|began| began.is_some_and(|began| began >= since));
-        let is_read = matches!(tokio::time::timeout(SOON, is_later).await, Ok(Ok(_)));
+        let is_read = matches!(tokio::time::timeout(ENVOY_WAIT, is_later).await, Ok(Ok(_)));
         if !is_read {
             return Err(Status::unavailable("no node of the cluster answers"));
         }
@@ -135,7 +135,7 @@ impl<S: Source> Follower<S> {
     /// The next value. This is cancel-safe.
     ///
     /// # Errors
-    /// The cluster refuses it, or has not answered for [`FIRST_WITHIN`] when there is none yet.
+    /// The cluster refuses it, or has not answered for [`FIRST_FETCH_TIMEOUT`] when there is none yet.
     pub(crate) async fn next(&mut self) -> Result<Arc<S>, Status> {
         let last = self.last.clone();
         let is_next = |state: &State<S>| match state {
@@ -144,7 +144,7 @@ impl<S: Source> Follower<S> {
             State::Refused(_) => true,
         };
         if last.is_none() {
-            let first = tokio::time::timeout(FIRST_WITHIN, self.state.wait_for(is_next));
+            let first = tokio::time::timeout(FIRST_FETCH_TIMEOUT, self.state.wait_for(is_next));
             let is_late = first.await.is_err();
             if is_late {
                 return Err(self.awaited());
@@ -244,7 +244,7 @@ fn withdraw<T>(state: &mut State<T>) -> bool {
 async fn until_asked(asked: &Notify, began: BootTime) {
     asked.notified().await;
     let passed = SystemClock::boot().since(began).unwrap_or_default();
-    tokio::time::sleep(SOONEST.saturating_sub(passed)).await;
+    tokio::time::sleep(MIN_FETCH_INTERVAL.saturating_sub(passed)).await;
 }
 
 /// Stores a fetched value, and returns whether it changed.
@@ -260,7 +260,7 @@ fn known<T: PartialEq>(state: &mut State<T>, value: T) -> bool {
 fn failed<S: Source>(state: &mut State<S>, error: &Error) -> bool {
     *state = match (error, &*state) {
         (Error::Refused(refusal), _) => State::Refused(refusal::status_of_refusal(refusal)),
-        (_, State::Known(value)) if !value.is_over() => return false,
+        (_, State::Known(value)) if !value.is_expired() => return false,
         (other, _) => State::Awaited(other.to_string()),
     };
     true
@@ -324,7 +324,7 @@ mod tests {
             false
         }
 
-        fn is_over(&self) -> bool {
+        fn is_expired(&self) -> bool {
             false
         }
     }
@@ -349,7 +349,7 @@ mod tests {
             !now.keeps_credentials_of(before)
         }
 
-        fn is_over(&self) -> bool {
+        fn is_expired(&self) -> bool {
             false
         }
     }
@@ -388,7 +388,7 @@ mod tests {
         let kept = Cached::<Reading>::of(receiver);
         assert_eq!(kept.get().await.unwrap().0, 1);
         assert_eq!(kept.get().await.unwrap().0, 1, "it is due in an hour");
-        let both = tokio::join!(kept.read_again(), kept.read_again());
+        let both = tokio::join!(kept.refresh(), kept.refresh());
         assert_eq!((both.0.unwrap().0, both.1.unwrap().0), (2, 2));
     }
 }

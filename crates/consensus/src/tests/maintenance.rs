@@ -3,7 +3,7 @@
 use chancery_authority::{Actor, Command, Evidence};
 use chancery_credential::{IssuerNumber, Revision};
 
-use super::cluster::{Cluster, PATIENCE};
+use super::cluster::{Cluster, TIMEOUT};
 use crate::ProposeError;
 
 /// A node that an attacker controls could otherwise revoke the tokens of others: by a
@@ -30,7 +30,7 @@ async fn a_node_that_does_not_lead_sends_no_maintenance_commands() {
     ] {
         let mut proposal = cluster.proposal(command.clone());
         (proposal.actor, proposal.evidence) = (Actor::Node(node.node()), Evidence::Nothing);
-        let refused = node.propose(proposal, PATIENCE).await;
+        let refused = node.propose(proposal, TIMEOUT).await;
         assert!(
             matches!(&refused, Err(ProposeError::Refused(why)) if why.contains("only the leader")),
             "{command:?}: {refused:?}"

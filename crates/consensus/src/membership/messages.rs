@@ -7,13 +7,13 @@ use super::{ChangeError, Departure, MembershipChange, Progress};
 
 /// A request to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct ChangeRequest {
     pub(crate) change: MembershipChange,
     /// Whether to check only that the change is possible, and to change nothing.
     pub(crate) look_only: bool,
 }
 
-impl Asked {
+impl ChangeRequest {
     /// Reads what a peer requests; `None` if this build does not know the change.
     pub(crate) fn read(request: &pb::ChangeMembershipRequest) -> Option<Self> {
         Some(Self {

@@ -7,7 +7,7 @@ use chancery_authority::{Command, Seat};
 use chancery_credential::{NodeNumber, PeerPublicKey};
 use openraft::ChangeMembers;
 
-use super::cluster::{Cluster, PATIENCE, eventually, new_peer_key};
+use super::cluster::{Cluster, TIMEOUT, eventually, new_peer_key};
 use crate::{ChangeError, Consensus, Departure, MembershipChange, Progress};
 
 fn members(node: &Consensus) -> BTreeMap<u64, bool> {
@@ -24,7 +24,7 @@ fn refused(result: Result<Progress, ChangeError>) -> String {
 }
 
 async fn ask(node: &Consensus, change: MembershipChange) -> Result<Progress, ChangeError> {
-    node.change_membership(change, PATIENCE).await
+    node.change_membership(change, TIMEOUT).await
 }
 
 async fn must(cluster: &Cluster, through: u64, command: Command) {
@@ -62,7 +62,7 @@ async fn a_peer_cannot_change_the_membership_without_an_admin_command() {
 
     // Any member may ask whether a change is possible. An admin's command is enough to allow it.
     let promote = MembershipChange::Promote(NodeNumber(4));
-    let may = thief.may_change_membership(promote, PATIENCE).await;
+    let may = thief.may_change_membership(promote, TIMEOUT).await;
     assert_eq!(may, Ok(Progress::Possible(NodeNumber(4))));
     cluster.seat(4, Seat::Voter).await;
     assert_eq!(ask(thief, promote).await, Ok(Progress::Done));
@@ -92,7 +92,7 @@ async fn a_transfer_command_authorizes_only_one_transfer() {
     })
     .await;
     eventually("the other node answers", async || {
-        let may = thief.may_change_membership(to(first), PATIENCE).await;
+        let may = thief.may_change_membership(to(first), TIMEOUT).await;
         may == Ok(Progress::Possible(NodeNumber(first)))
     })
     .await;
@@ -107,7 +107,7 @@ async fn a_transfer_command_authorizes_only_one_transfer() {
     })
     .await;
     eventually("the node answers", async || {
-        let may = thief.may_change_membership(to(next), PATIENCE).await;
+        let may = thief.may_change_membership(to(next), TIMEOUT).await;
         may == Ok(Progress::Possible(NodeNumber(next)))
     })
     .await;
@@ -184,7 +184,7 @@ async fn with_two_voters_replacing_a_key_requires_demoting_the_node_first() {
     .await;
     must(&cluster, 1, Command::RevokeNode(NodeNumber(2))).await;
     let may = cluster.nodes[&1]
-        .may_change_membership(enrol, PATIENCE)
+        .may_change_membership(enrol, TIMEOUT)
         .await;
     let why = refused(may);
     assert!(

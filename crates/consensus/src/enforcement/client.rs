@@ -55,7 +55,7 @@ impl EnforcementClient {
                 Some(answer) if answer.reaches(wait) => return answer,
                 // Keep the most advanced answer: enforcement never regresses, but a new leader may
                 // not know how far it had got.
-                Some(answer) => last = Some(answer.or_further(last)),
+                Some(answer) => last = Some(answer.max_progress(last)),
                 None => {}
             }
             if left().is_zero() {

@@ -12,14 +12,14 @@ use crate::{peer_record::PeerRecord, raft::Types};
 /// A stream that is reused for consecutive single appends, because opening a stream costs more than
 /// the append. It is reused only after its last response has arrived, so that a late response is
 /// never attributed to a later append.
-pub(super) struct Conversation {
+pub(super) struct ReusedStream {
     /// The peer's record when it was opened.
     pub(super) record: PeerRecord,
     pub(super) requests: mpsc::UnboundedSender<AppendEntriesRequest<Types>>,
     pub(super) answers: BoxStream<'static, Result<StreamAppendResult<Types>, RPCError<Types>>>,
 }
 
-impl Conversation {
+impl ReusedStream {
     /// Sends an append and waits for its response; `None` if the stream has ended.
     pub(super) async fn append(
         &mut self,

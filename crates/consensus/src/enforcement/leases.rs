@@ -16,7 +16,7 @@ pub(super) const GRAINS: u32 = 512;
 
 /// A lease that is about to be given.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingProof {
+pub(crate) struct PendingLease {
     /// The last revision that the leader has applied.
     pub(crate) applied: Revision,
     pub(crate) now: BootTime,
@@ -29,7 +29,7 @@ pub(crate) struct PendingProof {
 
 /// Groups, in the order in which their leases were recorded.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Proofs(VecDeque<Group>);
+pub(super) struct Leases(VecDeque<Group>);
 
 /// Leases that are treated as one.
 #[derive(Clone, Copy, Debug)]
@@ -42,14 +42,14 @@ struct Group {
     until: BootTime,
 }
 
-impl Proofs {
-    pub(super) fn add(&mut self, proof: &PendingProof) {
-        let PendingProof {
+impl Leases {
+    pub(super) fn add(&mut self, lease: &PendingLease) {
+        let PendingLease {
             applied,
             now,
             until,
             verifiers_outlive,
-        } = *proof;
+        } = *lease;
         self.forget(now, verifiers_outlive);
         let grain = until.since(now).unwrap_or_default() / GRAINS;
         match self.0.back_mut() {
@@ -153,8 +153,8 @@ mod tests {
     }
 
     /// A lease granted at `ms` by a leader that has applied revision `applied`.
-    fn given(applied: u64, ms: u64) -> PendingProof {
-        PendingProof {
+    fn given(applied: u64, ms: u64) -> PendingLease {
+        PendingLease {
             applied: Revision(applied),
             now: at(ms),
             until: at(ms).plus(W),
@@ -164,21 +164,21 @@ mod tests {
 
     #[test]
     fn leases_are_dropped_once_no_verifier_can_rely_on_them() {
-        let mut proofs = Proofs::default();
+        let mut leases = Leases::default();
         for hour in 1..100 {
-            proofs.add(&given(hour, hour * 3_600_000));
-            assert_eq!(proofs.len(), 1);
+            leases.add(&given(hour, hour * 3_600_000));
+            assert_eq!(leases.len(), 1);
         }
     }
 
     #[test]
     fn leases_are_tracked_separately_below_the_group_limit() {
-        let mut proofs = Proofs::default();
+        let mut leases = Leases::default();
         // These leases are more than `W / GRAINS` apart, but less than `V / GRAINS`.
-        proofs.add(&given(1, 10_000));
-        proofs.add(&given(2, 10_006));
+        leases.add(&given(1, 10_000));
+        leases.add(&given(2, 10_006));
         // Both have expired.
-        proofs.add(&given(3, 15_000));
-        assert_eq!(proofs.expiry_without(Revision(2)), Some(at(10_000).plus(W)));
+        leases.add(&given(3, 15_000));
+        assert_eq!(leases.expiry_without(Revision(2)), Some(at(10_000).plus(W)));
     }
 }
