@@ -49,39 +49,39 @@ fn message_round_trips<M: Message + Default + PartialEq, T, E: Debug>(
     true
 }
 
-/// A command in the log.
+/// Checks that a command in the log round-trips.
 pub fn stamped_command(input: &[u8]) -> bool {
     round_trips(input, codec::decode_stamped, codec::samples::encoded)
 }
 
-/// A command on its way to the leader.
+/// Checks that a command forwarded to the leader round-trips.
 pub fn proposal(input: &[u8]) -> bool {
     round_trips(input, codec::decode_proposal, |(command, meta)| {
         codec::encode_proposal(command, meta)
     })
 }
 
-/// The outcome of a command.
+/// Checks that a command's outcome round-trips.
 pub fn outcome(input: &[u8]) -> bool {
     round_trips(input, codec::decode_outcome, codec::encode_outcome)
 }
 
-/// A row of the state.
+/// Checks that a state row round-trips.
 pub fn row(input: &[u8]) -> bool {
     round_trips(input, codec::decode_row, codec::encode_row)
 }
 
-/// An entry of the log.
+/// Checks that a log entry round-trips.
 pub fn entry(input: &[u8]) -> bool {
     round_trips(input, codec::decode_entry, codec::encode_entry)
 }
 
-/// The vote.
+/// Checks that a stored vote round-trips.
 pub fn stored_vote(input: &[u8]) -> bool {
     round_trips(input, codec::decode_vote, codec::encode_vote)
 }
 
-/// A log id on disk.
+/// Checks that a stored log id round-trips.
 pub fn stored_log_id(input: &[u8]) -> bool {
     round_trips(input, codec::decode_log_id, codec::encode_log_id)
 }
@@ -138,7 +138,7 @@ pub fn vote_request(input: &[u8]) -> bool {
     })
 }
 
-/// A voter's answer.
+/// Checks that a vote response round-trips.
 pub fn voted(input: &[u8]) -> bool {
     message_round_trips(input, peer::read_voted, |response| peer::voted(&response))
 }

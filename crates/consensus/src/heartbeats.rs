@@ -46,14 +46,14 @@ impl Heartbeats {
         }
     }
 
-    /// Never returns.
+    /// Sends a heartbeat at each interval while this node leads. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut leaders = self.raft.server_metrics();
         loop {
             let leads = leaders.borrow_watched().current_leader == Some(self.own.0);
             if !leads {
                 if leaders.changed().await.is_err() {
-                    // Raft has ended, and so does this process.
+                    // Raft has stopped, so the process is about to exit.
                     std::future::pending::<()>().await;
                 }
                 continue;
@@ -62,7 +62,7 @@ impl Heartbeats {
             let every_ms = settings.map_or(self.default_ms, |settings| settings.heartbeat_ms);
             tokio::time::sleep(Duration::from_millis(every_ms)).await;
             if !self.is_paused.load(Ordering::Acquire) {
-                // If it leads no more, openraft sends nothing.
+                // If this node is no longer the leader, openraft sends nothing.
                 let _ = self.raft.trigger().heartbeat().await;
             }
         }

@@ -211,7 +211,7 @@ struct Probes {
     in_progress: usize,
     /// Idle network clients, each with the stream that its last probe left open.
     networks: Vec<Network>,
-    /// It could not be reached a moment ago, so it gets no probes.
+    /// Set while probing is paused because the voter was recently unreachable.
     is_paused: bool,
 }
 
@@ -333,7 +333,7 @@ impl Electorate {
             let answer = tokio::time::timeout(ROUND_LIMIT, asked).await;
             let is_unreachable = matches!(answer, Ok(None));
             if let Ok(Some(true)) = answer {
-                // The round may have ended with a quorum before.
+                // Sending fails if the round has already reached a quorum, which is fine.
                 let _ = accepted.send(voter);
             }
             drop(accepted);

@@ -103,7 +103,7 @@ impl Default for Timing {
 /// When snapshots are taken and the log is purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compaction {
-    /// A snapshot after this many entries since the last one.
+    /// A snapshot is taken after this many entries since the last one.
     pub entries_per_snapshot: u64,
     /// Entries kept from before a snapshot, so that a node that was down for a moment needs no
     /// snapshot.

@@ -208,7 +208,7 @@ pub enum Error {
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What was tried.
+        /// The operation that failed.
         doing: &'static str,
         /// The error that it reported.
         source: Arc<io::Error>,
@@ -218,7 +218,7 @@ pub enum Error {
     Database {
         /// The database.
         path: PathBuf,
-        /// What was tried.
+        /// The operation that failed.
         doing: &'static str,
         /// The error that it reported.
         why: String,

@@ -48,10 +48,10 @@ use rocksdb::{
 
 /// The size of the block cache that both databases share, including indexes and filters.
 const BLOCK_CACHE: usize = 32 << 20;
-/// One memtable; a database has at most [`MEMTABLES`].
+/// The size of one memtable. A database has at most [`MEMTABLES`].
 const MEMTABLE: usize = 8 << 20;
 const MEMTABLES: i32 = 3;
-/// Open table files of one database.
+/// The maximum number of open SST files per database.
 const OPEN_FILES: i32 = 128;
 /// The size of one database's write-ahead log, which is also the most that a start has to read
 /// again.

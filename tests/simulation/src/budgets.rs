@@ -32,7 +32,7 @@ pub async fn start(client: &mut Client) {
     while client.board.is_before_healing() {
         match client.order(put_connection(), None, 5).await {
             Some(Ok(_)) => break,
-            // An attempt whose outcome is unknown has created it.
+            // An earlier attempt, whose outcome was unknown, has already created the connection.
             Some(Err(rejection)) if rejection.reason() == Reason::ConnectionChanged => break,
             _ => client.rest(50..500).await,
         }

@@ -135,7 +135,7 @@ impl Fault {
             3 => Self::CutOneWay(from, to, span),
             4 => Self::Impair(from, to, impairment(random, 400_000), span),
             5 => Self::Reset(verifier, node),
-            // For about as long as the verifier may rely on its last answer.
+            // Isolate the verifier for about as long as it may rely on its last answer.
             6 | 7 => Self::Isolate(verifier, random.u64(2_000_000..4_500_000)),
             _ => Self::clock(random, verifier, nodes),
         })
@@ -166,7 +166,8 @@ impl Fault {
 
     fn pause(random: &mut fastrand::Rng, one: u64, _: &[u64]) -> Self {
         match random.bool() {
-            // Long enough for another election, while its connections still exist.
+            // Pause the leader long enough for an election, but not so long that its connections
+            // close.
             true => Self::StopWhileReplicating(stopped(random), random.u64(700_000..2_800_000)),
             false => Self::Stop(one, stopped(random), random.u64(100_000..6_000_000)),
         }

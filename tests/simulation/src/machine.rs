@@ -18,7 +18,7 @@ use crate::clock::MachineClock;
 /// The rate of an exact clock; rates are in parts per million.
 pub const TRUE_RATE: u64 = 1_000_000;
 
-/// What is stopped.
+/// Whether a pause affects only the process or the whole machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stopped {
     /// The process, with SIGSTOP. Its timers keep running, and those that are due fire when it

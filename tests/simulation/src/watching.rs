@@ -35,7 +35,7 @@ pub async fn serve(feed: RevocationFeed, listener: Arc<Wire>) {
     });
     let service = RevocationServiceServer::new(Watched(Arc::new(feed)));
     let serving = Server::builder().add_service(service);
-    // Its result does not matter: it ends with the process.
+    // The result is ignored, because the server runs until the process exits.
     let _ = serving.serve_with_incoming(connections).await;
 }
 

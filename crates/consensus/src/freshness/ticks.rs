@@ -22,7 +22,7 @@ use crate::renewal_pause::{before_heartbeat, renewal_pause};
 const MAX_CONCURRENT_REQUESTS: usize = 32;
 
 impl ReadLeases {
-    /// Never returns.
+    /// Renews the read lease on schedule. Never returns.
     pub(super) async fn on_each_tick(self: Arc<Self>) {
         let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS));
         let mut settings = self.published.settings_changed();
@@ -45,7 +45,7 @@ impl ReadLeases {
             };
             heartbeat_wait = tokio::select! {
                 next = self.pause(tick, heartbeat_wait, answered) => next,
-                // The tick may be shorter now.
+                // The settings changed, and may have shortened the renewal interval.
                 _ = settings.changed() => Duration::ZERO,
             };
         }

@@ -42,7 +42,7 @@ fn small_old_entries_are_evicted_for_large_new_ones() {
             bytes <= BOUND + brought as u64,
             "batch {batch}: {bytes} bytes"
         );
-        // The key of a removed entry is smaller than the entry was.
+        // A deletion writes only the entry's key, which is smaller than the entry.
         let most = 2 * brought + usize::try_from(BOUND).unwrap();
         assert!(written < most, "batch {batch}: {written} bytes written");
     }

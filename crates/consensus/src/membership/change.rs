@@ -314,8 +314,8 @@ impl Members {
             ));
         };
         let written = Some(changed.map_err(read_error)?.log_id);
-        // openraft answers a moment before its metrics show the change, and the next plan is made
-        // from these. The change stands, whatever comes of the wait.
+        // openraft responds shortly before its metrics show the change, and the next plan is based
+        // on the metrics, so wait for them. The change is committed even if this wait fails.
         let is_shown = |metrics: &Metrics| *metrics.membership_config.log_id() >= written;
         let _ = (self.raft.wait(Some(ANSWER_LIMIT)))
             .metrics(is_shown, "a change of the membership")

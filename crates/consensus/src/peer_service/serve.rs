@@ -17,7 +17,7 @@ use crate::peers::{
 /// A connection whose peer does not answer a ping is closed, which frees its slot.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEPALIVE_LIMIT: Duration = Duration::from_secs(2);
-/// Header lists of peers are short.
+/// The maximum size of a peer's request headers.
 const MAX_HEADER_BYTES: u32 = 16 * 1024;
 
 /// Serves peers until the future is dropped. Once `stopping` turns true, all connections are

@@ -32,7 +32,7 @@ const ANY_NAME: &str = "peer.chancery.invalid";
 /// entries never delays a heartbeat or a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
-    /// Entries.
+    /// Replication of log entries.
     Entries,
     /// Heartbeats, votes, read leases and urgent forwarded commands.
     Control,

@@ -27,7 +27,7 @@ pub(crate) struct VoterConnections {
 }
 
 impl VoterConnections {
-    /// Never returns.
+    /// Periodically calls the other voters to keep the connections open. Never returns.
     pub(crate) async fn run(self) {
         loop {
             let voters: Vec<_> = voters_of(&self.raft).collect();

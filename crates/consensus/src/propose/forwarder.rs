@@ -79,7 +79,7 @@ async fn send(group: Vec<Waiting>) {
 struct Call {
     client: PeerClient,
     commands: Vec<pb::ProposeRequest>,
-    /// By the position of the command; `None` once it is answered.
+    /// The response channel of each command, by position; `None` once it is answered.
     answers: Vec<Option<Answer>>,
 }
 

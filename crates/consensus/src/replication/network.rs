@@ -172,8 +172,9 @@ impl Network {
     }
 
     /// Delays the report that entries could not be sent, longer each time. openraft pauses while it
-    /// *sends*, but retries at once when nothing was taken. With a peer that refuses connections,
-    /// that would be thousands of times a second. Heartbeats are paced by their own timer.
+    /// *sends*, but retries at once when no request was consumed. With a peer that refuses
+    /// connections, that would be thousands of times a second. Heartbeats are paced by their own
+    /// timer.
     async fn paced<T>(&mut self, opened: Rpc<T>) -> Rpc<T> {
         match (&opened, self.lane) {
             (Ok(_), _) => self.pause = FIRST_PAUSE,

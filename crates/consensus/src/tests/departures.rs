@@ -303,7 +303,7 @@ async fn two_concurrent_removals_both_complete() {
                     waited_for_the_other = true;
                     tokio::task::yield_now().await;
                 }
-                // This happens on a busy machine.
+                // On a busy machine, a node may briefly appear unresponsive.
                 Err(ChangeError::Refused(why)) if why.contains("does not answer") => {}
                 Err(ChangeError::NotYet(_) | ChangeError::Unknown(_)) => {}
                 other => panic!("{other:?}"),

@@ -47,7 +47,8 @@ async fn everybody_serves(cluster: &Cluster) {
     }
 }
 
-/// Waits until no node has to be waited out: the term began long ago, or all nodes have reported.
+/// Waits until no lease from an earlier term delays enforcement: those have expired, or all nodes
+/// have reported.
 async fn settled(cluster: &Cluster) {
     everybody_serves(cluster).await;
     let revision = cluster.add_owner(1, "settled").await;

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{PeerContext, PeerHandler, PeerHandlers, PeerIdentity, SendError};
 
-/// Any kind would do.
+/// The message type for these tests. The choice is arbitrary.
 type Message = pb::FindStatusListRequest;
 
 /// The `number` of a message that is never answered.

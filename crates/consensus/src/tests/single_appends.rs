@@ -27,7 +27,7 @@ async fn the_first_append_of_a_stream_needs_no_answer_to_reach_the_peer() {
     let mut network = networks.to_control(peer, &cluster.machines[&peer].record());
 
     cluster.board.hold(leader, peer, Direction::Backward);
-    // No election gets this far meanwhile.
+    // Use a term that no real election reaches during the test.
     let vote = Vote::new_committed(1_000_000, leader);
     let sending = tokio::spawn(async move {
         let append = AppendEntriesRequest {

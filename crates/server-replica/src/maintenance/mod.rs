@@ -50,7 +50,8 @@ pub async fn run(consensus: Consensus) {
                 Ok(Step::Replaced { .. }) | Err(Missed::Lagged(_)) => catch_up(&consensus, &mut times),
             },
             _ = interval.tick() => {
-                // Also while another node leads: if this one leads next, it measures from here.
+                // Sample on followers too, so that their timers are already running if they are
+                // elected.
                 consensus.read_state(|state| times.sample(state, SystemClock::boot()));
                 let leads = leads(&consensus);
                 let next = consensus.next_version().filter(|_| leads);

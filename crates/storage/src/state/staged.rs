@@ -89,7 +89,7 @@ impl StagedState {
         self.database.write(batch, Durability::Memory)?;
         self.database.flush()?;
         durable::sync_content(self.database.path())?;
-        // The entry of the database's directory in its parent.
+        // Sync the parent, so that the entry for the database's directory is durable.
         durable::sync_directory(
             self.database
                 .path()

@@ -101,7 +101,7 @@ fn passed(accepted: &Accepted) -> Response {
         (SUBJECT, accepted.sub.to_string()),
         (SCOPE, accepted.scope.to_string()),
     ] {
-        // Ids and scopes are visible ASCII.
+        // Conversion cannot fail, because ids and scopes are visible ASCII.
         if let Ok(value) = HeaderValue::try_from(value) {
             headers.insert(name, value);
         }

@@ -4,7 +4,7 @@ use super::{
     calls::CallReport, lease::message::Message, parameters::Parameters, question::VerifyParameters,
 };
 
-/// The parameters of `/token`: each has one value.
+/// Fuzzes the parameters of `/token`, and checks that each has one value.
 pub fn local_parameters(input: &[u8]) -> bool {
     let Ok(parameters) = Parameters::parse(input) else {
         return false;

@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize)]
 struct IdentityBody<'a> {
-    /// `None` until the cluster has answered, or if there is none.
+    /// The agent's id; `None` until the cluster has responded, or if there is no agent.
     agent: Option<&'a str>,
     trust_domain: Option<&'a str>,
     issuer: Option<String>,

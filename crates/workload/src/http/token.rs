@@ -63,7 +63,7 @@ async fn query_and_form(request: Request) -> Result<Vec<u8>, Problem> {
     Ok(encoded)
 }
 
-/// RFC 6749 §5.1, RFC 8693 §2.2.1.
+/// A token response (RFC 6749 §5.1, RFC 8693 §2.2.1).
 #[derive(Serialize)]
 struct TokenBody<'a> {
     access_token: &'a str,

@@ -14,7 +14,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(PartialEq)]
 pub(crate) struct Authorities {
-    /// `spiffe://example.org`
+    /// The trust domain's SPIFFE ID, such as `spiffe://example.org`.
     pub(crate) trust_domain: String,
     /// The workload root, DER.
     root: Vec<u8>,

@@ -19,7 +19,7 @@ pub(crate) struct Certificate {
     pub(crate) key_pem: Zeroizing<String>,
     /// The certificate chain, as concatenated DER.
     pub(crate) chain: Vec<u8>,
-    /// PKCS #8.
+    /// The private key, as PKCS #8 DER.
     pub(crate) key: Zeroizing<Vec<u8>>,
     /// The workload root.
     pub(crate) root: Vec<u8>,

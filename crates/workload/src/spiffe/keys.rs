@@ -15,7 +15,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(PartialEq)]
 pub(crate) struct Keys {
-    /// `spiffe://example.org`
+    /// The trust domain's SPIFFE ID, such as `spiffe://example.org`.
     pub(super) trust_domain: String,
     /// The keys for ES256, the only algorithm of the cluster that SPIFFE knows, as a JWKS.
     pub(super) jwks: String,

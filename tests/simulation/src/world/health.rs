@@ -66,7 +66,7 @@ impl World {
             | Fault::Drain(node, _)
             | Fault::Stop(node, ..)
             | Fault::SlowDisk(node, ..) => vec![*node],
-            // Any node may be the leader then.
+            // These faults can hit any node, since any may be the leader by then.
             Fault::Blackout(..) | Fault::StopWhileReplicating(..) => self.nodes(),
             _ => Vec::new(),
         }

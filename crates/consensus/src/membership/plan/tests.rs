@@ -159,7 +159,7 @@ fn every_plan_keeps_a_responsive_quorum_that_includes_the_leader() {
                 planned += 1;
                 let next = after(&members, step);
                 let context = format!("{size}/{answering}: {change:?} by {step:?}");
-                // Without a quorum only a change that is made already is granted.
+                // Without a quorum, only a no-op or a leadership transfer is allowed.
                 assert!(
                     step == Plan::Nothing || decides(&members) || matches!(change, Transfer(_)),
                     "{context}"

@@ -61,7 +61,7 @@ impl Node {
         node
     }
 
-    /// With the default settings, at revision 100.
+    /// A node with the default settings, at revision 100.
     fn settled() -> Self {
         let node = Self::new();
         node.subscriptions.use_settings(&settings());

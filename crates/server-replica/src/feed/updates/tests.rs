@@ -75,7 +75,7 @@ impl Fake {
         }
     }
 
-    /// With a view of 200,000 revoked ids and some thousand watermarks.
+    /// A node whose view has 200,000 revoked ids and a few thousand watermarks.
     fn large() -> Self {
         let fake = Self::new(Recent::default());
         {
@@ -131,7 +131,7 @@ impl Fake {
         self.order(Command::RevokeTokens(Subject::Agent(agent)));
     }
 
-    /// The changes of a view of the whole state.
+    /// The full revocation state, as a list of changes.
     fn in_force(&self) -> Vec<Change> {
         in_force(&self.fixture.lock().state)
     }
@@ -288,7 +288,7 @@ fn a_slow_watcher_of_a_large_view_converges_on_the_current_state() {
         watcher.heaviest
     );
 
-    // Live from here on.
+    // The snapshot is complete, so these changes arrive as deltas.
     fake.revoke(3, IDS + 4);
     fake.order(Command::RevokeIssuer(IssuerNumber(3)));
     fake.open_issuer();

@@ -71,7 +71,7 @@ fn a_manually_opened_epoch_lasts_its_full_duration() {
     assert!(opens(at(2 * length_s - 1)));
 }
 
-/// Else the leader would send the command and be refused four times a second.
+/// Otherwise the leader would propose the command, and have it rejected, four times a second.
 #[test]
 fn no_epoch_is_opened_at_the_epoch_limit() {
     let mut fixture = StateFixture::bootstrapped();

@@ -1,4 +1,4 @@
-//! A node of a cluster, run as people run it: `chancery dev`.
+//! A single-node cluster, started with `chancery dev`.
 
 use std::{
     path::{Path, PathBuf},
@@ -34,7 +34,7 @@ impl Node {
         node
     }
 
-    /// Whether it serves.
+    /// Starts the node, and returns whether it is serving.
     fn run(&mut self, ports: &[&str]) -> bool {
         let log = std::fs::File::create(self.path("log")).unwrap();
         let process = Command::new(chancery_testing::chancery_binary())
@@ -45,7 +45,7 @@ impl Node {
             .stderr(log)
             .spawn();
         let mut process = process.unwrap();
-        // The command waits for the node. One that could not begin has ended.
+        // `whoami` waits for the node. A node that failed to start has exited.
         while process.try_wait().unwrap().is_none() {
             let profile = self.path("cluster/profile/client.toml");
             if profile.exists() && self.try_command(&["whoami", "--timeout", "5s"]).is_ok() {
@@ -63,7 +63,7 @@ impl Node {
         }
     }
 
-    /// Runs it again, with the state and the ports that it had.
+    /// Restarts the node with the same state and ports.
     pub fn start_again(&mut self) {
         self.stop();
         assert!(self.run(&[]), "{}", self.log());
@@ -97,7 +97,7 @@ impl Node {
         done.unwrap_or_else(|why| panic!("chancery {}: {why}", arguments.join(" ")))
     }
 
-    /// Suspends an agent, until all verifiers know it.
+    /// Suspends an agent, and waits until all verifiers enforce that.
     pub fn suspend(&self, agent: &str) {
         let reason = ["--reason", "a test", "--until", "verifiers"];
         self.command(&[&["suspend", "agent", agent][..], &reason].concat());

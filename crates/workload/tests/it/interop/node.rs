@@ -1,4 +1,4 @@
-//! A cluster of one node, run and operated as people do, and the endpoint of one machine.
+//! A single-node cluster that is operated through the CLI, and a workload agent.
 
 use std::{
     ffi::OsStr,
@@ -53,8 +53,8 @@ impl Node {
         Self::new().begin().await
     }
 
-    /// That of a cluster with another trust domain. `bundle_port`: where it serves the bundle by the profile
-    /// `https_spiffe`.
+    /// Starts a cluster with the given trust domain, which serves its bundle on `bundle_port` with
+    /// the `https_spiffe` profile.
     pub async fn start_in(trust_domain: &str, bundle_port: u16) -> Self {
         let node = Self::new();
         let [api, peers, admin] = &node.ports;
@@ -94,7 +94,7 @@ impl Node {
         let node = self;
         node.restart().await;
         until("the node certified agents", async || {
-            // The last line that it prints.
+            // The node is ready once it has printed the last line of its banner.
             let said = std::fs::read_to_string(node.path("node.log")).unwrap();
             said.contains("Ctrl-C ends it").then_some(())
         })
@@ -135,12 +135,12 @@ impl Node {
         format!("127.0.0.1:{}", self.ports[0])
     }
 
-    /// The JWKS, as anybody gets it.
+    /// Fetches the public JWKS.
     pub fn key_set(&self) -> String {
         self.get("/.well-known/jwks.json")
     }
 
-    /// A page that anybody gets.
+    /// Fetches a public page without authentication.
     pub fn get(&self, path: &str) -> String {
         let output = Command::new("curl")
             .args(["--silent", "--show-error", "--fail", "--cacert"])
@@ -171,7 +171,7 @@ impl Node {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Runs one that has to fail, and returns what it says.
+    /// Runs a command that must fail, and returns its error output.
     pub fn refused(&self, line: &str) -> String {
         let output = self.run(line);
         assert!(!output.status.success(), "chancery {line}");
@@ -212,17 +212,17 @@ impl Node {
     }
 }
 
-/// The local endpoint of one machine.
+/// The workload agent of one machine.
 pub struct Endpoint {
     pub socket: PathBuf,
-    /// As whom it answers.
+    /// The agent that the workload agent acts as.
     pub agent: watch::Sender<Option<Arc<Agent>>>,
     _home: TempDir,
     _stop: DropGuard,
 }
 
 impl Endpoint {
-    /// For an agent, a service, or both.
+    /// Starts a workload agent for an agent's profile, a service's profile, or both.
     pub async fn of(agent: Option<&Path>, service: Option<&Path>) -> Self {
         let (home, stop) = (tempfile::tempdir().unwrap(), CancellationToken::new());
         let socket = home.path().join("workload.sock");
@@ -260,7 +260,7 @@ pub async fn who(profile: &Path) -> Agent {
     Agent::new(client, who)
 }
 
-/// Waits for something that has to happen.
+/// Polls `look` until it returns a value, and panics on timeout.
 pub async fn until<T, F: Future<Output = Option<T>>>(what: &str, look: impl Fn() -> F) -> T {
     let looking = async {
         loop {
