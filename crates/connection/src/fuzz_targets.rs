@@ -1,8 +1,9 @@
 //! A fuzz target for each parser of this crate (see `chancery-fuzzing`).
 
 use percent_encoding::percent_decode_str;
+use serde_json::Value;
 
-use crate::{PublicSealingKey, Route, SealingKey};
+use crate::{Call, PublicSealingKey, Route, SealingKey, mcp::Message};
 
 /// An accepted route reads back the same, and no decoding of its path has a dot segment.
 pub fn gateway_route(input: &[u8]) -> bool {
@@ -18,6 +19,23 @@ pub fn gateway_route(input: &[u8]) -> bool {
     for _ in 0..8 {
         assert!(!path.split(['/', '\\']).any(|it| it == "." || it == ".."));
         path = percent_decode_str(&path).decode_utf8_lossy().into_owned();
+    }
+    true
+}
+
+/// An ordinary JSON parser finds the same method, tool and arguments in an accepted message.
+pub fn mcp_message(input: &[u8]) -> bool {
+    let Ok(message) = Message::parse(input) else {
+        return false;
+    };
+    let plain: Value = serde_json::from_slice(input).unwrap();
+    assert_eq!(message.method(), plain["method"].as_str());
+    if plain["method"] == "tools/call" {
+        let Call::Tool { name, arguments } = message.call() else {
+            panic!("a tool call must need a rule");
+        };
+        assert_eq!(Some(name), plain["params"]["name"].as_str());
+        assert_eq!(arguments, plain["params"]["arguments"].as_object());
     }
     true
 }
@@ -38,5 +56,5 @@ pub fn sealing_key(input: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { gateway_route, sealing_key }
+    chancery_fuzzing::exercise! { gateway_route, mcp_message, sealing_key }
 }

@@ -6,6 +6,8 @@
 
 #![forbid(unsafe_code)]
 
+pub mod mcp;
+mod protocol;
 pub mod provider;
 mod refusal;
 mod rule;
@@ -13,16 +15,20 @@ mod seal;
 mod status;
 mod target;
 pub mod tls;
+mod transport;
 
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
+#[allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 pub mod fuzz_targets;
 
+pub use protocol::Protocol;
 pub use refusal::{REASON_HEADER, Refusal};
-pub use rule::{HttpCall, Rule, WEBSOCKET};
+pub use rule::{Call, Decision, Denial, HttpCall, WEBSOCKET, decide, rule_from_message};
 pub use seal::{MAX_SECRET_BYTES, PublicSealingKey, SealError, SealingKey};
 pub use status::{ConnectionTest, GatewayStatus};
 pub use target::{Authority, InvalidTarget, MAX_TARGET_BYTES, Route, Target};
+pub use transport::{Received, is_unprocessed};
 
 /// What the audience of a connection's tokens begins with.
 pub const AUDIENCE_PREFIX: &str = "connection:";

@@ -7,6 +7,8 @@ use chancery_client::v1;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use serde_json::{Value, json};
 
+use crate::Protocol;
+
 /// The header with the reason code of a refusal. A response from an upstream server never has it.
 pub const REASON_HEADER: HeaderName = HeaderName::from_static("chancery-reason");
 
@@ -84,7 +86,7 @@ impl Refusal {
             500.. => "api_error",
             _ => "invalid_request_error",
         };
-        if spec.is_some_and(|spec| !spec.mcp_path.is_empty()) {
+        if let Some(Protocol::Mcp { .. }) = spec.map(Protocol::of) {
             let data = json!({ "reason": reason });
             let error = json!({ "code": JSON_RPC_REFUSED, "message": message, "data": data });
             return json!({ "jsonrpc": "2.0", "id": self.request_id, "error": error });

@@ -3,12 +3,10 @@
 use bytes::BytesMut;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;
-use serde_json::Value;
 
 use crate::{
     budgets::usage::UsageReader,
     hygiene::{self, CredentialNames},
-    mcp::message::Message,
     providers::{self, aws},
     scrub::Scrubber,
     websocket::frames::{Frames, messages},
@@ -52,21 +50,6 @@ pub fn gateway_headers(input: &[u8]) -> bool {
             .decode_utf8_lossy()
             .to_ascii_lowercase();
         assert!(!["access_token", "api_key", "_method"].contains(&name.as_str()));
-    }
-    true
-}
-
-/// An ordinary JSON parser finds the same method, tool and arguments in an accepted message.
-pub fn mcp_message(input: &[u8]) -> bool {
-    let Ok(message) = Message::parse(input) else {
-        return false;
-    };
-    let plain: Value = serde_json::from_slice(input).unwrap();
-    assert_eq!(message.method(), plain["method"].as_str());
-    if plain["method"] == "tools/call" {
-        let (tool, arguments) = message.guarded_call().unwrap();
-        assert_eq!(Some(tool), plain["params"]["name"].as_str());
-        assert_eq!(arguments, plain["params"]["arguments"].as_object());
     }
     true
 }
@@ -134,7 +117,7 @@ pub fn model_usage(input: &[u8]) -> bool {
     let costs = [1, 5, usize::MAX].map(|chunk_bytes| {
         let mut reader = UsageReader::new(input.starts_with(b"data:"));
         input.chunks(chunk_bytes).for_each(|it| reader.read(it));
-        reader.cost(u64::MAX)
+        reader.usage().tokens(u64::MAX)
     });
     assert_eq!(costs, [costs[0]; 3]);
     costs[0] < u64::MAX
@@ -142,5 +125,5 @@ pub fn model_usage(input: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { aws_call, gateway_headers, mcp_message, model_usage, provider_answer, websocket_frames }
+    chancery_fuzzing::exercise! { aws_call, gateway_headers, model_usage, provider_answer, websocket_frames }
 }

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use chancery_client::{Client, Identity, Verifier, VerifierConfig};
-use chancery_connection::{GatewayStatus, tls};
+use chancery_connection::tls;
 use tokio::{net::TcpListener, task::JoinSet, time::timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{
@@ -12,14 +12,8 @@ use tokio_util::{
 };
 
 use crate::{
-    Config, Error, Limits,
-    agents::Agents,
-    authorization::Authorizer,
-    connections::Connections,
-    health,
-    listener::{self, Peers},
-    telemetry::Telemetry,
-    upstream::Dialer,
+    Config, Error, agents::Agents, authorization::Authorizer, connections::Connections,
+    dial::Dialer, health, listener, peers::Peers, shared::Shared, telemetry::Telemetry,
     workers::Workers,
 };
 
@@ -27,33 +21,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// How long clients get to read the errors of the streams that a shutdown has cut.
 const CUT_GRACE: Duration = Duration::from_millis(500);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// What all requests share.
-pub(crate) struct Shared {
-    pub(crate) limits: Limits,
-    pub(crate) client: Client,
-    pub(crate) verifier: Verifier,
-    pub(crate) authorizer: Authorizer,
-    pub(crate) connections: Connections,
-    pub(crate) agents: Agents,
-    pub(crate) peers: Peers,
-    pub(crate) dialer: Dialer,
-    pub(crate) telemetry: Arc<Telemetry>,
-    /// The connections from agents, and the WebSockets that they became.
-    pub(crate) tasks: TaskTracker,
-    /// Cancelled when the gateway stops accepting requests.
-    pub(crate) draining: CancellationToken,
-    /// Cancelled when the remaining connections must close.
-    pub(crate) closing: CancellationToken,
-}
-
-impl Shared {
-    pub(crate) fn status(&self) -> GatewayStatus {
-        let mut status = self.connections.status();
-        status.ready &= self.verifier.age().is_some() && !self.draining.is_cancelled();
-        status
-    }
-}
 
 /// A gateway that has bound its addresses.
 pub struct Gateway {
@@ -74,7 +41,7 @@ impl Gateway {
         config.limits.check()?;
         let telemetry = Arc::new(Telemetry::new()?);
         let connections = Connections::new(config.sealing_keys.clone(), telemetry.clone())?;
-        let dialer = Dialer::new(&config)?;
+        let dialer = Arc::new(Dialer::new(&config)?);
         let acceptor = TlsAcceptor::from(Arc::new(tls::server(identity).map_err(Error::setup)?));
         let listener = listen(config.listen).await?;
         let health = match config.health_listen {
@@ -121,7 +88,7 @@ impl Gateway {
     }
 
     /// Serves until `shutdown` completes. The gateway then stops accepting, waits up to
-    /// [`Limits::drain`] for open streams, cuts the rest, reports its last calls and returns its
+    /// [`crate::Limits::drain`] for open streams, cuts the rest, reports its last calls and returns its
     /// slices of budgets. `shutdown` returns a second future, which ends the wait early.
     ///
     /// # Errors

@@ -9,7 +9,7 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use tokio::{net::TcpListener, task::JoinSet, time::timeout};
 
-use crate::{gateway::Shared, listener::accept};
+use crate::{listener::accept, shared::Shared};
 
 const MAX_CONNECTIONS: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ fn respond(shared: &Shared, request: &Request<Incoming>) -> Response<Full<Bytes>
             None => (StatusCode::OK, "ready\n".into()),
             Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why.into()),
         },
-        "/metrics" => (StatusCode::OK, shared.telemetry.render(shared)),
+        "/metrics" => (StatusCode::OK, shared.metrics()),
         _ => (
             StatusCode::NOT_FOUND,
             "use /healthz, /readyz or /metrics\n".into(),

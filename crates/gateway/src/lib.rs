@@ -1,16 +1,16 @@
 //! The gateway: a reverse proxy that attaches the secrets of connections to agents' requests.
 //!
 //! ```text
-//! listener ─► request: admit the token, check rules and headers ─► credential ─► upstream
-//!                 │ mcp: check the JSON-RPC message                                 │
-//! agent ◄── body, websocket ◄── scrub: remove the secret ◄── response ◄─────────────┘
+//! listener ─► request: admit, inspect, permit, reserve, attach the credential ─► upstream ─► dial
+//!                                                                                   │
+//! agent ◄── response, websocket ◄── scrub: remove the secret ◄──────────────────────┘
 //! ```
 //!
 //! For a connection with a provider, `providers` fetches a short-lived credential instead.
 //! `budgets` reserves a request's cost before it is sent, and settles it from the response.
 //!
 //! Each request is authorized by itself. Each upstream socket belongs to one token, and is reset
-//! before the gateway acknowledges that token's revocation (`upstream::socket`). A node authorizes it
+//! before the gateway acknowledges that token's revocation (`dial::socket`). A node authorizes it
 //! again before the token expires (`authorization`).
 
 #![forbid(unsafe_code)]
@@ -22,6 +22,7 @@ mod budgets;
 mod config;
 mod connections;
 mod credential;
+mod dial;
 mod error;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
@@ -32,11 +33,14 @@ mod health;
 mod hygiene;
 mod listener;
 mod mcp;
+mod peers;
 mod providers;
 mod refusals;
 mod request;
+mod response;
 mod scrub;
 mod sealing_keys;
+mod shared;
 mod telemetry;
 mod upstream;
 mod websocket;

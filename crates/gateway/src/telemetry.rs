@@ -1,6 +1,6 @@
 //! Prometheus metrics. Labels name only registered connections and fixed outcomes.
 
-use chancery_connection::Refusal;
+use chancery_connection::{GatewayStatus, Refusal};
 use http::StatusCode;
 use metrics::{
     Counter, Histogram, counter, describe_counter, describe_gauge, describe_histogram, gauge,
@@ -10,7 +10,6 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 
 use crate::{
     Error,
-    gateway::Shared,
     refusals::{ADDRESS, UNREACHABLE, UPSTREAM_FAILED},
 };
 
@@ -36,6 +35,15 @@ pub(crate) struct Telemetry {
     recorder: PrometheusRecorder,
     /// For requests that name no registered connection.
     pub(crate) unknown: Meters,
+}
+
+/// The values that are sampled at each scrape.
+pub(crate) struct Gauges {
+    pub(crate) status: GatewayStatus,
+    pub(crate) lost_calls: u64,
+    pub(crate) open_streams: usize,
+    pub(crate) client_sockets: usize,
+    pub(crate) upstream_sockets: usize,
 }
 
 impl Telemetry {
@@ -87,21 +95,22 @@ impl Telemetry {
         self.recorder.handle().run_upkeep();
     }
 
-    pub(crate) fn render(&self, shared: &Shared) -> String {
-        let status = shared.status();
+    pub(crate) fn render(&self, gauges: &Gauges) -> String {
+        let status = &gauges.status;
         with_local_recorder(&self.recorder, || {
-            counter!(RECORDS_LOST).absolute(shared.verifier.lost_calls());
+            counter!(RECORDS_LOST).absolute(gauges.lost_calls);
             gauge!(READY).set(u8::from(status.ready));
             gauge!(UNUSABLE).set(status.unusable_revisions.len() as f64);
-            gauge!(OPEN_STREAMS).set(shared.agents.open_streams() as f64);
-            gauge!(CLIENT_SOCKETS).set(shared.peers.count() as f64);
-            gauge!(UPSTREAM_SOCKETS).set(shared.dialer.open_sockets() as f64);
+            gauge!(OPEN_STREAMS).set(gauges.open_streams as f64);
+            gauge!(CLIENT_SOCKETS).set(gauges.client_sockets as f64);
+            gauge!(UPSTREAM_SOCKETS).set(gauges.upstream_sockets as f64);
         });
         self.recorder.handle().render()
     }
 }
 
 /// The metrics of one connection.
+#[derive(Clone)]
 pub(crate) struct Meters {
     pub(crate) forwarded: Counter,
     refused: Counter,

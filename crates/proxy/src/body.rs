@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use chancery_client::v1;
-use chancery_connection::Refusal;
+use chancery_connection::{Received, Refusal};
 use http::{Response, Version};
 use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 use hyper::body::{Frame, Incoming, SizeHint};
@@ -30,8 +30,7 @@ pub(crate) fn refuse(refusal: &Refusal, spec: Option<&v1::ConnectionSpec>) -> Re
 
 /// A body from the program or from a gateway. If it is cut, it ends with an error.
 pub(crate) struct Relayed {
-    body: Incoming,
-    is_http2: bool,
+    body: Received,
     error: Option<BoxError>,
     /// Counts a response among the open streams of its connection.
     _stream: Option<Arc<()>>,
@@ -40,8 +39,7 @@ pub(crate) struct Relayed {
 impl Relayed {
     pub(crate) fn new(body: Incoming, version: Version, stream: Option<Arc<()>>) -> Self {
         Self {
-            body,
-            is_http2: version == Version::HTTP_2,
+            body: Received::new(body, version),
             error: None,
             _stream: stream,
         }
@@ -61,9 +59,7 @@ impl hyper::body::Body for Relayed {
         }
         self.error = Some(match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
             Some(Ok(frame)) => return Poll::Ready(Some(Ok(frame))),
-            Some(Err(error)) => error.into(),
-            // hyper reports a reset with the code NO_ERROR as the end of the body.
-            None if self.is_http2 && !self.body.is_end_stream() => "the stream was reset".into(),
+            Some(Err(error)) => error,
             None => return Poll::Ready(None),
         });
         // At an error hyper discards what it has buffered, so let it write first.

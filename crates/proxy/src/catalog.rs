@@ -6,7 +6,10 @@ use std::{
 };
 
 use chancery_client::{Client, TokenPolicy, TokenSource, v1};
-use chancery_connection::{Authority, Route, audience, provider::Kind};
+use chancery_connection::{
+    Authority, Protocol, Route, audience, provider::Kind, rule_from_message,
+};
+use chancery_credential::ToolCalls;
 use parking_lot::Mutex;
 
 use crate::{credentials::tag, gateways::Gateways};
@@ -37,6 +40,7 @@ pub(crate) struct Table {
 #[derive(Clone)]
 pub(crate) struct Connection {
     pub(crate) spec: v1::ConnectionSpec,
+    pub(crate) protocol: Protocol,
     /// The end of its placeholder key.
     pub(crate) tag: String,
     /// Each host, and where it takes the key.
@@ -49,7 +53,7 @@ pub(crate) struct Connection {
 /// A grant with at least one rule, and the token that has all of its rules.
 pub(crate) struct Grant {
     pub(crate) grant: v1::Grant,
-    pub(crate) rules: Vec<chancery_connection::Rule>,
+    pub(crate) rules: Vec<ToolCalls>,
     pub(crate) tokens: TokenSource,
 }
 
@@ -170,11 +174,16 @@ impl Connection {
         let upstream = |it: &v1::Upstream| Some((Authority::of(it).ok()?, it.credential.clone()));
         is_name.then(|| Self {
             spec: spec.clone(),
+            protocol: Protocol::of(spec),
             tag: tag(&spec.name),
             upstreams: spec.upstreams.iter().filter_map(upstream).collect(),
             grants: Vec::new(),
             is_removed: false,
         })
+    }
+
+    pub(crate) fn has_mcp_endpoint(&self, requested: &str) -> bool {
+        matches!(&self.protocol, Protocol::Mcp { path } if path == requested)
     }
 
     pub(crate) fn is_aws(&self) -> bool {
@@ -205,7 +214,11 @@ impl Grant {
         };
         Self {
             grant: grant.clone(),
-            rules: grant.tool_calls.iter().map(Into::into).collect(),
+            rules: grant
+                .tool_calls
+                .iter()
+                .filter_map(rule_from_message)
+                .collect(),
             tokens: TokenSource::new(caller.clone(), request, policy),
         }
     }

@@ -2,100 +2,62 @@
 
 use std::cmp::Reverse;
 
-use chancery_client::v1;
-use chancery_connection::{HttpCall, Refusal, audience};
-use chancery_credential::{ArgumentLimit, ArgumentValues, ToolCall, ToolCalls, check_tool_call};
+use chancery_connection::{
+    Call, Decision, HttpCall, Protocol, Refusal, audience, decide,
+    mcp::{Message, is_safe_to_paste},
+};
 use http::StatusCode;
-use serde_json::{Map, Value};
 
 use crate::{
     catalog::{Connection, Grant, Table},
     credentials::Presented,
 };
 
-/// The MCP methods that every grant allows, beside notifications.
-const SESSION_METHODS: [&str; 4] = ["initialize", "ping", "server/discover", "tools/list"];
-
-/// A JSON-RPC request to an MCP server that needs a rule. For a method other than `tools/call`, the
-/// method takes the place of the tool.
-pub(crate) struct ToolRequest {
-    id: Option<Value>,
-    tool: String,
-    arguments: Map<String, Value>,
+/// A JSON-RPC request to an MCP server that needs a rule.
+pub(crate) enum ToolRequest {
+    Parsed(Message),
+    /// The tool in the `Mcp-Name` header, for a body that is too large to buffer.
+    Named(String),
 }
 
 impl ToolRequest {
-    /// `None` for any other message.
+    /// Returns `None` if the choice of a grant does not matter: every grant allows the message, or
+    /// the gateway will refuse it as invalid.
     pub(crate) fn parse(body: &[u8]) -> Option<Self> {
-        let mut message: Map<String, Value> = serde_json::from_slice(body).ok()?;
-        let mut params = message.remove("params").unwrap_or_default();
-        let (tool, arguments) = match message.get("method")?.as_str()? {
-            "tools/call" => (
-                params.get("name")?.as_str()?.to_owned(),
-                params.get_mut("arguments").map(Value::take),
-            ),
-            it if SESSION_METHODS.contains(&it) || it.starts_with("notifications/") => return None,
-            method => (method.to_owned(), Some(params)),
-        };
-        Some(Self {
-            id: message.remove("id"),
-            tool,
-            arguments: match arguments {
-                Some(Value::Object(arguments)) => arguments,
-                _ => Map::new(),
+        let message = Message::parse(body).ok()?;
+        let needs_rule = matches!(message.call(), Call::Tool { .. });
+        needs_rule.then_some(Self::Parsed(message))
+    }
+
+    fn call(&self) -> Call<'_> {
+        match self {
+            Self::Parsed(message) => message.call(),
+            Self::Named(name) => Call::Tool {
+                name,
+                arguments: None,
             },
-        })
-    }
-
-    /// A request of which only the tool is known.
-    pub(crate) fn named(tool: &str) -> Self {
-        Self {
-            id: None,
-            tool: tool.to_owned(),
-            arguments: Map::new(),
         }
     }
 
-    /// The tool's name, if it is safe in a command that an operator pastes.
+    /// The tool's name, or the JSON-RPC method if that is not `tools/call`.
+    fn name(&self) -> &str {
+        match self {
+            Self::Parsed(message) => message.tool().or(message.method()).unwrap_or_default(),
+            Self::Named(name) => name,
+        }
+    }
+
+    /// The tool's name if it is safe in a command that an operator pastes, or else a placeholder.
     pub(crate) fn printable_tool(&self) -> &str {
-        let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"_-./:".contains(&byte);
-        match (1..=128).contains(&self.tool.len()) && self.tool.bytes().all(is_safe) {
-            true => &self.tool,
-            false => "NAME",
+        match self.name() {
+            name if name.len() <= 128 && is_safe_to_paste(name) => name,
+            _ => "NAME",
         }
     }
-
-    fn is_allowed_by(&self, limit: &v1::ToolCalls) -> bool {
-        let call = ToolCall {
-            tool: &self.tool,
-            action: None,
-            location: None,
-            arguments: &self.arguments,
-        };
-        tool_limit(limit).is_some_and(|limit| check_tool_call(&[limit], &call).is_ok())
-    }
 }
 
-fn tool_limit(limit: &v1::ToolCalls) -> Option<ToolCalls> {
-    let argument = |it: &v1::ArgumentLimit| ArgumentLimit {
-        name: it.name.clone(),
-        values: match it.one_of.is_empty() {
-            true => ArgumentValues::Between(it.minimum, it.maximum),
-            false => ArgumentValues::OneOf(it.one_of.clone()),
-        },
-    };
-    let actions = limit.actions.iter().map(|it| it.parse().ok());
-    let locations = limit.locations.iter().map(|it| it.parse().ok());
-    Some(ToolCalls {
-        tool: limit.tool.parse().ok()?,
-        actions: actions.collect::<Option<_>>()?,
-        locations: locations.collect::<Option<_>>()?,
-        arguments: limit.arguments.iter().map(argument).collect(),
-    })
-}
-
-/// What the program asks for.
-pub(crate) struct Call<'a> {
+/// The program's request, with the placeholder key or delegated token that it carried.
+pub(crate) struct ProgramCall<'a> {
     pub(crate) http: HttpCall<'a>,
     pub(crate) tool: Option<&'a ToolRequest>,
     pub(crate) presented: &'a Presented,
@@ -109,7 +71,7 @@ pub(crate) struct Choice<'a> {
     pub(crate) is_allowed: bool,
 }
 
-impl Call<'_> {
+impl ProgramCall<'_> {
     /// `None` if no connection has the host, or the delegated token's connection does not have it.
     /// `now` is in seconds since the Unix epoch.
     pub(crate) fn choose<'a>(&self, table: &'a Table, now: u64) -> Option<Choice<'a>> {
@@ -141,24 +103,22 @@ impl Call<'_> {
     }
 
     fn is_allowed_by(&self, connection: &Connection, grant: &Grant) -> bool {
-        match connection.spec.mcp_path.as_str() {
-            "" => grant.rules.iter().any(|rule| rule.allows(&self.http)),
-            path if path != self.http.target.path() => false,
-            _ => self.tool.is_none_or(|request| {
-                let mut limits = grant.grant.tool_calls.iter();
-                limits.any(|limit| request.is_allowed_by(limit))
-            }),
-        }
+        let call = match &connection.protocol {
+            Protocol::Http => Call::Http(self.http),
+            Protocol::Mcp { path } if path != self.http.target.path() => return false,
+            Protocol::Mcp { .. } => self.tool.map_or(Call::McpSession, ToolRequest::call),
+        };
+        matches!(decide(&grant.rules, &call), Decision::Allow(_))
     }
 
     /// The longest start that a rule of the grant shares with the path or the tool.
     fn nearness(&self, grant: &Grant) -> usize {
-        let wanted = self.tool.map_or(self.http.target.path(), |it| &it.tool);
+        let wanted = self.tool.map_or(self.http.target.path(), ToolRequest::name);
         let shared = |pattern: &str| {
             let pairs = pattern.bytes().zip(wanted.bytes());
             pairs.take_while(|(one, other)| one == other).count()
         };
-        let lengths = grant.rules.iter().map(|rule| shared(rule.pattern()));
+        let lengths = grant.grant.tool_calls.iter().map(|rule| shared(&rule.tool));
         lengths.max().unwrap_or_default()
     }
 
@@ -169,10 +129,10 @@ impl Call<'_> {
             let message = format!("the connection `{name}` was removed: ask an admin for another");
             return Refusal::new(StatusCode::NOT_FOUND, "UNKNOWN_CONNECTION", message);
         }
-        let (reason, grant) = match (connection.spec.mcp_path.is_empty(), self.tool) {
-            (true, _) => ("CALL_NOT_GRANTED", self.http.missing_grant(name)),
-            (false, tool) => {
-                let tool = tool.map_or("NAME", ToolRequest::printable_tool);
+        let (reason, grant) = match connection.protocol {
+            Protocol::Http => ("CALL_NOT_GRANTED", self.http.missing_grant(name)),
+            Protocol::Mcp { .. } => {
+                let tool = self.tool.map_or("NAME", ToolRequest::printable_tool);
                 (
                     "TOOL_CALL_NOT_ALLOWED",
                     format!("{} tool={tool}", audience(name)),
@@ -183,7 +143,10 @@ impl Call<'_> {
             "no grant allows this call. Ask a registrar to run: chancery allow {agent} '{grant}'"
         );
         Refusal {
-            request_id: self.tool.and_then(|it| it.id.clone().map(Box::new)),
+            request_id: match self.tool {
+                Some(ToolRequest::Parsed(message)) => message.request_id().cloned().map(Box::new),
+                _ => None,
+            },
             ..Refusal::new(StatusCode::FORBIDDEN, reason, message)
         }
     }
@@ -191,6 +154,7 @@ impl Call<'_> {
 
 #[cfg(test)]
 mod tests {
+    use chancery_client::v1;
     use chancery_connection::Target;
     use serde_json::json;
 
@@ -203,7 +167,7 @@ mod tests {
 
     /// The connection, the grant's first rule, and whether it allows the call.
     fn choose(table: &Table, path: &str, tag: &str, tool: Option<&ToolRequest>) -> String {
-        let call = Call {
+        let call = ProgramCall {
             http: HttpCall {
                 method: "POST",
                 upstream: &"api.test".parse().unwrap(),
@@ -216,7 +180,9 @@ mod tests {
             },
         };
         let choice = call.choose(table, 100).unwrap();
-        let rule = choice.grant.map_or("-", |grant| grant.rules[0].pattern());
+        let rule = choice
+            .grant
+            .map_or("-", |grant| grant.grant.tool_calls[0].tool.as_str());
         let (name, is_allowed) = (&choice.connection.spec.name, choice.is_allowed);
         format!("{name} {rule} {is_allowed}")
     }

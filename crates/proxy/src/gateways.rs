@@ -3,7 +3,6 @@
 
 use std::{
     collections::HashMap,
-    error::Error as _,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
@@ -12,7 +11,7 @@ use std::{
 };
 
 use chancery_client::{Identity, v1};
-use chancery_connection::{Authority, GatewayStatus, REASON_HEADER, tls};
+use chancery_connection::{Authority, GatewayStatus, REASON_HEADER, is_unprocessed, tls};
 use chancery_outbound::causes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header, uri};
 use http_body_util::BodyExt;
@@ -46,12 +45,6 @@ const AVOID_FOR: Duration = Duration::from_secs(60);
 /// How often a request is sent again through the only address, which may be a load balancer's, if the
 /// gateway cannot reach the upstream server.
 const SAME_ADDRESS_RETRIES: usize = 2;
-/// How `h2` reports a stream above the last one of a graceful GOAWAY, and REFUSED_STREAM. Neither
-/// was processed (RFC 9113 §8.7).
-const UNPROCESSED: [&str; 2] = [
-    "connection error received: not a result of an error",
-    "stream error received: refused stream",
-];
 
 /// A request to a gateway.
 pub(crate) struct Outgoing<'a> {
@@ -347,9 +340,8 @@ impl Address {
     fn failure(&self, mut error: TrySendError<Request<Attempt>>) -> Failure {
         let is_unsent = error.take_message().is_some();
         let error = error.into_error();
-        let cause = error.source().map(ToString::to_string).unwrap_or_default();
         let why = format!("{}: {}", self.authority, causes(&error));
-        match is_unsent || UNPROCESSED.iter().any(|text| cause.starts_with(text)) {
+        match is_unsent || is_unprocessed(&error) {
             true => Failure::NotSent(why),
             false => Failure::Interrupted(why),
         }

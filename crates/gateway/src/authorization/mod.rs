@@ -28,7 +28,7 @@ use tokio::{
 
 pub(crate) use self::batches::Authorizer;
 use self::batches::{Decision, Question, Renewal};
-use crate::upstream::Permission;
+use crate::dial::Permission;
 
 /// How long a paused socket waits for a node's confirmation.
 const MAX_PAUSE: Duration = Duration::from_secs(1);

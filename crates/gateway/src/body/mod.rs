@@ -1,22 +1,16 @@
-//! The bodies that cross the gateway.
+//! Request bodies, and the state that a request shares with its response.
 
-mod received;
 mod request;
-mod response;
 
 use std::sync::{Arc, OnceLock};
 
 use chancery_client::{Ended, Reason};
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
-pub(crate) use self::{
-    received::Received,
-    request::{RequestBody, buffer},
-    response::{Relayed, ResponseBody},
-};
+pub(crate) use self::request::{RequestBody, buffer};
 use crate::{
     connections::{Connection, Secret},
-    listener::Busy,
+    peers::Busy,
     providers::Issued,
     scrub::Scrubber,
 };

@@ -8,16 +8,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use chancery_connection::Refusal;
+use chancery_connection::{Received, Refusal};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 
-use super::{Cut, Received, Stream};
+use super::{Cut, Stream};
 use crate::refusals::INCOMPLETE;
 
-/// A body of at most this declared length is read before the request is sent. It then goes out in
-/// one write with the headers, and can be sent again if the server declines it.
-const SMALL_BYTES: u64 = 64 << 10;
 const BUFFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) enum RequestBody {
@@ -26,13 +23,11 @@ pub(crate) enum RequestBody {
 }
 
 impl RequestBody {
-    pub(crate) async fn of(body: Received, stream: &Arc<Stream>) -> Result<Self, Refusal> {
-        if body.is_end_stream() {
-            return Ok(Self::Buffered(Bytes::new()));
-        }
-        match body.size_hint().exact() {
-            Some(..=SMALL_BYTES) => Ok(Self::Buffered(buffer(body, |_, _| Ok(())).await?)),
-            _ => Ok(Self::Streamed(body, stream.clone())),
+    /// The whole body if it is in memory, or else no bytes.
+    pub(crate) fn buffered(&self) -> &[u8] {
+        match self {
+            Self::Buffered(bytes) => bytes,
+            Self::Streamed(..) => &[],
         }
     }
 
@@ -46,7 +41,7 @@ impl RequestBody {
 
 /// Reads a whole body. `admit` gets the length so far and that of the next chunk, and may refuse it.
 pub(crate) async fn buffer(
-    mut body: Received,
+    body: &mut Received,
     mut admit: impl FnMut(usize, usize) -> Result<(), Refusal>,
 ) -> Result<Bytes, Refusal> {
     let read = async {
@@ -84,7 +79,8 @@ impl Body for RequestBody {
             Self::Streamed(body, stream) => match ready!(Pin::new(body).poll_frame(cx)) {
                 _ if stream.is_too_old() => Some(Err(Cut::TooOld)),
                 Some(Ok(frame)) => frame.is_data().then_some(Ok(frame)),
-                end => end,
+                Some(Err(_)) => Some(Err(Cut::Failed)),
+                None => None,
             },
         })
     }

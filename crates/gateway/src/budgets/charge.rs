@@ -7,7 +7,10 @@ use chancery_connection::Refusal;
 use futures::future::try_join_all;
 use tokio::sync::Notify;
 
-use super::{Budget, usage::UsageReader};
+use super::{
+    Budget,
+    usage::{Usage, UsageReader},
+};
 
 /// The budgets that cover a call.
 pub(crate) struct Covering<'a> {
@@ -20,24 +23,32 @@ pub(crate) struct Covering<'a> {
 pub(crate) struct Charge {
     held: Vec<Held>,
     is_sent: bool,
-    usage: Option<Box<UsageReader>>,
+    reader: Option<Box<UsageReader>>,
 }
 
-/// A reservation, which costs nothing if it is dropped.
-struct Held(Arc<Budget>, Option<Reservation>);
+/// A reservation in one budget. If it is dropped before it is settled, it costs nothing.
+struct Held {
+    budget: Arc<Budget>,
+    reservation: Option<Reservation>,
+}
 
 impl Held {
-    fn settle(&mut self, cost: impl FnOnce(u64) -> u64) {
-        if let Some(reservation) = self.1.take() {
-            let cost = cost(reservation.amount());
-            self.0.settle(reservation, cost);
+    fn settle(&mut self, usage: &Usage) {
+        if let Some(reservation) = self.reservation.take() {
+            let cost = match self.budget.counts_tokens() {
+                true => usage.tokens(reservation.amount()),
+                false => reservation.amount(),
+            };
+            self.budget.settle(reservation, cost);
         }
     }
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.settle(|_| 0);
+        if let Some(reservation) = self.reservation.take() {
+            self.budget.settle(reservation, 0);
+        }
     }
 }
 
@@ -47,22 +58,28 @@ impl Covering<'_> {
     }
 
     /// Reserves one call and this many model tokens in every budget, or nothing in any.
-    pub(crate) async fn reserve(self, tokens: u64) -> Result<Charge, Refusal> {
+    pub(crate) async fn reserve(&self, tokens: u64) -> Result<Charge, Refusal> {
         let (mut charge, mut short) = (Charge::default(), Vec::new());
-        for budget in self.budgets {
+        for budget in self.budgets.iter().cloned() {
             let amount = if budget.counts_tokens() { tokens } else { 1 };
             if amount == 0 {
                 continue;
             }
             match budget.try_reserve(amount)? {
                 None => short.push((budget, amount)),
-                reservation => charge.held.push(Held(budget, reservation)),
+                reservation => charge.held.push(Held {
+                    budget,
+                    reservation,
+                }),
             }
         }
         if !short.is_empty() {
             let wait = |(budget, amount): (Arc<Budget>, u64)| async move {
                 let reservation = budget.reserve(amount, self.demand).await?;
-                Ok::<_, Refusal>(Held(budget, Some(reservation)))
+                Ok::<_, Refusal>(Held {
+                    budget,
+                    reservation: Some(reservation),
+                })
             };
             charge
                 .held
@@ -77,33 +94,40 @@ impl Charge {
     pub(crate) fn sent(&mut self) {
         self.is_sent = true;
         self.held.retain_mut(|held| {
-            if !held.0.counts_tokens() {
-                held.settle(|reserved| reserved);
+            if !held.budget.counts_tokens() {
+                held.settle(&Usage::default());
             }
-            held.1.is_some()
+            held.reservation.is_some()
         });
     }
 
     /// Returns the charge if it depends on the response's body.
     pub(crate) fn awaiting_usage(mut self, is_event_stream: bool) -> Option<Box<Self>> {
         (!self.held.is_empty()).then(|| {
-            self.usage = Some(Box::new(UsageReader::new(is_event_stream)));
+            self.reader = Some(Box::new(UsageReader::new(is_event_stream)));
             Box::new(self)
         })
     }
 
     /// Reads the next part of the response's body.
     pub(crate) fn read(&mut self, data: &[u8]) {
-        if let Some(usage) = &mut self.usage {
-            usage.read(data);
+        if let Some(reader) = &mut self.reader {
+            reader.read(data);
         }
     }
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        for held in self.held.iter_mut().filter(|_| self.is_sent) {
-            held.settle(|reserved| self.usage.as_ref().map_or(reserved, |it| it.cost(reserved)));
+        if self.is_sent {
+            let usage = self
+                .reader
+                .as_deref()
+                .map(UsageReader::usage)
+                .unwrap_or_default();
+            for held in &mut self.held {
+                held.settle(&usage);
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::{providers::plain_path, refusals::NOT_METERED};
+use crate::{hygiene::plain_path, refusals::NOT_METERED};
 
 /// English text has about four bytes in a token, and code about three.
 const BYTES_PER_TOKEN: u64 = 3;

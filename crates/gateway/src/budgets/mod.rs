@@ -118,3 +118,27 @@ impl Budgets {
         }
     }
 }
+
+#[cfg(test)]
+impl Budgets {
+    /// Gives every budget a slice, as a cluster would in which only `left` remains of that budget.
+    pub(crate) fn lease_all(&self, left: u64) {
+        for budget in self.table.read().by_id.values() {
+            let mut account = budget.account.lock();
+            let sequence = account.report(budget.id, 1, now()).sequence;
+            account.leased(&v1::SliceLease {
+                size: Some(left),
+                sequence,
+                left,
+                resets_in: Duration::from_secs(3_600).try_into().ok(),
+                ..v1::SliceLease::default()
+            });
+        }
+    }
+
+    /// The total spending that the next reports to the cluster would state.
+    pub(crate) fn spent(&self) -> u64 {
+        let spent = |budget: &Arc<Budget>| budget.account.lock().report(budget.id, 1, now()).spent;
+        self.table.read().by_id.values().map(spent).sum()
+    }
+}

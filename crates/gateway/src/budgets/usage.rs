@@ -9,10 +9,43 @@ const MAX_USAGE_BYTES: usize = 8 << 10;
 /// One more than the longest key that matters.
 const MAX_KEY_BYTES: usize = 9;
 
+/// The model tokens that a response has reported, from which its call is settled. Each count is the
+/// largest so far, because the counts in a stream are cumulative.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Usage {
+    input: u64,
+    output: u64,
+    cache_write: u64,
+    cache_read: u64,
+    /// The API's own total, or 0 if it states none.
+    total: u64,
+    /// The number of streamed JSON events. Nearly every event has at least one token of output.
+    events: u64,
+    /// Whether a `usage` that includes the output has been seen.
+    is_final: bool,
+}
+
+impl Usage {
+    /// The model tokens that the call is charged. Without a final `usage`, that is what it reserved,
+    /// or more if the response has shown more.
+    pub(crate) fn tokens(&self, reserved: u64) -> u64 {
+        let counts = [self.input, self.output, self.cache_write, self.cache_read];
+        let reported = counts
+            .into_iter()
+            .fold(0, u64::saturating_add)
+            .max(self.total);
+        if self.is_final {
+            reported
+        } else {
+            reported.max(reserved).max(self.events)
+        }
+    }
+}
+
 /// The fields of OpenAI's and Anthropic's `usage`. OpenAI's input includes cached tokens, and
 /// Anthropic's does not.
 #[derive(Deserialize)]
-struct Usage {
+struct UsageFields {
     #[serde(alias = "prompt_tokens")]
     input_tokens: Option<u64>,
     #[serde(alias = "completion_tokens")]
@@ -27,13 +60,7 @@ struct Usage {
 pub(crate) struct UsageReader {
     is_event_stream: bool,
     position: Position,
-    /// The largest value of each part so far. The counts in a stream are cumulative.
-    parts: [u64; 4],
-    total: u64,
-    /// The JSON documents so far. In a stream, nearly each has at least one token of output.
-    documents: u64,
-    /// Whether a `usage` that includes the output has been seen.
-    is_final: bool,
+    usage: Usage,
 }
 
 #[derive(Default)]
@@ -68,25 +95,14 @@ impl UsageReader {
         }
     }
 
-    /// What the call has cost. Without a final `usage`, that is what it reserved, or more if the
-    /// response has shown more.
-    pub(crate) fn cost(&self, reserved: u64) -> u64 {
-        let seen = self
-            .parts
-            .into_iter()
-            .fold(0, u64::saturating_add)
-            .max(self.total);
-        if self.is_final {
-            seen
-        } else {
-            seen.max(reserved).max(self.documents)
-        }
+    pub(crate) const fn usage(&self) -> Usage {
+        self.usage
     }
 
     pub(crate) fn read(&mut self, data: &[u8]) {
         for &byte in data {
             if self.is_event_stream && matches!(byte, b'\n' | b'\r') {
-                self.documents += u64::from(self.position.has_document);
+                self.usage.events += u64::from(self.position.has_document);
                 self.position = Position::default();
             } else if let Some(text) = self.position.advance(byte) {
                 self.add(&text);
@@ -95,21 +111,22 @@ impl UsageReader {
     }
 
     fn add(&mut self, text: &[u8]) {
-        let Ok(usage) = serde_json::from_slice::<Usage>(text) else {
+        let Ok(fields) = serde_json::from_slice::<UsageFields>(text) else {
             return;
         };
-        let parts = [
-            usage.input_tokens,
-            usage.output_tokens,
-            usage.cache_creation_input_tokens,
-            usage.cache_read_input_tokens,
-        ];
-        for (largest, part) in self.parts.iter_mut().zip(parts) {
-            *largest = part.unwrap_or(0).max(*largest);
+        let usage = &mut self.usage;
+        for (largest, count) in [
+            (&mut usage.input, fields.input_tokens),
+            (&mut usage.output, fields.output_tokens),
+            (&mut usage.cache_write, fields.cache_creation_input_tokens),
+            (&mut usage.cache_read, fields.cache_read_input_tokens),
+            (&mut usage.total, fields.total_tokens),
+        ] {
+            if let Some(count) = count {
+                *largest = count.max(*largest);
+                usage.is_final |= self.position.member != Member::Message;
+            }
         }
-        self.total = usage.total_tokens.unwrap_or(0).max(self.total);
-        let has_count = parts.iter().any(Option::is_some) || usage.total_tokens.is_some();
-        self.is_final |= has_count && self.position.member != Member::Message;
     }
 }
 
@@ -175,7 +192,7 @@ mod tests {
         let costs = [1, 7, usize::MAX].map(|size| {
             let mut reader = UsageReader::new(body.contains("data: "));
             body.as_bytes().chunks(size).for_each(|it| reader.read(it));
-            reader.cost(RESERVED)
+            reader.usage().tokens(RESERVED)
         });
         assert_eq!(costs, [costs[0]; 3]);
         costs[0]

@@ -158,7 +158,7 @@ impl Connections {
         }
     }
 
-    async fn update(&self, mut message: v1::WatchConnectionsResponse) {
+    pub(crate) async fn update(&self, mut message: v1::WatchConnectionsResponse) {
         let mut sources = self.sources.lock().await;
         if !self.table.borrow().is_superseded_by(&message) {
             return;
@@ -226,4 +226,4 @@ impl Connections {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use chancery_client::{Expectations, v1};
-use chancery_connection::{Authority, GatewayStatus, SealingKey};
+use chancery_connection::{Authority, GatewayStatus, Protocol, Refusal, SealingKey};
 use chancery_credential::ConsistencyToken;
 use http::{HeaderValue, uri};
 
@@ -15,6 +15,7 @@ use crate::{
     hygiene::CredentialNames,
     mcp::SessionKeys,
     providers::Provider,
+    refusals::NO_SECRET,
     scrub::{Scrubber, Text},
     telemetry::{Meters, Telemetry},
 };
@@ -31,6 +32,7 @@ pub(super) struct Table {
 /// A connection, prepared for requests.
 pub(crate) struct Connection {
     pub(crate) spec: v1::ConnectionSpec,
+    pub(crate) protocol: Protocol,
     pub(crate) created_revision: u64,
     changed_revision: u64,
     pub(crate) expected: Expectations,
@@ -40,6 +42,14 @@ pub(crate) struct Connection {
     /// Why the latest secret cannot be used.
     problem: Option<String>,
     pub(crate) meters: Meters,
+}
+
+impl Connection {
+    pub(crate) fn usable_secret(&self) -> Result<&Arc<Secret>, Refusal> {
+        self.secret.as_ref().ok_or_else(|| {
+            NO_SECRET.because("this gateway cannot open the connection's secret: its log says why")
+        })
+    }
 }
 
 /// An opened secret, or a provider with the secret that it needs.
@@ -139,6 +149,7 @@ impl Table {
         }
         Some(Connection {
             spec: spec.clone(),
+            protocol: Protocol::of(spec),
             created_revision: registered.created_revision,
             changed_revision: registered.changed_revision,
             expected: Expectations::of(audience),

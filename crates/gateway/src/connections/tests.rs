@@ -18,7 +18,7 @@ fn store(directory: &TempDir, key: &SealingKey) {
     file.write_all(key.to_secret_text().as_bytes()).unwrap();
 }
 
-fn start() -> (Connections, SealingKey, TempDir) {
+pub(crate) fn start() -> (Connections, SealingKey, TempDir) {
     let (directory, key) = (TempDir::new().unwrap(), SealingKey::generate().unwrap());
     store(&directory, &key);
     let telemetry = Arc::new(Telemetry::new().unwrap());
@@ -26,7 +26,7 @@ fn start() -> (Connections, SealingKey, TempDir) {
     (connections.unwrap(), key, directory)
 }
 
-fn message(
+pub(crate) fn message(
     revision: u64,
     key: &SealingKey,
     host: &str,

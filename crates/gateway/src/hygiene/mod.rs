@@ -317,6 +317,24 @@ pub(crate) fn decoded(sent: &str) -> String {
     text
 }
 
+/// What all spellings of a path share: it is decoded, in lower case, and without a query, path
+/// parameters or empty segments. The root is the empty text.
+pub(crate) fn plain_path(target: &str) -> String {
+    let path = decoded(target).to_uppercase().to_lowercase();
+    let segments = path
+        .split(['?', '#'])
+        .next()
+        .unwrap_or_default()
+        .split(['/', '\\']);
+    let segments = segments
+        .filter_map(|it| it.split(';').next())
+        .map(str::trim);
+    segments
+        .filter(|it| !it.is_empty())
+        .flat_map(|it| ["/", it])
+        .collect()
+}
+
 fn foreign(kind: &str, name: &str) -> Refusal {
     FOREIGN_CREDENTIAL.because(format!(
         "the {kind} `{name:.64}` carries a credential: remove it, because the gateway attaches the \

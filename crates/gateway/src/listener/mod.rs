@@ -1,6 +1,5 @@
 //! Accepts agents' connections, and serves HTTP/1.1 and HTTP/2 on them.
 
-mod peers;
 mod protocols;
 mod socket;
 
@@ -16,9 +15,8 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-pub(crate) use self::peers::{Busy, Peer, Peers};
 use self::{protocols::Protocols, socket::ClientSocket};
-use crate::{gateway::Shared, request};
+use crate::{request, shared::Shared};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A drain leaves a connection alone until it is this old. Its first request may be on the way, and its

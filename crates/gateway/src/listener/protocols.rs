@@ -15,7 +15,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio_rustls::server::TlsStream;
 
 use super::socket::ClientSocket;
-use crate::{Limits, body::ResponseBody};
+use crate::{Limits, response::ResponseBody};
 
 const PING_INTERVAL: Duration = Duration::from_secs(60);
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;

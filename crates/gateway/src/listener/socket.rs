@@ -14,7 +14,7 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-use super::peers::{Peer, Slot};
+use crate::peers::{Peer, Slot};
 
 /// How long a closing socket discards what the client still sends.
 const LINGER: Duration = Duration::from_secs(1);

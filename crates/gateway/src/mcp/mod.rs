@@ -1,23 +1,42 @@
-//! Authorizes requests to MCP servers (Streamable HTTP) by their JSON-RPC messages.
+//! Checks the endpoint, headers and session of requests to MCP servers (Streamable HTTP).
 
-mod json;
-pub(crate) mod message;
 mod session;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use chancery_connection::Refusal;
-use chancery_credential::{Claims, ToolCall, check_tool_call};
-use http::{HeaderMap, HeaderValue, header};
+use chancery_connection::{Refusal, Target, mcp::Message};
+use http::{HeaderMap, HeaderValue, Method, header, request::Parts};
 
-use self::message::Message;
 pub(crate) use self::session::{Session, SessionKeys};
 use crate::{
     hygiene::{has_only, with_hyphens},
-    refusals::{ENCODING, INVALID_MCP, TOOL_CALL, allow_command},
+    refusals::{ENCODING, INVALID_MCP, METHOD, NOT_MCP_PATH, UPGRADE},
 };
 
+/// Checks everything about an MCP request that does not need its body.
+pub(crate) fn check_endpoint(
+    path: &str,
+    target: Target<'_>,
+    head: &Parts,
+    is_websocket: bool,
+) -> Result<(), Refusal> {
+    if target.as_str() != path {
+        return Err(NOT_MCP_PATH.because(format!(
+            "only `{path}`, without a query, is forwarded to this MCP server"
+        )));
+    }
+    if is_websocket {
+        return Err(
+            UPGRADE.because("a WebSocket to an MCP server is not forwarded: use Streamable HTTP")
+        );
+    }
+    if !matches!(head.method, Method::POST | Method::GET | Method::DELETE) {
+        return Err(METHOD.because("an MCP server takes POST, GET and DELETE"));
+    }
+    check_header_names(&head.headers)
+}
+
 /// Refuses a header that some servers would read as an MCP header, although the gateway does not.
-pub(crate) fn check_header_names(headers: &HeaderMap) -> Result<(), Refusal> {
+fn check_header_names(headers: &HeaderMap) -> Result<(), Refusal> {
     let is_disguised = |name: &&header::HeaderName| {
         with_hyphens(name, |plain| {
             plain != name.as_str()
@@ -84,29 +103,6 @@ pub(crate) fn check_headers(headers: &HeaderMap, message: Option<&Message>) -> R
         }
     }
     Ok(())
-}
-
-/// Checks a message against the rules of a token that has at least one.
-pub(crate) fn authorize(message: &Message, token: &Claims) -> Result<(), Refusal> {
-    let none = serde_json::Map::new();
-    let Some((tool, arguments)) = message.guarded_call() else {
-        return Ok(());
-    };
-    let call = ToolCall {
-        tool,
-        action: None,
-        location: None,
-        arguments: arguments.unwrap_or(&none),
-    };
-    check_tool_call(&token.restrictions().tool_calls, &call).map_err(|why| {
-        // The name comes from the agent, and an operator will paste the command into a shell.
-        let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"_-./:".contains(&byte);
-        if tool.is_empty() || !tool.bytes().all(is_safe) {
-            return TOOL_CALL.because("no rule of the token allows a tool or method of this name");
-        }
-        let command = allow_command(token, &format!("{} tool={tool}", token.aud));
-        TOOL_CALL.because(format!("{why}. To allow every call of it, run: {command}"))
-    })
 }
 
 #[cfg(test)]

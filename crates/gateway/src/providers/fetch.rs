@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use chancery_client::{Accepted, Error, v1};
+use chancery_client::{Accepted, Client, Error, Verifier, v1};
 use chancery_connection::{Authority, Refusal};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Request, Response, header};
@@ -16,12 +16,11 @@ use super::{
     cache::{Failure, Outcome},
 };
 use crate::{
-    connections::Connection,
     credential::revealing_texts,
-    gateway::Shared,
+    dial::{self, Dialer},
     refusals::{self, ADDRESS, PROVIDER_REFUSED, PROVIDER_UNAVAILABLE},
     scrub::{Scrubber, Text},
-    upstream,
+    telemetry::Meters,
 };
 
 /// For the assertion and the provider's answer together.
@@ -33,10 +32,13 @@ const SCRUBBED_BYTES: usize = 48;
 const MAX_WORD_BYTES: usize = 40;
 const MAX_WORDS: usize = 40;
 
-/// The request that needs a credential.
+/// The token and the connection for which a credential is needed, and the clients that fetch it.
 pub(crate) struct Caller<'a> {
-    pub(crate) shared: &'a Arc<Shared>,
-    pub(crate) connection: &'a Arc<Connection>,
+    pub(crate) client: &'a Client,
+    pub(crate) verifier: &'a Verifier,
+    pub(crate) dialer: &'a Arc<Dialer>,
+    pub(crate) spec: &'a v1::ConnectionSpec,
+    pub(crate) meters: &'a Meters,
     pub(crate) token: &'a Accepted,
     /// The token as it was sent.
     pub(crate) bearer: &'a str,
@@ -49,15 +51,20 @@ pub(super) fn start(
     narrowing: &str,
 ) -> BoxFuture<'static, Outcome> {
     let (provider, narrowing) = (provider.clone(), narrowing.to_owned());
-    let (shared, connection) = (caller.shared.clone(), caller.connection.clone());
+    let (client, verifier) = (caller.client.clone(), caller.verifier.clone());
+    let dialer = caller.dialer.clone();
+    let (spec, meters) = (caller.spec.clone(), caller.meters.clone());
     let (token, bearer) = (
         caller.token.clone(),
         Zeroizing::new(caller.bearer.to_owned()),
     );
     Box::pin(async move {
         let caller = Caller {
-            shared: &shared,
-            connection: &connection,
+            client: &client,
+            verifier: &verifier,
+            dialer: &dialer,
+            spec: &spec,
+            meters: &meters,
             token: &token,
             bearer: &bearer,
         };
@@ -69,7 +76,6 @@ pub(super) fn start(
             );
             Err(Failure::Provider(PROVIDER_UNAVAILABLE.because(late)))
         });
-        let meters = &connection.meters;
         let Err(Failure::Provider(refusal) | Failure::Token(refusal)) = &outcome else {
             meters.fetch_issued.increment(1);
             return outcome;
@@ -78,10 +84,10 @@ pub(super) fn start(
             Some(_) => meters.fetch_unavailable.increment(1),
             None => meters.fetch_refused.increment(1),
         }
-        if let Err(ended) = shared.verifier.hold(&token) {
+        if let Err(ended) = verifier.hold(&token) {
             return Err(Failure::Token(refusals::ended(&ended)));
         }
-        let (connection, agent) = (&connection.spec.name, token.acting_agent().as_str());
+        let (connection, agent) = (&spec.name, token.acting_agent().as_str());
         tracing::warn!(
             connection,
             agent,
@@ -93,7 +99,7 @@ pub(super) fn start(
 }
 
 async fn fetch(provider: &Provider, caller: &Caller<'_>, narrowing: &str) -> Outcome {
-    let (shared, server) = (caller.shared, &provider.server);
+    let server = &provider.server;
     let assertion = match provider.kind.has_secret() {
         true => Zeroizing::default(),
         false => mint_assertion(caller).await?,
@@ -115,10 +121,10 @@ async fn fetch(provider: &Provider, caller: &Caller<'_>, narrowing: &str) -> Out
         .header(header::CONTENT_LENGTH, body.len())
         .body(body.into());
     let request = request.map_err(|_| refused("the provider's token URL is invalid".to_owned()))?;
-    let hold = shared.verifier.hold(caller.token);
+    let hold = caller.verifier.hold(caller.token);
     let hold = hold.map_err(|ended| Failure::Token(refusals::ended(&ended)))?;
     let requested_at = Instant::now();
-    let response = upstream::exchange(&shared.dialer, hold, server, request).await;
+    let response = dial::exchange(caller.dialer, hold, server, request).await;
     let response = response.map_err(|refusal| {
         Failure::Provider(match refusal.reason == ADDRESS.as_str() {
             true => refusal,
@@ -135,7 +141,7 @@ async fn fetch(provider: &Provider, caller: &Caller<'_>, narrowing: &str) -> Out
              the connection's token URL and the gateway's clock"
         ))
     })?;
-    let scrubber = scrubber(provider, &answer, caller.connection)?;
+    let scrubber = scrubber(provider, &answer, caller)?;
     Ok(Arc::new(Issued {
         answer,
         scrubber,
@@ -147,7 +153,7 @@ async fn mint_assertion(caller: &Caller<'_>) -> Result<Zeroizing<String>, Failur
     let request = v1::MintAssertionRequest {
         token: caller.bearer.to_owned(),
     };
-    match caller.shared.client.mint_assertion(request).await {
+    match caller.client.mint_assertion(request).await {
         Ok(response) => Ok(Zeroizing::new(response.assertion)),
         Err(Error::Refused(refusal)) if refusal.retry_after.is_none() => {
             let message = format!("the cluster refused an assertion for the provider: {refusal}");
@@ -163,17 +169,12 @@ async fn mint_assertion(caller: &Caller<'_>) -> Result<Zeroizing<String>, Failur
 fn scrubber(
     provider: &Provider,
     answer: &Answer,
-    connection: &Connection,
+    caller: &Caller<'_>,
 ) -> Result<Scrubber, Failure> {
     let mut texts = provider.revealing_texts();
-    let placements = connection
-        .spec
-        .upstreams
-        .iter()
-        .flat_map(|it| &it.credential);
+    let placements = caller.spec.upstreams.iter().flat_map(|it| &it.credential);
     texts.extend(placements.flat_map(|it| revealing_texts(it, answer.token.as_bytes())));
-    scrubber_of(texts, answer, connection.meters.scrubbed.clone())
-        .map_err(|it| refused(it.to_string()))
+    scrubber_of(texts, answer, caller.meters.scrubbed.clone()).map_err(|it| refused(it.to_string()))
 }
 
 /// Finds the ends of `texts`, and of the secret parts of an AWS session.

@@ -28,7 +28,7 @@ use zeroize::Zeroizing;
 use self::cache::Cache;
 pub(crate) use self::fetch::Caller;
 use crate::{
-    hygiene,
+    hygiene::plain_path,
     refusals::{CREDENTIAL_CALL, UNSIGNABLE},
     scrub::{Scrubber, Text},
 };
@@ -265,24 +265,6 @@ fn credential_call() -> Refusal {
         "this call issues or manages credentials, which an agent may never hold: call the API \
          directly, and the gateway authenticates the request",
     )
-}
-
-/// What all spellings of a path share: it is decoded, in lower case, and without a query, path
-/// parameters or empty segments. The root is the empty text.
-pub(crate) fn plain_path(target: &str) -> String {
-    let path = hygiene::decoded(target).to_uppercase().to_lowercase();
-    let segments = path
-        .split(['?', '#'])
-        .next()
-        .unwrap_or_default()
-        .split(['/', '\\']);
-    let segments = segments
-        .filter_map(|it| it.split(';').next())
-        .map(str::trim);
-    segments
-        .filter(|it| !it.is_empty())
-        .flat_map(|it| ["/", it])
-        .collect()
 }
 
 fn with_form<'a>(

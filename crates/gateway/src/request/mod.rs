@@ -1,17 +1,14 @@
 //! Serves one request. Nothing carries over from an earlier request on the same connection.
 
-mod admit;
-mod authorize;
-mod forward;
-mod metered;
-mod provided;
+mod authenticate;
+mod connection_test;
 mod record;
-mod relay;
+mod stages;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chancery_connection::Refusal;
+use chancery_connection::{Received, Refusal};
 use chancery_credential::CertificateThumbprint;
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::{Either, Full};
@@ -19,11 +16,12 @@ use hyper::body::Incoming;
 
 use self::record::Record;
 use crate::{
-    body::{Received, ResponseBody},
     connections::Connection,
-    gateway::Shared,
-    listener::Peer,
+    peers::Peer,
+    providers::Caller,
     refusals::{self, GATEWAY_FULL},
+    response::ResponseBody,
+    shared::Shared,
 };
 
 pub(crate) async fn handle(
@@ -39,7 +37,7 @@ pub(crate) async fn handle(
     let is_head = request.method() == Method::HEAD;
     let mut connection = shared
         .connections
-        .get(admit::connection_name(request.uri()));
+        .get(authenticate::connection_name(request.uri()));
     let mut refusal = match serve(&shared, &peer, certificate, &mut connection, request).await {
         Ok(response) => return response,
         Err(refusal) => refusal,
@@ -86,7 +84,8 @@ async fn serve(
     }
     let (head, body) = request.into_parts();
     let body = Received::new(body, head.version);
-    let admitted = admit::token(&shared.verifier, known.as_deref(), certificate, &head).await;
+    let admitted =
+        authenticate::token(&shared.verifier, known.as_deref(), certificate, &head).await;
     // A refusal that asks for a retry may have been for a valid token.
     let token = admitted.inspect_err(|refusal| {
         if refusal.retry_after.is_none() {
@@ -99,16 +98,27 @@ async fn serve(
         let connection = match known {
             Some(connection) => connection,
             None => {
-                let name = admit::connection_name(&head.uri);
+                let name = authenticate::connection_name(&head.uri);
                 known.insert(shared.connections.wait_for(name, token.rev).await?)
             }
         };
+        let authorization = head.headers.get(header::AUTHORIZATION).cloned();
+        let bearer = authorization.as_ref().and_then(authenticate::bearer);
+        let caller = Caller {
+            client: &shared.client,
+            verifier: &shared.verifier,
+            dialer: &shared.dialer,
+            spec: &connection.spec,
+            meters: &connection.meters,
+            token: &token,
+            bearer: bearer.unwrap_or_default(),
+        };
         if head.method == Method::GET && head.uri.path().get(1..) == Some(&connection.spec.name) {
-            let test = Box::pin(provided::test(shared, connection, &token, &head)).await?;
+            let test = Box::pin(connection_test::run(shared, connection, &caller)).await?;
             record.accept();
             return Ok(json_response(&test, peer));
         }
-        forward::forward(shared, peer, connection, &token, &mut record, head, body).await
+        stages::forward(shared, peer, connection, &caller, &mut record, head, body).await
     };
     served.await.map_err(|refusal| record.refuse(refusal))
 }
@@ -131,7 +141,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::listener::Peers;
+    use crate::peers::Peers;
 
     #[test]
     fn the_refusal_of_a_head_request_has_no_body() {

@@ -10,13 +10,19 @@ use crate::refusals::INCOMPLETE;
 pub(super) struct Record<'a> {
     verifier: &'a Verifier,
     token: &'a Accepted,
+    pub(super) summary: Summary,
+    is_written: bool,
+}
+
+/// How the call log and a refusal identify a request. The stages fill it in as they learn more.
+#[derive(Default)]
+pub(super) struct Summary {
     /// The HTTP method, `WEBSOCKET`, or the JSON-RPC method.
     pub(super) method: String,
     /// The matched rule or the MCP tool, and never a path.
     pub(super) tool: String,
     /// The id of a JSON-RPC request, for its refusal.
     pub(super) request_id: Option<Box<Value>>,
-    is_written: bool,
 }
 
 impl<'a> Record<'a> {
@@ -24,9 +30,10 @@ impl<'a> Record<'a> {
         Self {
             verifier,
             token,
-            method: method.as_str().to_owned(),
-            tool: String::new(),
-            request_id: None,
+            summary: Summary {
+                method: method.as_str().to_owned(),
+                ..Summary::default()
+            },
             is_written: false,
         }
     }
@@ -40,14 +47,15 @@ impl<'a> Record<'a> {
     pub(super) fn refuse(&mut self, refusal: Refusal) -> Refusal {
         self.write(Some(&refusal.reason));
         Refusal {
-            request_id: self.request_id.take(),
+            request_id: self.summary.request_id.take(),
             ..refusal
         }
     }
 
     fn write(&mut self, reason: Option<&str>) {
         if !std::mem::replace(&mut self.is_written, true) {
-            (self.verifier).record(self.token, &self.method, &self.tool, reason);
+            let Summary { method, tool, .. } = &self.summary;
+            self.verifier.record(self.token, method, tool, reason);
         }
     }
 }

@@ -5,31 +5,22 @@
 //!           └► dial: address ─► socket (guarded by a hold) ─► [proxy] ─► TLS ─► HTTP
 //! ```
 
-mod address;
-mod dial;
-mod exchange;
 mod pool;
-mod resolver;
-mod socket;
 
 use std::sync::Arc;
 
 use chancery_client::{Accepted, Verifier};
-use chancery_connection::Refusal;
+use chancery_connection::{Refusal, is_unprocessed};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri, Version, header, uri};
 use http_body::Body;
 use hyper::body::Incoming;
 
-pub(crate) use self::{
-    dial::Dialer,
-    exchange::exchange,
-    pool::{Lease, Pool},
-    socket::Permission,
-};
+pub(crate) use self::pool::{Lease, Pool};
 use crate::{
     authorization::Authorizer,
     body::RequestBody,
     connections::Upstream,
+    dial::Dialer,
     refusals::{self, INVALID_TARGET, UNREACHABLE, UPSTREAM_FAILED},
 };
 
@@ -92,7 +83,8 @@ pub(crate) async fn send(
             return Err(refusals::interrupted(&ended));
         }
         let cause = chancery_outbound::causes(failure.error());
-        let may_repeat = is_declined(&cause) || lease.is_reused() && head.method.is_safe();
+        let may_repeat =
+            is_unprocessed(failure.error()) || lease.is_reused() && head.method.is_safe();
         if may_repeat {
             lease.retire();
         }
@@ -107,13 +99,6 @@ pub(crate) async fn send(
     Err(UNREACHABLE.because(format!(
         "{host} closed each connection without accepting the request"
     )))
-}
-
-/// Whether an HTTP/2 server has stated that it did not process the request (RFC 9113 §8.7). hyper
-/// exposes this only as text.
-fn is_declined(cause: &str) -> bool {
-    cause.starts_with("http2 error: connection error received: not a result of an error")
-        || cause.starts_with("http2 error: stream error received: refused stream")
 }
 
 impl Head {
@@ -158,6 +143,3 @@ impl Head {
         Ok(request)
     }
 }
-
-#[cfg(test)]
-pub(crate) mod tests;

@@ -25,12 +25,13 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::client::TlsStream;
 
-use super::{
-    Destination,
-    dial::unreachable,
-    socket::{Socket, SocketHandle},
+use super::Destination;
+use crate::{
+    authorization::Authorization,
+    body::RequestBody,
+    dial::{Socket, SocketHandle, unreachable},
+    refusals,
 };
-use crate::{authorization::Authorization, body::RequestBody, refusals};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);

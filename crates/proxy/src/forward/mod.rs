@@ -14,7 +14,7 @@ use crate::{
     Shared, aws,
     body::{Body, Relayed, refuse},
     catalog::Table,
-    choice::{Call, Choice, ToolRequest},
+    choice::{Choice, ProgramCall, ToolRequest},
     credentials::Presented,
     gateways::{Failure, Outgoing},
     record::record,
@@ -142,14 +142,15 @@ impl Prepared {
             headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
         }
         let body = Replay::new(Relayed::new(body, head.version, None));
-        let is_mcp = (table.serving(to.upstream)).any(|it| it.spec.mcp_path == target.path());
+        let is_mcp = (table.serving(to.upstream))
+            .any(|connection| connection.has_mcp_endpoint(target.path()));
         let mut tool = None;
         // Even with one grant: a tool that it does not allow may have been granted a moment ago.
         if is_mcp && head.method == Method::POST && presented.delegated.is_none() {
             let name = head.headers.get("mcp-name").and_then(|it| it.to_str().ok());
             tool = match body.peek().await {
                 Some(message) => ToolRequest::parse(&message),
-                None => name.map(ToolRequest::named),
+                None => name.map(|name| ToolRequest::Named(name.to_owned())),
             };
         }
         Ok(Self {
@@ -168,7 +169,7 @@ impl Prepared {
             Ok(target) => target,
             Err(why) => return refuse_for_host(shared, upstream, &invalid_target(why)),
         };
-        let call = Call {
+        let call = ProgramCall {
             http: HttpCall {
                 method: (self.websocket.as_ref()).map_or(self.method.as_str(), |_| WEBSOCKET),
                 upstream,
@@ -202,7 +203,7 @@ impl Prepared {
     async fn send_by(
         &self,
         table: &Table,
-        call: &Call<'_>,
+        call: &ProgramCall<'_>,
         is_fresh: bool,
     ) -> Option<Response<Body>> {
         let Some(choice) = call.choose(table, now()) else {
@@ -238,7 +239,7 @@ impl Prepared {
     async fn send_as(
         &self,
         table: &Table,
-        call: &Call<'_>,
+        call: &ProgramCall<'_>,
         choice: &Choice<'_>,
     ) -> Result<Response<Body>, Refusal> {
         if let Some(delegated) = &self.presented.delegated {
@@ -273,7 +274,7 @@ impl Prepared {
     async fn send_with(
         &self,
         table: &Table,
-        call: &Call<'_>,
+        call: &ProgramCall<'_>,
         choice: &Choice<'_>,
         token: &str,
     ) -> Result<Response<Body>, Refusal> {

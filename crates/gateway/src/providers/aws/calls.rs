@@ -7,8 +7,8 @@ use chancery_connection::{Refusal, Target};
 use http::{HeaderMap, Method, header};
 
 use crate::{
-    hygiene::{self, parameter_name},
-    providers::{credential_call, plain_path},
+    hygiene::{self, parameter_name, plain_path},
+    providers::credential_call,
     refusals::UNSIGNABLE,
 };
 

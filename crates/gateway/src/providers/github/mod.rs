@@ -12,15 +12,18 @@ use aws_lc_rs::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use chancery_connection::{
-    Authority, Refusal, Rule,
+    Authority, Refusal,
     provider::{Settings, github_permissions, rsa_key, split_url},
 };
-use chancery_credential::{Claims, SpiffeId, ToolCalls};
+use chancery_credential::{Claims, Scope, SpiffeId, ToolCalls};
 use http::{Response, header, request::Builder};
 use serde_json::json;
 
-use super::{Answer, Problem, Source, Wanted, json_text, plain_path};
-use crate::refusals::{NOTHING_GRANTED, PROVIDER_REFUSED};
+use super::{Answer, Problem, Source, Wanted, json_text};
+use crate::{
+    hygiene::plain_path,
+    refusals::{NOTHING_GRANTED, PROVIDER_REFUSED},
+};
 
 /// Allows for a clock that is ahead of GitHub's.
 const BACKDATE_SECONDS: i64 = 60;
@@ -170,8 +173,8 @@ impl Installation {
         let mut reaches_many = false;
         // A rule with argument limits allows no call.
         for limit in limits.iter().filter(|it| it.arguments.is_empty()) {
-            let rule = &Rule::from(limit);
-            let needed = match self.reach(rule.pattern()) {
+            let pattern = limit.tool.to_string();
+            let needed = match self.reach(&pattern) {
                 Reach::Many if self.covers_site(limit) => {
                     reaches_many = true;
                     None
@@ -187,7 +190,7 @@ impl Installation {
                 .iter()
                 .filter(|it| needed.is_none_or(|all| all.contains(it.0)))
             {
-                if !is_read_only(rule) {
+                if !is_read_only(&pattern, &limit.actions) {
                     permissions.insert(*name, *level);
                 } else if *name != "workflows" {
                     // That permission has no level for reading.
@@ -286,10 +289,12 @@ fn permissions_for(resource: &str) -> Option<&'static [&'static str]> {
 }
 
 /// git fetches with a `POST` to `git-upload-pack`.
-fn is_read_only(rule: &Rule) -> bool {
-    let methods = rule.methods();
-    rule.pattern().ends_with("/git-upload-pack")
-        || !methods.is_empty() && methods.iter().all(|it| it == "GET" || it == "HEAD")
+fn is_read_only(pattern: &str, methods: &[Scope]) -> bool {
+    pattern.ends_with("/git-upload-pack")
+        || !methods.is_empty()
+            && methods
+                .iter()
+                .all(|method| matches!(method.as_str(), "GET" | "HEAD"))
 }
 
 /// <https://docs.github.com/rest/apps/apps#create-an-installation-access-token-for-an-app>

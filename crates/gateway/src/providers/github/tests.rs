@@ -1,5 +1,5 @@
 use chancery_client::ToolLimit;
-use chancery_credential::{ArgumentLimit, ArgumentValues};
+use chancery_connection::rule_from_message;
 use serde_json::Value;
 
 use super::*;
@@ -14,23 +14,7 @@ fn installation() -> Installation {
 }
 
 fn narrow(rules: &str, field: &str) -> Option<Value> {
-    let rule = |text: &str| {
-        let limit = text.parse::<ToolLimit>().unwrap().0;
-        let argument = |_| ArgumentLimit {
-            name: "amount".to_owned(),
-            values: ArgumentValues::Between(0, 5),
-        };
-        ToolCalls {
-            tool: limit.tool.parse().unwrap(),
-            actions: limit.actions.iter().map(|it| it.parse().unwrap()).collect(),
-            locations: limit
-                .locations
-                .iter()
-                .map(|it| it.parse().unwrap())
-                .collect(),
-            arguments: limit.arguments.iter().map(argument).collect(),
-        }
-    };
+    let rule = |text: &str| rule_from_message(&text.parse::<ToolLimit>().unwrap().0).unwrap();
     let rules: Vec<_> = rules.split(' ').map(rule).collect();
     let body = installation().narrowing(&rules).ok()?;
     Some(serde_json::from_str::<Value>(&body).unwrap()[field].clone())

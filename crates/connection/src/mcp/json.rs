@@ -93,6 +93,9 @@ impl<'de> Visitor<'de> for Strict<'_> {
 
 /// Also maps the long s, the Kelvin sign and the Turkish i's to their ASCII letters.
 fn folded(key: &str) -> String {
+    if key.is_ascii() {
+        return key.to_ascii_lowercase();
+    }
     let lower = key
         .chars()
         .flat_map(char::to_uppercase)

@@ -1,10 +1,10 @@
-//! One JSON-RPC message from an MCP client.
+//! Parses a JSON-RPC message from an MCP client, for the gateway and the proxy.
 
-use chancery_connection::Refusal;
+mod json;
+
 use serde_json::{Map, Value};
 
-use super::json;
-use crate::refusals::INVALID_MCP;
+use crate::Call;
 
 const TOOLS_CALL: &str = "tools/call";
 /// The members of a message. An unknown one, such as `Method`, could change what a server does.
@@ -12,13 +12,30 @@ const MEMBERS: [&str; 6] = ["jsonrpc", "id", "method", "params", "result", "erro
 /// The longest method, tool name or id.
 const MAX_NAME_BYTES: usize = 1_024;
 
-/// A request, a notification or a response.
+/// Why a request's body is not an unambiguous JSON-RPC message.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the MCP message is refused: {0}")]
+pub struct InvalidMessage(String);
+
+/// Whether a tool's name may appear in a suggested command. The name comes from the agent, and an
+/// operator will paste the command into a shell.
+#[must_use]
+pub fn is_safe_to_paste(tool: &str) -> bool {
+    let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"_-./:".contains(&byte);
+    !tool.is_empty() && tool.bytes().all(is_safe)
+}
+
+/// A JSON-RPC request, notification or response.
 #[derive(Debug)]
-pub(crate) struct Message(Map<String, Value>);
+pub struct Message(Map<String, Value>);
 
 impl Message {
-    pub(crate) fn parse(body: &[u8]) -> Result<Self, Refusal> {
-        let invalid = |why: &str| INVALID_MCP.because(format!("the MCP message is refused: {why}"));
+    /// Parses a request's body.
+    ///
+    /// # Errors
+    /// The body is not one JSON-RPC message, or servers could read it in different ways.
+    pub fn parse(body: &[u8]) -> Result<Self, InvalidMessage> {
+        let invalid = |why: &str| InvalidMessage(why.to_owned());
         let message = match json::parse(body).map_err(|error| invalid(&error.to_string()))? {
             Value::Object(members) => Self(members),
             Value::Array(_) => return Err(invalid("send each member of a batch separately")),
@@ -60,22 +77,26 @@ impl Message {
     }
 
     /// `None` for a response.
-    pub(crate) fn method(&self) -> Option<&str> {
+    #[must_use]
+    pub fn method(&self) -> Option<&str> {
         self.0.get("method")?.as_str()
     }
 
     /// The id that the answer to a request must have.
-    pub(crate) fn request_id(&self) -> Option<&Value> {
+    #[must_use]
+    pub fn request_id(&self) -> Option<&Value> {
         self.method().and(self.0.get("id"))
     }
 
     /// The tool that is called.
-    pub(crate) fn tool(&self) -> Option<&str> {
+    #[must_use]
+    pub fn tool(&self) -> Option<&str> {
         self.name().filter(|_| self.method() == Some(TOOLS_CALL))
     }
 
     /// What `Mcp-Name` mirrors.
-    pub(super) fn name(&self) -> Option<&str> {
+    #[must_use]
+    pub fn name(&self) -> Option<&str> {
         let parameter = match self.method()?.split('/').next()? {
             "resources" => "uri",
             "tasks" => "taskId",
@@ -84,17 +105,21 @@ impl Message {
         self.parameter(parameter)?.as_str()
     }
 
-    /// The tool and arguments that a rule must allow, or `None` if any rule allows the message.
-    pub(crate) fn guarded_call(&self) -> Option<(&str, Option<&Map<String, Value>>)> {
-        let (tool, arguments) = match self.method()? {
-            "initialize" | "ping" | "server/discover" | "tools/list" => return None,
-            method if method.starts_with("notifications/") && self.request_id().is_none() => {
-                return None;
+    /// The call that rules are matched against.
+    #[must_use]
+    pub fn call(&self) -> Call<'_> {
+        let (name, arguments) = match self.method() {
+            None | Some("initialize" | "ping" | "server/discover" | "tools/list") => {
+                return Call::McpSession;
             }
-            TOOLS_CALL => (self.name().unwrap_or_default(), self.parameter("arguments")),
-            method => (method, self.0.get("params")),
+            Some(method) if method.starts_with("notifications/") && self.request_id().is_none() => {
+                return Call::McpSession;
+            }
+            Some(TOOLS_CALL) => (self.name().unwrap_or_default(), self.parameter("arguments")),
+            Some(method) => (method, self.0.get("params")),
         };
-        Some((tool, arguments.and_then(Value::as_object)))
+        let arguments = arguments.and_then(Value::as_object);
+        Call::Tool { name, arguments }
     }
 
     fn parameter(&self, name: &str) -> Option<&Value> {
@@ -155,11 +180,11 @@ mod tests {
             ),
         ] {
             let message = Message::parse(body.as_bytes()).unwrap();
-            assert_eq!(
-                message.guarded_call().map(|(tool, _)| tool),
-                expected,
-                "{body}"
-            );
+            let tool = match message.call() {
+                Call::Tool { name, .. } => Some(name),
+                _ => None,
+            };
+            assert_eq!(tool, expected, "{body}");
         }
     }
 }

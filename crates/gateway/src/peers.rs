@@ -170,13 +170,13 @@ impl Peer {
         (activity.streams == 0).then_some(activity.last)
     }
 
-    pub(super) fn idle_for(&self) -> Option<Duration> {
+    pub(crate) fn idle_for(&self) -> Option<Duration> {
         self.idle_since().map(|since| since.elapsed())
     }
 
     /// Whether the connection has been idle for too long, or has only streams that are over the
     /// maximum age. Such streams remain if the client does not read them.
-    pub(super) fn is_expired(&self, stream_age: Duration) -> bool {
+    pub(crate) fn is_expired(&self, stream_age: Duration) -> bool {
         let activity = self.activity.lock();
         let streaming = if activity.streams > 0 {
             stream_age

@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 
-use super::{Dialer, dial::unreachable};
+use super::{Dialer, unreachable};
 use crate::refusals::UPSTREAM_FAILED;
 
 /// GitHub describes each of a token's repositories in several kilobytes.

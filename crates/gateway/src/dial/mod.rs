@@ -1,5 +1,10 @@
 //! Opens a TLS connection to an upstream server, directly or through the outbound proxy.
 
+mod address;
+mod exchange;
+mod resolver;
+mod socket;
+
 use std::{
     collections::HashMap,
     io,
@@ -26,10 +31,10 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
-use super::{
-    address::is_allowed,
-    resolver::Resolver,
-    socket::{self, Permission, Socket, SocketHandle},
+use self::{address::is_allowed, resolver::Resolver};
+pub(crate) use self::{
+    exchange::exchange,
+    socket::{Permission, Socket, SocketHandle},
 };
 use crate::{
     Config, Error,
@@ -99,12 +104,12 @@ impl Dialer {
         self.guards.len()
     }
 
-    pub(super) fn may_keep_idle(&self) -> bool {
+    pub(crate) fn may_keep_idle(&self) -> bool {
         self.open_sockets() <= self.max_kept
     }
 
     /// Connects, and verifies the server's certificate for exactly this host.
-    pub(super) async fn dial(
+    pub(crate) async fn dial(
         &self,
         server: &Arc<Authority>,
         hold: Box<dyn Permission>,
@@ -248,7 +253,7 @@ async fn tunnel(socket: Socket, proxy: &Intercept, server: Uri) -> io::Result<So
     tunnelled.map_err(|error| io::Error::other(format!("the outbound proxy: {}", causes(&error))))
 }
 
-pub(super) fn unreachable(server: &Authority, error: &dyn std::error::Error) -> Refusal {
+pub(crate) fn unreachable(server: &Authority, error: &dyn std::error::Error) -> Refusal {
     UNREACHABLE.because(format!(
         "the gateway cannot connect to {server}: {}",
         causes(error)

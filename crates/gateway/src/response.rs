@@ -7,13 +7,19 @@ use std::{
 };
 
 use bytes::Bytes;
+use chancery_connection::Received;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{Either, Full};
 use tokio::time::{Sleep, sleep_until};
 
-use super::{Cut, Received, Stream};
-use crate::{budgets::Charge, hygiene, scrub::Held, upstream::Lease};
+use crate::{
+    body::{Cut, Stream},
+    budgets::Charge,
+    hygiene,
+    scrub::Held,
+    upstream::Lease,
+};
 
 /// The gateway's own text, or an upstream server's body.
 pub(crate) type ResponseBody = Either<Full<Bytes>, Relayed>;
@@ -71,7 +77,8 @@ impl Relayed {
             return timer.as_mut().poll(cx).map(|()| Err(Cut::TooOld));
         };
         let scrubber = self.stream.scrubber();
-        let data = match frame.transpose()?.map(Frame::into_data) {
+        let frame = frame.transpose().map_err(|_| Cut::Failed)?;
+        let data = match frame.map(Frame::into_data) {
             Some(Ok(data)) => {
                 self.ending = self.body.is_end_stream().then_some(Ending::Complete(None));
                 data

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 
 use chancery_client::{Accepted, Expectations, IncomingCall, Presented, RecordCall, Verifier};
 use chancery_connection::{InvalidTarget, Refusal, Route};
-use chancery_credential::CertificateThumbprint;
+use chancery_credential::{CertificateThumbprint, Claims};
 use http::{HeaderValue, Uri, header, request::Parts};
 
 use crate::{
     connections::Connection,
     hygiene,
-    refusals::{self, INVALID_TARGET, MALFORMED, NO_TOKEN},
+    refusals::{self, INVALID_TARGET, MALFORMED, NO_RULES, NO_TOKEN, TOKEN_TOO_OLD},
 };
 
 /// The first segment of the path. It selects the audience, so that even a request with an invalid
@@ -52,6 +52,20 @@ pub(super) async fn token(
     };
     let admitted = verifier.admit(token, &expected, &presented, &call).await;
     admitted.map_err(|rejected| refusals::rejected(&rejected))
+}
+
+/// Refuses a token that was not minted under a grant for this connection, such as one that a
+/// wildcard grant allowed before the connection existed.
+pub(super) fn check_minted_for(token: &Claims, connection: &Connection) -> Result<(), Refusal> {
+    if token.rev.0 < connection.created_revision {
+        return Err(TOKEN_TOO_OLD.because("the token is older than the connection: mint a new one"));
+    }
+    if token.restrictions().tool_calls.is_empty() {
+        return Err(
+            NO_RULES.because("the token has no rules: mint one under a grant that has some")
+        );
+    }
+    Ok(())
 }
 
 /// For a connection that the gateway does not know, or does not know yet.

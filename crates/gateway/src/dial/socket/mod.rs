@@ -48,7 +48,7 @@ impl Permission for Hold {
 }
 
 /// The stream that TLS reads and writes.
-pub(super) struct Socket(Arc<Shared>);
+pub(crate) struct Socket(Arc<Shared>);
 
 /// Observes a socket. Dropping it closes the socket, even if a task still has the stream.
 pub(crate) struct SocketHandle(Arc<Shared>);

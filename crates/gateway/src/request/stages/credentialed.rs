@@ -1,0 +1,97 @@
+//! Stage 5: attaches the connection's stored secret or a short-lived credential, or signs with one.
+
+use std::{sync::Arc, time::SystemTime};
+
+use chancery_connection::Refusal;
+use futures::future::BoxFuture;
+use http::uri::PathAndQuery;
+
+use super::{reserved::Reserved, state::State};
+use crate::{
+    budgets::Charge,
+    credential::Credential,
+    providers::{Caller, Issued, Provider, aws},
+    refusals::{INVALID_TARGET, PROVIDER_REFUSED},
+    websocket,
+};
+
+/// A request with its credential. It may be signed, so nothing may change it any more.
+pub(super) struct Credentialed<'a> {
+    state: Box<State<'a>>,
+    charge: Charge,
+    /// The path and query that are sent. The query may contain the credential.
+    target: PathAndQuery,
+}
+
+/// Gets the agent's short-lived credential from a provider. Tests implement it without a network.
+pub(super) trait FetchCredential: Sync {
+    fn fetch<'a>(
+        &'a self,
+        provider: &'a Arc<Provider>,
+    ) -> BoxFuture<'a, Result<Arc<Issued>, Refusal>>;
+}
+
+impl FetchCredential for Caller<'_> {
+    fn fetch<'a>(
+        &'a self,
+        provider: &'a Arc<Provider>,
+    ) -> BoxFuture<'a, Result<Arc<Issued>, Refusal>> {
+        Box::pin(provider.credential(self))
+    }
+}
+
+impl<'a> Reserved<'a> {
+    /// The token may be revoked during a fetch. The socket checks it again before every write.
+    pub(super) async fn attach_credential(
+        self,
+        credentials: &dyn FetchCredential,
+    ) -> Result<Credentialed<'a>, Refusal> {
+        let (mut state, charge) = self.into_parts();
+        let mut target = state.route.target.as_str().to_owned();
+        if state.is_websocket {
+            websocket::announce(&mut state.head.headers);
+        }
+        if let Some(credential) = &state.upstream.credential {
+            credential.attach(&mut state.head.headers, &mut target);
+        } else if let Some(provider) = state.provider {
+            let issued = credentials.fetch(provider).await?;
+            let issued = attach_issued(&mut state, provider, issued, &mut target)?;
+            state.stream.issued.get_or_init(|| issued);
+        }
+        let target = PathAndQuery::try_from(target);
+        let target = target.map_err(|_| INVALID_TARGET.because("the URL is too long"))?;
+        Ok(Credentialed {
+            state,
+            charge,
+            target,
+        })
+    }
+}
+
+impl<'a> Credentialed<'a> {
+    pub(super) fn into_parts(self) -> (Box<State<'a>>, Charge, PathAndQuery) {
+        (self.state, self.charge, self.target)
+    }
+}
+
+/// Attaches a short-lived credential, or signs with it. Returns the credential with a scrubber that
+/// covers everything that was attached.
+fn attach_issued(
+    state: &mut State<'_>,
+    provider: &Provider,
+    issued: Arc<Issued>,
+    target: &mut String,
+) -> Result<Arc<Issued>, Refusal> {
+    let (head, upstream) = (&mut state.head, state.upstream);
+    if let Some(keys) = &issued.answer.aws_keys {
+        let scope = aws::Scope::of(state.aws.as_ref().and_then(|saved| saved.scope.as_ref()))?;
+        let url = format!("https://{}{target}", upstream.authority);
+        let signature = scope.sign(keys, head, &url, state.body.buffered(), SystemTime::now())?;
+        return issued.with_signature(&signature).map(Arc::new);
+    }
+    let credential = Credential::new(&upstream.placement, issued.answer.token.as_bytes())
+        .ok_or_else(|| PROVIDER_REFUSED.because("no header can carry the provider's credential"))?;
+    credential.attach(&mut head.headers, target);
+    provider.add_headers(&mut head.headers);
+    Ok(issued)
+}

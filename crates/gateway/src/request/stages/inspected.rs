@@ -1,0 +1,89 @@
+//! Stage 2: finds out which call a request makes, according to the connection's protocol.
+
+use chancery_connection::{Call, HttpCall, Protocol, Refusal, WEBSOCKET, mcp::Message};
+use http::Method;
+
+use super::{
+    admitted::Admitted,
+    state::{BodyNeed, State},
+};
+use crate::{mcp, refusals::INVALID_MCP, request::record::Summary};
+
+/// A request whose [`Call`] is known. Its body has been read only if the rules need it, so a denied
+/// HTTP request takes no buffer memory.
+pub(super) struct Inspected<'a> {
+    state: Box<State<'a>>,
+    content: Content,
+}
+
+/// What was parsed from the body.
+enum Content {
+    /// Nothing: the method, host and path identify the call.
+    Http,
+    /// The JSON-RPC message of a `POST`. A `GET` or `DELETE` has none.
+    Mcp(Option<Message>),
+}
+
+impl<'a> Admitted<'a> {
+    pub(super) async fn inspect(self, summary: &mut Summary) -> Result<Inspected<'a>, Refusal> {
+        let mut state = self.into_state();
+        let connection = state.context.connection;
+        let content = match &connection.protocol {
+            Protocol::Http => Content::Http,
+            Protocol::Mcp { path } => Content::Mcp(read_mcp(&mut state, path, summary).await?),
+        };
+        Ok(Inspected { state, content })
+    }
+}
+
+impl<'a> Inspected<'a> {
+    pub(super) fn call(&self) -> Call<'_> {
+        let state = &self.state;
+        match &self.content {
+            Content::Http => Call::Http(HttpCall {
+                method: if state.is_websocket {
+                    WEBSOCKET
+                } else {
+                    state.head.method.as_str()
+                },
+                upstream: &state.route.upstream,
+                target: state.route.target,
+            }),
+            Content::Mcp(Some(message)) => message.call(),
+            Content::Mcp(None) => Call::McpSession,
+        }
+    }
+
+    pub(super) fn state(&self) -> &State<'a> {
+        &self.state
+    }
+
+    pub(super) fn into_state(self) -> Box<State<'a>> {
+        self.state
+    }
+}
+
+/// Checks a request to the MCP endpoint at `path`, and parses its message. The body is unchanged.
+async fn read_mcp(
+    state: &mut State<'_>,
+    path: &str,
+    summary: &mut Summary,
+) -> Result<Option<Message>, Refusal> {
+    mcp::check_endpoint(path, state.route.target, &state.head, state.is_websocket)?;
+    if state.head.method != Method::POST {
+        mcp::check_headers(&state.head.headers, None)?;
+        state.read_body(BodyNeed::Empty).await?;
+        return Ok(None);
+    }
+    mcp::check_content(&mut state.head.headers)?;
+    state.read_body(BodyNeed::Whole("an MCP message")).await?;
+    let message = Message::parse(state.body.buffered());
+    let message = message.map_err(|why| INVALID_MCP.because(why.to_string()))?;
+    summary.request_id = message.request_id().cloned().map(Box::new);
+    if let Some(method) = message.method() {
+        method.clone_into(&mut summary.method);
+    }
+    summary.tool = message.tool().unwrap_or_default().to_owned();
+    mcp::check_headers(&state.head.headers, Some(&message))?;
+    Ok(Some(message))
+}

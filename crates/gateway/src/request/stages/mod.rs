@@ -1,0 +1,60 @@
+//! The stages of a forwarded request.
+//!
+//! ```text
+//! Admitted ─► Inspected ─► Permitted ─► Reserved ─► Credentialed ─► Sent ─► the agent's response
+//! ```
+//!
+//! Each stage is a struct with private fields in a module of its own. Its only constructor is in
+//! that module, and consumes the previous stage, so code that skips or reorders a stage does not
+//! compile. A request can be dropped at any stage, which releases what it holds. Once it has been
+//! sent, its `Charge` is settled when the response ends.
+
+mod admitted;
+mod aws;
+mod credentialed;
+mod inspected;
+mod permitted;
+mod reserved;
+mod sent;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use chancery_connection::{Received, Refusal};
+use http::{Response, request::Parts};
+
+use self::{admitted::Admitted, state::Context};
+use super::record::Record;
+use crate::{
+    connections::Connection, peers::Peer, providers::Caller, response::ResponseBody, shared::Shared,
+};
+
+/// Takes an authenticated request through every stage, and returns the agent's response.
+pub(super) async fn forward(
+    shared: &Shared,
+    peer: &Arc<Peer>,
+    connection: &Arc<Connection>,
+    caller: &Caller<'_>,
+    record: &mut Record<'_>,
+    mut head: Parts,
+    body: Received,
+) -> Result<Response<ResponseBody>, Refusal> {
+    let uri = std::mem::take(&mut head.uri);
+    let context = Context {
+        limits: &shared.limits,
+        agents: &shared.agents,
+        connections: &shared.connections,
+        connection,
+        peer,
+        token: caller.token,
+    };
+    let admitted = Admitted::new(context, &uri, head, body, &mut record.summary)?;
+    let inspected = admitted.inspect(&mut record.summary).await?;
+    let permitted = inspected.permit(&mut record.summary).await?;
+    let reserved = permitted.reserve().await?;
+    let credentialed = reserved.attach_credential(caller).await?;
+    let sent = credentialed.send(shared, caller, record).await?;
+    sent.respond(shared)
+}

@@ -1,0 +1,128 @@
+//! Stage 6: sends the request, and turns the upstream server's response into the agent's.
+
+use bytes::Bytes;
+use chancery_connection::{Received, Refusal};
+use http::{Response, StatusCode, header};
+use http_body::Body;
+use http_body_util::{Either, Full};
+use hyper::{body::Incoming, upgrade::OnUpgrade};
+use tokio::time::{Instant, timeout_at};
+
+use super::{credentialed::Credentialed, state::State};
+use crate::{
+    body::RequestBody,
+    budgets::Charge,
+    hygiene,
+    providers::Caller,
+    refusals::{self, STREAM_TOO_OLD},
+    request::record::Record,
+    response::{Relayed, ResponseBody},
+    shared::Shared,
+    upstream::{self, Destination, Head, Lease},
+    websocket,
+};
+
+/// A request whose response headers have arrived. The response has not been scrubbed yet.
+pub(super) struct Sent<'a> {
+    state: Box<State<'a>>,
+    charge: Charge,
+    response: Response<Incoming>,
+    lease: Lease,
+}
+
+impl<'a> Credentialed<'a> {
+    /// Sends the request. It is recorded and charged from just before its first byte is written,
+    /// even if no response arrives.
+    pub(super) async fn send(
+        self,
+        shared: &Shared,
+        caller: &Caller<'_>,
+        record: &mut Record<'_>,
+    ) -> Result<Sent<'a>, Refusal> {
+        let (mut state, mut charge, target) = self.into_parts();
+        let head = Head {
+            method: state.head.method.clone(),
+            target,
+            headers: std::mem::take(&mut state.head.headers),
+            is_websocket: state.is_websocket,
+            accepts_trailers: state.accepts_trailers,
+        };
+        let body = std::mem::replace(&mut state.body, RequestBody::Buffered(Bytes::new()));
+        let destination = Destination {
+            dialer: &shared.dialer,
+            verifier: &shared.verifier,
+            authorizer: &shared.authorizer,
+            bearer: caller.bearer,
+            token: caller.token,
+            pool: &state.agent.pool,
+            upstream: state.upstream,
+        };
+        let (stream, sent_at) = (&state.stream, Instant::now());
+        let sending = upstream::send(&destination, head, body, || {
+            record.accept();
+            charge.sent();
+        });
+        let sent = timeout_at(stream.deadline, sending).await.map_err(|_| {
+            STREAM_TOO_OLD.because(format!(
+                "{} did not respond within the maximum stream age, and may have executed the request",
+                state.route.upstream
+            ))
+        })?;
+        let (response, lease) =
+            sent.map_err(|refusal| refusals::scrubbed(refusal, stream.scrubber()))?;
+        if let Some((provider, issued)) = state.provider.zip(stream.issued.get()) {
+            provider.observe(caller.token, issued, &response);
+        }
+        caller.meters.upstream_seconds.record(sent_at.elapsed());
+        Ok(Sent {
+            state,
+            charge,
+            response,
+            lease,
+        })
+    }
+}
+
+impl Sent<'_> {
+    /// Builds the agent's response from only the status, the cleaned headers and the scrubbed body.
+    /// The body takes over the charge, and settles it with the usage that it has seen.
+    pub(super) fn respond(self, shared: &Shared) -> Result<Response<ResponseBody>, Refusal> {
+        let (mut head, body) = self.response.into_parts();
+        let state = self.state;
+        let is_switching = head.status == StatusCode::SWITCHING_PROTOCOLS;
+        // S3 returns an object in the encoding in which it was stored. An error may echo the
+        // request, so it must be readable for the scrubber.
+        let may_be_encoded = state.aws.is_some() && head.status.is_success();
+        if is_switching {
+            websocket::check_response(&head.headers)?;
+        } else if !body.is_end_stream() && !may_be_encoded {
+            hygiene::check_response(&head.headers)?;
+        }
+        hygiene::clean_response(&mut head.headers);
+        state.stream.scrubber().headers(&mut head.headers);
+        if let Some(session) = state.session {
+            session.bind(state.stream.secret.key_id(), &mut head.headers);
+        }
+        let body = if is_switching {
+            let both = state.upgrade.zip(head.extensions.remove::<OnUpgrade>());
+            let (agent, server) = both.ok_or_else(websocket::unrequested)?;
+            websocket::announce(&mut head.headers);
+            let relay = Box::pin(websocket::relay(agent, server, self.lease, state.stream));
+            let closing = shared.closing.child_token();
+            shared.tasks.spawn(closing.run_until_cancelled_owned(relay));
+            Either::Left(Full::default())
+        } else {
+            let content_type = head.headers.get(header::CONTENT_TYPE);
+            let is_event_stream = content_type
+                .is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"));
+            let charge = self.charge.awaiting_usage(is_event_stream);
+            let body = Received::new(body, head.version);
+            Either::Right(Relayed::new(body, self.lease, state.stream, charge))
+        };
+        state.context.connection.meters.forwarded.increment(1);
+        let mut response = Response::new(body);
+        *response.status_mut() = head.status;
+        *response.headers_mut() = head.headers;
+        Ok(response)
+    }
+}

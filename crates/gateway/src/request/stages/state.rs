@@ -1,0 +1,138 @@
+//! The data that passes from stage to stage, and the only code that reads a request's body.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chancery_connection::{Refusal, Route};
+use chancery_credential::Claims;
+use http::{HeaderValue, Method, header, request::Parts};
+use http_body::Body;
+use hyper::upgrade::OnUpgrade;
+
+use crate::{
+    Limits,
+    agents::{Agent, Agents, Reservation},
+    body::{RequestBody, Stream, buffer},
+    budgets::Covering,
+    connections::{Connection, Connections, Upstream},
+    mcp::Session,
+    peers::Peer,
+    providers::Provider,
+    refusals::{BODY_TOO_LARGE, INVALID_MCP},
+};
+
+/// A body of at most this declared length is read before the request is sent. It then goes out in
+/// one write with the headers, and can be sent again if the server declines it.
+const SMALL_BYTES: u64 = 64 << 10;
+
+/// Who makes a request, to which connection, and the gateway's in-memory tables.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) limits: &'a Limits,
+    pub(super) agents: &'a Agents,
+    pub(super) connections: &'a Connections,
+    pub(super) connection: &'a Arc<Connection>,
+    pub(super) peer: &'a Arc<Peer>,
+    /// The claims of the request's token, which the verifier has accepted.
+    pub(super) token: &'a Claims,
+}
+
+/// A request in progress. The stages keep it in a box, so that their futures do not each copy it.
+pub(super) struct State<'a> {
+    pub(super) context: Context<'a>,
+    pub(super) route: Route<'a>,
+    pub(super) upstream: &'a Upstream,
+    pub(super) provider: Option<&'a Arc<Provider>>,
+    pub(super) budgets: Covering<'a>,
+    /// The method, and the headers that will be sent.
+    pub(super) head: Parts,
+    pub(super) body: RequestBody,
+    /// The share of the agent's buffer limit that the body takes.
+    pub(super) memory: Reservation,
+    pub(super) agent: Arc<Agent>,
+    pub(super) stream: Arc<Stream>,
+    pub(super) is_websocket: bool,
+    pub(super) upgrade: Option<OnUpgrade>,
+    pub(super) accepts_trailers: bool,
+    /// Set if the request will be signed for AWS.
+    pub(super) aws: Option<AwsHeaders>,
+    /// Set once a request to an MCP server has been permitted.
+    pub(super) session: Option<Session>,
+}
+
+/// The headers that are removed from every request at admission, but that an AWS request needs.
+pub(super) struct AwsHeaders {
+    pub(super) scope: Option<HeaderValue>,
+    pub(super) range: Option<HeaderValue>,
+}
+
+/// What a rule, a token budget or a signer needs of a request's body.
+#[derive(Clone, Copy)]
+pub(super) enum BodyNeed {
+    /// Nothing examines the body. It is streamed, unless it is small.
+    Nothing,
+    /// The body must be empty, as in a `GET` or `DELETE` to an MCP server.
+    Empty,
+    /// The whole body must be in memory. The text describes it in the refusal if it is too large.
+    Whole(&'static str),
+}
+
+impl State<'_> {
+    /// Buffers the body if `need` requires it. A body that is already in memory is not read again.
+    pub(super) async fn read_body(&mut self, need: BodyNeed) -> Result<(), Refusal> {
+        let RequestBody::Streamed(body, _) = &mut self.body else {
+            return Ok(());
+        };
+        if body.is_end_stream() {
+            self.body = RequestBody::Buffered(Bytes::new());
+            return Ok(());
+        }
+        let (size, limit) = (body.size_hint(), self.context.limits.buffered_body_bytes);
+        match need {
+            BodyNeed::Nothing if !matches!(size.exact(), Some(..=SMALL_BYTES)) => return Ok(()),
+            BodyNeed::Whole(what) => check_size(what, size.lower(), limit)?,
+            BodyNeed::Nothing | BodyNeed::Empty => {}
+        }
+        let admit_chunk = |read: usize, next: usize| match need {
+            BodyNeed::Whole(what) => {
+                check_size(what, (read + next) as u64, limit)?;
+                self.agent.reserve(&mut self.memory, next)
+            }
+            BodyNeed::Empty if next > 0 => {
+                Err(INVALID_MCP.because("only a POST to an MCP server may have a body"))
+            }
+            BodyNeed::Nothing | BodyNeed::Empty => Ok(()),
+        };
+        let bytes = buffer(body, admit_chunk).await?;
+        self.body = RequestBody::Buffered(bytes);
+        Ok(())
+    }
+
+    /// A token budget needs a JSON body, which states the maximum output. A body that is declared
+    /// too large to buffer is streamed, and estimated from its length.
+    pub(super) fn body_need_of_budgets(&self) -> BodyNeed {
+        let is_needed = self.budgets.counts_tokens()
+            && self.head.method == Method::POST
+            && !self.is_upload()
+            && self.body.size_hint().lower() <= self.context.limits.buffered_body_bytes as u64;
+        match is_needed {
+            true => BodyNeed::Whole("under a token budget, a request without `Content-Length`"),
+            false => BodyNeed::Nothing,
+        }
+    }
+
+    /// Whether the body is a file upload, whose size says nothing about model tokens.
+    pub(super) fn is_upload(&self) -> bool {
+        let content_type = self.head.headers.get(header::CONTENT_TYPE);
+        content_type.is_some_and(|value| value.as_bytes().starts_with(b"multipart/form-data"))
+    }
+}
+
+fn check_size(what: &str, bytes: u64, limit: usize) -> Result<(), Refusal> {
+    match bytes <= limit as u64 {
+        true => Ok(()),
+        false => Err(BODY_TOO_LARGE.because(format!(
+            "{what} may have at most {limit} bytes: send less, or raise `--max-buffered-body-bytes`"
+        ))),
+    }
+}
