@@ -2,6 +2,7 @@
 //! tests, and generated pages of the manual. It depends on no other Chancery crate.
 
 mod child;
+mod dev;
 mod generated;
 mod lease;
 mod process;
@@ -9,6 +10,7 @@ mod programs;
 mod skip;
 
 pub use child::Process;
+pub use dev::Dev;
 pub use generated::{
     assert_generated_file, assert_generated_section, markdown_line, markdown_table, repository_path,
 };

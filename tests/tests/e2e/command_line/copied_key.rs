@@ -2,11 +2,10 @@
 
 use std::{fs, path::Path, process::Command};
 
-use chancery_testing::Process;
+use chancery_testing::{Dev, Process};
 use chancery_tests::until::until;
 
 use super::{
-    dev::Dev,
     shell::stderr,
     short_way::{AUDIENCE, begin, chancery, file, is_accepted, run, succeed},
 };

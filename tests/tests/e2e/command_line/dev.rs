@@ -2,113 +2,24 @@
 
 use std::{
     collections::BTreeMap,
-    ffi::OsString,
-    fs::{self, File},
+    fs::{self},
     net::TcpStream,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    process::{Child, Command, Output, Stdio},
+    process::{Command, Output},
 };
 
+use chancery_testing::Dev;
 use chancery_tests::{
     chancery::{binary, succeed},
     gateway::Upstream,
     until::until,
 };
-use rustix::process::{Pid, Signal, kill_process};
 
 use super::{
     health::get,
     shell::{free_addresses, stderr},
 };
-
-/// A process of `chancery dev`, on ports of its own.
-pub struct Dev {
-    process: Child,
-    home: PathBuf,
-    pub admin: String,
-}
-
-impl Dev {
-    /// Starts it in `home`, with `directory` as its argument, and waits until it has printed its
-    /// instructions.
-    async fn start(home: &Path, directory: Option<&str>) -> Self {
-        Self::start_with(home, directory, &BTreeMap::new()).await
-    }
-
-    /// Like [`Self::start`], with further environment variables.
-    pub async fn start_with(
-        home: &Path,
-        directory: Option<&str>,
-        environment: &BTreeMap<&'static str, OsString>,
-    ) -> Self {
-        Self::start_with_options(home, directory, environment, &[]).await
-    }
-
-    async fn start_with_options(
-        home: &Path,
-        directory: Option<&str>,
-        environment: &BTreeMap<&'static str, OsString>,
-        options: &[String],
-    ) -> Self {
-        let [api, peer, admin] = free_addresses();
-        let mut command = Command::new(binary());
-        command.arg("dev").args(directory).args(options);
-        let exists = directory.is_some_and(|directory| home.join(directory).exists());
-        if !exists {
-            command
-                .args(["--api-port", &api.port().to_string()])
-                .args(["--peer-port", &peer.port().to_string()])
-                .args(["--admin-port", &admin.port().to_string()]);
-        }
-        command
-            .current_dir(home)
-            .env("TMPDIR", home)
-            .env_remove("CHANCERY_PROFILE")
-            .envs(environment)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(File::create(home.join("dev.log")).unwrap());
-        let mut dev = Self {
-            process: command.spawn().unwrap(),
-            home: home.to_owned(),
-            admin: admin.to_string(),
-        };
-        until("chancery dev had printed its instructions", || {
-            let ended = dev.process.try_wait().unwrap();
-            assert!(ended.is_none(), "it ended: {}", dev.log());
-            let is_printed = dev.log().contains("Ctrl-C ends it.");
-            async move { is_printed.then_some(()) }
-        })
-        .await;
-        dev
-    }
-
-    pub fn log(&self) -> String {
-        fs::read_to_string(self.home.join("dev.log")).unwrap()
-    }
-
-    /// The commands that it printed.
-    fn guide(&self) -> String {
-        let log = self.log();
-        let (_, guide) = log.split_once("In another terminal:\n").unwrap();
-        let (guide, _) = guide.split_once("Ctrl-C ends it.").unwrap();
-        guide.to_owned()
-    }
-
-    /// Stops it with SIGTERM, and returns its exit code.
-    pub fn stop(&mut self) -> Option<i32> {
-        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
-        self.process.wait().unwrap().code()
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
 
 /// Runs `chancery dev`, which has to fail with `code`, and returns its error output.
 fn fails(home: &Path, code: i32, arguments: &[&str]) -> String {
@@ -137,8 +48,10 @@ fn run_script(home: &Path, script: &str, profile: Option<&str>) -> Output {
 async fn the_commands_that_dev_prints_work_and_a_restart_keeps_the_data() {
     let home = tempfile::tempdir().unwrap();
     // The space in the name has to be quoted in the printed commands.
-    let mut dev = Dev::start(home.path(), Some("my cluster")).await;
-    let (status, body) = get(&dev.admin, "/readyz").unwrap();
+    let ports = Dev::free_ports();
+    let admin = format!("127.0.0.1:{}", ports[2]);
+    let mut dev = Dev::start_on(home.path(), Some("my cluster"), ports);
+    let (status, body) = get(&admin, "/readyz").unwrap();
     assert_eq!(status, 200, "no other node has an older issuer: {body}");
 
     let guide = dev.guide();
@@ -148,7 +61,7 @@ async fn the_commands_that_dev_prints_work_and_a_restart_keeps_the_data() {
     assert!(output.status.success(), "{guide}\n{}", stderr(&output));
     assert_eq!(dev.stop(), Some(0), "{}", dev.log());
 
-    let mut again = Dev::start(home.path(), Some("my cluster")).await;
+    let mut again = Dev::start(home.path(), Some("my cluster"));
     let list = "chancery owner list --output json";
     let output = run_script(home.path(), list, Some("my cluster/profile"));
     let owners = String::from_utf8_lossy(&output.stdout);
@@ -159,9 +72,9 @@ async fn the_commands_that_dev_prints_work_and_a_restart_keeps_the_data() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dev_runs_a_gateway_that_survives_a_restart_and_ends_with_it() {
     let (home, upstream) = (tempfile::tempdir().unwrap(), Upstream::start());
-    let (home, environment) = (home.path(), BTreeMap::new());
+    let home = home.path();
     let options = upstream.flags(home);
-    let start = || Dev::start_with_options(home, Some("d"), &environment, &options);
+    let start = || Dev::start_with(home, Some("d"), |dev| dev.args(&options));
     let script = |script: &str| {
         let output = run_script(home, script, Some("d/profile"));
         assert!(output.status.success(), "{script}: {}", stderr(&output));
@@ -172,7 +85,7 @@ async fn dev_runs_a_gateway_that_survives_a_restart_and_ends_with_it() {
     let call = r#"chancery agent run triage -- sh -c 'test "${GH_TOKEN#ghp_}" != "$GH_TOKEN" &&
         curl -fsS -H "Authorization: token $GH_TOKEN" https://api.github.com/repos/acme/app/issues'"#;
 
-    let mut dev = start().await;
+    let mut dev = start();
     assert!(dev.guide().contains("Isolation needs separate users"));
     fs::write(home.join("token.txt"), "the-real-github-token\n").unwrap();
     script("chancery connection add github --preset github --secret-file token.txt");
@@ -188,7 +101,7 @@ async fn dev_runs_a_gateway_that_survives_a_restart_and_ends_with_it() {
     assert!(TcpStream::connect(&first).is_err(), "the gateway has ended");
     assert!(!dev.log().contains("gateway has exited"), "{}", dev.log());
 
-    let dev = start().await;
+    let dev = start();
     script(call);
     assert!(script("chancery stop triage").contains("at all gateways"));
     let second = address();
@@ -240,7 +153,7 @@ async fn dev_creates_no_files_when_it_cannot_serve() {
     );
     assert!(!home.join("d").exists(), "no directory was created");
 
-    let mut dev = Dev::start(home, Some("d")).await;
+    let mut dev = Dev::start(home, Some("d"));
     let message = fails(home, 2, &["d", "--api-port", &occupied]);
     assert!(message.contains("d/node/node.toml"), "{message}");
     let message = fails(home, 1, &["d"]);
@@ -252,7 +165,7 @@ async fn dev_creates_no_files_when_it_cannot_serve() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_rust_example_of_the_quickstart_mints_and_verifies() {
     let home = tempfile::tempdir().unwrap();
-    let mut dev = Dev::start(home.path(), Some("./cluster")).await;
+    let mut dev = Dev::start(home.path(), Some("./cluster"));
     let page = include_str!("../../../../docs/getting-started/quickstart.md");
     let (_, register) = page.split_once("```console\n$ chancery owner add").unwrap();
     let register = register.split("```").next().unwrap().replace("\n$ ", "\n");
@@ -271,7 +184,7 @@ async fn the_rust_example_of_the_quickstart_mints_and_verifies() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dev_creates_the_same_files_as_the_commands_for_operators() {
     let home = tempfile::tempdir().unwrap();
-    let mut dev = Dev::start(home.path(), Some("dev")).await;
+    let mut dev = Dev::start(home.path(), Some("dev"));
     assert_eq!(dev.stop(), Some(0), "{}", dev.log());
 
     let by_hand = home.path().join("by-hand");
@@ -324,7 +237,7 @@ fn modes(directory: &Path) -> BTreeMap<PathBuf, u32> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dev_without_a_directory_leaves_no_files() {
     let home = tempfile::tempdir().unwrap();
-    let mut dev = Dev::start(home.path(), None).await;
+    let mut dev = Dev::start(home.path(), None);
     let guide = dev.guide();
     let export = format!("export CHANCERY_PROFILE={}/", home.path().display());
     assert!(guide.contains(&export), "{guide}");

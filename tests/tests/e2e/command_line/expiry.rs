@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, ffi::OsString, fs, path::Path};
 
+use chancery_testing::Dev;
 use chancery_tests::{preload, until::until};
 
 use super::{
-    dev::Dev,
     short_way::{AUDIENCE, begin, file, is_accepted, run, succeed},
     wrapped_program::Running,
 };
@@ -33,13 +33,11 @@ async fn a_program_starts_without_an_issuing_ca_and_gets_its_certificate_after_t
     let home = home.path();
     fs::create_dir(home.join("tmp")).unwrap();
     let long_ago = shifted_clock(home, -100);
-    Dev::start_with(home, Some("cluster"), &long_ago)
-        .await
-        .stop();
+    Dev::start_with(home, Some("cluster"), |dev| dev.envs(&long_ago)).stop();
     // Without this key, `chancery dev` can renew only its expired server certificate.
     let key = home.join("cluster/ca/workload-root.key");
     fs::rename(&key, home.join("offline.key")).unwrap();
-    let _dev = Dev::start_with(home, Some("cluster"), &BTreeMap::new()).await;
+    let _dev = Dev::start(home, Some("cluster"));
     let grant = format!("{AUDIENCE} tools:call");
     until("the cluster had adopted today's date", || async {
         let allowed = run(home, &["allow", "billing", &grant]);

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use chancery_testing::Lease;
+use chancery_testing::{Dev, Lease};
 use chancery_tests::{
     chancery::Build,
     preload::{WallClock, compile},
@@ -17,7 +17,7 @@ use chancery_tests::{
 };
 use serde_json::Value;
 
-use super::{dev::Dev, shell::stderr};
+use super::shell::stderr;
 
 const PROFILE: [&str; 2] = ["--profile", "cluster/profile"];
 const DATA: [&str; 2] = ["--data-dir", "cluster/node"];
@@ -147,7 +147,7 @@ async fn open(home: &Path) -> (Dev, Build) {
         off.clone().unwrap_or_else(|ahead| ahead.duration()),
         off.is_err(),
     );
-    let dev = Dev::start_with(home, Some("./cluster"), &place.environment).await;
+    let dev = Dev::start_with(home, Some("./cluster"), |dev| dev.envs(&place.environment));
     (dev, Build::this().with_all(place.environment))
 }
 

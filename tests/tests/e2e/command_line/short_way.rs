@@ -1,17 +1,17 @@
 //! The short way: `allow`, `agent run` and `stop`.
 
 use std::{
-    collections::BTreeMap,
     fs,
     os::unix::fs::symlink,
     path::Path,
     process::{Child, Command, Output, Stdio},
 };
 
+use chancery_testing::Dev;
 use chancery_tests::{chancery::binary, until::until};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{dev::Dev, shell::stderr};
+use super::shell::stderr;
 
 pub const AUDIENCE: &str = "http://localhost:8000/mcp";
 
@@ -52,7 +52,7 @@ pub fn is_accepted(home: &Path, token: &str) -> bool {
 /// Starts a cluster, and registers the agent `billing` with a grant.
 pub async fn begin(home: &Path) -> Dev {
     fs::create_dir(home.join("tmp")).unwrap();
-    let dev = Dev::start_with(home, Some("cluster"), &BTreeMap::new()).await;
+    let dev = Dev::start(home, Some("cluster"));
     allow(home);
     dev
 }

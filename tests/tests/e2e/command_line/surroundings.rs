@@ -3,6 +3,7 @@
 
 use std::{fs, path::Path, process::Output};
 
+use chancery_testing::{Dev, Process};
 use chancery_tests::{
     chancery::{binary, json, run, succeed},
     cluster::Cluster,
@@ -133,49 +134,6 @@ async fn times_are_read_in_the_local_time_zone() {
     assert!(operators.contains("2030-01-01T02:30:00Z"), "{operators}");
 }
 
-/// A process of `chancery dev`, which is killed when this is dropped.
-struct Dev(std::process::Child);
-
-impl Dev {
-    async fn start(home: &Path, directory: &str, ports: [String; 3]) -> Self {
-        let [api, peer, admin] = &ports;
-        let options = [
-            "--api-port",
-            api,
-            "--peer-port",
-            peer,
-            "--admin-port",
-            admin,
-        ];
-        let child = std::process::Command::new(binary())
-            .args(["dev", directory])
-            .args(options)
-            .current_dir(home)
-            .stderr(fs::File::create(home.join(format!("{directory}.log"))).unwrap())
-            .spawn()
-            .unwrap();
-        let dev = Self(child);
-        until("the node of `chancery dev` answered", || async {
-            owners(home, directory)
-        })
-        .await;
-        dev
-    }
-
-    fn stop(mut self) {
-        let pid = rustix::process::Pid::from_child(&self.0);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-        assert!(self.0.wait().unwrap().success());
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// The owners that a development cluster has, if it answers.
 fn owners(home: &Path, directory: &str) -> Option<String> {
     let profile = format!("{directory}/profile");
@@ -197,28 +155,32 @@ fn copy(home: &Path, from: &str, to: &str) {
 async fn a_copied_or_moved_directory_is_served_where_it_is() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
-    let ports = free_addresses().map(|address: std::net::SocketAddr| address.port().to_string());
-    let start = |directory| Dev::start(home, directory, ports.clone());
+    let ports = Dev::free_ports();
+    let start = |directory: &'static str| async move {
+        let dev = Dev::start_on(home, Some(directory), ports);
+        until("the node answered", || async { owners(home, directory) }).await;
+        dev
+    };
     let add = |directory: &str, owner| {
         let profile = format!("{directory}/profile");
         succeed(home, &["owner", "add", owner, "--profile", &profile]);
     };
-    let original = start("first").await;
+    let mut original = start("first").await;
     add("first", "in-both");
-    original.stop();
+    assert_eq!(original.stop(), Some(0));
     copy(home, "first", "copy");
 
-    let copied = start("copy").await;
+    let mut copied = start("copy").await;
     add("copy", "only-in-the-copy");
-    copied.stop();
+    assert_eq!(copied.stop(), Some(0));
     fs::rename(home.join("first"), home.join("moved")).unwrap();
-    let moved = start("moved").await;
+    let mut moved = start("moved").await;
     let known = owners(home, "moved").unwrap();
     assert!(
         known.contains("in-both") && !known.contains("only-in"),
         "{known}"
     );
-    moved.stop();
+    assert_eq!(moved.stop(), Some(0));
 
     // As a service, from another working directory.
     let mut serve = std::process::Command::new(binary());
@@ -227,10 +189,10 @@ async fn a_copied_or_moved_directory_is_served_where_it_is() {
         .arg(home.join("copy/node/node.toml"))
         .current_dir("/")
         .spawn();
-    let served = Dev(child.unwrap());
+    let mut served = Process(child.unwrap());
     let known = until("the copy answered", || async { owners(home, "copy") }).await;
     assert!(known.contains("only-in-the-copy"), "{known}");
-    served.stop();
+    assert!(served.terminate().success());
 }
 
 /// In a configuration of an earlier release, `data_dir` still names the old place after a move.

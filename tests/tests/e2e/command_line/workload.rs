@@ -7,15 +7,12 @@ use std::{
     process::Command,
 };
 
-use chancery_testing::Process;
+use chancery_testing::{Dev, Process};
 use chancery_tests::until::until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::{
-    dev::Dev,
-    short_way::{AUDIENCE, begin, chancery, file, is_accepted, run, succeed},
-};
+use super::short_way::{AUDIENCE, begin, chancery, file, is_accepted, run, succeed};
 
 /// An endpoint that serves until the test ends.
 struct Endpoint(Process);

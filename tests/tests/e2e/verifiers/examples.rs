@@ -48,8 +48,12 @@ impl Example {
             .arg("shop")
             .current_dir(home)
             .spawn()
+            .map(Process)
             .unwrap();
-        let example = Self { process, address };
+        let example = Self {
+            _process: process,
+            address,
+        };
         until("the example listened", || async {
             TcpStream::connect(&example.address).ok()
         })

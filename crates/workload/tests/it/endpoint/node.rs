@@ -2,16 +2,16 @@
 
 use std::{
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::Command,
 };
 
-use chancery_testing::free_port;
+use chancery_testing::Dev;
 use serde_json::Value;
 use tempfile::TempDir;
 
 /// A node, with a directory for the profiles of a test.
 pub struct Node {
-    process: Option<Child>,
+    process: Option<Dev>,
     home: TempDir,
 }
 
@@ -21,56 +21,19 @@ impl Node {
             process: None,
             home: TempDir::new().unwrap(),
         };
-        let [api, peer, admin] = [(); 3].map(|()| free_port().to_string());
-        let ports = [
-            "--api-port",
-            &api,
-            "--peer-port",
-            &peer,
-            "--admin-port",
-            &admin,
-        ];
-        assert!(node.run(&ports), "{}", node.log());
+        node.start_again();
         node
     }
 
-    /// Starts the node, and returns whether it is serving.
-    fn run(&mut self, ports: &[&str]) -> bool {
-        let log = std::fs::File::create(self.path("log")).unwrap();
-        let process = Command::new(chancery_testing::chancery_binary())
-            .args(["dev", "cluster"])
-            .args(ports)
-            .current_dir(self.home.path())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn();
-        let mut process = process.unwrap();
-        // `whoami` waits for the node. A node that failed to start has exited.
-        while process.try_wait().unwrap().is_none() {
-            let profile = self.path("cluster/profile/client.toml");
-            if profile.exists() && self.try_command(&["whoami", "--timeout", "5s"]).is_ok() {
-                self.process = Some(process);
-                return true;
-            }
-        }
-        false
-    }
-
     pub fn stop(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            process.kill().unwrap();
-            process.wait().unwrap();
-        }
+        self.process = None;
     }
 
-    /// Restarts the node with the same state and ports.
+    /// Restarts the node with the same data and ports.
     pub fn start_again(&mut self) {
         self.stop();
-        assert!(self.run(&[]), "{}", self.log());
-    }
-
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.path("log")).unwrap_or_default()
+        self.process = Some(Dev::start(self.home(), Some("cluster")));
+        self.command(&["whoami", "--timeout", "60s"]);
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -142,11 +105,5 @@ impl Node {
 
     pub fn home(&self) -> &Path {
         self.home.path()
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.stop();
     }
 }

@@ -12,9 +12,9 @@ use hyper_util::{
 use serde_json::Value;
 use tokio::net::TcpListener;
 
-use chancery_testing::free_port;
+use chancery_testing::{Process, free_port};
 
-use super::node::{Process, tool, until};
+use super::node::{tool, until};
 
 pub const SERVICE: &str = include_str!("../../../../../examples/envoy/service.yaml");
 pub const AGENT: &str = include_str!("../../../../../examples/envoy/agent.yaml");

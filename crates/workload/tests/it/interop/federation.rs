@@ -6,12 +6,12 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
-use chancery_testing::free_port;
+use chancery_testing::{Process, free_port};
 use serde_json::Value;
 
 use super::{
     envoy::{AGENT, Envoy, SERVICE, get, service},
-    node::{AUDIENCE, Endpoint, Node, Process, tool, until},
+    node::{AUDIENCE, Endpoint, Node, tool, until},
     workload_api::{ask, refusal},
 };
 
@@ -34,7 +34,7 @@ fn serve(endpoint: &Endpoint, trust_domain: &str) -> (Process, String) {
     let mut command = peer(endpoint, &["serve", trust_domain]);
     let mut process = Process::start(command.stdout(Stdio::piped()));
     let mut url = String::new();
-    BufReader::new(process.output())
+    BufReader::new(process.stdout.take().unwrap())
         .read_line(&mut url)
         .unwrap();
     (process, url.trim().to_owned())

@@ -4,13 +4,13 @@ use std::{
     ffi::OsStr,
     future::Future,
     path::{Path, PathBuf},
-    process::{Child, ChildStdout, Command, Output, Stdio},
+    process::{Command, Output, Stdio},
     sync::Arc,
     time::Duration,
 };
 
 use chancery_client::{Client, Verifier, VerifierConfig, v1};
-use chancery_testing::free_port;
+use chancery_testing::Dev;
 use chancery_workload::{Access, Agent, Identities, serve};
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -20,32 +20,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// The service that agents call in these tests.
 pub const AUDIENCE: &str = "https://ledger.example/v1";
 
-/// A process that ends with the test.
-pub struct Process(Child);
-
-impl Process {
-    pub fn start(command: &mut Command) -> Self {
-        Self(command.spawn().unwrap())
-    }
-
-    /// What it prints, if that is piped.
-    pub fn output(&mut self) -> ChildStdout {
-        self.0.stdout.take().unwrap()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// A node, with its operator's profile.
 pub struct Node {
+    process: Mutex<Option<Dev>>,
+    ports: [u16; 3],
     home: TempDir,
-    ports: [String; 3],
-    process: Mutex<Option<Process>>,
 }
 
 impl Node {
@@ -57,8 +36,8 @@ impl Node {
     /// the `https_spiffe` profile.
     pub async fn start_in(trust_domain: &str, bundle_port: u16) -> Self {
         let node = Self::new();
-        let [api, peers, admin] = &node.ports;
-        let address = |port: &str| format!("127.0.0.1:{port}");
+        let [api, peers, admin] = node.ports;
+        let address = |port: u16| format!("127.0.0.1:{port}");
         node.chancery(&format!(
             "node request --dir cluster/node --name node-1 --api {} --peer {} --admin-listen {}",
             address(api),
@@ -74,10 +53,7 @@ impl Node {
         node.chancery("join --dir cluster/node admission.json");
         let file = node.path("cluster/node/node.toml");
         let text = std::fs::read_to_string(&file).unwrap();
-        let listens = format!(
-            "bundle_listen = '{}'\n{text}",
-            address(&bundle_port.to_string())
-        );
+        let listens = format!("bundle_listen = '{}'\n{text}", address(bundle_port));
         std::fs::write(file, listens).unwrap();
         node.begin().await
     }
@@ -85,36 +61,21 @@ impl Node {
     fn new() -> Self {
         Self {
             home: tempfile::tempdir().unwrap(),
-            ports: std::array::from_fn(|_| free_port().to_string()),
+            ports: Dev::free_ports(),
             process: Mutex::default(),
         }
     }
 
     async fn begin(self) -> Self {
-        let node = self;
-        node.restart().await;
-        until("the node certified agents", async || {
-            // The node is ready once it has printed the last line of its banner.
-            let said = std::fs::read_to_string(node.path("node.log")).unwrap();
-            said.contains("Ctrl-C ends it").then_some(())
-        })
-        .await;
-        node
+        self.restart().await;
+        self
     }
 
     /// Kills the node, if it runs, and starts it.
     pub async fn restart(&self) {
         self.stop();
-        let log = std::fs::File::create(self.path("node.log")).unwrap();
-        let [api, peers, admin] = &self.ports;
-        let mut command = Command::new(chancery_testing::chancery_binary());
-        command
-            .args(["dev", "cluster", "--api-port", api])
-            .args(["--peer-port", peers, "--admin-port", admin])
-            .current_dir(self.home.path())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log);
-        *self.process.lock() = Some(Process::start(&mut command));
+        let dev = Dev::start_on(self.home.path(), Some("cluster"), self.ports);
+        *self.process.lock() = Some(dev);
         until("the node answered", async || {
             let output = self.command(["whoami"]).output().unwrap();
             output.status.success().then_some(())
