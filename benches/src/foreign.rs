@@ -1,4 +1,4 @@
-//! Connections to the servers of others: TLS that stays open, and calls of gRPC.
+//! Persistent TLS connections and gRPC calls to third-party servers.
 
 use std::{io, sync::Arc};
 
@@ -17,7 +17,7 @@ use tonic_prost::ProstCodec;
 /// Opens a connection of HTTP/2 over TLS to `address`, an IP address and a port.
 ///
 /// # Errors
-/// When the server does not take it.
+/// When the connection or the handshake fails.
 pub async fn connect(address: &str, tls: Arc<ClientConfig>) -> Result<Channel, Error> {
     let name = chancery_tests::tls::name(address);
     let (address, tls) = (address.to_owned(), TlsConnector::from(tls));

@@ -1,5 +1,5 @@
-//! A browser without a window, driven as a person uses it (W3C WebDriver). The library for that, `fantoccini`, has a
-//! part under the MPL, which `deny.toml` does not allow, and a page needs little of it.
+//! A minimal W3C WebDriver client for headless Chromium. The `fantoccini` crate includes
+//! MPL-licensed code, which `deny.toml` does not allow.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 
 use crate::http::send;
 
-/// The key that goes to the next link or field (WebDriver §17.4.2).
+/// The Tab key (WebDriver §17.4.2).
 pub const TAB: char = '\u{e004}';
-/// The key that presses it.
+/// The Enter key.
 pub const ENTER: char = '\u{e007}';
 
-/// Chromium of Debian, with its driver: both end with this value.
+/// A Chromium session and its driver process. Both are stopped on drop.
 pub struct Browser {
     driver: Child,
     address: String,
@@ -37,7 +37,7 @@ impl Browser {
         found
     }
 
-    /// Starts a browser that finds nothing but this machine's loopback.
+    /// Starts a browser that can resolve only loopback addresses.
     ///
     /// # Panics
     /// When Chromium or its driver is not installed.
@@ -98,14 +98,14 @@ impl Browser {
         self.command("url", &json!({ "url": address }));
     }
 
-    /// The result of an expression in the page.
+    /// Evaluates a JavaScript expression in the page.
     #[must_use]
     pub fn value(&self, expression: &str) -> Value {
         let script = format!("return {expression}");
         self.command("execute/sync", &json!({ "script": script, "args": [] }))
     }
 
-    /// Presses keys where the keyboard is.
+    /// Types `text` into the focused element.
     pub fn types(&self, text: &str) {
         let press = |key: char| {
             [
@@ -118,7 +118,7 @@ impl Browser {
         self.command("actions", &json!({ "actions": [keyboard] }));
     }
 
-    /// What the window shows, as a PNG.
+    /// Takes a PNG screenshot.
     ///
     /// # Panics
     /// When the driver sends none.
@@ -129,7 +129,7 @@ impl Browser {
         BASE64_STANDARD.decode(text.as_str().unwrap()).unwrap()
     }
 
-    /// Has the system's colours be `dark` or `light`.
+    /// Sets `prefers-color-scheme` to `dark` or `light`.
     pub fn prefers(&self, scheme: &str) {
         let feature = json!({ "name": "prefers-color-scheme", "value": scheme });
         let parameters = json!({ "features": [feature] });
@@ -137,7 +137,7 @@ impl Browser {
         self.command("goog/cdp/execute", &body);
     }
 
-    /// The addresses that pages have asked for since the last call.
+    /// The URLs that pages have requested since the last call.
     ///
     /// # Panics
     /// When the browser keeps no log.
@@ -157,7 +157,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // The driver ends the browser with the session, and not when it is killed.
+        // Close the session first, because killing the driver would leave Chromium running.
         let _ = send(
             &self.address,
             &format!("DELETE /session/{}", self.session),

@@ -53,7 +53,7 @@ impl BucketServer {
         self.address
     }
 
-    /// The variables by which tools find it.
+    /// The environment variables that point S3 clients at this server.
     #[must_use]
     pub fn environment(&self) -> [(&'static str, String); 4] {
         [

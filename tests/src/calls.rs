@@ -52,7 +52,7 @@ pub fn batch(sequence: u64, tokens: Vec<v1::TokenCalls>) -> v1::ReportCallsReque
 /// Sends a batch.
 ///
 /// # Errors
-/// The client's.
+/// Returns the SDK's error if the call fails.
 pub async fn report(
     client: &Client,
     batch: &v1::ReportCallsRequest,

@@ -11,7 +11,7 @@ use std::{
 
 use serde_json::Value;
 
-/// The path of a build that benchmarks measure in place of their own.
+/// The environment variable that names another binary for benchmarks to measure.
 const MEASURED: &str = "CHANCERY_MEASURED";
 
 /// A build of `chancery`, run as an operator runs it.
@@ -37,7 +37,7 @@ impl Build {
         }
     }
 
-    /// The same build, whose commands and nodes have this in their environment.
+    /// Adds an environment variable for this build's commands and nodes.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Into<OsString>) -> Self {
         self.environment.push((name, value.into()));
@@ -51,7 +51,7 @@ impl Build {
         self
     }
 
-    /// What its commands and nodes have in their environment besides that of the tests.
+    /// The extra environment variables of this build's commands and nodes.
     pub fn environment(&self) -> impl Iterator<Item = (&'static str, &OsString)> {
         self.environment.iter().map(|(name, value)| (*name, value))
     }

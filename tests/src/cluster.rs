@@ -225,7 +225,7 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until a node answers, its state is fresh, and it has an issuer.
+    /// Waits until a node responds, holds a read lease and has a signing key.
     pub async fn serving(&self, position: usize) {
         until(
             &format!("{} was serving", self.nodes[position].name),
@@ -237,8 +237,8 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until new nodes change the state no more by themselves: the last thing that they do so is to
-    /// offer the keys of their CAs.
+    /// Waits until new nodes have finished their startup writes, the last of which submits their
+    /// issuing CA keys.
     pub async fn settled(&self) {
         let operator = self.operator();
         until("the nodes had offered their CAs", || async {

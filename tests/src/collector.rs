@@ -1,4 +1,4 @@
-//! A collector of traces, which takes OTLP over gRPC as real ones do.
+//! A mock OTLP/gRPC trace collector.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -123,8 +123,8 @@ pub fn attribute(attributes: &[KeyValue], key: &str) -> Option<String> {
     }
 }
 
-/// Lets a node's next process send spans to a collector: of all requests whose callers decide so, and
-/// of this share of the others.
+/// Configures a node to export spans after its next start: for all requests that callers sample,
+/// and for `ratio` of the others.
 pub fn trace_to(node: &Node, collector: SocketAddr, ratio: f64) {
     let path = node.configuration();
     let configuration = std::fs::read_to_string(&path).unwrap();

@@ -1,4 +1,4 @@
-//! Agents that act for others, and services that judge a token by its request.
+//! Helpers for delegation: token exchange, and people who sign in at an identity provider.
 
 use std::fs;
 
@@ -24,7 +24,7 @@ pub fn wanted_for(agent: &str) -> v1::MintRequest {
     }
 }
 
-/// Exchanges a token for what [`wanted`] says.
+/// Exchanges `token` for one with the audience and scopes of [`wanted`].
 ///
 /// # Errors
 /// Those of the SDK.
@@ -32,8 +32,8 @@ pub async fn exchange(client: &Client, token: &str) -> Result<Minted, Error> {
     client.exchange(token, wanted()).await
 }
 
-/// Has the cluster trust a service where people sign in. `agent` may act for them, as far as the grant set
-/// `staff` says, which allows `ledger:read`.
+/// Registers an identity provider for people. `agent` may act for them within the grant set
+/// `staff`, which allows `ledger:read`.
 pub fn trust_people(cluster: &Cluster, platform: &Platform, agent: &str) {
     let home = cluster.path();
     fs::write(home.join("people.jwks"), platform.jwks()).unwrap();
@@ -59,7 +59,7 @@ pub fn trust_people(cluster: &Cluster, platform: &Platform, agent: &str) {
     }
 }
 
-/// What somebody gets who signs in.
+/// The token that the identity provider issues when `subject` signs in.
 #[must_use]
 pub fn signed_in(platform: &Platform, subject: &str) -> String {
     let now = now_s();

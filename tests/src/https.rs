@@ -15,9 +15,9 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::tls;
 
-/// An answer, read to its end.
+/// A complete HTTP response.
 pub struct Answer {
-    /// 200, 404, …
+    /// The HTTP status code.
     pub status: u16,
     /// The headers, one a line.
     pub headers: String,
@@ -85,7 +85,8 @@ async fn send(request: RequestBuilder) -> Answer {
     }
 }
 
-/// Announces a form of so many bytes and never sends it. Returns the answer.
+/// Sends POST headers that announce a body of `bytes`, but never sends the body. Returns the
+/// response.
 pub async fn begin_post(api: &str, root: &str, path: &str, bytes: usize) -> Answer {
     let request = format!(
         "POST {path} HTTP/1.0\r\nhost: {api}\r\ncontent-type: application/x-www-form-urlencoded\r\n\
@@ -123,7 +124,7 @@ pub async fn post_all(
     codes.map(|answer| answer[..3].parse().unwrap()).collect()
 }
 
-/// Sends a form that has no length and goes on for `bytes`, unless the node ends the connection before.
+/// Streams a chunked POST body of `bytes`, or until the node closes the connection.
 pub async fn pour(api: &str, root: &str, path: &str, bytes: usize) {
     const CHUNK: usize = 64 << 10;
     let mut stream = connect(api, root, None).await;
@@ -141,7 +142,7 @@ pub async fn pour(api: &str, root: &str, path: &str, bytes: usize) {
     }
 }
 
-/// A connection that stays open for one request after the other.
+/// An HTTP/1.1 keep-alive connection for sequential requests.
 pub struct Kept {
     api: String,
     stream: BufReader<TlsStream<TcpStream>>,
@@ -159,7 +160,7 @@ impl Kept {
     /// Posts a form. Returns the status and the body.
     ///
     /// # Panics
-    /// When the node does not answer as HTTP/1.1 has it.
+    /// When the response is not valid HTTP/1.1.
     pub async fn post(&mut self, path: &str, form: &str) -> (u16, String) {
         let request = format!(
             "POST {path} HTTP/1.1\r\nhost: {}\r\ncontent-type: application/x-www-form-urlencoded\r\n\
@@ -205,7 +206,8 @@ async fn connect(api: &str, root: &str, identity: Option<&Identity>) -> TlsStrea
     connector.connect(tls::name(api), tcp).await.unwrap()
 }
 
-/// Sends a request as it stands: HTTP/1.0, so that the answer ends with the connection.
+/// Sends a raw request. It must be HTTP/1.0, because the response is read until the connection
+/// closes.
 pub async fn exchange(api: &str, root: &str, identity: Option<&Identity>, request: &str) -> Answer {
     let mut stream = connect(api, root, identity).await;
     stream.write_all(request.as_bytes()).await.unwrap();

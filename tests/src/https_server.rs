@@ -1,4 +1,4 @@
-//! An HTTPS server of the tests, with a certificate for its address that it signed itself.
+//! A mock HTTPS server with a self-signed certificate.
 
 use std::{
     io,
@@ -15,7 +15,7 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use crate::tls::{HTTP1, HTTP2, server_config};
 
-/// A port with its certificate, before anything is served there.
+/// A bound TLS listener that is not serving yet.
 pub struct HttpsServer {
     /// `https://127.0.0.1:port`.
     pub url: String,
@@ -26,7 +26,7 @@ pub struct HttpsServer {
 }
 
 impl HttpsServer {
-    /// Takes a port.
+    /// Binds a free loopback port, and generates a certificate for it.
     pub async fn bind() -> Self {
         let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let key = KeyPair::generate().unwrap();

@@ -51,7 +51,7 @@ impl Issuer {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        // The library prints advice before.
+        // Skip the warnings that oidc-provider prints first.
         let lines = BufReader::new(process.stdout.as_mut().unwrap()).lines();
         let mut lines = lines.map(Result::unwrap);
         let line = lines.find(|line| line.starts_with('{')).unwrap();
@@ -119,8 +119,8 @@ impl Issuer {
         issuer
     }
 
-    /// Signs in as `login`, from a page on: fills in the issuer's forms until there is none. Returns the text of
-    /// the last page. `code`: that of a device, if the issuer asks for one.
+    /// Signs in as `login` by submitting the issuer's forms, starting at `page`. `code` is the
+    /// device code, if one is requested. Returns the text of the final page.
     ///
     /// # Panics
     /// When a form comes back again and again.
@@ -164,7 +164,7 @@ impl Issuer {
         panic!("there is always another form: {text}")
     }
 
-    /// Gets a page, or posts a form, and goes where the answer leads.
+    /// Gets a page or posts a form, and follows redirects.
     fn browse(&self, cookies: &Path, url: &str, fields: &[String], browser: Browser) -> String {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--show-error", "--location", "--cacert"]);

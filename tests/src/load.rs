@@ -144,7 +144,7 @@ impl Load {
         self.leaving.lock().unwrap().insert(position);
     }
 
-    /// Runs `work` until other nodes serve, or the load ends.
+    /// Runs `work` until the set of serving nodes changes or the load ends.
     fn spawn<F>(&mut self, serving: &[usize], work: impl FnOnce(&Self) -> F)
     where
         F: Future<Output = ()> + Send + 'static,

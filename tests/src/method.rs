@@ -10,11 +10,11 @@ use tonic_types::StatusExt;
 /// A method of the protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Method {
-    /// `/chancery.v1.TokenService/Mint`
+    /// The gRPC path, such as `/chancery.v1.TokenService/Mint`.
     pub path: String,
     /// Whether the server answers with more than one message.
     pub streams: bool,
-    /// Whether the client sends more than one.
+    /// Whether the client streams its requests.
     pub takes_stream: bool,
 }
 

@@ -33,10 +33,10 @@ pub struct Node {
     running: Option<Process>,
 }
 
-/// Where the processes of a node run.
+/// The network namespace, environment and peer address with which a node's process runs.
 #[derive(Debug, Clone, Default)]
 pub struct Place {
-    /// The command and arguments that start a process there; the node's own command follows them.
+    /// A command prefix, such as `ip netns exec NAME`, for the node's process.
     pub enter: Vec<String>,
     /// Environment variables in addition to the test's own.
     pub environment: BTreeMap<&'static str, OsString>,
@@ -137,7 +137,7 @@ impl Node {
         }
     }
 
-    /// Where its next processes run.
+    /// The launch settings that apply from the node's next start.
     pub const fn place(&mut self) -> &mut Place {
         &mut self.place
     }

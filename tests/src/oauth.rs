@@ -1,4 +1,4 @@
-//! OAuth clients, as any library makes them.
+//! Builds and sends standard OAuth client requests.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -11,10 +11,10 @@ use crate::{
     https::{self, Answer},
 };
 
-/// A request for what the agents of the tests are granted.
+/// A token request form for the audience and scope that test agents are granted.
 pub const WANTED: &str =
     "grant_type=client_credentials&resource=https://ledger.example/v1&scope=ledger:read";
-/// The parameters of an assertion, which follows.
+/// The form parameters for a client assertion; append the JWT.
 pub const BY_ASSERTION: &str = "&client_assertion_type=urn:ietf:params:oauth:client-assertion-type:jwt-bearer\
                                 &client_assertion=";
 
@@ -48,16 +48,16 @@ pub async fn ask_bound(
     https::post_with(&api, &cluster.root(), who, to, form).await
 }
 
-/// What an answer says.
+/// Parses the response body as JSON.
 ///
 /// # Panics
-/// When it is no JSON.
+/// When the body is not JSON.
 #[must_use]
 pub fn body(answer: &Answer) -> Value {
     serde_json::from_str(&answer.body).unwrap_or_else(|_| panic!("no JSON: {}", answer.body))
 }
 
-/// What a client signs that has no certificate (`private_key_jwt`). No two are equal.
+/// Signs a unique `private_key_jwt` client assertion.
 #[must_use]
 pub fn assertion(key: &Identity, client: &str, audience: &str, issued: u64) -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -70,7 +70,8 @@ pub fn assertion(key: &Identity, client: &str, audience: &str, issued: u64) -> S
     encode(&Header::new(Algorithm::ES256), &claims, &key).unwrap()
 }
 
-/// Gives the cluster the public half of a registered key.
+/// Stores a registered identity's public key in the cluster, so that nodes can verify its client
+/// assertions.
 pub async fn keep_public_key(operator: &Client, identity: &Identity) {
     let request = v1::KeepPublicKeyRequest {
         public_key: identity.public_key().to_vec(),

@@ -1,20 +1,20 @@
-//! Tokens for one request, as agents mint them and services judge them.
+//! Mints and redeems transaction tokens, which are bound to one request.
 
 use chancery_client::{Client, Error, v1};
 use chancery_credential::{CertificateThumbprint, Transaction};
 
 use crate::agent::{AUDIENCE, wanted};
 
-/// What the transfers of the tests are sent to.
+/// The URL of the sample transfer request.
 pub const TARGET: &str = "https://ledger.example/v1/transfers";
 
-/// A request.
+/// The sample request to which test tokens are bound.
 #[must_use]
 pub fn transfer() -> Transaction {
     Transaction::of("POST", TARGET, b"amount=10")
 }
 
-/// The same, as a message of the API.
+/// Converts a transaction to its protobuf message.
 #[must_use]
 pub fn message(transaction: Transaction) -> v1::Transaction {
     v1::Transaction {
@@ -25,7 +25,7 @@ pub fn message(transaction: Transaction) -> v1::Transaction {
     }
 }
 
-/// Mints a token for one request, which lasts as long as one may that counts once.
+/// Mints a transaction token with the maximum lifetime of a single-use token.
 pub async fn token_for(client: &Client, transaction: Transaction) -> String {
     client.mint(wanted_for(transaction)).await.unwrap().token
 }
@@ -40,7 +40,7 @@ pub fn wanted_for(transaction: Transaction) -> v1::MintRequest {
     }
 }
 
-/// What a service asks that got `token` with `transaction` from the holder of a certificate.
+/// The `Redeem` request of a service that received `token` and `transaction` from `presenter`.
 #[must_use]
 pub fn redemption(
     token: &str,
@@ -56,7 +56,7 @@ pub fn redemption(
     }
 }
 
-/// Why a service does not accept a token with the request that it came with; `None` if it does.
+/// Redeems a token. Returns the reason for its rejection, or `None` if it is accepted.
 ///
 /// # Errors
 /// Those of the SDK.

@@ -1,4 +1,4 @@
-//! What nodes know of agents that have worked for weeks, although the cluster is a minute old.
+//! Seeds new nodes with weeks of synthetic agent activity.
 
 use std::{
     fs,
@@ -16,15 +16,15 @@ pub const DAY_S: u64 = 86_400;
 /// Seconds since the Unix epoch.
 ///
 /// # Panics
-/// Before 1970.
+/// If the system clock is set before 1970.
 #[must_use]
 pub fn now() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     now.as_secs()
 }
 
-/// An agent that is known for three weeks, got its last token so many seconds ago, and 40, 100 and 500 tokens in its
-/// busiest five minutes, hour and day.
+/// Three weeks of activity for an agent that last minted `last_ago` seconds ago, with peaks of 40
+/// tokens in five minutes, 100 in an hour and 500 in a day.
 #[must_use]
 pub fn known(agent: &str, last_ago: u64) -> AgentActivity {
     let now = now();
@@ -44,7 +44,8 @@ pub fn known(agent: &str, last_ago: u64) -> AgentActivity {
     }
 }
 
-/// Has a node know them when it starts. What is registered at a later revision than `old` counts as new.
+/// Writes the activity that a node loads at startup. Agents registered after revision `old` count
+/// as new.
 ///
 /// # Panics
 /// When the node has started before.

@@ -35,7 +35,7 @@ impl Platform {
         let (key, jwks) = signing_key();
         let metadata = json!({ "issuer": url, "jwks_uri": format!("{url}/jwks") }).to_string();
         let keys = jwks.clone();
-        // As behind AWS WAF, whose common rule set has `NoUserAgent_HEADER`.
+        // Reject requests without a `User-Agent`, as AWS WAF's `NoUserAgent_HEADER` rule does.
         let keys = async move |headers: HeaderMap| match headers.contains_key(header::USER_AGENT) {
             true => Ok(keys),
             false => Err(StatusCode::FORBIDDEN),

@@ -1,4 +1,4 @@
-//! What released commits left in `tests/released`, and their binaries.
+//! The fixtures of released builds in `tests/released`, and their binaries.
 
 use std::{
     path::{Path, PathBuf},

@@ -1,4 +1,4 @@
-//! A PKCS #11 token in software, by people who know nothing of Chancery: SoftHSM.
+//! A software PKCS #11 token, provided by SoftHSM.
 
 use std::{
     fs,
@@ -65,7 +65,7 @@ impl SoftToken {
         assert!(imported.status.success(), "{imported:?}");
     }
 
-    /// The URI of the token, for whoever may use its keys.
+    /// The token's PKCS #11 URI, with access to its PIN.
     #[must_use]
     pub fn uri(&self, label: &str) -> String {
         format!(
@@ -75,13 +75,13 @@ impl SoftToken {
         )
     }
 
-    /// The same without a PIN.
+    /// The token's PKCS #11 URI without a PIN.
     #[must_use]
     pub fn uri_without_pin(label: &str) -> String {
         format!("pkcs11:token={label}?module-path={}", library().display())
     }
 
-    /// The build, on a machine to which the token is connected.
+    /// Adds the environment with which `build` finds this token.
     #[must_use]
     pub fn connected(&self, build: Build) -> Build {
         build.with("SOFTHSM2_CONF", self.configuration())

@@ -14,7 +14,7 @@ use base64::{
     engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD},
 };
 
-/// How many bytes of a secret are a trace: so many do not occur by chance.
+/// The number of consecutive secret bytes that count as a leak; too many to match by chance.
 const PART: usize = 8;
 
 /// A secret that may only be in its own files.

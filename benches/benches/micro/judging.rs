@@ -1,5 +1,4 @@
-//! Measures how long it takes to judge a token while none, a million and ten million others are
-//! revoked.
+//! Measures token validation with zero, one million and ten million revoked tokens.
 
 use std::hint::black_box;
 
@@ -24,7 +23,7 @@ pub fn bench(criterion: &mut Criterion) {
     }
 }
 
-/// Judges tokens whose signatures were verified before, with a verifier that follows a node.
+/// Validates tokens with cached signatures, using a verifier that follows a node.
 fn judge_known_token(criterion: &mut Criterion) {
     let runtime = Runtime::new().unwrap();
     let (_cluster, mut followed) = runtime.block_on(async {
@@ -37,7 +36,7 @@ fn judge_known_token(criterion: &mut Criterion) {
     });
 }
 
-/// Judges a token for the first time: parses it, verifies its signature and checks its claims.
+/// Validates a token for the first time: parses it, verifies its signature and checks its claims.
 fn judge_new_token(criterion: &mut Criterion, revoked: &Revoked) {
     let claims = claims();
     let token = key().token(&claims).unwrap();
@@ -50,7 +49,7 @@ fn judge_new_token(criterion: &mut Criterion, revoked: &Revoked) {
     });
 }
 
-/// Judges the claims of tokens whose signatures need not be verified.
+/// Validates token claims, without signature verification.
 fn judge_facts(criterion: &mut Criterion, revoked: &Revoked, name: &str) {
     for (ancestors, depth) in [(0, "no ancestors"), (3, "three ancestors")] {
         let mut tokens = revoked.in_force(ancestors);

@@ -69,8 +69,7 @@ fn seeds_from_stdin() -> DrawSeed {
     })
 }
 
-/// Like on a machine where processes may not lock memory. Root always may, unless it drops the
-/// capability.
+/// Simulates a machine that forbids `mlock`. Root must also drop the capability.
 fn forbid_locked_memory() {
     let none = Rlimit {
         current: Some(0),

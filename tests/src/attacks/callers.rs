@@ -1,4 +1,4 @@
-//! Callers who want more than they may.
+//! Attacks by authenticated callers that exceed their permissions.
 
 use chancery_client::{Client, meta, v1};
 
@@ -44,7 +44,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     );
     as_agent(scene, report, &alice).await;
 
-    // A suspension reaches every node, and whoever keeps a connection.
+    // A suspension applies at every node, including on open connections.
     for node in 0..3 {
         let client = scene
             .cluster
@@ -54,7 +54,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     }
 }
 
-/// What only operators may.
+/// Tries operator-only methods as an agent.
 async fn as_agent(scene: &Scene, report: &mut Report, alice: &Client) {
     let meta = || meta("a test").unwrap();
     let mallory = v1::Subject {

@@ -1,5 +1,5 @@
-//! Certificates: names that were not granted, keys of others, a node's stolen CA, and certificates
-//! that want to lead to more.
+//! Attacks on certificates: ungranted names, other agents' keys, a node's stolen CA key, and
+//! privilege escalation with a certificate.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -45,14 +45,14 @@ async fn issue(
         .await
 }
 
-/// What an agent may not have certified.
+/// Sends certificate requests that must be refused.
 async fn requests(scene: &Scene, report: &mut Report, mallory: &Client) {
     let key = KeyPair::generate().unwrap();
     let request = |params: CertificateParams, key: &KeyPair| {
         params.serialize_request(key).unwrap().der().to_vec()
     };
 
-    // What the request asks for besides its key is not read.
+    // The node ignores everything in the CSR except its public key.
     let mut params = CertificateParams::new(vec!["ledger.internal".to_owned()]).unwrap();
     let alice = scene.alice.id.as_str().try_into().unwrap();
     params.subject_alt_names.push(SanType::URI(alice));
@@ -119,11 +119,11 @@ async fn requests(scene: &Scene, report: &mut Report, mallory: &Client) {
     report.refused("a stranger is certified", "UNKNOWN_KEY", &answer);
 }
 
-/// A certificate is for others. To nodes only the registered key counts.
+/// Tries to gain access to nodes by presenting issued and forged certificates.
 async fn as_evidence(scene: &Scene, report: &mut Report, certified: &CertifiedKey) {
     let holder =
         |chain: &str| scene.caller(Identity::from_pem(&certified.key, Some(chain)).unwrap());
-    // A thief of the first node's CA, who signs the claims, too.
+    // An attacker with the first node's CA key also forges the certificate's embedded claims.
     let own = statement_of(certified);
     let key = KeyPair::from_pem(&certified.key).unwrap();
     let thumbprint = KeyThumbprint::of_spki(&key.subject_public_key_info());
@@ -172,7 +172,7 @@ async fn as_evidence(scene: &Scene, report: &mut Report, certified: &CertifiedKe
     );
 }
 
-/// Who may say which CAs certify agents.
+/// Tries to change the trusted issuing CAs without authorization.
 async fn authorities(scene: &Scene, report: &mut Report, mallory: &Client) {
     let operator = scene.cluster.operator();
     let request = v1::AuthoritiesRequest::default();
@@ -204,7 +204,7 @@ async fn authorities(scene: &Scene, report: &mut Report, mallory: &Client) {
     );
 }
 
-/// Our verifier, and certificates that a thief of the first node's CA made.
+/// Presents certificates forged with the first node's CA key to the SDK's verifier.
 async fn verified(scene: &Scene, report: &mut Report, certified: &CertifiedKey) {
     let verifier = Verifier::follow(&scene.cluster.operator(), VerifierConfig::default());
     verifier.ready(Duration::from_secs(30)).await.unwrap();
@@ -319,7 +319,7 @@ fn statement_of(certified: &CertifiedKey) -> CertificateStatement {
         .unwrap()
 }
 
-/// A certificate of a key, with the names and the number of `claims`.
+/// Forges a certificate for `key`, with the names and serial number from `claims`.
 fn forge(
     ca: &Issuer<'_, KeyPair>,
     key: &KeyPair,

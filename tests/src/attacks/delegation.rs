@@ -1,4 +1,4 @@
-//! Agents that want more than they were lent, by a token of another agent.
+//! Attacks on token exchange: agents try to gain more than the subject token delegates.
 
 use chancery_client::{Client, Error, Minted, v1};
 use futures::future::join_all;
@@ -52,7 +52,7 @@ async fn exchange_for(
     client.exchange(token, request).await
 }
 
-/// The token is in the hands of an agent that it was not made for.
+/// An agent tries to exchange a token that was delegated to another agent.
 async fn stolen(
     scene: &Scene,
     report: &mut Report,
@@ -210,7 +210,7 @@ async fn more_than_lent(scene: &Scene, report: &mut Report, (searcher, lent): (&
     );
 }
 
-/// Chains that are longer than somebody said.
+/// Tries to exceed the maximum delegation depth.
 async fn too_far(scene: &Scene, report: &mut Report, planner: &Agent) {
     let cluster = &scene.cluster;
     let mut chain = Vec::new();
@@ -269,7 +269,7 @@ async fn too_far(scene: &Scene, report: &mut Report, planner: &Agent) {
     );
 }
 
-/// What a chain is worth when something in it was revoked or suspended.
+/// Tries to use a delegation chain after one of its links was revoked or suspended.
 async fn ended(
     scene: &Scene,
     report: &mut Report,

@@ -1,4 +1,4 @@
-//! Agents that want more than the conditions of their grants allow.
+//! Attacks in which agents try to bypass the conditions of their grants.
 
 use chancery_client::v1;
 
@@ -60,7 +60,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
         scene.operate(&["agent", "update", "limited", "--grant", &grant]);
         report.refused(what, reason, &client.mint(request).await);
     }
-    // Who asks for no limits gets those of the grant.
+    // A request without restrictions inherits those of the grant.
     let token = client.mint(wanted()).await.unwrap().token;
     let claims: serde_json::Value =
         jsonwebtoken::dangerous::insecure_decode_claims(&token).unwrap();

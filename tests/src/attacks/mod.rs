@@ -1,5 +1,5 @@
-//! What must not succeed: secrets, platforms' tokens, certificates and keys in the wrong hands, on a
-//! cluster of three nodes. `make attacks` prints each, and counts them.
+//! Attacks on a three-node cluster with stolen or forged secrets, identity provider tokens,
+//! certificates and keys. `make attacks` prints each outcome and the totals.
 
 mod callers;
 mod certificates;
@@ -24,12 +24,12 @@ use scene::Scene;
 pub struct Report {
     /// How many attacks were refused.
     pub passed: usize,
-    /// Those that were not refused, or for another reason than theirs.
+    /// The attacks that succeeded, or were refused for an unexpected reason.
     pub failed: Vec<String>,
 }
 
-/// Tries everything. What is allowed is tried beside it, so that a cluster that refuses everybody does
-/// not pass.
+/// Runs all attacks. Legitimate requests run as controls, so that a cluster that refuses everything
+/// does not pass.
 pub async fn run() -> Report {
     let scene = Scene::set().await;
     let mut report = Report::default();
@@ -47,7 +47,7 @@ pub async fn run() -> Report {
 }
 
 impl Report {
-    /// The cluster has to refuse it with this reason.
+    /// Records whether the attack `what` was refused with `reason`.
     fn refused<T: Debug>(&mut self, what: &str, reason: &str, answer: &Result<T, Error>) {
         let given = match answer {
             Err(Error::Refused(refusal)) => Some(&*refusal.reason),

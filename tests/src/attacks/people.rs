@@ -1,4 +1,4 @@
-//! Agents that act for people who did not ask them to.
+//! Attacks in which agents act for people without their authorization.
 
 use chancery_client::v1;
 use serde_json::{Value, json};
@@ -125,7 +125,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     }
 }
 
-/// A person whose name looks like that of somebody else.
+/// Tries impersonation with a person's name that resembles another principal's.
 async fn named_like_others(scene: &Scene, report: &mut Report, company: &Platform, agent: &Agent) {
     let client = scene.patient(agent);
     for (what, subject) in [

@@ -1,4 +1,5 @@
-//! Platforms' tokens that were forged, changed, replayed or made for others.
+//! Attacks with identity provider tokens that are forged, altered, replayed or meant for another
+//! recipient.
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use chancery_client::v1;
@@ -77,7 +78,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     );
 }
 
-/// Tokens that the platform did not sign as they are.
+/// Tries tokens without a valid signature from the identity provider.
 async fn forged(scene: &Scene, report: &mut Report) {
     let token = scene.token_of("forged", "dev", "intern");
     let become_billing = |claims: &mut Value| {

@@ -131,7 +131,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     to_the_cluster(scene, report, &alice, (&key, &token)).await;
 }
 
-/// Somebody sends a request again that was seen on its way.
+/// Replays an intercepted request with its DPoP proof.
 async fn replayed(scene: &Scene, report: &mut Report, token: &str, proof: &str) {
     let service = Service::register(&scene.cluster, "accounts").await;
     let service = service.at(&scene.cluster, &[0, 1, 2]);
@@ -157,7 +157,7 @@ async fn replayed(scene: &Scene, report: &mut Report, token: &str, proof: &str) 
     );
 }
 
-/// Proofs with which somebody wants a token.
+/// Sends invalid DPoP proofs with mint requests.
 async fn to_the_cluster(
     scene: &Scene,
     report: &mut Report,
@@ -173,7 +173,7 @@ async fn to_the_cluster(
     };
     let nonce: v1::NonceResponse = alice.dpop_nonce(v1::NonceRequest {}).await.unwrap();
     let proof = |url: &str, nonce: Option<&str>| key.proof("POST", url, None, nonce);
-    // Every node accepts the nonce of one.
+    // A nonce from one node is valid at every node.
     for node in 0..3 {
         let request = v1::MintRequest {
             dpop_proof: proof(&nonce.url, Some(&nonce.nonce)),
@@ -210,7 +210,7 @@ async fn to_the_cluster(
     ] {
         report.refused(what, reason, &mint(proof).await);
     }
-    // A token that was bound to a key is no more worth to others when they exchange it.
+    // Token exchange must not let others bypass a token's key binding.
     let lent = v1::MintRequest {
         dpop_proof: proof(&nonce.url, Some(&nonce.nonce)),
         ..wanted_for(&scene.mallory.id)

@@ -1,4 +1,4 @@
-//! The cluster that is attacked, and those who may do something there.
+//! The cluster under attack, and its registered principals.
 
 use std::fs;
 
@@ -18,7 +18,7 @@ pub(super) struct Scene {
     pub(super) platform: Platform,
     /// A registered agent, whose key was stolen or who misbehaves.
     pub(super) mallory: Agent,
-    /// Another one.
+    /// A legitimate agent, the victim.
     pub(super) alice: Agent,
 }
 
@@ -37,12 +37,12 @@ impl Scene {
         scene
     }
 
-    /// A process with a new key.
+    /// A client with a new, unregistered key.
     pub(super) fn process(&self) -> Client {
         self.caller(Identity::generate().unwrap())
     }
 
-    /// Whoever has this key. Refusals that may be for a moment are not tried again for long.
+    /// A client with this identity, which retries transient refusals only briefly.
     pub(super) fn caller(&self, identity: Identity) -> Client {
         self.cluster.client(&[0, 1, 2], Some(identity), impatient())
     }
@@ -51,7 +51,7 @@ impl Scene {
         (self.cluster).client(&[0, 1, 2], Some(agent.identity()), patient())
     }
 
-    /// A command of the operator.
+    /// Runs a CLI command as the operator.
     pub(super) fn operate(&self, arguments: &[&str]) {
         let arguments = [arguments, &["--profile", "profile"]].concat();
         succeed(&self.cluster.path(), &arguments);

@@ -1,4 +1,4 @@
-//! Enrolment secrets in the wrong hands, and processes that want to be more than one instance.
+//! Attacks with stolen enrolment secrets, and attempts to enrol one process as several instances.
 
 use chancery_client::{Client, Enrolment, Error, Identity, meta, v1};
 use chancery_credential::SecretHash;
@@ -55,7 +55,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     let answer = scene.process().enrol(&guessed, "").await;
     report.refused("a guessed secret enrols", "ENROLMENT_UNKNOWN", &answer);
 
-    // The file names an agent, for people. The cluster goes by the secret.
+    // The agent name in the file is informational; the secret alone determines the agent.
     let mut renamed = secret(cluster, &worker).await;
     renamed.agent.clone_from(&scene.alice.id);
     let enrolled = scene.process().enrol(&renamed, "").await.unwrap();
@@ -136,7 +136,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     );
 }
 
-/// A thief has the key of a program that lets nobody else use it.
+/// An attacker uses a stolen exclusive key, which is reserved for one run of a program.
 async fn key_of_one_run(scene: &Scene, report: &mut Report, agent: &str) {
     let key = Identity::generate().unwrap();
     let again =
@@ -195,7 +195,7 @@ async fn begin_run(client: &Client, former: u64, number: u64) -> Result<(), Erro
     client.begin_run(&request).await
 }
 
-/// A thief has the directory of a program that keeps its key.
+/// An attacker uses a copy of the directory in which a program stores its key.
 async fn copied_key(scene: &Scene, report: &mut Report, agent: &str) {
     let program = scene.process();
     let enrolled = secret(&scene.cluster, agent).await;

@@ -1,4 +1,4 @@
-//! Tokens of the cluster, changed or in the wrong hands. `forged_tokens.rs` has many more of them.
+//! Attacks with altered or stolen access tokens. `forged_tokens.rs` has more.
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use chancery_client::{Client, v1};

@@ -1,4 +1,4 @@
-//! Tokens for one request, with another one, and twice.
+//! Attacks on transaction tokens: use with a different request, and reuse.
 
 use chancery_client::{Client, v1};
 use chancery_credential::Transaction;
@@ -113,7 +113,7 @@ pub(super) async fn run(scene: &Scene, report: &mut Report) {
     );
 }
 
-/// A token that counts once is used more often.
+/// Tries to redeem a single-use token more than once.
 async fn twice(scene: &Scene, report: &mut Report, alice: &Client, nodes: &[Client]) {
     let alices = scene.alice.identity().certificate_thumbprint();
     let request = |token: &str, transaction| redemption(token, transaction, alices);
@@ -146,7 +146,7 @@ async fn twice(scene: &Scene, report: &mut Report, alice: &Client, nodes: &[Clie
         &|| format!("{accepted} were accepted"),
     );
 
-    // Another service may have seen the random bytes of the first.
+    // A second service may have seen and copied the first service's redemption attempt ID.
     let copied = token_for(alice, transfer().once()).await;
     let attempt = v1::RedeemRequest {
         attempt: vec![9; 16],

@@ -22,7 +22,7 @@ use crate::{
     until::until,
 };
 
-/// The number under which [`Proxies`] know all nodes, and that of any other process.
+/// The IDs by which [`Proxies`] identify the two sides of a link: the nodes and the gateway.
 const NODES: u8 = 1;
 const GATEWAY: u8 = 0;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,7 +9,7 @@ pub(super) fn judge(history: &History, verdict: &mut Verdict) {
     registrations(history, verdict);
 }
 
-/// Each revision is one entry of the log, and each entry one command.
+/// Checks that no two commands were acknowledged with the same revision.
 fn revisions(history: &History, verdict: &mut Verdict) {
     let mut given: BTreeMap<u64, &Operation> = BTreeMap::new();
     for operation in &history.operations {
@@ -87,8 +87,8 @@ fn changes(history: &History) -> BTreeMap<&str, Changes> {
     all
 }
 
-/// A read reports the least revision that its state has: it may already show later changes that had
-/// begun by then.
+/// Checks reads against acknowledged registry changes. A read reports a lower bound of its
+/// revision, so it may also show later changes that had already started.
 fn registrations(history: &History, verdict: &mut Verdict) {
     let changes = changes(history);
     for operation in &history.operations {

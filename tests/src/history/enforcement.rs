@@ -1,4 +1,4 @@
-//! Checks that no token is accepted or minted after an answer said that this is enforced.
+//! Checks that no token is accepted or minted after its revocation was reported as enforced.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,12 +14,13 @@ struct Facts<'a> {
     agent: &'a str,
 }
 
-/// For each subject, when which revision has to be known that revoked its tokens.
+/// For each subject, the revisions that revoked its tokens, and the time from which each must be
+/// observed.
 #[derive(Default)]
 struct Ends(BTreeMap<Subject, Horizon>);
 
 impl Ends {
-    /// From the commands for which `when` returns a moment.
+    /// Collects the revocations whose verb is `relevant` and for which `when` returns a time.
     fn of(
         history: &History,
         relevant: impl Fn(Verb) -> bool,
@@ -131,7 +132,7 @@ fn accepted(
             Ends::of(history, any, later_by(v)),
         ),
     ];
-    // The same structure by revision: its moments are revisions.
+    // The same index of revocations, keyed by revision instead of by time.
     let by_state = by_revision(history);
     for operation in &history.operations {
         let Deed::Accepted { token } = &operation.deed else {
@@ -196,7 +197,8 @@ fn description(
 /// unknown outcome may have taken effect.
 #[derive(Default)]
 struct Resumes {
-    /// (revision, the earliest beginning of this or any later one), by revision.
+    /// Sorted by revision: each resumption's revision, and the earliest start time of it or any
+    /// later resumption.
     known: Vec<(u64, Moment)>,
     perhaps_from: Option<Moment>,
 }

@@ -1,4 +1,4 @@
-//! Checks that a state is as recent as the answer said, and that a session never goes back.
+//! Checks that responses are as fresh as they claim, and that a session's revision never decreases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

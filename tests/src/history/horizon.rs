@@ -1,13 +1,13 @@
-//! From when on which revisions have to be known.
+//! Maps each point in time to the revision that later operations must observe.
 
 use super::Moment;
 
-/// The greatest revision that has to be known from each moment on.
+/// The highest revision that operations must observe, as a step function of their start time.
 #[derive(Debug, Default)]
 pub(super) struct Horizon(Vec<(Moment, u64)>);
 
 impl Horizon {
-    /// From pairs in any order.
+    /// Builds the step function from `(time, revision)` pairs in any order.
     pub(super) fn of(mut known: Vec<(Moment, u64)>) -> Self {
         known.sort_unstable();
         let mut greatest = 0;

@@ -64,7 +64,7 @@ fn nanoseconds(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// What answered an operation.
+/// The node or verifier that handled an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Place {
     /// A node, by its number.
@@ -75,7 +75,7 @@ pub enum Place {
     Cluster,
 }
 
-/// What a command covers, or what covers a token.
+/// The target of a revocation or suspension.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Subject {
     /// One token, by its id.
@@ -157,7 +157,7 @@ pub enum Deed {
     },
     /// Tokens were revoked.
     Ended {
-        /// The subject that they are of.
+        /// The subject whose tokens were revoked.
         subject: Subject,
         /// The command.
         verb: Verb,
@@ -199,7 +199,7 @@ pub enum Deed {
         /// The registration; `None` when there was none.
         found: Option<Registration>,
     },
-    /// Any other operation whose answer names its state.
+    /// Any other operation whose response reports a revision.
     Asked,
 }
 
@@ -221,7 +221,7 @@ pub struct Registration {
     pub suspended: bool,
 }
 
-/// The state that an answer is based on.
+/// The revision and age of the state from which a response was served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
     /// The revision.
@@ -287,7 +287,7 @@ pub struct History {
     pub disturbances: Vec<Moment>,
 }
 
-/// What the cluster promises.
+/// The timing guarantees that a history is checked against.
 #[derive(Debug, Clone, Copy)]
 pub struct Promises {
     /// Freshness (F): how old a node's state may be.
@@ -298,7 +298,8 @@ pub struct Promises {
     pub kappa: f64,
     /// The longest time that a suspension takes, from its request or from the last disturbance.
     pub stop: Duration,
-    /// What measuring may add: delays of the harness, and how rarely it asks for the leader.
+    /// The allowance for measurement error, from harness delays and the interval at which it polls
+    /// for the leader.
     pub slack: Duration,
 }
 
@@ -309,7 +310,8 @@ impl Promises {
         self.f.mul_f64(self.kappa)
     }
 
-    /// The same for every node and every verifier.
+    /// The longest time until a committed revocation is enforced on every node and in every
+    /// verifier.
     #[must_use]
     pub fn w_in_verifiers(&self) -> Duration {
         self.w().max(self.v.mul_f64(self.kappa))

@@ -45,7 +45,7 @@ pub enum Fault {
     LeaderDiskHangs,
     /// Every node's syncs are slow.
     DisksSlow,
-    /// Every node's disk has only the space left that is reserved for stops.
+    /// Every node's disk is full, except for the space reserved for suspensions and revocations.
     DisksFillTogether,
     /// More registrations than the cluster can take.
     Flood,
@@ -79,7 +79,7 @@ pub const FAULTS: [Fault; 22] = [
     Fault::DisksSlow,
 ];
 
-/// Faults that end when their time is over.
+/// The faults that last only for their planned duration.
 const SHORT: [Fault; 10] = [
     Fault::LeaderCutOff,
     Fault::NodeCutOff,
@@ -94,8 +94,8 @@ const SHORT: [Fault; 10] = [
 ];
 
 impl Fault {
-    /// Whether every node runs, but little may get done. Such a fault lasts longer than a stop may
-    /// take.
+    /// Whether the fault degrades nodes without stopping them. Such a fault lasts longer than the
+    /// time limit for a suspension.
     const fn is_unfit(self) -> bool {
         matches!(
             self,
@@ -139,7 +139,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// How long a stop may take.
+/// The time limit for a suspension, which is added to the duration of degrading faults.
 const LONG: Duration = Duration::from_secs(10);
 
 /// A fault, its duration, and the pause after it.
@@ -165,7 +165,7 @@ pub fn plan(round: u64, steps: usize) -> Vec<Step> {
         .into_iter()
         .map(|fault| Step {
             fault,
-            // A pause has to be longer than F.
+            // A pause must outlast the read lease.
             hold: Duration::from_millis(rng.u64(2_500..5_000))
                 + if fault.is_unfit() {
                     LONG

@@ -1,5 +1,4 @@
-//! Real processes under everything that can go wrong on one machine, and a check of everything that
-//! was observed.
+//! Injects faults into real processes under load, and checks the recorded history.
 //!
 //! ```text
 //! plan(seed) ──► Rig (network, processes, disks, clocks)

@@ -159,8 +159,7 @@ impl Session {
         tries.ended_with(answer)
     }
 
-    /// Makes a call like a command that stops something: until it is answered, or the load has
-    /// ended.
+    /// Retries a call as the SDK retries suspensions: until it gets a response or the load ends.
     pub async fn call_until_answered<T, F, Fut>(
         &self,
         recorder: &Recorder,

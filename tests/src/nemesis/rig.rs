@@ -133,7 +133,7 @@ impl Rig {
             Fault::RollingRestart => self.restart_each().await,
             Fault::DiskFull => self.disk_full(any, hold).await,
             Fault::ClockStepped => {
-                // From what the cluster tolerates to far beyond it.
+                // The clock offsets range from tolerable to far beyond the cluster's limit.
                 let off =
                     Duration::from_millis(rng.choice([900, 2_500, 30_000, 7_200_000]).unwrap());
                 self.clocks[any].set(off, rng.bool());

@@ -1,4 +1,4 @@
-//! Faults under which every node runs, but little may get done.
+//! Faults that degrade nodes without stopping them.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use fastrand::Rng;
 use super::rig::{Rig, number};
 use crate::{flood::Flood, network::Network, small_disk::SmallDisk};
 
-/// Less than a node reserves for stops on a small disk.
+/// The free space to leave, in MiB: less than a node reserves for suspensions on a small disk.
 const LEFT_MIB: u64 = 20;
 /// The duration of a sync on a disk that is slow and not broken.
 const SLOW_SYNC: Duration = Duration::from_millis(150);
@@ -41,7 +41,7 @@ impl Rig {
         "all".to_owned()
     }
 
-    /// Commands that stop something still work, and no node ends.
+    /// Fills all disks at once. Suspensions and revocations must still work, and no node may exit.
     pub(super) async fn disks_fill_together(&mut self, hold: Duration) -> String {
         let disks: Vec<&SmallDisk> = self.disks.iter().flatten().collect();
         if disks.is_empty() {

@@ -21,7 +21,7 @@ const SWITCH: u8 = 254;
 /// The largest packet that a narrow link carries, bytes.
 const NARROW_MTU: u32 = 1_300;
 
-/// The kind of the leases on subnets.
+/// The lease namespace for subnet numbers.
 const SUBNET: &str = "namespace subnet";
 /// The beginning of the names of namespaces and links; the subnet follows. A link's name has at
 /// most 15 bytes.

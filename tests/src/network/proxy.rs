@@ -21,7 +21,7 @@ use tokio::{
     time::Instant,
 };
 
-/// The most bytes that are read at once, and how many times as many a link over a distance holds.
+/// The size of one read in bytes, and the number of reads that a delayed link buffers.
 const BUFFER: usize = 16 << 10;
 const FAR: usize = 64;
 
@@ -30,7 +30,7 @@ const FAR: usize = 64;
 struct Links {
     cuts: watch::Sender<BTreeSet<(u8, u8)>>,
     processes: Mutex<BTreeMap<u8, u32>>,
-    /// From one node to another, each way.
+    /// The one-way latency of each link, by source and destination node.
     delays: Mutex<BTreeMap<(u8, u8), Duration>>,
 }
 
@@ -67,7 +67,7 @@ impl Proxies {
                     let finds = links.clone();
                     let dialler = spawn_blocking(move || finds.node_of(from, front)).await;
                     let dialler = dialler.unwrap();
-                    // Like a SYN that is lost and sent again.
+                    // Wait while the link is cut, as if the SYN were lost and retransmitted.
                     links.open(dialler, node).await;
                     if let Ok(answered) = TcpStream::connect(behind).await {
                         relay(dialled, answered, dialler, node, &links).await;
@@ -95,7 +95,8 @@ impl Proxies {
         self.links.cuts.send_modify(BTreeSet::clear);
     }
 
-    /// Puts two nodes so far from each other, one way. Connections that are open stay as short as they are.
+    /// Sets the one-way latency between two nodes. Connections that are already open are not
+    /// affected.
     pub fn separate(&self, one: u8, other: u8, by: Duration) {
         let mut delays = self.links.delays.lock().unwrap();
         delays.extend([((one, other), by), ((other, one), by)]);

@@ -128,7 +128,7 @@ pub struct Disk {
 /// What a power loss destroyed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lost {
-    /// Changes of names.
+    /// The number of lost directory entry changes.
     pub names: usize,
     /// Files that lost a write.
     pub files: usize,
@@ -231,7 +231,7 @@ impl Disk {
 
     fn change(&mut self, ino: u64, change: Change) {
         let id = self.by_inode.get(&ino);
-        // A file that is not followed: the process's log, or what it wrote through stdio.
+        // Ignore untracked files: the process's log, and anything written through stdio.
         if let Some(Node::File(file)) = id.map(|id| &mut self.nodes[*id]) {
             file.pending.push(change);
         }

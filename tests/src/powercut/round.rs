@@ -42,7 +42,7 @@ const PACE: Pace = Pace {
     register: Duration::from_millis(12),
     revoke: Duration::from_millis(60),
 };
-/// The numbers of sessions that each round has for itself.
+/// The size of the range of session numbers reserved for each round.
 const SESSIONS: u32 = 1_000;
 
 /// The counts of one round or of many.
@@ -54,7 +54,7 @@ pub struct Counts {
     pub failed: u64,
     /// Disks that lost power.
     pub disks: u64,
-    /// Changes of names that the disks lost.
+    /// Directory entry changes that the disks lost.
     pub names: u64,
     /// Files that lost writes.
     pub files: u64,
@@ -68,7 +68,7 @@ pub struct Counts {
     pub read: u64,
     /// Tokens minted by nodes that lost power, in all rounds so far.
     pub minted: u64,
-    /// Those of them whose records are in a gap.
+    /// Minted tokens whose issuance records fall in a reported gap.
     pub in_gaps: u64,
     /// Broken rules.
     pub violations: u64,

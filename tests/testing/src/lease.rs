@@ -1,4 +1,4 @@
-//! Exclusive use of what all tests on a machine share, such as addresses and ports.
+//! Machine-wide locks on resources that tests share, such as addresses and ports.
 
 use std::{
     hash::{BuildHasher, RandomState},

@@ -31,8 +31,8 @@ use v1::revocation_service_client::RevocationServiceClient;
 const IDLE: usize = 1_500;
 /// The number of addresses from which they connect.
 const ADDRESSES: usize = 10;
-/// The most memory that all of them may cost the node, KiB: a tenth of what it would be without
-/// limits.
+/// The limit on the node's memory growth from all abusive clients, in KiB: a tenth of their
+/// unbounded cost.
 const MEMORY_KIB: u64 = 128 * 1024;
 
 /// Raises the limit of open files for this process, which holds the other ends of the connections.
@@ -132,7 +132,8 @@ async fn idle_clients_and_slow_subscribers_cost_little_and_do_not_block_others()
 /// The node's limit of open files.
 const FILES: usize = 700;
 
-/// The node's databases come first, and unknown clients get only a part of the remaining files.
+/// The node reserves file descriptors for its databases, and unauthenticated clients get only a
+/// share of the rest.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_few_open_files_keeps_serving_registered_clients() {
     raise_open_files();
@@ -189,11 +190,11 @@ async fn connect_unknown(
     connections
 }
 
-/// The most memory that a client may cost which never finishes its form, KiB.
+/// The limit on node memory per client that never finishes its POST body, in KiB.
 const EACH_KIB: u64 = 64;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_unfinished_forms_cost_a_bounded_part_and_keep_nobody_else_waiting() {
+async fn ten_thousand_unfinished_posts_use_bounded_memory_and_block_no_other_client() {
     const CLIENTS: usize = 10_000;
     raise_open_files();
     let cluster = Cluster::of(1).await;
@@ -208,10 +209,10 @@ async fn ten_thousand_unfinished_forms_cost_a_bounded_part_and_keep_nobody_else_
     let mut slow: Vec<TlsStream<TcpStream>> = connected.into_iter().flatten().collect();
     assert!(slow.len() > CLIENTS / 2, "{} of them came in", slow.len());
     for client in &mut slow {
-        // The node may have closed it meanwhile.
+        // The node may already have closed the connection.
         let _ = client.write_all(begin.as_bytes()).await;
     }
-    // Both a new connection and a new registration, as on any other day.
+    // New connections and new registrations must still work.
     let newcomer = Agent::register(&cluster, "newcomer").await;
     for agent in [&agent, &newcomer] {
         mint(&agent.at(&cluster, &[0])).await.unwrap();

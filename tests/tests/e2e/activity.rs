@@ -1,4 +1,4 @@
-//! What agents did, as every node knows it a few seconds later.
+//! Agent activity reaches every node within seconds, and anomaly detection reports on it.
 
 use std::{
     fs::{self, Permissions},
@@ -36,9 +36,9 @@ fn activity(cluster: &Cluster, position: usize, arguments: &[&str]) -> Value {
     )
 }
 
-/// One agent mints at two of three nodes, which then all know it, also the one that starts anew.
+/// An agent mints at two of three nodes. All three report its activity, even after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_node_knows_what_an_agent_did_at_all_of_them() {
+async fn every_node_reports_an_agents_cluster_wide_activity() {
     let mut cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
     Agent::register(&cluster, "idle").await;
@@ -62,7 +62,7 @@ async fn each_node_knows_what_an_agent_did_at_all_of_them() {
     assert_eq!(used("key")["held"], true, "{known}");
     assert_eq!(used("network")["name"], "127.0.0.0/24");
 
-    // Nothing is known of an hour ago.
+    // The cluster is less than an hour old, so no agent can be reported as unused for that long.
     let unused = activity(&cluster, 1, &["--unused", "1h"]);
     assert_eq!(unused, serde_json::json!([]));
     until("the idle agent was unused for long enough", || async {
@@ -73,7 +73,7 @@ async fn each_node_knows_what_an_agent_did_at_all_of_them() {
     })
     .await;
 
-    // Killed, so that it has no file of it either.
+    // SIGKILL keeps the node from saving its activity, so it must fetch it from its peers.
     cluster.nodes[2].kill();
     cluster.start(2);
     cluster.serving(2).await;
@@ -94,7 +94,7 @@ async fn token_from(cluster: &Cluster, from: &str, position: usize, key: &Identi
     answer.status
 }
 
-/// What the finding of a signal says, if there is one.
+/// The description of the anomaly finding for `signal`, if there is one.
 fn finding(cluster: &Cluster, signal: &str) -> Option<String> {
     let findings = json(&cluster.path(), &["findings", "--profile", "profile"]);
     let mut findings = findings.as_array().unwrap().iter();
@@ -102,9 +102,9 @@ fn finding(cluster: &Cluster, signal: &str) -> Option<String> {
     Some(found["what"].as_str().unwrap().to_owned())
 }
 
-/// A thief who only mints with a copied key, at another node than the program does.
+/// An attacker mints with a copied key, at a different node than the legitimate program.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_holder_of_an_instance_s_key_is_found() {
+async fn use_of_an_instance_key_by_a_second_client_raises_a_finding() {
     let cluster = Cluster::of(3).await;
     let agent = keyless_agent(&cluster, "billing").await;
     let pod = Agent::unregistered("pod", OWNER);
@@ -112,7 +112,7 @@ async fn a_second_holder_of_an_instance_s_key_is_found() {
     let program = pod.at(&cluster, &[0]);
     let enrolment = secret(&cluster, &agent).await;
     program.enrol(&enrolment, "a pod").await.unwrap();
-    // The program moves once, and stays there.
+    // The legitimate program changes its source address once.
     assert_eq!(token_from(&cluster, "127.0.0.7", 0, &key).await, 200);
     let what = until("the second holder was found", || async {
         assert_eq!(token_from(&cluster, "127.0.0.8", 0, &key).await, 200);
@@ -127,7 +127,7 @@ async fn a_second_holder_of_an_instance_s_key_is_found() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_uses_a_key_that_an_agent_no_longer_has_is_found() {
+async fn use_of_a_removed_agent_key_raises_a_finding() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
     mint(&agent.at(&cluster, &[0])).await.unwrap();
@@ -159,10 +159,10 @@ async fn whoever_uses_a_key_that_an_agent_no_longer_has_is_found() {
     assert!(what.contains("from 127.0.0.0/24"), "{what}");
 }
 
-/// What a receiver got, and the headers with it.
+/// Passes each webhook delivery's headers and body to the test.
 type Got = UnboundedSender<(HeaderMap, String)>;
 
-/// A receiver that is away when the first finding comes.
+/// A webhook receiver that fails the first delivery.
 async fn receive(
     State((got, taken)): State<(Got, Arc<AtomicBool>)>,
     headers: HeaderMap,
@@ -176,7 +176,7 @@ async fn receive(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_receiver_gets_each_finding_signed_and_sooner_or_later() {
+async fn findings_reach_the_webhook_signed_and_are_retried_after_a_failure() {
     const KEY: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
     let cluster = Cluster::of(1).await;
     Agent::register(&cluster, "billing").await;

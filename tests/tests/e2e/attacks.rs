@@ -1,7 +1,7 @@
 //! Everything that `make attacks` tries is refused.
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_that_must_not_succeed_does() {
+async fn every_attack_is_refused() {
     let report = chancery_tests::attacks::run().await;
     assert_eq!(report.failed, Vec::<String>::new());
     assert!(report.passed >= 150, "{} were tried", report.passed);

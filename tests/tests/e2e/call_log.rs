@@ -1,4 +1,4 @@
-//! The call log: every reported call is listed once, losses appear as gaps, and mints do not suffer.
+//! The call log lists every reported call once, shows losses as gaps, and does not disrupt minting.
 
 use std::{
     fs::{self, File},
@@ -126,7 +126,7 @@ async fn reports_are_checked_searched_followed_and_archived() {
         (answer.copies, answer.refused_audiences),
         (1, vec![other.to_owned()])
     );
-    // Its process and sequence are the service's too.
+    // This batch from another reporter reuses the service's process ID and sequence number.
     report(&cluster.operator(), &batch(1, vec![foreign]))
         .await
         .unwrap();
@@ -228,7 +228,7 @@ async fn reports_are_checked_searched_followed_and_archived() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_of_reports_becomes_gaps_and_costs_no_mint() {
+async fn a_flood_of_call_reports_is_recorded_as_gaps_and_fails_no_mint() {
     const CONFIGURATION: &str =
         "[calls]\nkeep_bytes = 1048576\nreporter_bytes_per_second = 262144\n";
     let mut disk = None;
@@ -300,11 +300,11 @@ async fn a_flood_of_reports_becomes_gaps_and_costs_no_mint() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_policy_follows_changes_has_its_own_quota_and_ends_at_shutdown() {
+async fn the_call_policy_stream_sends_changes_has_its_own_quota_and_ends_at_shutdown() {
     let mut cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;
-    // As many as a principal may have of other streams.
+    // Open as many policy streams as a principal's quota for other streams allows.
     let mut streams = Vec::new();
     for _ in 0..8 {
         let mut client = CallServiceClient::new(service.at(&cluster, &[0]).channel().unwrap());

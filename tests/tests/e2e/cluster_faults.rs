@@ -97,14 +97,14 @@ async fn an_isolated_node_refuses_requests_until_it_is_connected_again() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "patient").await;
     let isolated = cluster.client(&[2], Some(agent.identity()), impatient());
-    // Another node answered the registration; this one has it within F.
+    // Another node handled the registration; this one applies it within the read lease `F`.
     let token = until("the node knew the agent", || async {
         mint(&isolated).await.ok()
     })
     .await;
 
-    // Paused processes close no connection. The node notices only that it can no longer prove that
-    // its state is fresh.
+    // Paused processes close no connection. The node notices only that it cannot renew its read
+    // lease.
     for position in [0, 1] {
         cluster.nodes[position].signal(Signal::STOP);
         until("the process stood still", || async {
@@ -112,8 +112,8 @@ async fn an_isolated_node_refuses_requests_until_it_is_connected_again() {
         })
         .await;
     }
-    // From here on no proof can begin, so every request that begins later than F from now is
-    // refused, however slow this machine is.
+    // The read lease can no longer be renewed, so every request that starts more than `F` from now
+    // is refused, however slow this machine is.
     let isolated_since = Instant::now();
     let refusal = until("the isolated node refused to mint", || async {
         let isolated_for = isolated_since.elapsed();
@@ -198,7 +198,7 @@ fn assert_refuses_to_start(cluster: &Cluster, position: usize, data: &std::path:
     }
 }
 
-/// The node is replaced as that refusal advises.
+/// Follows the replacement procedure that the empty-disk error recommends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_lost_its_disk_comes_back_under_a_new_number() {
     let mut cluster = Cluster::of(3).await;

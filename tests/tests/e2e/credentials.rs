@@ -84,7 +84,7 @@ async fn tokens_verify_everywhere_before_during_and_after_a_rotation_and_a_resta
         Some(rotated.epoch - 1),
         "nothing is signed before the lead"
     );
-    // After the lead, each node signs with its issuer of the new epoch.
+    // After the rotation lead time, each node signs with its key of the new epoch.
     let after = mint_in_epoch(&cluster, &agent, 0, rotated.epoch).await;
     mint_in_epoch(&cluster, &agent, 1, rotated.epoch).await;
     mint_in_epoch(&cluster, &agent, 2, rotated.epoch).await;
@@ -124,9 +124,9 @@ async fn tokens_verify_everywhere_before_during_and_after_a_rotation_and_a_resta
     }
 }
 
-/// Load balancers and Kubernetes send nobody to a node that is not ready.
+/// Readiness matters because load balancers and Kubernetes route no traffic to an unready node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_issuer_keeps_a_node_from_being_ready_only_while_others_have_older_ones() {
+async fn a_new_signing_key_delays_readiness_only_while_peers_have_older_keys() {
     let mut cluster = Cluster::found(&["--jwks-max-age", "8s"]).await;
     for _ in 1..3 {
         let joined = cluster.join().await;

@@ -1,5 +1,5 @@
-//! A person asks an agent for something, which asks another, which uses a tool. Whoever is stopped in the
-//! chain ends all that came from it.
+//! A delegation chain from a person through three agents. Suspending any member revokes all tokens
+//! derived from that member's token.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -23,7 +23,7 @@ const AGENTS: [&str; 3] = ["orchestrator", "researcher", "tool"];
 
 struct Story {
     cluster: Cluster,
-    /// Where people sign in.
+    /// The identity provider at which people sign in.
     company: Platform,
     verifier: Verifier,
 }
@@ -65,7 +65,7 @@ impl Story {
         }
     }
 
-    /// Somebody signs in, and each agent gets a token by that of the one before.
+    /// Signs a person in; each agent then exchanges the previous member's token for its own.
     fn delegate(&self, name: &str) -> Chain {
         let home = self.cluster.path();
         fs::write(home.join("from-person"), signed_in(&self.company, "ann")).unwrap();
@@ -99,7 +99,7 @@ impl Story {
         self.verifier.verify(token, &expected, &proof).await
     }
 
-    /// Everybody refuses what came from `stopped`, which was just suspended.
+    /// Asserts that the chain's tokens are refused everywhere, with `reason`.
     async fn all_refuse(&self, Chain(tokens): &Chain, reason: &str) {
         for (agent, token) in AGENTS.iter().zip(tokens) {
             let caller = identity(&self.cluster.path(), agent);
@@ -128,7 +128,7 @@ fn identity(home: &Path, agent: &str) -> Identity {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_is_suspended_in_a_chain_ends_all_that_came_from_it() {
+async fn suspending_a_member_of_a_delegation_chain_revokes_all_derived_tokens() {
     let story = Story::begin().await;
     let chain = story.delegate("first");
     let accepted = story.verify(&chain.0[2]).await.unwrap();
@@ -190,7 +190,7 @@ async fn whoever_is_suspended_in_a_chain_ends_all_that_came_from_it() {
     story.all_refuse(&chain, "AGENT_REVOKED").await;
 }
 
-/// `chancery token tree` puts together what the nodes recorded.
+/// Checks that `chancery token tree` reconstructs the chain from the issuance logs.
 async fn shows_the_chain(story: &Story, first: &str) {
     let nodes: Vec<_> = (story.cluster.nodes.iter())
         .map(|node| node.directory().display().to_string())

@@ -90,7 +90,7 @@ fn some(bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn old_files_and_files_that_were_synced_with_their_names_survive() {
+fn existing_files_and_fully_synced_new_files_survive_a_power_loss() {
     let mut rig = Rig::new();
     rig.create(1_000_001, "new");
     rig.write(1_000_001, 0, b"kept");
@@ -101,7 +101,7 @@ fn old_files_and_files_that_were_synced_with_their_names_survive() {
 }
 
 #[test]
-fn a_file_whose_name_was_not_synced_may_be_missing() {
+fn a_file_may_vanish_if_its_directory_was_not_synced() {
     let mut rig = Rig::new();
     rig.create(1_000_001, "new");
     rig.write(1_000_001, 0, b"kept");
@@ -207,7 +207,7 @@ fn an_unsynced_file_may_be_empty_after_its_rename() {
 }
 
 #[test]
-fn two_names_of_a_file_have_the_same_content() {
+fn hard_links_have_the_same_content_after_a_power_loss() {
     let mut rig = Rig::new();
     rig.create(1_000_001, "one");
     let (from, to) = (rig.path("one"), rig.path("two"));

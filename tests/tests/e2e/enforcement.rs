@@ -164,7 +164,7 @@ async fn a_node_that_was_paused_during_a_suspension_refuses_afterwards() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn enforcement_waits_for_the_proofs_of_a_killed_node_but_not_of_a_drained_one() {
+async fn enforcement_waits_out_the_read_lease_of_a_killed_node_but_not_of_a_drained_one() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader(&[0, 1, 2]).await;
     let stopped = (leader + 1) % 3;
@@ -201,7 +201,7 @@ async fn a_draining_leader_transfers_leadership_and_delays_no_enforcement() {
     assert!(enforcement.waited_out.is_empty(), "{enforcement:?}");
 }
 
-/// A caller that sees no node in the list would take the change for one that nobody has to wait for.
+/// An empty list of pending nodes would wrongly suggest that the change is already enforced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn while_no_leader_answers_enforcement_waits_for_every_node() {
     let cluster = Cluster::of(3).await;
@@ -230,7 +230,7 @@ async fn while_no_leader_answers_enforcement_waits_for_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_waits_for_less_gets_the_current_state() {
+async fn a_shorter_wait_returns_the_enforcement_stage_reached_so_far() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "hasty").await;
     let leader = cluster.leader(&[0, 1, 2]).await;

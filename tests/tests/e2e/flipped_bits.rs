@@ -33,7 +33,7 @@ const CONFIGURATION: &str = "snapshot_every = 200\n\n[records]\nsegment_bytes = 
 enum Reaction {
     /// It ended, with this exit code and this last line of its log.
     Refused(i32, String),
-    /// It serves its former state.
+    /// It serves the same state as before the bit flip.
     Unharmed,
     /// It runs, but does not serve.
     Silent,
@@ -261,8 +261,8 @@ async fn a_node_never_serves_data_with_a_flipped_bit() {
     assert!(silent.is_empty(), "neither refused nor served: {silent:?}");
 }
 
-/// RocksDB takes a record with a flipped length for one that a crash has torn, and drops it with
-/// all that follow. One with a flipped type it reads for ever.
+/// RocksDB mistakes a record with a corrupt length for a torn write, and drops it and all later
+/// records. A corrupt type makes it loop forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flipped_header_in_a_manifest_is_refused_or_changes_no_answer() {
     let mut rig = Rig::set_up().await;

@@ -1,4 +1,4 @@
-//! Many processes of one agent, on real nodes: how they enrol together, and what one word stops.
+//! Enrolling and suspending many instances of one agent, on real nodes.
 
 use std::{
     sync::{
@@ -18,7 +18,7 @@ use chancery_tests::{
 use futures::future::join_all;
 use v1::{check_request::Credential, subject::Subject};
 
-/// The pods of a deployment.
+/// The number of instances that enrol at once, like the pods of a Kubernetes deployment.
 const PODS: usize = 350;
 
 async fn secrets(cluster: &Cluster, agent: &str, count: usize) -> Vec<Enrolment> {
@@ -54,7 +54,7 @@ async fn is_in_force(cluster: &Cluster, position: usize, token: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deployment_starts_together_and_one_word_stops_it_in_the_middle() {
+async fn one_suspension_stops_all_instances_during_a_mass_enrolment() {
     let cluster = Cluster::of(3).await;
     let agent = keyless_agent(&cluster, "deployment").await;
     let neighbour = Agent::register(&cluster, "neighbour").await;
@@ -109,7 +109,7 @@ async fn a_deployment_starts_together_and_one_word_stops_it_in_the_middle() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_secret_that_three_nodes_get_at_once_enrols_one_process() {
+async fn a_secret_sent_to_three_nodes_at_once_enrols_only_one_instance() {
     let cluster = Cluster::of(3).await;
     let agent = keyless_agent(&cluster, "raced").await;
     for round in 0..20 {
@@ -125,7 +125,7 @@ async fn a_secret_that_three_nodes_get_at_once_enrols_one_process() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_process_is_stopped_and_ends_without_the_others() {
+async fn suspending_or_ending_one_instance_does_not_affect_the_others() {
     let cluster = Cluster::of(3).await;
     let agent = keyless_agent(&cluster, "pair").await;
     let [bad, good] = [process(&cluster, 0), process(&cluster, 1)];
@@ -134,7 +134,7 @@ async fn one_process_is_stopped_and_ends_without_the_others() {
         .unwrap();
     let enrolment = secret(&cluster, &agent).await;
     let (other, kept, _) = begin(good.clone(), enrolment.clone()).await.unwrap();
-    // The answer was lost: the same key is the same instance.
+    // Retrying with the same key, as after a lost response, returns the same instance.
     assert_eq!(
         good.enrol(&enrolment, "").await.unwrap().number,
         other.number

@@ -177,7 +177,7 @@ async fn without_a_crash_every_token_has_exactly_one_record() {
 
 /// The node is killed under load, twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_kill_a_gap_covers_the_missing_records_and_names_their_issuer() {
+async fn after_a_kill_a_gap_covers_the_missing_records_and_names_their_signing_key() {
     let mut cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "killed").await;
     let mut minted_ids: Vec<(u64, String)> = Vec::new();
@@ -357,7 +357,7 @@ fn assert_reports_records_behind(node: &Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_refuses_mints_until_there_is_room() {
+async fn a_full_disk_refuses_mints_until_space_is_freed() {
     let Some((mut cluster, disk, client)) = on_a_small_disk("refuse").await else {
         return;
     };
@@ -387,7 +387,7 @@ async fn a_full_disk_refuses_mints_until_there_is_room() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_drops_records_and_counts_them_where_that_is_the_setting() {
+async fn a_full_disk_drops_and_counts_issuance_records_if_so_configured() {
     let Some((mut cluster, disk, client)) = on_a_small_disk("drop").await else {
         return;
     };

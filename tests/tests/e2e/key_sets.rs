@@ -27,7 +27,7 @@ use chancery_tests::{
 };
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, jwk::JwkSet};
 
-/// The keys, as they were read once.
+/// A JWKS that was fetched once and is never refreshed.
 struct ReadOnce(JwkSet);
 
 impl ReadOnce {
@@ -51,7 +51,7 @@ impl ReadOnce {
     }
 }
 
-/// Has the tokens for the tests' audience signed by ES256, and returns an agent that may have them.
+/// Configures ES256 for the test audience, and registers an agent that may mint for it.
 async fn es256(cluster: &Cluster) -> Agent {
     let put = ["audience", "put", AUDIENCE, "--algorithm", "ES256"];
     let profile = ["--profile", "profile"];
@@ -59,7 +59,8 @@ async fn es256(cluster: &Cluster) -> Agent {
     Agent::register(cluster, "foreign").await
 }
 
-/// Waits until each node has a lasting issuer, and `keepers` others keep what opens it.
+/// Waits until each node has a persistent signing key whose key-encryption key is held by `keepers`
+/// peers.
 async fn kept(cluster: &Cluster, keepers: usize) {
     for node in &cluster.nodes {
         let line = format!("\nchancery_sealing_key_keepers {keepers}\n");
@@ -120,7 +121,7 @@ async fn mint_on(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_read_the_keys_once_accepts_every_token_through_a_rolling_restart_and_a_crash() {
+async fn a_cached_jwks_verifies_every_token_through_a_rolling_restart_and_a_crash() {
     let mut cluster = Cluster::of(3).await;
     let agent = es256(&cluster).await;
     kept(&cluster, 2).await;
@@ -165,7 +166,7 @@ async fn who_read_the_keys_once_accepts_every_token_through_a_rolling_restart_an
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_away_in_an_emergency_does_not_go_on_with_its_key() {
+async fn a_node_that_missed_an_emergency_rotation_discards_its_signing_key() {
     let mut cluster = Cluster::of(3).await;
     let agent = es256(&cluster).await;
     kept(&cluster, 2).await;
@@ -186,7 +187,7 @@ async fn a_node_that_was_away_in_an_emergency_does_not_go_on_with_its_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_secret_that_is_elsewhere_can_be_introduced_and_changed() {
+async fn an_external_sealing_key_can_be_added_and_changed_without_losing_the_signing_key() {
     let elsewhere = tempfile::tempdir().unwrap();
     let secret = elsewhere.path().join("sealing-key");
     let mut cluster = Cluster::of(2).await;
@@ -210,9 +211,9 @@ async fn a_secret_that_is_elsewhere_can_be_introduced_and_changed() {
     }
 }
 
-/// A node that is alone has nobody to keep its sealing key.
+/// A single node has no peer to hold its key-encryption key.
 #[tokio::test]
-async fn a_single_node_signs_on_after_a_power_cut_with_a_secret_that_is_elsewhere() {
+async fn an_external_sealing_key_preserves_a_single_nodes_signing_key_across_a_crash() {
     let elsewhere = tempfile::tempdir().unwrap();
     let secret = elsewhere.path().join("sealing-key");
     write_private(&secret, "0123456789abcdef0123456789abcdef\n");
@@ -227,7 +228,7 @@ async fn a_single_node_signs_on_after_a_power_cut_with_a_secret_that_is_elsewher
     let token = mint(&agent.at(&cluster, &[0])).await.unwrap().token;
     assert_eq!(keys.refuses(&token), None);
 
-    // The disk alone opens nothing.
+    // Without the right sealing key, the stored signing key cannot be decrypted.
     cluster.nodes[0].kill();
     write_private(&secret, "another secret of thirty-two bytes and more");
     cluster.nodes[0].start();

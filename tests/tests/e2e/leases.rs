@@ -19,7 +19,7 @@ fn a_number_has_one_holder_until_its_lease_is_dropped() {
 }
 
 #[test]
-fn more_clusters_than_a_byte_counts_have_different_addresses() {
+fn more_than_256_clusters_get_distinct_addresses() {
     let subnets: Vec<Subnet> = (0..300).map(|_| Subnet::lease()).collect();
     let addresses: BTreeSet<_> = subnets.iter().map(|subnet| subnet.address(1)).collect();
     assert_eq!(addresses.len(), subnets.len());

@@ -109,7 +109,7 @@ async fn each_node_applies_an_agents_rate_and_refusals_end_no_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_sdk_waits_as_requested_and_loses_no_mint() {
+async fn the_sdk_honours_retry_delays_and_loses_no_mint() {
     let cluster = Cluster::of(1).await;
     let agent = limited(&cluster, 10).await;
     let client = agent.at(&cluster, &[0]);
@@ -180,7 +180,7 @@ async fn a_caller_with_too_many_rejected_commands_is_refused_and_others_are_not(
     assert_eq!(after.state_digest, before.state_digest);
 }
 
-/// Whoever enrols at an address with too many rejections is refused for them.
+/// Whether an enrolment is throttled because of other clients' rejections from the same address.
 async fn is_refused_for_others(stranger: &Channel) -> bool {
     let enrol = Method {
         path: "/chancery.v1.InstanceService/EnrolByPlatform".to_owned(),
@@ -191,9 +191,10 @@ async fn is_refused_for_others(stranger: &Channel) -> bool {
     reason(&refused) == "TOO_MANY_REJECTIONS"
 }
 
-/// One has a certificate, and the other signs its requests, from the address of many strangers.
+/// Covers an mTLS client and a `private_key_jwt` client, which share their address with
+/// unauthenticated callers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_oauth_client_that_is_refused_too_often_harms_only_itself() {
+async fn throttling_an_often_refused_oauth_client_does_not_affect_others() {
     const FLOOD: usize = 1_500;
     let cluster = Cluster::of(1).await;
     let (api, root) = (cluster.nodes[0].api(), cluster.root());
@@ -207,7 +208,7 @@ async fn an_oauth_client_that_is_refused_too_often_harms_only_itself() {
     let agent = Agent::register(&cluster, "signing").await;
     let key = agent.identity();
     keep_public_key(&cluster.operator(), &key).await;
-    // The grant binds tokens to a key, and these have none.
+    // These requests are refused: the grant requires key-bound tokens, and they present no key.
     let signed = |_| {
         format!(
             "{WANTED}{BY_ASSERTION}{}",
@@ -224,7 +225,7 @@ async fn an_oauth_client_that_is_refused_too_often_harms_only_itself() {
     let stranger = stranger.channel().unwrap();
     assert!(!is_refused_for_others(&stranger).await);
     let mut flood = Box::pin(https::post_all(&api, &root, None, "/oauth/token", &signed));
-    // The stranger's own requests are refused, too, and must not be too many.
+    // The probe's requests are rejected too, so send them slowly enough to stay below the limit.
     let mut seldom = tokio::time::interval(Duration::from_millis(50));
     let refused = loop {
         tokio::select! {
@@ -236,8 +237,8 @@ async fn an_oauth_client_that_is_refused_too_often_harms_only_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_who_never_finish_a_form_keep_others_waiting_for_seconds_at_most() {
-    /// As many as one address may have.
+async fn unfinished_anonymous_posts_delay_other_clients_by_seconds_at_most() {
+    /// The limit on concurrent requests from one address.
     const SLOW: usize = 128;
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "signing").await;
@@ -271,7 +272,7 @@ async fn strangers_who_never_finish_a_form_keep_others_waiting_for_seconds_at_mo
     })
     .await;
     was_full.store(true, Ordering::SeqCst);
-    // Other requests have places of their own, and so have clients with a registered key.
+    // Other kinds of request, and clients with a registered key, have separate concurrency limits.
     let keys = https::get(&api, &root, None, "/.well-known/jwks.json").await;
     assert_eq!(keys.status, 200, "{}", keys.body);
     assert_eq!(token(&cluster, Some(&key), WANTED).await.0, 200);

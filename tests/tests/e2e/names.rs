@@ -29,7 +29,7 @@ impl Unresponsive {
         socket.bind(address).ok()?;
         let listener = socket.listen(1).unwrap();
         let mut queue = Vec::new();
-        // Once the queue is full, further connections get no answer (listen(2)).
+        // Once the accept backlog is full, further connections get no response (listen(2)).
         let patience = Duration::from_millis(500);
         while let Ok(connected) = tokio::time::timeout(patience, TcpStream::connect(address)).await
         {
@@ -42,8 +42,8 @@ impl Unresponsive {
     }
 }
 
-/// The words before a command that make it resolve names with the file `hosts`; `None` if this
-/// process must not mount.
+/// A command prefix that resolves names with the file `hosts`, or `None` without permission to
+/// mount.
 fn resolving_by(hosts: &Path) -> Option<Vec<String>> {
     let hosts = hosts.to_str().unwrap();
     let script = format!("mount --bind {hosts} /etc/hosts && exec \"$@\"");
@@ -58,7 +58,7 @@ fn resolving_by(hosts: &Path) -> Option<Vec<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unresponsive_address_does_not_block_the_others_of_a_name() {
+async fn connecting_by_dns_name_succeeds_when_one_address_is_unresponsive() {
     let files = tempfile::tempdir().unwrap();
     let path = files.path().join("hosts");
     let mut hosts = File::create(&path).unwrap();

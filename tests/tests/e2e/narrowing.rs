@@ -20,7 +20,7 @@ use crate::workload_agent::WorkloadAgent;
 
 const GRANT_TYPE: &str = "grant_type=urn:ietf:params:oauth:grant-type";
 const FORM: &str = "content-type: application/x-www-form-urlencoded\r\n";
-/// `[{"type":"tool_call","tool":"pay"}]`
+/// The URL-encoded form of `[{"type":"tool_call","tool":"pay"}]`.
 const DETAILS: &str =
     "authorization_details=%5B%7B%22type%22:%22tool_call%22,%22tool%22:%22pay%22%7D%5D";
 
@@ -177,7 +177,7 @@ fn claims(answer: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_interface_honours_or_refuses_every_limit() {
+async fn every_interface_honours_or_refuses_each_token_restriction() {
     let scene = Scene::start().await;
     oauth_parameters(&scene).await;
     requirements(&scene).await;

@@ -31,7 +31,7 @@ async fn round(round: u64, network: Network) -> Outcomes {
 
 /// The rounds follow one another, because two cores are too slow for two clusters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_under_faults_breaks_no_law() {
+async fn a_cluster_under_faults_violates_no_invariant() {
     let tally = round(1166, Network::that_can_be_cut()).await.tally;
     // Without any of these operations the round would show nothing.
     assert!(tally.accepted > 0 && tally.rejected > 0, "{tally}");
@@ -43,7 +43,7 @@ async fn a_cluster_under_faults_breaks_no_law() {
 }
 
 #[test]
-fn a_reopened_ledger_counts_a_repeated_round_once() {
+fn a_reopened_round_log_counts_a_repeated_round_once() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("log/rounds.jsonl");
     let counts = |number: u64| BTreeMap::from([("lost".to_owned(), number)]);

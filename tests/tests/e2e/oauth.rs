@@ -1,4 +1,4 @@
-//! OAuth clients get tokens from the nodes: how they prove who they are, and what they are given.
+//! The OAuth token endpoint: client authentication and the issued tokens.
 
 use chancery_client::{DpopKey, Identity, meta, v1};
 use chancery_tests::{
@@ -17,7 +17,7 @@ use serde_json::json as object;
 use v1::subject::Subject;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_signed_statement_proves_a_key_once_and_only_to_this_cluster() {
+async fn a_client_assertion_is_single_use_and_valid_only_for_this_cluster() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     cluster.settled().await;
@@ -55,7 +55,7 @@ async fn a_signed_statement_proves_a_key_once_and_only_to_this_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_login_service_allows_one_client_is_the_most_by_each_grant_type() {
+async fn an_id_jag_limits_the_token_under_both_grant_types() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "assistant").await;
     let company = Platform::start().await;
@@ -102,7 +102,7 @@ async fn what_a_login_service_allows_one_client_is_the_most_by_each_grant_type()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_a_moment_behind_knows_a_new_key() {
+async fn a_lagging_node_recognizes_a_newly_registered_key() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
     cluster.settled().await;
@@ -151,7 +151,7 @@ async fn a_request_that_needs_a_nonce_is_repeated_with_the_same_assertion() {
         let signed = assertion(&identity, &agent.id, ISSUER, now_s());
         format!("{WANTED}{BY_ASSERTION}{signed}")
     };
-    // It has just started, and refuses assertions that may be older.
+    // A newly started node refuses assertions that may predate its start.
     until("the node took assertions", || async {
         (token(&cluster, None, &form()).await.0 == 400).then_some(())
     })
@@ -184,7 +184,7 @@ async fn a_request_that_needs_a_nonce_is_repeated_with_the_same_assertion() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_makes_no_nonces_sends_the_client_elsewhere() {
+async fn a_check_only_node_answers_a_dpop_token_request_with_503() {
     let mut cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let position = cluster.admit_as(&["--check-only"]);
@@ -201,7 +201,7 @@ async fn a_node_that_makes_no_nonces_sends_the_client_elsewhere() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_exchange_that_fails_says_which_part_of_it_was_wrong() {
+async fn a_failed_token_exchange_names_the_invalid_parameter() {
     let cluster = Cluster::of(1).await;
     let planner = Agent::register(&cluster, "planner").await;
     let tool = Agent::register(&cluster, "tool").await;
@@ -237,7 +237,7 @@ async fn an_exchange_that_fails_says_which_part_of_it_was_wrong() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_key_of_an_instance_is_refused_before_it_signs_in_vain() {
+async fn an_instance_key_cannot_be_stored_for_client_assertions() {
     let cluster = Cluster::of(1).await;
     let agent = keyless_agent(&cluster, "billing").await;
     let enrolment = secret(&cluster, &agent).await;
@@ -254,7 +254,7 @@ async fn the_key_of_an_instance_is_refused_before_it_signs_in_vain() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_names_no_scope_gets_those_that_it_can_use_or_is_asked_for_them() {
+async fn a_request_without_a_scope_gets_the_usable_scopes_or_invalid_scope() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let (client, home) = (agent.identity(), cluster.path());
@@ -293,7 +293,7 @@ async fn a_client_that_names_no_scope_gets_those_that_it_can_use_or_is_asked_for
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_assertion_from_before_a_restart_is_not_taken_for_unused() {
+async fn a_client_assertion_cannot_be_replayed_after_a_restart() {
     let mut cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let identity = agent.identity();

@@ -11,7 +11,7 @@ use serde_json::json;
 const ORIGIN: &str = "https://mcp.example";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_names_the_next_one_and_introspects_only_its_own_tokens() {
+async fn an_agent_can_set_may_act_and_introspects_only_its_own_tokens() {
     let cluster = Cluster::of(1).await;
     let billing = Agent::register(&cluster, "billing").await;
     let other = Agent::register(&cluster, "other").await;

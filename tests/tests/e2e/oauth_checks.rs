@@ -1,4 +1,5 @@
-//! Introspection and revocation by OAuth: whatever stops an agent makes its tokens inactive.
+//! OAuth token introspection and revocation. Suspending or revoking an agent makes its tokens
+//! inactive.
 
 use chancery_client::v1;
 use chancery_tests::{
@@ -69,7 +70,7 @@ async fn a_token_from_one_node_is_active_at_all_until_its_agent_is_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_is_revoked_also_as_people_save_it() {
+async fn revocation_accepts_a_token_with_copy_and_paste_artifacts() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;
@@ -80,7 +81,8 @@ async fn a_token_is_revoked_also_as_people_save_it() {
         let answer = ask(&cluster, 0, Some(&server), "/oauth/introspect", &form).await;
         body(&answer)["active"] == true
     };
-    // As in a form: a byte order mark, quotes, a scheme, a line end, padding, the whole answer.
+    // URL-encoded variants: a byte order mark, quotes, a scheme, a line ending, padding, the whole
+    // response.
     for (before, within, after) in [
         ("%EF%BB%BF", "", "%0D%0A"),
         ("%22", "", "%22"),
@@ -105,7 +107,7 @@ async fn a_token_is_revoked_also_as_people_save_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_cut_off_calls_no_token_inactive() {
+async fn a_partitioned_node_fails_introspection_instead_of_reporting_inactive() {
     let mut cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;
@@ -119,14 +121,14 @@ async fn a_node_that_is_cut_off_calls_no_token_inactive() {
     let server = service.identity();
     let ask =
         async |cluster: &Cluster| ask(cluster, 0, Some(&server), "/oauth/introspect", &form).await;
-    // As far as all know, the service does not serve the token's audience.
+    // While the cluster is healthy, the token is inactive for a service with another audience.
     assert_eq!(body(&ask(&cluster).await), object!({ "active": false }));
     for node in &mut cluster.nodes[1..] {
         node.kill();
     }
     let answer = ask(&cluster).await;
     assert_eq!(answer.status, 503, "{}", answer.body);
-    // Clients still find out where they are.
+    // The discovery document is still served.
     let (api, root) = (cluster.nodes[0].api(), cluster.root());
     let found = https::get(&api, &root, None, "/.well-known/openid-configuration").await;
     assert_eq!(
@@ -136,7 +138,7 @@ async fn a_node_that_is_cut_off_calls_no_token_inactive() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_for_one_request_is_inactive_to_those_who_do_not_redeem_it() {
+async fn introspection_reports_a_transaction_token_as_inactive() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await.identity();
@@ -152,7 +154,7 @@ async fn a_token_for_one_request_is_inactive_to_those_who_do_not_redeem_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_can_keep_what_it_was_told_about_a_token_as_evidence() {
+async fn introspection_can_return_a_signed_jwt_response() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;
@@ -183,7 +185,7 @@ async fn a_service_can_keep_what_it_was_told_about_a_token_as_evidence() {
     let said = said.unwrap().claims;
     assert_eq!(said["token_introspection"]["active"], true, "{said}");
     assert_eq!(said["token_introspection"]["sub"], agent.id.as_str());
-    // It is no token.
+    // The signed introspection response must not be accepted as an access token.
     let form = format!("token={}", answer.body);
     let about = ask(&cluster, 0, Some(&identity), "/oauth/introspect", &form).await;
     assert_eq!(body(&about), object!({ "active": false }));

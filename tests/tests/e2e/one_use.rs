@@ -1,4 +1,4 @@
-//! Tokens that count once, when the node that minted them is killed or stops.
+//! Single-use tokens, when the node that minted them is killed or shut down.
 
 use chancery_client::{Client, Error};
 use chancery_tests::{
@@ -10,7 +10,7 @@ use chancery_tests::{
 };
 use rustix::process::Signal;
 
-/// Part of the answer while the node that minted a token is away.
+/// Part of the error message while the minting node is down.
 const AWAY: &str = "which minted the token, did not respond";
 
 struct Scene {
@@ -50,7 +50,7 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_is_void_once_the_process_that_minted_it_is_gone() {
+async fn a_single_use_token_is_void_after_its_minting_node_is_killed() {
     let mut scene = Scene::set().await;
     let (used, open) = (scene.minted_at(2).await, scene.minted_at(2).await);
     let identity = scene.service.identity();
@@ -68,15 +68,15 @@ async fn a_token_is_void_once_the_process_that_minted_it_is_gone() {
             scene.verdict(&service, &used).await.ok()?,
         ])
     });
-    // The new process knows neither, and an issuer that was closed verifies what it signed.
-    // On a slow machine both may have expired meanwhile.
+    // The restarted node remembers neither token, although their signatures still verify. On a slow
+    // machine both may have expired.
     for answer in answers.await {
         assert!(["VOID", "EXPIRED"].contains(&&*answer), "{answer}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stops_waits_for_the_tokens_that_it_minted() {
+async fn a_draining_node_waits_for_its_single_use_tokens() {
     let mut scene = Scene::set().await;
     let open = scene.minted_at(2).await;
     scene.cluster.nodes[2].signal(Signal::TERM);

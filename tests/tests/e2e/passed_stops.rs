@@ -1,5 +1,4 @@
-//! Two clusters that trust each other. An agent of the first is one of the second, too, and whoever stops
-//! it stops it in both.
+//! Two federated clusters share an agent. Suspending it in either cluster suspends it in both.
 
 use chancery_tests::{chancery::json, cluster::Cluster, until::until};
 use serde_json::Value;
@@ -32,10 +31,10 @@ fn is_suspended(cluster: &Cluster) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_reaches_both_clusters_also_after_one_was_away() {
+async fn a_suspension_reaches_a_federated_cluster_even_after_an_outage() {
     let home = found("home.example").await;
     let mut abroad = found("abroad.example").await;
-    // The second takes the agents of the first, and the first knows the second.
+    // The second cluster accepts the first one's agents, and the first registers the second.
     operate(&abroad, &["allow", "visitor", "https://shop.example buy"]);
     operate(&home, &["allow", "visitor", "https://shop.example buy"]);
     let rule = format!("visitor sub={VISITOR}");
@@ -73,7 +72,7 @@ async fn a_stop_reaches_both_clusters_also_after_one_was_away() {
         "{history}"
     );
 
-    // Whoever resumes it resumes it at home first.
+    // The agent must be resumed in its own cluster first.
     let resume = ["resume", "agent", "visitor", "--reason", "mended"];
     operate(&home, &resume);
     operate(&abroad, &resume);

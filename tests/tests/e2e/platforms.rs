@@ -90,7 +90,7 @@ fn job(subject: &str, repository_id: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_of_a_repository_is_an_agent_whatever_form_its_subject_has() {
+async fn a_ci_job_maps_to_its_repositorys_agent_with_any_subject_format() {
     let github = Platform::start().await;
     let cluster = cluster_on(&github).await;
     operate(
@@ -148,7 +148,7 @@ fn run_agent(directory: &Path, script: &str) -> Output {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_workload_needs_a_file_that_holds_no_secret() {
+async fn a_workload_enrols_with_a_provider_token_and_a_non_secret_access_file() {
     let platform = Platform::start().await;
     let cluster = cluster_on(&platform).await;
     trust(&cluster, &platform, "billing sub=billing");
@@ -193,7 +193,7 @@ async fn a_workload_needs_a_file_that_holds_no_secret() {
     assert_eq!(left, object!([]), "the instance ended with its program");
 }
 
-/// Asks a node for a token by that of a platform, as a program does that knows OAuth alone.
+/// Exchanges an identity provider's token for an access token at a node's OAuth endpoint.
 async fn ask_by_platform(cluster: &Cluster, at: usize, token: &str) -> (u16, Value) {
     let form = format!("grant_type=urn:ietf:params:oauth:grant-type:jwt-bearer&assertion={token}");
     let api = cluster.nodes[at].api();
@@ -202,7 +202,7 @@ async fn ask_by_platform(cluster: &Cluster, at: usize, token: &str) -> (u16, Val
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_that_has_just_enrolled_keeps_its_token_to_itself_at_all_nodes() {
+async fn a_provider_token_used_for_enrolment_cannot_be_reused_at_any_node() {
     let issuer = Platform::start().await;
     let cluster = Cluster::of(3).await;
     fs::write(cluster.path().join("jwks.json"), issuer.jwks()).unwrap();
@@ -270,7 +270,7 @@ mod interop {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs third-party programs: make test-extended"]
-    async fn any_openid_connect_issuer_is_a_platform() {
+    async fn any_oidc_issuer_can_be_an_identity_provider() {
         let cluster = cluster_on(&Platform::start().await).await;
         let issuer = Issuer::start(&cluster.path());
         operate(

@@ -27,7 +27,7 @@ struct Known {
     /// Subjects as texts, and the revision below which their tokens are revoked.
     watermarks: Vec<(String, u64)>,
     issuers: BTreeSet<u32>,
-    /// Where the next poll begins.
+    /// The cursor for the next poll.
     next: String,
 }
 
@@ -50,7 +50,7 @@ impl Known {
         }
     }
 
-    /// Polls until there are no more changes. Returns whether it had to begin again.
+    /// Polls until there are no more changes. Returns whether the node reset the cursor.
     async fn poll(&mut self, client: &Client) -> bool {
         let mut resync = false;
         loop {
@@ -193,7 +193,7 @@ async fn a_poller_gets_everything_once_and_then_only_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_poll_begins_again_in_another_cluster_and_is_refused_at_an_unknown_revision() {
+async fn a_poll_cursor_from_another_cluster_resets_and_an_unknown_revision_is_refused() {
     let cluster = Cluster::of(1).await;
     let operator = cluster.operator_at(0);
     let list = async |since: &str| {

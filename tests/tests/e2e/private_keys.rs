@@ -24,7 +24,7 @@ fn refused(build: &Build, cluster: &Cluster, arguments: &[&str]) -> String {
 
 const RENEW: [&str; 5] = ["workload-root", "renew", "--profile", "profile", "--ca"];
 
-/// Has the operator certify the nodes' issuing CAs, until one has offered its key.
+/// Signs the nodes' issuing CAs as the operator, retrying until a node has submitted its CA key.
 async fn certify_nodes(cluster: &Cluster, build: &Build) {
     let renew = [&RENEW[..], &["ca"]].concat();
     until("the nodes certified agents", || async {
@@ -37,7 +37,7 @@ async fn certify_nodes(cluster: &Cluster, build: &Build) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_root_with_a_passphrase_signs_for_whoever_knows_it() {
+async fn an_encrypted_root_key_signs_only_with_its_passphrase() {
     let home = tempfile::tempdir().unwrap();
     let (right, wrong) = (home.path().join("right"), home.path().join("wrong"));
     for (file, passphrase) in [(&right, "correct horse\n"), (&wrong, "battery staple\n")] {
@@ -61,7 +61,7 @@ async fn a_root_with_a_passphrase_signs_for_whoever_knows_it() {
     let said = refused(&Build::this(), &cluster, &renew);
     assert!(said.contains(PASSPHRASE_FILE), "{said}");
 
-    // OpenSSL reads it, and what OpenSSL encrypts is read.
+    // Encrypted keys are compatible with OpenSSL in both directions.
     let openssl = |arguments: &[&str]| {
         let output = Command::new("openssl")
             .args(arguments)
@@ -98,7 +98,7 @@ async fn a_root_with_a_passphrase_signs_for_whoever_knows_it() {
     certify_nodes(&cluster, &build).await;
 }
 
-/// With SoftHSM.
+/// PKCS #11 tests, which need SoftHSM.
 mod interop {
     use chancery_tests::{
         agent::{Agent, mint},
@@ -109,7 +109,7 @@ mod interop {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs third-party programs: make test-extended"]
-    async fn a_cluster_whose_roots_are_in_a_token_works_as_any_other() {
+    async fn a_cluster_works_with_its_root_keys_in_an_hsm() {
         let token = SoftToken::new("operators");
         let build = token.connected(Build::this());
         let settings = [
@@ -138,7 +138,7 @@ mod interop {
         })
         .await;
 
-        // With another token, or another PIN, nobody is certified.
+        // Signing fails with the wrong PKCS #11 token or PIN.
         let renew = [&RENEW[..], &["ca"]].concat();
         let other = SoftToken::new("another");
         let said = refused(&other.connected(Build::this()), &cluster, &renew);
@@ -151,7 +151,7 @@ mod interop {
 
     #[test]
     #[ignore = "needs third-party programs: make test-extended"]
-    fn keys_that_another_tool_put_in_the_token_are_used_only_on_request() {
+    fn keys_imported_into_an_hsm_are_used_only_on_request() {
         let token = SoftToken::new("vendor");
         let build = token.connected(Build::this());
         let home = tempfile::tempdir().unwrap();
@@ -193,7 +193,7 @@ mod interop {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs third-party programs: make test-extended"]
-    async fn a_node_keeps_its_keys_in_a_token_and_never_reads_them() {
+    async fn a_node_uses_keys_in_an_hsm_without_extracting_them() {
         let token = SoftToken::new("rack 7");
         let uri = token.uri("rack%207");
         let build = token.connected(Build::this());

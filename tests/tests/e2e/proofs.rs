@@ -1,4 +1,5 @@
-//! A mint is proved to somebody who trusts no single node, and whoever rewrites the past of a cluster is found.
+//! Inclusion proofs for mints, which need no trust in a single node, and detection of a rewritten
+//! log.
 
 use std::{fs, path::Path};
 
@@ -14,7 +15,7 @@ use tlog_tiles::{Checkpoint, Hash, check_record, record_hash};
 
 const PROFILE: [&str; 2] = ["--profile", "profile"];
 
-/// Has a mint proved, into `file`.
+/// Writes the inclusion proof of a token's mint to `file`.
 fn prove(home: &Path, token: &str, file: &str) -> Value {
     json(
         home,
@@ -22,7 +23,7 @@ fn prove(home: &Path, token: &str, file: &str) -> Value {
     )
 }
 
-/// Verifies a proof as its specification says, with libraries that know nothing of Chancery. Returns the record.
+/// Verifies an inclusion proof with third-party libraries, and returns the issuance record.
 fn judge(proof: &str, keys: &str) -> Result<Value, String> {
     let error = |error: &dyn std::fmt::Debug| format!("{error:?}");
     let (lines, note) = proof.split_once("\n\n").ok_or("no checkpoint")?;
@@ -84,7 +85,7 @@ fn judge(proof: &str, keys: &str) -> Result<Value, String> {
 
 /// Three nodes mint. A proof is made while they run, and checked when they are gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mint_is_proved_to_somebody_who_has_only_a_file_and_the_keys() {
+async fn a_mint_proof_verifies_offline_with_only_the_log_keys() {
     let mut cluster = Cluster::of(3).await;
     let home = cluster.path();
     let (billing, other) = (
@@ -131,7 +132,7 @@ async fn a_mint_is_proved_to_somebody_who_has_only_a_file_and_the_keys() {
     assert!(extra.contains(&billing.id) && !extra.contains(&other.id));
 
     for (number, line) in proof.lines().enumerate() {
-        // Another digit, or another letter well within the line.
+        // Alter one alphanumeric character near the middle of the line.
         let middle = line.len() / 2;
         let Some(at) = (middle..line.len()).find(|at| line.as_bytes()[*at].is_ascii_alphanumeric())
         else {
@@ -165,9 +166,9 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Somebody puts back an older copy of the whole cluster, to mint anew what nobody shall see.
+/// An attacker rolls the whole cluster back to an older copy to hide mints.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_auditor_notices_that_the_past_was_rewritten() {
+async fn an_auditor_detects_a_rewritten_issuance_log() {
     let mut cluster = Cluster::of(1).await;
     let home = cluster.path();
     let agent = Agent::register(&cluster, "billing").await;
@@ -215,7 +216,8 @@ async fn an_auditor_notices_that_the_past_was_rewritten() {
     assert_eq!(refused.status.code(), Some(6), "{said}");
     assert!(said.contains("LOG_REWRITTEN"), "{said}");
     assert_eq!(fs::read(home.join("seen/checkpoint")).unwrap(), kept);
-    // It stays so, and who looks for the first time cannot know.
+    // The auditor keeps reporting the conflict. A new auditor has no earlier checkpoint and cannot
+    // detect it.
     assert_eq!(follow("seen").status.code(), Some(6));
     assert!(home.join("seen/contradiction").exists());
     assert_eq!(follow("new").status.code(), Some(0));

@@ -101,7 +101,7 @@ impl Setup {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lists_match_rules_and_do_not_evade_suspensions() {
+async fn list_claims_match_rules_and_do_not_evade_suspensions() {
     let setup = Setup::start().await;
     let grant = format!("{AUDIENCE} read");
     setup.operate(&["agent", "key", "./assistant"]);
@@ -152,7 +152,7 @@ async fn lists_match_rules_and_do_not_evade_suspensions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_address_has_its_own_operator_name() {
+async fn distinct_email_addresses_get_distinct_operator_names() {
     let setup = Setup::start().await;
     let (all, one) = (
         "{email} groups=staff role=auditor",

@@ -1,4 +1,4 @@
-//! Records that were changed on a node's disk, where the chain in the files shows nothing.
+//! Tampering with a node's issuance log that the files' own hash chain cannot reveal.
 
 use std::{fs, path::Path};
 
@@ -22,14 +22,14 @@ fn held_against_the_log(cluster: &Cluster, node: &Node) -> (Value, String) {
     (report, said)
 }
 
-/// Whether the files alone look as they should.
+/// Whether the issuance log's files verify by themselves, without the replicated log.
 fn is_intact(directory: &Path) -> bool {
     json(directory, &["records", "verify", "records"])["intact"] == true
 }
 
 /// Three nodes mint, and one of them stops. Somebody who has its disk then rewrites its records.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_rewrites_the_records_of_a_node_is_found_by_the_log_of_the_others() {
+async fn a_rewritten_issuance_log_is_detected_against_the_replicated_log() {
     let mut cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
     let third = agent.at(&cluster, &[2]);
@@ -42,7 +42,7 @@ async fn who_rewrites_the_records_of_a_node_is_found_by_the_log_of_the_others() 
     assert_eq!(report["intact"], true, "{said}");
     assert!(report["heads_found"].as_u64() >= Some(1), "{report}");
 
-    // Shortened, to where a node ends that was killed.
+    // Truncate the issuance log so that it looks like that of a crashed node.
     let directory = node.directory();
     let last = report["segments"].as_array().unwrap().len();
     let last = directory.join(format!("records/{last:020}.seg"));
@@ -57,7 +57,7 @@ async fn who_rewrites_the_records_of_a_node_is_found_by_the_log_of_the_others() 
         "{said}"
     );
 
-    // Replaced, by records that a node wrote as it should.
+    // Replace the issuance log with a different, well-formed one.
     fs::remove_dir_all(directory.join("records")).unwrap();
     cluster.start(2);
     cluster.serving(2).await;
@@ -72,9 +72,9 @@ async fn who_rewrites_the_records_of_a_node_is_found_by_the_log_of_the_others() 
     assert!(what.contains("the cluster"), "{report}");
 }
 
-/// An auditor sees scopes, grants and refusals, and gets them to his own disk.
+/// An auditor sees scopes, grants and refusals, and can download the records.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_auditor_reads_who_asked_for_what_and_who_got_it() {
+async fn an_auditor_can_read_granted_and_refused_mint_requests() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let agent = Agent::register(&cluster, "billing").await;

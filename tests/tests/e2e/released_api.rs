@@ -120,7 +120,7 @@ fn every_command_still_accepts_its_options() {
     }
 }
 
-/// `words.txt` lists them. Each has to be a string in the sources.
+/// Every reason code, metric and path in `words.txt` must still appear as a string in the sources.
 #[test]
 fn every_reason_metric_and_path_still_exists() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");

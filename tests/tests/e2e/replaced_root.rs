@@ -1,4 +1,4 @@
-//! Another root takes the place of the cluster's, while clients of the former one go on working.
+//! Rotating the cluster's root CA, while clients that trust the previous root keep working.
 
 use std::{
     fs,
@@ -37,7 +37,7 @@ const RENEW: [&str; 7] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_of_the_former_root_go_on_working_until_it_is_retired() {
+async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
     let cluster = Cluster::of(2).await;
     let home = cluster.path();
     let apis: Vec<String> = cluster.nodes.iter().map(|node| node.api()).collect();

@@ -1,4 +1,4 @@
-//! An owner goes through its agents: what they never used is taken from them, and then somebody else is accountable.
+//! Access reviews: an owner removes unused grants, and then transfers its agents to another owner.
 
 use std::{
     fs,
@@ -18,7 +18,7 @@ use serde_json::Value;
 
 const DAY_S: u64 = 86_400;
 
-/// Has a stopped node believe that it knows the last hundred days, in which nobody asked for a token.
+/// Seeds a stopped node with 100 days of activity history without any mint.
 fn remember(cluster: &Cluster) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let since = now.as_secs() - 100 * DAY_S;
@@ -43,7 +43,7 @@ fn shown(cluster: &Cluster, arguments: &[&str]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_owner_takes_away_what_was_never_used_and_leaves() {
+async fn an_owner_removes_unused_grants_and_transfers_its_agents() {
     let mut cluster = Cluster::of(1).await;
     Agent::register(&cluster, "idle").await;
     let billing = Agent::unregistered("billing", OWNER);
@@ -55,7 +55,7 @@ async fn an_owner_takes_away_what_was_never_used_and_leaves() {
     });
     register(&cluster.operator(), spec).await.unwrap();
 
-    // The nodes know nothing yet, so nothing is unused.
+    // Without activity history, no grant is reported as unused.
     assert_eq!(
         shown(&cluster, &["review", OWNER]),
         Value::Array(Vec::new())
@@ -78,7 +78,7 @@ async fn an_owner_takes_away_what_was_never_used_and_leaves() {
     })
     .await;
 
-    // It shows the difference first, and then takes just that.
+    // The review previews its changes, and then removes exactly those grants.
     let grants = |agent: &str| {
         let agent = shown(&cluster, &["agent", "get", agent]);
         agent["grants"].as_array().unwrap().len()
@@ -95,7 +95,7 @@ async fn an_owner_takes_away_what_was_never_used_and_leaves() {
     let verify = [&verify[..], &["--certificate", "billing.pem"]].concat();
     succeed(&cluster.path(), &with_profile(&verify));
 
-    // Whoever leaves has a successor, and takes no suspension away.
+    // A departing owner needs a successor, and the transfer must not lift a suspension.
     succeed(&cluster.path(), &with_profile(&["owner", "add", "travel"]));
     let leave = ["owner", "leave", OWNER, "--to", "travel"];
     let suspend = ["suspend", "owner", OWNER, "--reason", "a test"];

@@ -79,7 +79,7 @@ struct Counts {
     found_valid: AtomicU64,
     found_expired: AtomicU64,
     found_revoked: AtomicU64,
-    /// The keys of valid tokens that were missing in a cache that had not expired.
+    /// The IDs of signing keys that a valid token used, but that the unexpired JWKS cache lacked.
     refetched: Mutex<BTreeSet<String>>,
     most_keys: AtomicU64,
 }

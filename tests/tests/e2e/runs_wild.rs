@@ -1,5 +1,5 @@
-//! An agent does a hundred times what it always did, through all nodes, while their leader dies. It is found and slowed,
-//! and nobody else notices.
+//! An agent mints at a hundred times its usual rate while the leader fails. It is detected and
+//! throttled, and other agents are unaffected.
 
 use std::{
     sync::{
@@ -22,7 +22,7 @@ use chancery_tests::{
 
 const NEIGHBOURS: usize = 5;
 
-/// Has a node know the agents for three weeks.
+/// Seeds a node with three weeks of activity for the agents.
 fn remember(node: &mut Node) {
     let neighbours = (0..NEIGHBOURS).map(|number| format!("neighbour-{number}"));
     let names = neighbours.chain(["wild".to_owned()]);
@@ -35,7 +35,7 @@ fn remember(node: &mut Node) {
     );
 }
 
-/// Mints until it is told to stop. Counts the tokens, and the refusals for its pace.
+/// Mints until `stop` is set. Returns the token count, and whether a mint was throttled.
 fn keep_minting(client: Client, stop: Arc<AtomicBool>) -> (Arc<AtomicU64>, Arc<AtomicBool>) {
     let (minted, is_slowed) = (
         Arc::new(AtomicU64::new(0)),
@@ -63,8 +63,7 @@ fn keep_minting(client: Client, stop: Arc<AtomicBool>) -> (Arc<AtomicU64>, Arc<A
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_that_runs_wild_is_slowed_while_the_leader_dies_and_its_neighbours_notice_nothing()
-{
+async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others() {
     let settings = ["--jwks-max-age", "1s"];
     let mut cluster = Cluster::found_on(Network::loopback(), &settings, remember).await;
     for _ in 1..3 {
@@ -126,7 +125,7 @@ async fn an_agent_that_runs_wild_is_slowed_while_the_leader_dies_and_its_neighbo
         mint(neighbour).await.unwrap();
     }
 
-    // Somebody has looked, and says that it was the month's end.
+    // An operator closes the finding as expected month-end load.
     let number = found[0]["number"].to_string();
     let close = [
         "findings",

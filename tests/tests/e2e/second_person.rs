@@ -1,4 +1,4 @@
-//! What one operator must not do alone, and agents that nobody uses.
+//! Two-person approval, and the automatic suspension of idle agents.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use chancery_tests::{
 };
 use serde_json::Value;
 
-/// Runs a command as an operator, whose profile has his name.
+/// Adds the named operator's profile to a command's arguments.
 fn by<'a>(operator: &'a str, arguments: &[&'a str]) -> Vec<&'a str> {
     [arguments, &["--profile", operator]].concat()
 }
@@ -34,7 +34,7 @@ fn add_admin(home: &Path, name: &str) {
     succeed(home, &by("profile", &add));
 }
 
-/// The number under which a command waits, which an operator sent.
+/// Submits a command that needs approval, and returns its pending approval number.
 fn waits(home: &Path, operator: &str, arguments: &[&str]) -> String {
     let refused = run(home, &by(operator, arguments));
     let told = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -51,7 +51,7 @@ fn names(list: &Value) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_operators_decide_who_may_do_what_and_who_may_pay() {
+async fn role_changes_and_sensitive_grants_need_two_operators() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     for name in ["anna", "ben"] {
@@ -94,7 +94,8 @@ async fn two_operators_decide_who_may_do_what_and_who_may_pay() {
     );
     assert!(names(&json(&home, &by("eve", &["operator", "list"]))).contains(&"eve"));
 
-    // An agent that may pay is registered by two, and so is whoever can act as it.
+    // Registering an agent with a sensitive grant needs approval, and so does adding a way to act
+    // as that agent.
     let billing = Agent::register(&cluster, "billing").await;
     billing.at(&cluster, &[0]).mint(wanted()).await.unwrap();
     let number = waits(
@@ -129,7 +130,7 @@ async fn two_operators_decide_who_may_do_what_and_who_may_pay() {
     );
     succeed(&home, &enrol);
 
-    // Stopping it takes one.
+    // Suspending the agent needs no approval.
     succeed(&home, &by("profile", &["stop", "billing"]));
 
     // It is not resumed by accident while its stolen key is still registered.
@@ -161,7 +162,7 @@ async fn two_operators_decide_who_may_do_what_and_who_may_pay() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_that_nobody_uses_is_suspended_and_stays_resumed() {
+async fn an_idle_agent_is_suspended_but_not_again_after_a_resume() {
     let past = |node: &mut _| {
         let agents = [known("billing", 40), known("month-end", 95 * DAY_S)];
         remember(node, &agents, 1_000_000);
@@ -174,7 +175,7 @@ async fn an_agent_that_nobody_uses_is_suspended_and_stays_resumed() {
         &home,
         &by("profile", &["settings", "set", "--hold-idle-days", "90"]),
     );
-    // A mint would be a use.
+    // Poll the findings, because minting would make the agent active.
     let found = until("an idle agent was found", || async {
         let found = json(&home, &by("profile", &["findings"]));
         found[0].is_object().then_some(found)

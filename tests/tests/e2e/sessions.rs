@@ -1,5 +1,5 @@
-//! Sessions: a client finds everything that it did or read at one node also at the next, even if
-//! that node was paused and is behind.
+//! Session consistency: a client sees its earlier reads and writes at every node, even a lagging
+//! one.
 
 use chancery_client::{Client, meta, v1};
 use chancery_credential::{ConsistencyToken, Lineage, Revision};
@@ -65,7 +65,7 @@ async fn verdict(client: &Client, agent: &Agent, token: &str) -> String {
 /// The next node has not applied the client's changes yet. It waits until it has, for every kind of
 /// request, although no request names a revision itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_finds_its_own_changes_at_the_next_node() {
+async fn a_client_reads_its_own_writes_after_failover() {
     let mut cluster = Cluster::of(3).await;
     let suspended = Agent::register(&cluster, "suspended").await;
     let leader = cluster.leader(&[0, 1, 2]).await;
@@ -111,7 +111,7 @@ fn with_min_revision<T>(message: T, min_revision: &str) -> Request<T> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_answer_has_a_consistency_token_and_every_request_may() {
+async fn every_response_returns_a_consistency_token_and_every_request_accepts_one() {
     let cluster = Cluster::of(1).await;
     let channel = cluster.operator_at(0).channel().unwrap();
     let mut agents = AgentServiceClient::new(channel.clone());

@@ -107,7 +107,7 @@ impl Setup {
     }
 
     fn require_approval(&self) {
-        // It needs three admins who never expire.
+        // Two-person approval needs three admins without an expiry date.
         for name in ["second", "third"] {
             self.succeed("profile", &["operator", "key", name]);
             let key = format!("{name}/identity.pub");

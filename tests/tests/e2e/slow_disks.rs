@@ -37,7 +37,7 @@ async fn a_lost_leader_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transfer_finishes() {
+async fn a_leadership_transfer_completes_on_slow_disks() {
     let files = tempfile::tempdir().unwrap();
     let (cluster, disks) = with_slow_disks(files.path()).await;
     let leader = cluster.leader(&[0, 1, 2]).await;

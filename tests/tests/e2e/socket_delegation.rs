@@ -68,7 +68,7 @@ fn operate(home: &Path, words: &str, last: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn programs_delegate_narrow_and_learn_of_stops() {
+async fn programs_delegate_narrow_tokens_and_see_suspensions_through_the_socket() {
     let (cluster, company) = (Cluster::of(1).await, Platform::start().await);
     let home = &*cluster.path();
     let grant = format!("{AUDIENCE} ledger:read ledger:write bearer");
@@ -144,7 +144,7 @@ async fn programs_delegate_narrow_and_learn_of_stops() {
     );
 }
 
-/// No request gets the cached token of another.
+/// Checks that requests with different restrictions never share a cached token.
 fn restricted_tokens(program: &Program, exchange: &str) {
     let own = format!("resource={AUDIENCE}");
     let request = "request_method=POST&request_url=https://ledger.example/pay";

@@ -52,7 +52,7 @@ fn issuer_of(token: &str) -> u32 {
 /// An isolated node does not know the newest issuer and the newest agent. It does not claim that
 /// they do not exist.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_is_revoked_although_the_first_node_does_not_know_its_issuer() {
+async fn a_token_is_revoked_although_the_first_node_does_not_know_its_signing_key() {
     let cluster = Cluster::on_three_hosts(|_| ()).await;
     let agent = Agent::register(&cluster, "leaked").await;
     let leader = cluster.leader(&[0, 1, 2]).await;
@@ -406,7 +406,7 @@ async fn an_interrupted_suspension_reports_how_to_send_it_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_suspension_ends_unnoticed() {
+async fn lifting_a_suspension_is_never_silent() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     Agent::register(&cluster, "billing").await;

@@ -44,8 +44,8 @@ async fn every_method_refuses_unauthorized_callers() {
     let digest = cluster.status(0).await.unwrap().state_digest;
 
     let stranger = cluster.client(&[0], Some(Identity::generate().unwrap()), impatient());
-    // Whoever has an enrolment secret or a platform's token may enrol or sign in, with a key that nobody
-    // knows yet.
+    // Enrolment and sign-in accept unregistered keys, because a secret or an identity provider's
+    // token authenticates them.
     let begins = |method: &Method| {
         let with_token = ["InstanceService/Enrol", "PrincipalService/SignIn"];
         with_token.iter().any(|path| method.path.contains(path))
@@ -96,7 +96,7 @@ async fn every_method_refuses_unauthorized_callers() {
             Code::PermissionDenied,
             "{method:?}: {status}"
         );
-        // Whoever enrols is asked for a secret or a token first.
+        // Enrolment methods check the secret or token first, so their reason codes differ.
         let expected = match method.path.rsplit_once('/') {
             Some((_, "Enrol")) => "ENROLMENT_UNKNOWN",
             Some((_, "EnrolByPlatform" | "SignIn")) => "PLATFORM_TOKEN_INVALID",

@@ -1,4 +1,4 @@
-//! Traces of requests, at a collector that speaks the real protocol.
+//! Request tracing, against an OTLP collector.
 
 use std::{
     collections::BTreeSet,
@@ -24,7 +24,7 @@ use opentelemetry::{
 };
 use v1::subject::Subject;
 
-/// The span of a client's program: the trace, the span, and whether it is sampled.
+/// A calling program's trace context: trace ID, span ID and sampled flag.
 #[derive(Clone, Copy)]
 struct Program(u128, u64, bool);
 
@@ -34,7 +34,7 @@ impl Program {
         format!("00-{trace:032x}-{span:016x}-{:02x}", u8::from(is_sampled))
     }
 
-    /// A client that says what the program does.
+    /// Makes the client send this trace context with its requests.
     fn names_itself_to(self, client: Client) -> Client {
         client.with_traceparent(move || Some(self.traceparent()))
     }
@@ -51,7 +51,7 @@ impl Program {
     }
 }
 
-/// Three nodes that send spans of those requests whose callers want it.
+/// Three nodes that export spans only for requests that the caller has sampled.
 async fn traced_nodes(collector: SocketAddr) -> Cluster {
     let settings = ["--jwks-max-age", "1s"];
     let trace = |node: &mut Node| {
@@ -68,7 +68,7 @@ async fn traced_nodes(collector: SocketAddr) -> Cluster {
     cluster
 }
 
-/// `name @ node`, below that of its parent.
+/// The span's path in its trace: its ancestors and itself, each as `name @ node`.
 fn path_of(sent: &Sent, all: &[Sent]) -> String {
     let own = format!("{} @ {}", sent.span.name, sent.node);
     let parent = all
@@ -141,11 +141,11 @@ async fn one_trace_shows_a_request_from_the_client_to_the_commit_of_the_leader()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mints_that_share_a_stream_are_in_the_traces_of_their_programs() {
+async fn mints_that_share_a_stream_keep_their_own_trace_contexts() {
     let collector = Collector::start().await;
     let cluster = traced_nodes(collector.address()).await;
     let agent = Agent::register(&cluster, "many").await;
-    // Each mints within its present span, as OpenTelemetry knows it.
+    // Each task mints within its current OpenTelemetry span.
     let client = agent.at(&cluster, &[0]);
     let programs: Vec<Program> = (1..=40).map(|number| Program(number, 7, true)).collect();
     let minting = programs.iter().map(|Program(trace, span, _)| {
@@ -180,7 +180,7 @@ fn metric(cluster: &Cluster, name: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_collector_that_never_answers_costs_spans_and_no_mint() {
+async fn a_hanging_collector_drops_spans_but_fails_no_mint() {
     // It accepts connections, and nobody reads from them.
     let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = hanging.local_addr().unwrap();
@@ -188,7 +188,7 @@ async fn a_collector_that_never_answers_costs_spans_and_no_mint() {
     let mut cluster = Cluster::found_on(Network::loopback(), &[], trace).await;
     let agent = Agent::register(&cluster, "undisturbed").await;
     let client = agent.at(&cluster, &[0]);
-    // More than wait for a collector.
+    // Produce more spans than the export queue holds.
     for _ in 0..12_000 / 40 {
         for minted in join_all((0..40).map(|_| mint(&client))).await {
             minted.unwrap();

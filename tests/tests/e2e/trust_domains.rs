@@ -53,7 +53,7 @@ fn put(cluster: &Cluster, server: &str, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bundle_that_cannot_be_used_is_named_and_delays_no_other() {
+async fn an_unusable_trust_bundle_is_reported_and_delays_no_other() {
     const PART: usize = 64 * 1024;
     let cluster = Cluster::found(&[]).await;
     let https = HttpsServer::bind().await;
@@ -76,7 +76,8 @@ async fn a_bundle_that_cannot_be_used_is_named_and_delays_no_other() {
         asking.send_replace(true);
         two
     };
-    // Nobody gets it who waits for it before asking for another.
+    // This bundle is served only after another has been requested, so sequential fetching would
+    // hang.
     let patient = bundle(&[ca("patient.example")]);
     let after_another = async move || {
         let _ = asked
@@ -121,7 +122,7 @@ async fn a_bundle_that_cannot_be_used_is_named_and_delays_no_other() {
         assert!(problem.contains(why), "{name}: {problem}");
         assert!(problem.ends_with("(node 1)"), "{problem}");
     }
-    // Each attempt ends after 256 KiB, and what is on its way.
+    // Each fetch is aborted after 256 KiB, plus the bytes in flight.
     let sent = sent.load(Ordering::Relaxed);
     assert!(sent < 20 << 20, "{sent} bytes were sent");
     server.abort();

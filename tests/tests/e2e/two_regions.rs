@@ -1,6 +1,5 @@
-//! Two regions with two voters each, and a small third place with one: what each side can do while
-//! another is cut off, and how long the others wait for it. `--nocapture` prints the figures of
-//! `docs/operations/scale.md`.
+//! Two regions with two voters each, and a third site with one: availability and enforcement time
+//! during partitions. `--nocapture` prints the figures of `docs/operations/scale.md`.
 
 use std::{
     cell::Cell,
@@ -20,14 +19,14 @@ use chancery_tests::{
 const WEST: [usize; 2] = [0, 1];
 const EAST: [usize; 2] = [2, 3];
 const THIRD: usize = 4;
-/// One way.
+/// The one-way latency between the regions.
 const BETWEEN_REGIONS: Duration = Duration::from_millis(35);
 const TO_THE_THIRD: Duration = Duration::from_millis(15);
 /// How old a node's state may be when it answers, and a little more for a busy machine.
 const REFUSES_WITHIN: Duration = Duration::from_secs(4);
-/// Longer than several elections take.
+/// How long the leader must stay stable; longer than several elections.
 const CALM: Duration = Duration::from_secs(4);
-/// What a stop takes at most, whoever is away.
+/// The time limit for enforcing a suspension, whichever site is unreachable.
 const ENFORCED_WITHIN: Duration = Duration::from_secs(10);
 
 fn number(position: usize) -> u8 {
@@ -73,7 +72,7 @@ async fn stopped(cluster: &Cluster, through: &[usize], agent: &Agent) -> Duratio
     begun.elapsed()
 }
 
-/// Waits until the node mints nothing any more, and returns after how long it minted for the last time.
+/// Waits until the node refuses to mint, and returns the time until its last successful mint.
 async fn refuses(cluster: &Cluster, agent: &Agent, position: usize) -> Duration {
     let client = cluster.client(&[position], Some(agent.identity()), impatient());
     let (begun, last) = (Instant::now(), Cell::new(Duration::ZERO));
@@ -106,7 +105,7 @@ fn median(mut spans: Vec<Duration>) -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_that_is_cut_off_serves_nobody_and_the_others_go_on() {
+async fn a_partitioned_region_stops_serving_and_the_others_continue() {
     let cluster = two_regions().await;
     let agent = Agent::register(&cluster, "steady").await;
     let leads = ["node", "transfer", "1", "--profile", "profile"];
@@ -132,7 +131,7 @@ async fn a_region_that_is_cut_off_serves_nobody_and_the_others_go_on() {
     println!("a registration: {:?}", median(registrations));
     println!("a stop, in force everywhere: {:?}", median(stops));
 
-    // The region with the leader: the other two places elect another.
+    // Partition the leader's region: the other two sites elect a new leader.
     cut_off(&cluster, &WEST);
     let (refused, stop) = tokio::join!(
         refuses(&cluster, &agent, 0),
@@ -151,7 +150,7 @@ async fn a_region_that_is_cut_off_serves_nobody_and_the_others_go_on() {
     cluster.serving(0).await;
     println!("healed: the west serves after {:?}", begun.elapsed());
 
-    // The third place: both regions go on.
+    // Partition the third site: both regions keep serving.
     cut_off(&cluster, &[THIRD]);
     let stop = stopped(&cluster, &WEST, &wild[2]).await;
     println!("the third place is cut off: a stop took {stop:?}");
@@ -162,7 +161,7 @@ async fn a_region_that_is_cut_off_serves_nobody_and_the_others_go_on() {
     // Now every majority has voters in both regions.
     stays_calm(&cluster, cluster.leader(&[0, 1, 2, 3]).await).await;
 
-    // The east, too: two of five are no majority.
+    // Partition the east as well: the two remaining voters have no quorum.
     cut_off(&cluster, &EAST);
     let refused = refuses(&cluster, &agent, 0).await;
     println!("everything is apart: the west refuses after {refused:?}");

@@ -309,7 +309,7 @@ async fn one_token_is_revoked_and_one_agent_narrowed_and_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn issuers_are_revoked_by_number_by_epoch_and_by_node() {
+async fn signing_keys_are_revoked_by_number_by_epoch_and_by_node() {
     let world = World::new().await;
     let stolen = |token: &AgentToken| token.node == STOLEN;
 

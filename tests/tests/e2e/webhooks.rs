@@ -19,7 +19,7 @@ pub const KEY: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 const AGENTS: [&str; 3] = ["rejected", "crashing", "accepted"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_event_that_is_not_accepted_blocks_no_other_and_is_reported() {
+async fn a_rejected_webhook_event_is_reported_and_blocks_no_other() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     for agent in AGENTS {

@@ -1,4 +1,4 @@
-//! Requests of OAuth clients that are wrong: each is told what is wrong with it, and none costs a node much.
+//! Malformed OAuth requests get specific errors, and use few resources.
 
 use chancery_tests::{
     agent::{AUDIENCE, Agent},
@@ -11,7 +11,7 @@ use chancery_tests::{
 use serde_json::json as object;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_is_wrong_is_told_what_is_wrong_with_it() {
+async fn a_malformed_oauth_request_gets_a_specific_error() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let company = Platform::start().await;

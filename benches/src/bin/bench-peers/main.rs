@@ -21,7 +21,7 @@ use serde_json::json;
 
 const OURS: &str = "Chancery";
 const ROUNDS: usize = 9;
-/// Short, because the speed of a shared machine drifts.
+/// The duration of one measurement. It is short because the speed of a shared machine drifts.
 const SPAN: Duration = Duration::from_secs(2);
 
 type Part = fn(&mut Comparison) -> Vec<Ratio>;

@@ -64,7 +64,7 @@ impl Request {
     }
 }
 
-/// It has one call in flight at most, and answers pings only during a call.
+/// An HTTP/2 connection with at most one call in flight. It answers pings only during a call.
 pub struct Connection {
     tls: TlsStream<TcpStream>,
     stream: u32,

@@ -48,7 +48,7 @@ pub async fn with_many_agents() -> Vec<Ratio> {
     ]
 }
 
-/// The registry of a node, in this process.
+/// Measures an in-process registry in which one agent has many instances.
 pub fn with_many_instances() -> Vec<Ratio> {
     println!("{INSTANCES} instances of one agent");
     let mut minter = MinterFixture::default();

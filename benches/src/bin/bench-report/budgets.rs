@@ -29,12 +29,12 @@ use futures::{StreamExt, future::join_all, stream};
 
 use crate::gateway::{CONNECTIONS, ROUNDS};
 
-/// The part with which this program runs itself as an upstream server.
+/// The argument with which this program re-executes itself as an upstream server.
 pub const UPSTREAM_PART: &str = "upstream-server";
 const AGENTS: usize = 10_000;
 /// The connection that each gateway serves. Only the first has budgets.
 const SIDES: [&str; 2] = ["budgeted", "unlimited"];
-/// No agent reaches it.
+/// A budget limit that no agent reaches.
 const LIMIT: u64 = 1_000_000;
 const ROUND: Duration = Duration::from_secs(10);
 const CALLERS: usize = 128;

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::{ROUNDS, SHORT};
 
-/// The number of rounds of the fleet, whose connections take a while.
+/// The number of fleet rounds, which is low because opening the connections is slow.
 const FLEETS: usize = 3;
 
 /// The node's processor time for each answer, microseconds.

@@ -44,7 +44,7 @@ pub async fn by_three_nodes() -> Vec<Ratio> {
     ratios
 }
 
-/// Three nodes that nobody calls.
+/// Measures the cost of an idle three-node cluster.
 pub async fn idle(cluster: &Cluster) -> Ratio {
     cluster.settled().await;
     let processes: Vec<String> = (cluster.nodes.iter())

@@ -241,7 +241,7 @@ async fn idle_stream_kib(deployment: &mut Deployment, agent: &Agent, host: &str)
     let shared = Caller::connect(gateway, Some(&identity), &token, &prefix).await;
     let (pid, mut streams, mut memory) =
         (gateway.pid().unwrap().to_string(), Vec::new(), Vec::new());
-    // The first streams pay for what all streams share.
+    // The first batch of streams absorbs the one-time allocations.
     for count in [STREAMS / 10, STREAMS] {
         for _ in 0..count {
             let caller = match host {

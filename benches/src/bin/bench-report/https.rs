@@ -6,10 +6,10 @@ use chancery_benches::{
     raw,
 };
 
-/// More than the other parts have: a round is short.
+/// More rounds than in the other benchmarks, because each is short.
 const ROUNDS: usize = 15;
 
-/// Tokens for OAuth clients.
+/// Measures token issuance at the OAuth endpoint.
 pub async fn over_https() -> Vec<Ratio> {
     println!("tokens over HTTPS");
     let node = OverHttps::begin().await;

@@ -1,4 +1,4 @@
-//! What a node signs and checks, without the call that asks for it.
+//! The cost of signing and verification, without RPC overhead.
 
 use std::hint::black_box;
 
@@ -10,7 +10,7 @@ use chancery_server_minting::tokens::test_support::{CertifierFixture, MinterFixt
 
 use crate::ROUNDS;
 
-/// What a node signs, each by itself on one core.
+/// Measures each signing operation in isolation, on one core.
 pub fn signed() -> Vec<Ratio> {
     println!("signatures");
     let home = tempfile::tempdir().unwrap();
@@ -53,7 +53,7 @@ pub fn signed() -> Vec<Ratio> {
     ]
 }
 
-/// Tokens that come from others, and tokens that count once, each by itself on one core.
+/// Measures the handling of subject tokens and single-use tokens in isolation, on one core.
 pub fn exchanged() -> Vec<Ratio> {
     println!("exchanges and uses");
     let minter = MinterFixture::default();

@@ -14,7 +14,7 @@ use crate::ROUNDS;
 /// The number of revoked tokens.
 const REVOKED: u32 = 10_000_000;
 
-/// What a service does in its own process.
+/// Measures token checks within a service's own process.
 pub async fn in_process() -> Vec<Ratio> {
     let walk = Walk::new();
     let again = verified_again(&walk).await;
@@ -50,7 +50,7 @@ pub async fn in_process() -> Vec<Ratio> {
     ]
 }
 
-/// The SDK's verifier, which follows a node.
+/// Measures repeated verification of known tokens by the SDK's verifier.
 async fn verified_again(walk: &Walk) -> Ratio {
     println!("tokens that come again");
     let cluster = Cluster::of(1).await;

@@ -74,7 +74,7 @@ async fn expect_everywhere(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_token_of_a_revoked_issuer_is_accepted_whatever_its_claims_are() {
+async fn no_token_of_a_revoked_signing_key_is_accepted_whatever_its_claims() {
     let (cluster, seeds) = cluster().await;
     let agent = Agent::register(&cluster, "impersonated").await;
     let (number, key) = stolen_issuer(&cluster, &seeds).await;

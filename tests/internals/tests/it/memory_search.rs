@@ -300,7 +300,7 @@ mod tests {
 
     /// A scalar with all bits set, 2^256 − 1, and its remainder from another calculator.
     #[test]
-    fn numbers_are_reduced_as_the_libraries_reduce_them() {
+    fn scalar_reduction_matches_an_independent_result() {
         assert_eq!(reduced(&ORDER), [0; 32]);
         let mut more = ORDER;
         more[0] += 5;
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_lies_in_this_process_is_found_in_each_form() {
+    fn the_memory_search_finds_a_key_in_each_representation() {
         if !chancery_testing::in_own_process() {
             return;
         }

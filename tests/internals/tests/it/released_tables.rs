@@ -8,7 +8,7 @@ use chancery_tests::released::unpack;
 
 /// Every row is read, and there is one in each table that the build knew.
 #[test]
-fn a_row_of_each_kind_is_kept() {
+fn released_data_has_a_readable_row_in_every_table() {
     for (commit, newest) in [
         ("9d3fb3d", Table::Request),
         ("12fe71e5", Table::Pending),

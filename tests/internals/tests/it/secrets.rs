@@ -105,7 +105,7 @@ impl BlockedPipe {
         (Self { reader, filling }, writer)
     }
 
-    /// Everything that was written after the filling.
+    /// Reads everything that was written after the bytes that filled the pipe.
     fn read(mut self) -> Vec<u8> {
         let mut all = Vec::new();
         self.reader.read_to_end(&mut all).unwrap();

@@ -21,7 +21,8 @@ use chancery_tests::{
 use serde_json::json;
 use v1::subject::Subject;
 
-/// The agent under test is created from a template by a provider's rule, and then gets a key.
+/// A way to obtain a credential. The agent under test is created from a template by an identity
+/// provider's rule, and then gets a key.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Way {
     /// It mints with its key.
@@ -34,7 +35,7 @@ enum Way {
     ProviderToken,
     /// A job of another repository enrols, so that the template gives a new agent.
     Template,
-    /// The job has a key certified.
+    /// The job requests an X.509 certificate.
     Certificate,
     /// An unrelated agent exchanges a token that the job minted earlier.
     Exchange,
@@ -55,7 +56,8 @@ const WAYS: [Way; 8] = [
     ForPerson,
 ];
 
-/// The table: the ways that a suspension closes. It leaves the others open.
+/// The ways to obtain a credential that suspending `subject` must block. All others must keep
+/// working.
 fn closed_by(subject: &Subject) -> &'static [Way] {
     match subject {
         Subject::Agent(id) if id.ends_with("/people/ann") => &[ForPerson],
@@ -76,7 +78,8 @@ fn closed_by(subject: &Subject) -> &'static [Way] {
     }
 }
 
-/// The way that a command opens. A command that opens a new one needs a new [`Way`].
+/// The way to obtain a credential that a command enables. A command that adds one needs a new
+/// [`Way`].
 #[expect(dead_code, reason = "the match is the check")]
 fn opened_by(command: &Command) -> Option<Way> {
     use Command::*;
@@ -199,7 +202,7 @@ struct Job {
     instance: InstanceNumber,
 }
 
-/// What exists before a way is tried.
+/// The credentials that are created in advance of an attempt.
 struct Prepared {
     secret: Enrolment,
     delegated: String,
@@ -343,7 +346,8 @@ impl World {
         Ok(Some((minted.token, holder.identity())))
     }
 
-    /// The token that a way gives; `None` for a certificate.
+    /// Tries to obtain a credential in the given way. Returns the token, or `None` for a
+    /// certificate.
     async fn attempt(
         &self,
         way: Way,
@@ -376,7 +380,7 @@ impl World {
         }
     }
 
-    /// Every way works.
+    /// Asserts that every way to obtain a credential works, and returns the tokens.
     async fn tokens(&self, job: &Job, when: &str) -> Vec<(Way, Token)> {
         let prepared = self.prepare(job).await;
         let mut tokens = Vec::new();
@@ -402,7 +406,7 @@ impl World {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_suspension_closes_every_way_to_a_credential_that_it_covers_and_no_other() {
+async fn a_suspension_blocks_exactly_the_credential_paths_that_it_covers() {
     let world = World::new().await;
     let operator = world.cluster.operator();
     let job = world.new_job().await;
@@ -440,7 +444,8 @@ async fn a_suspension_closes_every_way_to_a_credential_that_it_covers_and_no_oth
         };
         operator.resume(resume).reason("a test").await.unwrap();
         world.check_revoked(&subject, &tokens).await;
-        // A grant set's suspension takes grants, and leaves the agent its secrets.
+        // Suspending a grant set withdraws its grants, but leaves the agent's enrolment secrets
+        // valid.
         let is_void =
             closed_by(&subject).contains(&Secret) && !matches!(subject, Subject::GrantSet(_));
         let enrolled = world.attempt(Secret, &job, &unused).await;

@@ -55,7 +55,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// What two cores can bear beside four nodes.
+    /// A load that two cores can sustain while also running four nodes.
     pub const MODEST: Self = Self {
         check: Duration::from_millis(12),
         mint: Duration::from_millis(40),

@@ -1,5 +1,5 @@
-//! Requests that are sent all the time, and once more at the end: whether tokens are in force, the
-//! status of a node, and its registrations.
+//! The load's read requests, sent continuously and again at the end: token checks, node status and
+//! registrations.
 
 use std::{sync::Arc, time::Duration};
 

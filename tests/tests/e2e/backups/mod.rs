@@ -1,4 +1,4 @@
-//! Backups that are made while a cluster works, and the clusters that begin with them.
+//! Backing up a live cluster, and restoring new clusters from the backups.
 
 mod s3;
 
@@ -68,7 +68,7 @@ fn resume(home: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_before_a_backup_began_is_in_the_cluster_that_begins_with_it() {
+async fn a_restored_cluster_has_every_write_acknowledged_before_the_backup() {
     let mut cluster = Cluster::of(3).await;
     let home = cluster.path();
     make_key(&home);
@@ -140,7 +140,7 @@ async fn what_was_acknowledged_before_a_backup_began_is_in_the_cluster_that_begi
     ];
     let judged = run(&home, &[&check[..], &PROFILE].concat());
     assert!(!judged.status.success(), "a token of the former cluster");
-    // The history goes on, and says where the cluster comes from.
+    // The audit log keeps its earlier entries, and records the restore.
     let about = ["history", "--about", "everything"];
     let history = json(&home, &[&about[..], &PROFILE].concat());
     let reasons: Vec<_> = (history.as_array().unwrap().iter())
@@ -151,13 +151,13 @@ async fn what_was_acknowledged_before_a_backup_began_is_in_the_cluster_that_begi
         "{reasons:?}"
     );
 
-    // It grows as any other.
+    // New nodes can join the restored cluster.
     let joined = cluster.join().await;
     assert!(cluster.status(joined).await.unwrap().fresh);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_that_is_not_whole_is_refused_and_leaves_nothing() {
+async fn a_damaged_backup_is_refused_and_leaves_no_files() {
     let mut cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     make_key(&home);
@@ -219,7 +219,7 @@ async fn a_backup_that_is_not_whole_is_refused_and_leaves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_goes_on_from_one_disk_of_three() {
+async fn a_cluster_is_recovered_from_one_surviving_node_of_three() {
     let mut cluster = Cluster::of(3).await;
     let home = cluster.path();
     cluster.settled().await;
@@ -288,7 +288,7 @@ fn copy_profile(home: &Path, to: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_trial_copy_gets_no_command_that_is_meant_for_the_original() {
+async fn commands_for_the_original_cluster_never_reach_a_restored_copy() {
     let mut cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     make_key(&home);

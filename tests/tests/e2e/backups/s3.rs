@@ -20,7 +20,7 @@ use chancery_tests::{
 use super::{PROFILE, make_key};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_in_a_bucket_is_read_back_whole_and_the_account_is_checked() {
+async fn an_s3_backup_round_trips_and_needs_valid_credentials() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     make_key(&home);
@@ -115,7 +115,7 @@ async fn occupied_store(head: u16, conditional: u16) -> (String, Arc<AtomicBool>
         let completes = request.method == "POST" && has_upload;
         let status = match request.method.as_str() {
             "HEAD" => head,
-            // As a bucket with Object Lock does.
+            // Require a checksum, as a bucket with Object Lock does.
             "PUT" if !request.headers.contains_key("x-amz-checksum-sha256") => 400,
             _ if request.uri.path() == "/elsewhere" => 200,
             _ if completes && request.headers.contains_key("if-none-match") => conditional,
@@ -124,7 +124,7 @@ async fn occupied_store(head: u16, conditional: u16) -> (String, Arc<AtomicBool>
         noted.fetch_or(completes && status == 200, Ordering::AcqRel);
         let body = "<InitiateMultipartUploadResult xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
                     <UploadId>1</UploadId></InitiateMultipartUploadResult>";
-        // Where a redirect leads, the condition is ignored.
+        // The redirect's target ignores the conditional-write header.
         let headers = [("etag", "1"), ("location", "/elsewhere?uploadId=1")];
         (StatusCode::from_u16(status).unwrap(), headers, body)
     };
@@ -135,7 +135,7 @@ async fn occupied_store(head: u16, conditional: u16) -> (String, Arc<AtomicBool>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_kind_of_store_replaces_a_backup() {
+async fn an_existing_backup_is_never_overwritten_in_any_kind_of_object_store() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     make_key(&home);

@@ -11,7 +11,7 @@ use super::{
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn others_accept_an_agent_by_the_root_alone_and_refuse_it_once_the_list_names_it() {
+async fn third_party_tls_peers_accept_an_agent_certificate_until_the_crl_lists_it() {
     let cluster = certifying_cluster().await;
     let (bad, good) = (agent(&cluster, "bad").await, agent(&cluster, "good").await);
     let bad_home = directory(&cluster, &certify(&cluster, &bad, 1).await).await;
@@ -33,7 +33,7 @@ async fn others_accept_an_agent_by_the_root_alone_and_refuse_it_once_the_list_na
     }
 }
 
-/// Findings that are meant. pkilint knows no scheme but those of the web in a URI.
+/// Expected lint findings: pkilint rejects URI schemes such as `spiffe`.
 const MEANT: [&str; 1] = ["pkix.invalid_uri_syntax"];
 
 fn lint(command: &mut Command) -> Vec<String> {
@@ -96,7 +96,7 @@ fn split(home: &Path, text: &str, name: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn linters_find_nothing_in_certificates_and_lists() {
+async fn certificates_and_crls_pass_third_party_linters() {
     let cluster = certifying_cluster().await;
     let agent = agent(&cluster, "worker").await;
     let home = directory(&cluster, &certify_as(&cluster, &agent, 0, NAMES[1]).await).await;

@@ -1,5 +1,5 @@
-//! Certificates of agents, with TLS libraries and linters that know nothing of Chancery, and with
-//! its own verifier.
+//! Agents' X.509 certificates, checked by third-party TLS libraries, linters and the SDK's
+//! verifier.
 
 mod interop;
 mod peers;
@@ -29,7 +29,8 @@ async fn certifying_cluster() -> Cluster {
     cluster
 }
 
-/// Has the operator certify the issuing CAs, until all nodes have offered theirs.
+/// Signs the nodes' issuing CAs as the operator, retrying until every node has submitted its CA
+/// key.
 async fn certify_nodes(cluster: &Cluster, nodes: usize) {
     let said = format!("{nodes} of {nodes} nodes can issue");
     until("all nodes certified agents", || async {
@@ -48,10 +49,10 @@ async fn certify_nodes(cluster: &Cluster, nodes: usize) {
     .await;
 }
 
-/// The names by which agents may be reached.
+/// The DNS names that agents may have in their certificates.
 const NAMES: [&str; 2] = ["localhost", "worker.example.org"];
 
-/// An agent that may be reached by [`NAMES`].
+/// Registers an agent that is granted the DNS names in [`NAMES`].
 async fn agent(cluster: &Cluster, path: &str) -> Agent {
     add_owner(&cluster.operator(), OWNER).await;
     let agent = Agent::unregistered(path, OWNER);
@@ -65,7 +66,7 @@ async fn agent(cluster: &Cluster, path: &str) -> Agent {
     agent
 }
 
-/// Has the agent certified by the node at `position`.
+/// Requests a certificate for the agent from the node at `position`.
 async fn certify(cluster: &Cluster, agent: &Agent, position: usize) -> CertifiedKey {
     certify_as(cluster, agent, position, NAMES[0]).await
 }
@@ -103,7 +104,7 @@ async fn lists(cluster: &Cluster) -> String {
 
 /// SPIFFE Trust Domain and Bundle §4.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_bundle_has_what_another_trust_domain_verifies_agents_by() {
+async fn the_spiffe_bundle_has_the_keys_that_verify_agents() {
     let cluster = certifying_cluster().await;
     let agent = agent(&cluster, "traveller").await;
     let certified = certify(&cluster, &agent, 0).await;
@@ -127,7 +128,7 @@ async fn the_bundle_has_what_another_trust_domain_verifies_agents_by() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_crashed_still_lists_what_it_had_just_certified() {
+async fn a_certificate_issued_just_before_a_crash_can_still_be_revoked_by_crl() {
     let mut cluster = certifying_cluster().await;
     let agent = agent(&cluster, "worker").await;
     let certified = certify(&cluster, &agent, 0).await;
@@ -140,7 +141,7 @@ async fn a_node_that_crashed_still_lists_what_it_had_just_certified() {
         peers::openssl(home.path(), address).unwrap();
     }
     suspend(&cluster.operator(), Subject::Agent(agent.id.clone())).await;
-    // A list is made once a second at most.
+    // The node caches its CRL for a second.
     let refused = until("the list named it", || async {
         let home = directory(&cluster, &certified).await;
         peers::openssl(home.path(), address).err()
@@ -150,7 +151,7 @@ async fn a_node_that_crashed_still_lists_what_it_had_just_certified() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_cut_off_signs_no_list() {
+async fn a_partitioned_node_signs_no_crl() {
     let mut cluster = certifying_cluster().await;
     lists(&cluster).await;
     cluster.nodes[0].kill();
@@ -166,9 +167,9 @@ async fn a_node_that_is_cut_off_signs_no_list() {
     lists(&cluster).await;
 }
 
-/// The certificate is all that the program has, as behind a proxy that keeps the keys.
+/// The program authenticates with its issued certificate alone, without the agent's registered key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_mints_with_its_certificate_until_it_is_stopped() {
+async fn an_agent_can_mint_with_its_issued_certificate_until_it_is_revoked() {
     let cluster = certifying_cluster().await;
     let agent = agent(&cluster, "worker").await;
     let certified = certify(&cluster, &agent, 0).await;
@@ -179,7 +180,7 @@ async fn an_agent_mints_with_its_certificate_until_it_is_stopped() {
         let why = verdict_for(&cluster, 0, &identity(), &minted.token, "").await;
         assert_eq!(why, None);
     }
-    // The connection stays open, and the agent may go on with its own key.
+    // Revocation applies to the open connection, but the agent's registered key keeps working.
     let holder = cluster.client(&[0], Some(identity()), impatient());
     mint(&holder).await.unwrap();
     let arguments = ["revoke", "agent", &agent.id, "--reason", "a test"];
@@ -201,7 +202,7 @@ async fn an_agent_mints_with_its_certificate_until_it_is_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_verifier_of_ours_learns_at_once_that_an_agent_was_stopped() {
+async fn the_sdk_verifier_rejects_the_certificate_of_a_stopped_agent_immediately() {
     let cluster = certifying_cluster().await;
     let agent = agent(&cluster, "worker").await;
     let certified = certify(&cluster, &agent, 0).await;
@@ -223,7 +224,7 @@ async fn a_verifier_of_ours_learns_at_once_that_an_agent_was_stopped() {
         verifier.verify_certificate(&chain, &roots).await.err()
     })
     .await;
-    // Another cluster's root does not help.
+    // Verification against a different root fails.
     let foreign = WorkloadRoots::from_pem(&cluster.root()).unwrap();
     let refused = verifier.verify_certificate(&chain, &foreign).await;
     assert!(

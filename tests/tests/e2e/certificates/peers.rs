@@ -24,7 +24,7 @@ use rustls::{
 
 type Connect = fn(&Path, Ipv4Addr) -> Result<(), String>;
 
-/// The peers. The address is one on which nobody else listens at the port of nginx.
+/// The third-party TLS peers. Each gets an IP address on which nginx's port is free.
 pub const PEERS: [(&str, Connect); 6] = [
     ("OpenSSL", openssl),
     ("Go's crypto/tls", |home, _| go(home, "server")),
@@ -57,7 +57,8 @@ pub fn openssl(home: &Path, _: Ipv4Addr) -> Result<(), String> {
     outcome(&output)
 }
 
-/// Both ends of a connection have the certificate, and one of them reads the lists.
+/// Connects a Go client and server that both use the certificate. `reader` names the side that
+/// checks CRLs.
 fn go(home: &Path, reader: &str) -> Result<(), String> {
     let mut command = Command::new(tool("tls-peer"));
     let command = command.arg(home).arg(home.join("crl.pem")).arg(reader);

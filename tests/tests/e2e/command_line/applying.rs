@@ -1,4 +1,4 @@
-//! `chancery apply`: a registry that files describe.
+//! `chancery apply`: manages the registry from declarative files.
 
 use std::fs;
 
@@ -38,7 +38,7 @@ agents-of = ["payments"]
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_registry_becomes_what_the_files_say_and_nothing_else_is_touched() {
+async fn apply_makes_the_registry_match_the_files_and_leaves_the_rest_alone() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     let team = home.join("registry/payments");
@@ -48,7 +48,7 @@ async fn the_registry_becomes_what_the_files_say_and_nothing_else_is_touched() {
     succeed(&home, &command(&["owner", "add", "research"]));
     let other = ["agent", "register", "crawler", "--owner", "research"];
     succeed(&home, &command(&other));
-    // As an editor on another system saves it.
+    // Add a byte order mark and CRLF line endings, as Windows editors do.
     let text = format!("\u{feff}{}", TEAM.replace('\n', "\r\n"));
     fs::write(team.join("all.toml"), text).unwrap();
 
@@ -100,7 +100,7 @@ async fn the_registry_becomes_what_the_files_say_and_nothing_else_is_touched() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_agent_is_taken_out_of_the_suspension_of_its_owner() {
+async fn apply_cannot_move_an_agent_away_from_a_suspended_owner() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     let file = home.join("registry.toml");
@@ -119,7 +119,7 @@ async fn no_agent_is_taken_out_of_the_suspension_of_its_owner() {
     let suspensions = || json(&home, &command(&["agent", "get", "one"]))["kept_down_by"].clone();
     assert_eq!(suspensions(), serde_json::json!(["owner a"]));
 
-    // Stopped by itself, it may have another owner.
+    // Once the agent itself is suspended, its owner may change.
     let suspend = ["suspend", "agent", "one", "--reason", "a test"];
     succeed(&home, &command(&suspend));
     succeed(&home, &apply);
@@ -127,7 +127,7 @@ async fn no_agent_is_taken_out_of_the_suspension_of_its_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_several_new_agents_only_the_refused_one_is_named() {
+async fn a_failed_apply_of_several_agents_names_only_the_refused_one() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     let text = "[owner.team]\n[agent.innocent]\nowners=['team']\n\
@@ -150,7 +150,7 @@ async fn of_several_new_agents_only_the_refused_one_is_named() {
 
 /// Some editors show `b.toml` for a file that they have named `b.toml.txt`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_agent_is_removed_because_its_file_is_left_out_or_an_editor_has_renamed_it() {
+async fn apply_does_not_remove_agents_whose_file_is_omitted_or_misnamed() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     let file = |name: &str| home.join("registry").join(name);
@@ -177,7 +177,7 @@ async fn no_agent_is_removed_because_its_file_is_left_out_or_an_editor_has_renam
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_that_was_removed_during_a_suspension_returns_only_on_confirmation() {
+async fn apply_needs_confirmation_to_restore_a_key_removed_during_a_suspension() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     let line = |line: &'static str| command(&line.split(' ').collect::<Vec<_>>());

@@ -18,7 +18,7 @@ const SHORT: [&str; 6] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_kind_of_load_is_answered_and_its_cost_is_reported() {
+async fn bench_runs_every_kind_of_load_and_reports_its_cost() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let loads: [&[&str]; 11] = [
@@ -55,7 +55,7 @@ async fn every_kind_of_load_is_answered_and_its_cost_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_impossible_load_is_refused_and_its_option_named() {
+async fn bench_rejects_an_invalid_load_and_names_the_option() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let output = run(

@@ -179,7 +179,7 @@ async fn a_fleet_is_registered_from_a_file_and_errors_name_the_line() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_registrar_is_told_that_the_cluster_has_kept_a_public_key() {
+async fn storing_a_public_key_prints_a_confirmation() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let key = "ledger/identity.pub";

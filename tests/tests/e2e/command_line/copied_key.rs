@@ -10,7 +10,7 @@ use super::{
     short_way::{AUDIENCE, begin, chancery, file, is_accepted, run, succeed},
 };
 
-/// A program that goes on with the key of a directory until the test ends.
+/// Starts a long-running program that uses the agent key in `directory`.
 fn start_program(home: &Path, directory: &str) -> Process {
     let script = "echo >$0.started; while [ -e $0.started ]; do sleep 0.05; done";
     let arguments = ["agent", "run", "billing", "--dir", directory, "--"];
@@ -40,7 +40,7 @@ fn token(home: &Path, directory: &str) {
     fs::write(home.join("token"), minted).unwrap();
 }
 
-/// The last run that the cluster has confirmed to a directory.
+/// The latest cluster-acknowledged run that is recorded in the key's directory.
 fn last_run(home: &Path, directory: &str) -> Option<u64> {
     let kept = fs::read_to_string(home.join(directory).join("last-run.json")).ok()?;
     let kept: serde_json::Value = serde_json::from_str(&kept).unwrap();
@@ -50,7 +50,7 @@ fn last_run(home: &Path, directory: &str) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_whose_key_was_copied_finds_the_copy() {
+async fn a_running_program_detects_that_its_key_was_copied() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev: Dev = begin(home).await;
@@ -60,7 +60,7 @@ async fn a_program_whose_key_was_copied_finds_the_copy() {
     let _own = start_program(home, "own");
     let first = until("the program had begun", || async { last_run(home, "own") }).await;
 
-    // Another program with the same directory is no copy.
+    // A second program that shares the directory is not reported as a copy.
     let other = start_program(home, "own");
     until("the other had begun", || async {
         last_run(home, "own").filter(|run| *run != first)
@@ -82,7 +82,7 @@ async fn a_program_whose_key_was_copied_finds_the_copy() {
     token(home, "neighbour");
     assert!(is_accepted(home, "token"));
 
-    // The first program goes on with a new key, and the copy with one that is nobody's.
+    // The original program continues with a new key; the copy's key is no longer registered.
     let instances = succeed(home, &["agent", "instances", "billing", "--output", "json"]);
     let instances: serde_json::Value = serde_json::from_str(&instances).unwrap();
     let is_stopped = |instance: &&serde_json::Value| instance["suspended"] == true;
@@ -153,7 +153,7 @@ async fn the_first_call_with_a_copy_of_an_exclusive_key_stops_the_instance() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_exclusive_key_that_is_kept_serves_one_run_after_the_other_and_no_copy() {
+async fn a_saved_exclusive_key_works_across_restarts_but_not_when_copied() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev: Dev = begin(home).await;

@@ -161,7 +161,7 @@ async fn dev_creates_no_files_when_it_cannot_serve() {
     assert_eq!(dev.stop(), Some(0), "{}", dev.log());
 }
 
-/// The quickstart shows this program after these commands.
+/// Runs the quickstart's set-up commands, and then its Rust example.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_rust_example_of_the_quickstart_mints_and_verifies() {
     let home = tempfile::tempdir().unwrap();

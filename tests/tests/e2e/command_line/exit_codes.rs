@@ -40,7 +40,7 @@ fn fails(directory: &Path, code: i32, kind: &str, arguments: &[&str]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mistake_a_refusal_and_an_outage_exit_differently() {
+async fn usage_errors_refusals_and_outages_have_different_exit_codes() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let profile = ["--profile", "profile"];
@@ -91,7 +91,7 @@ async fn a_command_that_never_got_a_connection_has_changed_nothing() {
     let paused = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = paused.local_addr().unwrap().to_string();
     let change = ["owner", "add", "payments", "--profile", "profile"];
-    // The first ends during a try, the second after a whole one.
+    // The short timeout expires during the first attempt, and the long one after it.
     for timeout in ["1s", "3s"] {
         let away = ["--endpoint", &address, "--timeout", timeout];
         let command = [&change[..], &away].concat();
@@ -100,7 +100,7 @@ async fn a_command_that_never_got_a_connection_has_changed_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repetition_that_reaches_no_node_does_not_deny_the_first_command() {
+async fn a_resent_command_that_reaches_no_node_reports_an_unknown_outcome() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
@@ -138,7 +138,7 @@ fn the_help_documents_every_exit_code() {
 
 /// Every user of the machine can read the command lines of processes.
 #[test]
-fn a_token_on_the_command_line_is_refused_and_not_repeated() {
+fn a_token_on_the_command_line_is_refused_and_not_echoed() {
     let home = tempfile::tempdir().unwrap();
     let token = "eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJ4In0.c2lnbmF0dXJl";
     for command in [

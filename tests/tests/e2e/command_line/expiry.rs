@@ -61,7 +61,7 @@ async fn a_program_starts_without_an_issuing_ca_and_gets_its_certificate_after_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_ended_instance_enrols_again_if_it_may_and_exits_otherwise() {
+async fn an_expired_instance_enrols_again_if_it_can_and_otherwise_exits() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev = begin(home).await;

@@ -1,11 +1,11 @@
-//! The list of all commands that read files, held against their help texts.
+//! Checks the list of file-reading options against the commands' help texts.
 
 use std::{collections::BTreeSet, path::Path};
 
 use chancery_tests::chancery::run;
 
-/// Every option and argument that reads a file, as the help texts show it. `saved_files.rs` tries
-/// each of them with each form.
+/// Every option and argument that reads a file, as the help texts show it. `saved_files.rs` tests
+/// each with every text encoding.
 const READERS: [&str; 33] = [
     "agent enrol FILE",
     "agent register --public-key",
@@ -41,7 +41,7 @@ const READERS: [&str; 33] = [
     "trust-domain put --roots",
     "whoami --root --identity",
 ];
-/// Options that read the same file as one of those, with the same code.
+/// Options that share their file-reading code with an entry of [`READERS`].
 const ALIKE: [&str; 30] = [
     "agent public-key FILE",
     "connection rotate --secret-file",
@@ -74,7 +74,7 @@ const ALIKE: [&str; 30] = [
     "workload --platform",
     "workload --secret",
 ];
-/// Options whose files are written, only named, or taken octet for octet.
+/// Options whose files are written, only referenced, or read as raw bytes.
 const NOT_READ: [&str; 4] = ["--admission", "--body", "--out", "--token-file"];
 
 fn is_heading(section: &str) -> bool {

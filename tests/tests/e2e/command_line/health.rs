@@ -11,7 +11,7 @@ use chancery_tests::{
 pub use chancery_tests::http::get;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_says_how_it_is() {
+async fn a_node_reports_its_health_on_the_admin_port() {
     let cluster = Cluster::of(1).await;
     let admin = cluster.nodes[0].admin();
     assert_eq!(get(&admin, "/livez"), Some((200, "ok\n".to_owned())));

@@ -1,4 +1,4 @@
-//! Commands that would miss their target, or remove more than was meant, say so.
+//! Commands warn or fail when they would miss their target or remove more than intended.
 
 use std::{fs, path::Path, process::Command};
 
@@ -28,7 +28,7 @@ fn first_json(text: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_that_is_not_registered_is_reported_first_and_fails_if_only_its_case_differs() {
+async fn an_unregistered_name_causes_a_warning_and_a_case_mismatch_an_error() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     let billing = Agent::register(&cluster, "biLLing").await;
@@ -108,7 +108,7 @@ async fn a_name_that_is_not_registered_is_reported_first_and_fails_if_only_its_c
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_command_for_a_platform_removes_no_rule_silently() {
+async fn updating_an_identity_provider_never_drops_a_rule_silently() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     fs::write(home.join("keys"), Platform::start().await.jwks()).unwrap();
@@ -152,7 +152,7 @@ async fn a_second_command_for_a_platform_removes_no_rule_silently() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_that_is_repeated_after_a_resumption_says_so() {
+async fn a_stop_resent_after_a_resume_reports_the_resume() {
     let cluster = Cluster::found(&[]).await;
     let home = cluster.path();
     Agent::register(&cluster, "billing").await;

@@ -258,7 +258,7 @@ async fn an_update_removes_only_the_named_settings_of_an_agent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_shows_what_suspends_it() {
+async fn agent_details_show_which_suspensions_apply() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let id = format!("spiffe://{TRUST_DOMAIN}/billing");
@@ -405,7 +405,7 @@ async fn errors_about_settings_name_their_options() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_with_the_addresses_of_another_node_can_be_undone() {
+async fn a_node_added_with_duplicate_addresses_can_be_removed_safely() {
     let cluster = Cluster::of(2).await;
     let home = cluster.path();
     let first = &json(&home, &with_profile(&["node", "list"]))[0];
@@ -432,7 +432,7 @@ async fn a_request_with_the_addresses_of_another_node_can_be_undone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_owner_who_is_new_is_named_since_it_may_be_a_misspelt_one() {
+async fn allow_reports_a_newly_created_owner_to_reveal_typos() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let allow = |agent, owner| {

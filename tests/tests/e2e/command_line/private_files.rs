@@ -23,7 +23,7 @@ fn open_to_others(file: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_its_owner_can_read_a_key_and_other_keys_are_not_used() {
+async fn key_files_are_private_and_keys_readable_by_others_are_refused() {
     let mut cluster = Cluster::of(1).await;
     let home = cluster.path();
     for kind in ["agent", "operator", "service"] {
@@ -75,7 +75,8 @@ async fn only_its_owner_can_read_a_key_and_other_keys_are_not_used() {
         succeed(&home, command);
     }
 
-    // A node does not start with such a key, and a supervisor does not restart it.
+    // A node refuses to start with a key that others can read, and exits with the code that
+    // prevents a restart.
     cluster.nodes[0].kill();
     open_to_others(&home.join("n1/server.key"));
     let configuration = cluster.nodes[0].configuration();

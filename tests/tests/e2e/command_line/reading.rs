@@ -216,7 +216,7 @@ async fn nodes_read_the_same_as_a_table_and_as_json() {
 
     let status = Shown::list(&home, &as_operator(&["node", "status"]));
     assert_eq!(status.len(), 1);
-    // How far it is behind can be another number at the second call.
+    // The replication lag can change between the two calls, so check only its type.
     assert!(status[0].json.pointer("/behind").unwrap().is_u64());
     status[0].agrees_on(&[
         ("endpoint", "/endpoint"),
@@ -273,7 +273,7 @@ async fn tokens_read_the_same_as_a_table_and_as_json() {
     let warned = stderr(&run(&home, &["token", "inspect", "token"]));
     assert!(warned.contains("NOT VERIFIED"), "{warned}");
 
-    // Into a pipe, only the token is written.
+    // When stdout is a pipe, only the token is printed.
     let mint = [
         "token",
         "mint",

@@ -94,22 +94,22 @@ async fn all_data_of_the_first_release_can_be_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_data_of_the_second_release_can_be_read_and_what_it_began_goes_on() {
+async fn the_second_releases_data_opens_and_its_pending_operations_complete() {
     goes_on("12fe71e5").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_data_of_the_third_release_can_be_read_and_what_it_began_goes_on() {
+async fn the_third_releases_data_opens_and_its_pending_operations_complete() {
     goes_on("4b39d5ea").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_data_of_the_fourth_release_can_be_read_and_what_it_began_goes_on() {
+async fn the_fourth_releases_data_opens_and_its_pending_operations_complete() {
     goes_on("def14724").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_data_of_the_fifth_release_can_be_read_and_what_it_began_goes_on() {
+async fn the_fifth_releases_data_opens_and_its_pending_operations_complete() {
     goes_on("b7da7d17").await;
 }
 
@@ -120,7 +120,7 @@ async fn goes_on(commit: &str) {
     let (mut dev, build) = open(home).await;
     assert_answers(home, &build);
 
-    // A secret that nobody has used, and a command that waits for a second operator.
+    // The data has an unused enrolment secret and a command that awaits two-person approval.
     build.succeed(home, &["agent", "enrol", "unused.secret", "enrolled"]);
     let by_bob = ["--profile", "bob", "--output", "json"];
     let waiting = parsed(
@@ -136,8 +136,8 @@ async fn goes_on(commit: &str) {
     assert_eq!(dev.stop(), Some(0), "{}", dev.log());
 }
 
-/// Starts this build with the files of a released one. The node and the commands of the returned
-/// build have the time of these files.
+/// Starts this build on a released build's data. The clocks of the node and of the returned build
+/// are set to when that data was written.
 async fn open(home: &Path) -> (Dev, Build) {
     let mut place = chancery_tests::node::Place::default();
     let clock = WallClock::of(&mut place, &compile("clock", home), &home.join("clock"));
@@ -151,7 +151,7 @@ async fn open(home: &Path) -> (Dev, Build) {
     (dev, Build::this().with_all(place.environment))
 }
 
-/// Types the same commands as were typed at the released build.
+/// Runs the recorded commands, and compares their output with the released build's.
 fn assert_answers(home: &Path, build: &Build) {
     let expected: Vec<String> = fs::read_dir(home.join("expected"))
         .unwrap()

@@ -1,4 +1,4 @@
-//! A server certificate is renewed while its node serves, and a node rejoins with a new admission.
+//! Renewing a running node's server certificate, and rejoining with a new join bundle.
 
 use std::{fs, sync::Arc, time::Duration};
 
@@ -43,7 +43,7 @@ fn serial(certificate: &CertificateDer<'_>) -> String {
     parsed.raw_serial_as_string()
 }
 
-/// The arguments of `node renew`, for a node with the admission `former`.
+/// The arguments of `node renew`, for a node whose current join bundle is `former`.
 fn renew<'a>(san: &'a str, former: &'a str, renewed: &'a str) -> Vec<&'a str> {
     let mut arguments = vec!["node", "renew", former, "--san", san, "--ca", "ca"];
     arguments.extend(["--admission", renewed]);
@@ -90,7 +90,7 @@ async fn a_renewed_certificate_is_served_without_a_restart() {
 /// The node was admitted when the cluster had one other member. It starts after that one was lost
 /// and others had replaced it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_knows_no_current_member_rejoins_with_a_new_admission() {
+async fn a_node_that_knows_no_current_member_rejoins_with_a_new_join_bundle() {
     let mut cluster = Cluster::of(1).await;
     let home = cluster.path();
     let away = cluster.admit();
@@ -134,7 +134,7 @@ async fn a_node_that_knows_no_current_member_rejoins_with_a_new_admission() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificates_that_end_soon_are_renewed_for_all_nodes_over_the_network() {
+async fn expiring_certificates_of_all_nodes_are_renewed_over_the_network() {
     let mut cluster = Cluster::of(1).await;
     cluster.join().await;
     let (home, root) = (cluster.path(), cluster.root());
@@ -172,7 +172,7 @@ async fn certificates_that_end_soon_are_renewed_for_all_nodes_over_the_network()
     })
     .await;
 
-    // The root of another cluster signs nothing for this one.
+    // Renewal with another cluster's root CA must fail.
     let other = Cluster::of(1).await;
     fs::rename(other.path().join("ca"), home.join("other")).unwrap();
     let other = [

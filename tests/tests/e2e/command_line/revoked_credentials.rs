@@ -10,7 +10,7 @@ use chancery_tests::until::until;
 use super::short_way::{AUDIENCE, begin, chancery, file, succeed};
 use crate::workload_agent::WorkloadAgent;
 
-/// A socket, and the files that come with it.
+/// A workload agent's socket and credential files.
 struct Source {
     agent: WorkloadAgent,
     files: Vec<PathBuf>,
@@ -53,7 +53,7 @@ impl Source {
             .ok_or(Some(status))
     }
 
-    /// What each interface serves now.
+    /// The credential that each interface currently serves.
     async fn credentials(&self) -> Vec<Option<Vec<u8>>> {
         let served = [
             self.token().ok(),

@@ -63,7 +63,7 @@ fn save(home: &Path, files: &[&str], form: fn(&str) -> Vec<u8>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_command_reads_files_in_every_form() {
+async fn every_command_reads_files_in_every_text_encoding() {
     let mut cluster = Cluster::of(1).await;
     let home = cluster.path();
     let api = cluster.nodes[0].api();
@@ -163,7 +163,7 @@ async fn every_command_reads_files_in_every_form() {
         command("prove check proof@.tlog --keys signers");
         fs::write(home.join("hook"), form(WEBHOOK_KEY)).unwrap();
         fs::set_permissions(home.join("hook"), Permissions::from_mode(0o600)).unwrap();
-        // Nobody listens there, and there is nothing to post.
+        // Nothing listens at the webhook URL, and there are no findings to deliver.
         command(
             "findings --webhook https://127.0.0.1:1 --webhook-key hook --webhook-roots profile/root.pem \
              --profile profile",
@@ -211,7 +211,7 @@ async fn every_command_reads_files_in_every_form() {
 
         fs::write(home.join("keys"), form(KEYS)).unwrap();
         for (option, file) in [("--key-set", "keys"), ("--roots", "profile/root.pem")] {
-            // Nobody listens there.
+            // Nothing listens at this issuer URL.
             let issuer = format!("https://127.0.0.1:{}", number + 1);
             let rule = "a claim=value";
             let put = ["platform", "put", "ci", "--issuer", &issuer, "--rule", rule];

@@ -1,4 +1,4 @@
-//! The short way: `allow`, `agent run` and `stop`.
+//! The quickstart workflow: `allow`, `agent run` and `stop`.
 
 use std::{
     fs,
@@ -76,11 +76,11 @@ pub async fn file(home: &Path, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_commands_from_a_new_agent_to_a_refused_call() {
+async fn allow_and_run_give_an_agent_a_token_that_stop_revokes() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev = begin(home).await;
-    // What it may already changes nothing.
+    // Repeating an existing grant changes nothing.
     allow(home);
 
     let script = "cp $CHANCERY_TOKEN_FILE token.new && mv token.new token
@@ -102,7 +102,7 @@ async fn three_commands_from_a_new_agent_to_a_refused_call() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_elsewhere_enrols_with_a_file_that_works_once() {
+async fn a_remote_agent_enrols_with_a_single_use_secret_file() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev = begin(home).await;
@@ -162,7 +162,7 @@ async fn an_agent_elsewhere_enrols_with_a_file_that_works_once() {
 
 /// An agent that runs as its operator can read the operator's key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_runs_an_agent_as_its_operator_is_told_the_safer_way() {
+async fn running_an_agent_with_the_operators_profile_prints_a_security_hint() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev = begin(home).await;

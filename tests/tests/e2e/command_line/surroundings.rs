@@ -1,5 +1,4 @@
-//! The surroundings of a command: empty environment variables, the time zone, and a directory that
-//! was moved or copied.
+//! How commands handle empty environment variables, time zones, and moved or copied directories.
 
 use std::{fs, path::Path, process::Output};
 
@@ -152,7 +151,7 @@ fn copy(home: &Path, from: &str, to: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copied_or_moved_directory_is_served_where_it_is() {
+async fn a_copied_or_moved_cluster_directory_uses_its_own_data() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let ports = Dev::free_ports();
@@ -197,7 +196,7 @@ async fn a_copied_or_moved_directory_is_served_where_it_is() {
 
 /// In a configuration of an earlier release, `data_dir` still names the old place after a move.
 #[test]
-fn a_moved_node_with_an_older_configuration_says_what_to_write() {
+fn a_moved_node_with_an_old_configuration_suggests_the_new_data_dir() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let [api, peer] = free_addresses().map(|address: std::net::SocketAddr| address.to_string());

@@ -1,4 +1,4 @@
-//! `chancery watch`: what is in force, and then every change of it.
+//! `chancery watch` prints the current revocation state, and then every change.
 
 use std::process::Stdio;
 
@@ -64,7 +64,7 @@ fn change(line: &str) -> (String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_begins_with_what_is_in_force_and_shows_a_revocation() {
+async fn watch_prints_the_current_state_and_then_a_new_revocation() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "watched").await;
     let minted = mint(&agent.at(&cluster, &[0])).await.unwrap();
@@ -95,7 +95,7 @@ async fn a_watch_begins_with_what_is_in_force_and_shows_a_revocation() {
         .until("the revocation", |line| line.ends_with(&revoked))
         .await;
 
-    // A watch that begins now shows the revocation with everything else that is in force.
+    // A new watch includes the revocation in its initial state.
     Watch::start(&cluster, &[])
         .until("the revocation", |line| line.ends_with(&revoked))
         .await;

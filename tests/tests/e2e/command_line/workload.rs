@@ -1,4 +1,4 @@
-//! `chancery workload`: the endpoint of a machine, whose key nobody else may use.
+//! `chancery workload`: the workload agent, which has exclusive use of its key.
 
 use std::{
     io::{Read, Write},
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::short_way::{AUDIENCE, begin, chancery, file, is_accepted, run, succeed};
 
-/// An endpoint that serves until the test ends.
+/// A workload agent process, which is killed when dropped.
 struct Endpoint(Process);
 
 impl Endpoint {
@@ -32,7 +32,7 @@ impl Endpoint {
     }
 }
 
-/// Asks for a token as any program can.
+/// Requests a token from the workload agent's socket over plain HTTP.
 fn ask(home: &Path, directory: &str) -> Option<Value> {
     let mut stream = UnixStream::connect(home.join(format!("{directory}.sock"))).ok()?;
     let request = format!("GET /token?resource={AUDIENCE} HTTP/1.0\r\nhost: localhost\r\n\r\n");
@@ -43,7 +43,7 @@ fn ask(home: &Path, directory: &str) -> Option<Value> {
     serde_json::from_str(body).ok()
 }
 
-/// The token that an endpoint gives once it has an identity.
+/// Waits until the workload agent has enrolled and returns a token.
 async fn token(home: &Path, directory: &str) {
     until("the endpoint gave a token", || async {
         let answer = ask(home, directory)?;
@@ -60,7 +60,7 @@ fn instances(home: &Path) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copied_endpoint_is_found_by_its_first_call() {
+async fn a_copied_workload_agent_is_detected_on_its_first_call() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev: Dev = begin(home).await;
@@ -72,7 +72,7 @@ async fn a_copied_endpoint_is_found_by_its_first_call() {
     token(home, "own").await;
     assert!(is_accepted(home, "token"));
 
-    // It goes on as the same instance, also after a crash.
+    // The workload agent keeps its instance across a restart and a crash.
     own.stop();
     let own = Endpoint::start(home, "own");
     token(home, "own").await;
@@ -99,7 +99,7 @@ async fn a_copied_endpoint_is_found_by_its_first_call() {
         .current_dir(home)
         .status();
     assert!(copied.unwrap().success());
-    // No other command finds the key by mistake.
+    // Other commands cannot use its directory as a profile by accident.
     assert!(!run(home, &["whoami", "--profile", "own"]).status.success());
     assert_eq!(instances(home)[0]["suspended"], false);
     let _copy = Endpoint::start(home, "copy");
@@ -110,9 +110,9 @@ async fn a_copied_endpoint_is_found_by_its_first_call() {
     assert!(!is_accepted(home, "token"));
 }
 
-/// A program that is asked to end may need time for it, and says by its exit code how that went.
+/// The wrapped program gets time to shut down, and its exit code is passed on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_gets_the_signals_of_its_endpoint() {
+async fn the_workload_agent_forwards_signals_to_its_program() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev: Dev = begin(home).await;

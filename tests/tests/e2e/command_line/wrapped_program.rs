@@ -117,7 +117,7 @@ async fn the_program_gets_each_signal_once_from_a_terminal_or_a_supervisor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_wrapper_and_its_program_start_and_end_alike() {
+async fn the_wrapper_mirrors_its_programs_startup_and_exit_status() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _dev = begin(home).await;

@@ -22,7 +22,7 @@ use chancery_tests::{
 use chancery_wire::peer::ThingUsed;
 use served::{Console, cli, press, rows, sees, text};
 
-/// A text that would do something if it were no text.
+/// An HTML injection payload, which the console must escape.
 const MARKUP: &str = "<img src=x onerror=\"document.title='taken'\"><b>bold</b>";
 /// The agents that have worked for weeks, and how many seconds ago they got their last token.
 const KNOWN: [(&str, u64); 4] = [
@@ -32,7 +32,8 @@ const KNOWN: [(&str, u64); 4] = [
     ("reports", 7_200),
 ];
 
-/// What the nodes know since long ago: also that `billing` acts for `planner`, which acts for a person.
+/// Seeds a node with weeks of activity, in which `billing` acts for `planner`, which acts for a
+/// person.
 fn weeks_ago(node: &mut Node) {
     let acts_for = |agent: &str, name: &str| {
         let mut known = known(agent, 600);
@@ -75,7 +76,7 @@ async fn register_agents(cluster: &Cluster) -> Agent {
     billing
 }
 
-/// Mints more than the agent ever did, until the nodes notice.
+/// Mints far above the agent's usual rate, until anomaly detection raises a finding.
 async fn run_wild(cluster: &Cluster, agent: &Agent) {
     let client = agent.at(cluster, &[0]);
     let mut stream = client.mint_stream().await.unwrap();
@@ -90,7 +91,7 @@ async fn run_wild(cluster: &Cluster, agent: &Agent) {
     .await;
 }
 
-/// Keeps a picture for the docs, when `CHANCERY_PICTURES` names a directory.
+/// Saves a screenshot for the docs, if `CHANCERY_PICTURES` names a directory.
 fn picture(browser: &Browser, name: &str) {
     let png = browser.picture();
     assert!(png.len() < 150_000, "{name} has {} bytes", png.len());
@@ -102,7 +103,7 @@ fn picture(browser: &Browser, name: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Chromium: make test-extended"]
-async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alone() {
+async fn an_operator_finds_and_suspends_a_runaway_agent_using_only_the_keyboard() {
     if !Browser::is_installed() {
         return;
     }
@@ -113,7 +114,7 @@ async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alon
     let console = Console::start(&cluster.path(), "profile");
     let browser = Browser::start();
 
-    // The link lets one browser in, once.
+    // The sign-in link is single-use.
     browser.open(&console.link);
     let page = sees(&browser, "all 3 nodes are up").await;
     assert!(page.contains("1 finding, "), "{page}");
@@ -137,7 +138,7 @@ async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alon
     let refused = billing.at(&cluster, &[1]).mint(wanted()).await.unwrap_err();
     assert_eq!(refused.reason(), Some("AGENT_SUSPENDED"));
 
-    // The agent's page has its tree, and the reason as it was typed.
+    // The agent's page shows its delegation tree, and the reason verbatim.
     press(&browser, "billing");
     let page = sees(&browser, "Suspended: the agent itself.").await;
     for text in [
@@ -182,7 +183,7 @@ async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alon
     );
     assert_eq!(browser.value("document.title"), "statements – Chancery");
 
-    // Nothing came from elsewhere.
+    // The pages loaded nothing from another origin.
     let (requested, own) = (browser.requested(), console.page("/"));
     assert!(requested.len() > 10, "{requested:?}");
     assert!(
@@ -190,7 +191,7 @@ async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alon
         "{requested:?}"
     );
 
-    // The page says what is wrong with the cluster, and goes on by itself.
+    // The page shows the failed node, and refreshes automatically.
     cluster.nodes[2].kill();
     browser.open(&console.page("/nodes?sort=-state"));
     sees(&browser, "unreachable").await;
@@ -208,7 +209,7 @@ async fn an_operator_finds_an_agent_that_runs_wild_and_stops_it_by_keyboard_alon
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Chromium: make test-extended"]
-async fn an_auditor_is_told_why_there_is_nothing_to_press_and_a_link_counts_once() {
+async fn an_auditor_sees_why_actions_are_unavailable_and_the_sign_in_link_is_single_use() {
     if !Browser::is_installed() {
         return;
     }

@@ -23,7 +23,7 @@ pub fn add_operator(cluster: &Cluster, name: &str, options: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Chromium: make test-extended"]
-async fn a_second_operator_sees_what_a_change_gains_and_approves_it() {
+async fn a_second_operator_sees_the_access_that_a_change_grants_and_approves_it() {
     if !Browser::is_installed() {
         return;
     }
@@ -89,7 +89,7 @@ async fn a_second_operator_sees_what_a_change_gains_and_approves_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Chromium: make test-extended"]
-async fn a_responder_of_a_team_is_told_what_the_role_and_the_team_exclude() {
+async fn the_console_explains_the_role_and_team_limits_of_a_responder() {
     if !Browser::is_installed() {
         return;
     }

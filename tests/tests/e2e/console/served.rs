@@ -1,4 +1,4 @@
-//! `chancery console` as an operator starts it, and the pages as a person uses them.
+//! Starts `chancery console`, and navigates its pages in a browser.
 
 use std::{
     io::{BufRead as _, BufReader, Lines},
@@ -14,15 +14,15 @@ use chancery_tests::{
     until::until,
 };
 
-/// More links than any page has.
+/// The limit on Tab presses when looking for a link; no page has this many links.
 const MOST_TABS: usize = 120;
 
-/// The console, which ends with this value.
+/// A `chancery console` process, which is killed when dropped.
 pub struct Console {
     _process: Process,
-    /// It ends when it cannot print any more.
+    /// Keeps stdout open, because the console exits when the pipe closes.
     _prints: Lines<BufReader<ChildStdout>>,
-    /// Lets one browser in.
+    /// The single-use sign-in URL.
     pub link: String,
 }
 
@@ -79,7 +79,7 @@ pub fn cli(cluster: &Cluster, profile: &str, command: &[&str]) {
     );
 }
 
-/// Waits until the page says so by itself, and returns its text.
+/// Waits until the page contains `expected`, without reloading it, and returns its text.
 pub async fn sees(browser: &Browser, expected: &str) -> String {
     until(&format!("the page said `{expected}`"), || async {
         let page = text(browser);
@@ -88,7 +88,7 @@ pub async fn sees(browser: &Browser, expected: &str) -> String {
     .await
 }
 
-/// Goes to a link or a button by the tabulator key, and presses it.
+/// Tabs to the named link or button, and presses Enter.
 pub fn press(browser: &Browser, name: &str) {
     let focused = "document.activeElement.textContent.replace(/\\s+/g, ' ').trim()";
     let mut passed = Vec::new();

@@ -194,7 +194,7 @@ async fn rules_are_granted_shown_tested_and_minted_in_one_syntax() {
     );
     assert_eq!(grant["bearer"], false);
 
-    // As PowerShell pipes it.
+    // Send the secret encoded as PowerShell would pipe it.
     let add = "connection add later --preset github --host api.test --output json";
     let mut add = d.command(&words(add));
     let mut add = add

@@ -50,7 +50,7 @@ async fn enforce_budget(deployment: &Deployment, node: usize, agent: &Agent, lim
 }
 
 #[tokio::test]
-async fn a_budget_holds_once_it_is_enforced_whichever_node_is_silent() {
+async fn an_enforced_budget_holds_whichever_node_is_paused() {
     let deployment = Deployment::on(Cluster::of(3).await, 1, &[]).await;
     let mut callers = Vec::new();
     for name in ["a", "b", "c"] {
@@ -62,7 +62,7 @@ async fn a_budget_holds_once_it_is_enforced_whichever_node_is_silent() {
         node.signal(Signal::STOP);
         enforce_budget(&deployment, (silent + 1) % 3, agent, 2).await;
         deployment.gateways[0].ready().await;
-        // A month may end in between.
+        // The monthly budget may reset during the test, so allow twice the limit.
         assert!(forwarded_of_ten(caller).await <= 4, "node {silent}");
         node.signal(Signal::CONT);
         deployment.cluster.serving(silent).await;
@@ -73,7 +73,7 @@ async fn a_budget_holds_once_it_is_enforced_whichever_node_is_silent() {
 async fn a_throttle_is_not_enforced_while_a_gateway_serves_without_it() {
     let deployment = Deployment::start(&[]).await;
     let agent = deployment.agent("a", &[GRANT]).await;
-    // This waits out the leases that a young node assumes.
+    // Wait out the verifier leases that a newly started node must assume to exist.
     deployment.succeed(&["revoke", "a", "--reason=test"]);
     let caller = deployment.caller(0, &agent, "api").await;
     deployment.gateways[0].cut_off();

@@ -9,7 +9,7 @@ use chancery_tests::{
 
 const BEARER: &str = "--header=Authorization: Bearer {}";
 
-/// agent-vault#258, clawpatrol#313, Infisical/cli#356.
+/// Regression test for faults published as agent-vault#258, clawpatrol#313 and Infisical/cli#356.
 #[tokio::test]
 async fn the_secret_is_not_echoed_in_a_response_a_log_or_a_websocket_frame() {
     let deployment = Deployment::start(&["--log=trace"]).await;
@@ -49,7 +49,7 @@ async fn the_secret_is_not_echoed_in_a_response_a_log_or_a_websocket_frame() {
     assert!(!has_secret(&deployment.gateways[0].metrics().await));
 }
 
-/// claudecode_webui#1073.
+/// Regression test for the fault published as claudecode_webui#1073.
 #[tokio::test]
 async fn no_response_contains_a_newly_created_secret() {
     const NEW: &str = "Wn3-newly-created-secret-81c6f0";
@@ -86,7 +86,7 @@ async fn no_response_contains_a_newly_created_secret() {
     );
 }
 
-/// orbflow#124.
+/// Regression test for the fault published as orbflow#124.
 #[tokio::test]
 async fn a_redirect_does_not_carry_the_key_to_another_host() {
     let deployment = Deployment::start(&[]).await;
@@ -171,7 +171,7 @@ async fn a_host_name_is_not_parsed_in_two_ways() {
     assert_eq!(get("API.Test.:443").await.json()["host"], "api.test");
 }
 
-/// CVE-2026-49468, clawpatrol#782.
+/// Regression test for faults published as CVE-2026-49468 and clawpatrol#782.
 #[tokio::test]
 async fn connect_sni_and_host_cannot_disagree() {
     let deployment = Deployment::start(&[]).await;
@@ -199,7 +199,7 @@ async fn connect_sni_and_host_cannot_disagree() {
     assert!(!answer.body.contains("other.test"), "{answer:?}");
 }
 
-/// GHSA-v865-p3gq-hw6m, iron-proxy#129.
+/// Regression test for faults published as GHSA-v865-p3gq-hw6m and iron-proxy#129.
 #[tokio::test]
 async fn dot_segments_and_repeated_encoding_do_not_leave_a_path_prefix() {
     let deployment = Deployment::start(&[]).await;
@@ -234,9 +234,9 @@ async fn dot_segments_and_repeated_encoding_do_not_leave_a_path_prefix() {
     program.finish();
 }
 
-/// Seen in Agent Vault's source.
+/// Regression test for a fault seen in Agent Vault's source.
 #[tokio::test]
-async fn a_tunnel_is_not_authorized_only_once() {
+async fn every_request_in_a_tunnel_is_authorized_separately() {
     let deployment = Deployment::start(&[]).await;
     let agent = deployment
         .agent("a", &["connection:api GET /allowed/"])
@@ -264,7 +264,7 @@ async fn a_tunnel_is_not_authorized_only_once() {
     assert_eq!(deployment.upstream.requests().len(), 4);
 }
 
-/// Anthropic, "How we contain Claude across products".
+/// This exfiltration route is described in Anthropic's "How we contain Claude across products".
 #[tokio::test]
 async fn data_does_not_leave_through_an_allowed_host_under_another_key() {
     let deployment = Deployment::start(&[]).await;
@@ -300,7 +300,7 @@ async fn data_does_not_leave_through_an_allowed_host_under_another_key() {
     program.finish();
 }
 
-/// CVE-2026-42208.
+/// Regression test for the fault published as CVE-2026-42208.
 #[tokio::test]
 async fn the_proxy_port_has_no_management_api() {
     let deployment = Deployment::start(&[]).await;

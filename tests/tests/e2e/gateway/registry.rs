@@ -123,7 +123,8 @@ pub(super) fn assert_refused<T>(outcome: Result<T, Error>, reason: &str) -> Erro
     error
 }
 
-/// Checks that the one connection opens, and that a gateway would accept the token's revision.
+/// Checks that the connection's secret decrypts, and that a gateway would accept the token's
+/// revision.
 #[track_caller]
 fn assert_usable(message: &v1::WatchConnectionsResponse, key: &SealingKey, token: &str) {
     let [connection] = &message.connections[..] else {
@@ -186,7 +187,7 @@ async fn admins_manage_connections_gateways_get_their_secrets_and_exact_grants_o
     admin.put_connection(create.clone()).await.unwrap();
     let created = watch.message().await.unwrap().unwrap();
 
-    // A wildcard does not open the connection.
+    // A wildcard grant gives no access to the connection.
     let refused = assert_refused(mint(&wild).await, "NOT_GRANTED");
     assert!(
         refused.to_string().contains("connection:github GET /"),

@@ -39,7 +39,7 @@ struct Upload {
     response: JoinHandle<hyper::Result<Response<Incoming>>>,
 }
 
-/// What one agent has open. The upstream counts it all under one label.
+/// One agent's open uploads, streams and connections. The upstream counts them under one label.
 struct Traffic {
     label: String,
     uploads: Arc<Mutex<Vec<Upload>>>,
@@ -223,7 +223,7 @@ async fn round(
     fault: Fault,
     (number, streams): (usize, usize),
 ) -> Duration {
-    // A gateway that loses the cluster cuts everybody.
+    // A gateway that loses contact with the cluster closes every agent's streams.
     let healthy: &[usize] = match fault {
         Fault::GatewayPaused | Fault::GatewayCutOff => &[0],
         Fault::None | Fault::NodeKilled => &[0, 1],
@@ -314,7 +314,7 @@ async fn no_byte_of_an_agent_or_its_delegate_arrives_after_stop_has_returned() {
     ] {
         let mut times = Vec::new();
         for number in 0..rounds {
-            // This waits out the leases that a young node, or the last round, has left behind.
+            // Wait out the verifier leases from node startup or from the previous round.
             deployment.succeed(&["revoke", "lead", "--reason=a clean start"]);
             times.push(round(&mut deployment, &agents, fault, (number, streams)).await);
         }

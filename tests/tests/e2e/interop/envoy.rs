@@ -1,4 +1,4 @@
-//! Envoy in front of services, under load, while the cluster that issues the tokens has a bad day.
+//! Envoy verifies tokens under load while nodes of the issuing cluster fail.
 
 use std::{
     process::{Command, Stdio},
@@ -36,7 +36,7 @@ async fn status(port: u16, token: &str) -> Option<u16> {
     answer.split(' ').nth(1)?.parse().ok()
 }
 
-/// A request for a token that no key is needed for.
+/// A mint request for a bearer token.
 fn bearer() -> v1::MintRequest {
     v1::MintRequest {
         bearer: true,
@@ -44,17 +44,17 @@ fn bearer() -> v1::MintRequest {
     }
 }
 
-/// Two Envoys' worth of listeners, and how many requests they have let pass.
+/// Envoy's two listeners, and the number of requests that they have accepted.
 struct Front {
-    /// It verifies by the key set, which it read once.
+    /// The port of the listener that verifies tokens against a JWKS that it fetched once.
     by_key_set: u16,
-    /// It asks the endpoint of the machine.
+    /// The port of the listener that asks the workload agent to verify tokens.
     by_endpoint: u16,
     accepted: AtomicU64,
     is_over: AtomicBool,
 }
 
-/// Presents one new token after the other, and each has to pass at both.
+/// Keeps minting tokens, and asserts that both listeners accept each one.
 async fn present(client: Client, front: Arc<Front>) {
     while !front.is_over.load(Ordering::Acquire) {
         let token = client.mint(bearer()).await.expect("some node mints").token;
@@ -91,7 +91,7 @@ async fn kept(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn no_good_token_is_refused_on_a_bad_day_and_none_passes_after_a_suspension() {
+async fn envoy_accepts_valid_tokens_during_node_failures_and_none_after_a_suspension() {
     let mut cluster = Cluster::of(3).await;
     let home = cluster.path();
     let command =

@@ -1,4 +1,4 @@
-//! A real proxy, Tinyproxy, is the only way out.
+//! Outbound connections when an HTTP proxy (Tinyproxy) is the only route to outside servers.
 //!
 //! The node and the commands run in a network namespace. The outside servers listen on the test's own
 //! loopback interface, which that namespace cannot reach. Tinyproxy runs beside those servers.
@@ -27,7 +27,7 @@ use chancery_tests::{
 
 use crate::webhooks::KEY;
 
-/// What a connection to an outside server meets inside the namespace.
+/// The error for a direct connection from the namespace to an outside server.
 const UNREACHABLE: &str = "Connection refused";
 /// Each is set to an empty value, which overrides the environment of the tests.
 const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "NO_PROXY"];
@@ -102,7 +102,7 @@ fn assert_succeeds(command: &mut Command) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn everything_works_when_a_proxy_is_the_only_way_out() {
+async fn all_outbound_connections_work_through_a_mandatory_proxy() {
     let Some(namespaces) = Namespaces::set_up() else {
         return chancery_testing::skip("no network namespaces here");
     };
@@ -203,7 +203,7 @@ async fn a_backup_is_written_and_read(setup: &Setup) {
     assert_succeeds(&mut create);
     assert!(bucket.file("backups", "one").exists());
 
-    // A store without TLS has its own variable.
+    // An object store on plain HTTP uses a different proxy variable.
     let mut verify = command("backup verify s3://backups/one --key backup.key");
     assert_succeeds(
         verify

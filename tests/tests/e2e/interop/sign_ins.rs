@@ -47,15 +47,15 @@ fn register<'a>(agent: &'a str, owner: &'a str, profile: &'a str) -> Vec<&'a str
     [&id[..], &["--profile", profile]].concat()
 }
 
-/// `chancery login`, which waits for somebody at a browser.
+/// A `chancery login` process that waits for the browser sign-in.
 struct Login {
     process: Child,
-    /// What it asks the person to do, line by line.
+    /// The instruction lines that it printed.
     asks: Vec<String>,
 }
 
 impl Login {
-    /// `lines`: how many it prints.
+    /// Starts `chancery login`, and reads its first `lines` lines of output.
     fn begin(cluster: &Cluster, profile: &str, more: &[&str], lines: usize) -> Self {
         let api = cluster.nodes[0].api();
         let mut process = Command::new(binary())
@@ -63,7 +63,7 @@ impl Login {
             .args(["--root", "profile/root.pem", "--output", "table"])
             .args(more)
             .current_dir(cluster.path())
-            // No browser of this machine.
+            // An empty `PATH` keeps the command from opening a real browser.
             .env("PATH", "")
             .env_remove("CHANCERY_PROFILE")
             .stdin(Stdio::piped())
@@ -145,7 +145,7 @@ async fn a_team_signs_in_for_a_day_and_manages_its_own_agents() {
     let history = json(&home, &[&by_ann[..], &["--profile", "profile"]].concat());
     assert!(history.to_string().contains("REGISTER_AGENT"), "{history}");
 
-    // The rule is gone, and so is she.
+    // Removing the rule that admitted Ann also ends her session.
     trust(&home, &issuer, &[ON_CALL]);
     let (reason, said) = refused(&home, &["owner", "list", "--profile", "ann"]);
     assert_eq!(reason, "UNKNOWN_KEY");
@@ -154,7 +154,7 @@ async fn a_team_signs_in_for_a_day_and_manages_its_own_agents() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn who_is_on_call_signs_in_by_a_code_and_signs_out() {
+async fn an_on_call_operator_signs_in_with_a_device_code_and_signs_out() {
     let (cluster, issuer) = cluster().await;
     let home = cluster.path();
     let waiting = Login::begin(&cluster, "bob", &["--device", "--for", "1h"], 4);
@@ -163,7 +163,7 @@ async fn who_is_on_call_signs_in_by_a_code_and_signs_out() {
     waiting.end();
     succeed(&home, &["stop", "crawler", "--profile", "bob"]);
 
-    // The next time, the profile knows the cluster. Another machine takes the place of the first.
+    // Signing in on another machine ends the first session.
     sign_in(&cluster, &issuer, "laptop", "bob+on-call");
     let (reason, _) = refused(&home, &["whoami", "--profile", "bob"]);
     assert_eq!(reason, "UNKNOWN_KEY");

@@ -1,5 +1,5 @@
-//! A service whose library knows the key set and status lists, and nothing of Chancery, learns from any
-//! node that a token was revoked.
+//! A service that supports only JWKS and token status lists can learn of a revocation from any
+//! node.
 
 use std::{fs, path::Path, process::Command};
 
@@ -51,7 +51,7 @@ async fn list_at(cluster: &Cluster, position: usize, path: &str) -> Answer {
     https::get(&node.api(), &cluster.root(), None, path).await
 }
 
-/// What a service makes of a token that reads the key set and the list at one node, by PyJWT and zlib.
+/// The token's status according to PyJWT and zlib, using one node's JWKS and status list.
 async fn status(cluster: &Cluster, position: usize, token: &str) -> String {
     let home = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| fs::write(home.path().join(name), text).unwrap();
@@ -84,7 +84,7 @@ fn revoke(cluster: &Cluster, token: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn whatever_revokes_a_token_is_in_its_list_at_every_node() {
+async fn every_kind_of_revocation_shows_in_the_status_list_at_every_node() {
     let cluster = listing_cluster(3).await;
     let mut tokens = Vec::new();
     for name in ["good", "suspended", "careless", "assistant"] {
@@ -97,7 +97,7 @@ async fn whatever_revokes_a_token_is_in_its_list_at_every_node() {
     let fine = minted(&good.0).await;
     let of_suspended = minted(&suspended.0).await;
     let lost = minted(&careless.0).await;
-    // An agent that acts by the token of another.
+    // A delegated token, which another agent obtains by token exchange.
     let wanted = wanted_for(&assistant.1.id);
     let former = careless.0.mint(wanted).await.unwrap().token;
     let derived = exchange(&assistant.0, &former).await.unwrap().token;
@@ -140,7 +140,7 @@ async fn whatever_revokes_a_token_is_in_its_list_at_every_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn a_token_is_in_its_list_again_after_its_node_crashed() {
+async fn a_tokens_status_is_served_again_after_its_node_restarts_from_a_crash() {
     let mut cluster = listing_cluster(3).await;
     let (bad, good) = (
         Agent::register(&cluster, "bad").await,
@@ -156,7 +156,7 @@ async fn a_token_is_in_its_list_again_after_its_node_crashed() {
     assert_eq!(status(&cluster, 1, &of_bad).await, "valid");
     cluster.leader(&[1, 2]).await;
     suspend(&cluster.operator(), Subject::Agent(bad.id.clone())).await;
-    // Who lacks a token must not list it as valid.
+    // A node that lacks the token's record must fail, rather than report the token as valid.
     let answer = list_at(&cluster, 1, &path_of(&of_bad)).await;
     assert_eq!(answer.status, 503, "{}", answer.body);
     assert!(answer.headers.contains("retry-after"), "{}", answer.headers);

@@ -122,11 +122,12 @@ async fn grpcurl_can_call_the_api_with_a_certificate_and_little_without() {
         format!("spiffe://{TRUST_DOMAIN}/agent")
     );
 
-    // Without a certificate only the health service answers, and where operators sign in.
+    // Without a certificate, only the health service and the list of sign-in providers are
+    // available.
     let health = home.join("health.bin");
     std::fs::write(&health, tonic_health::pb::FILE_DESCRIPTOR_SET).unwrap();
     let call = ["-protoset", "health.bin", "grpc.health.v1.Health/Check"];
-    // The health service looks at the node a moment after it has begun to serve.
+    // The health status is updated shortly after the node starts serving.
     until("the node was said to serve", || async {
         let health = json_output(&grpcurl(&cluster, None, &call, &nothing));
         (health["status"] == "SERVING").then_some(())
@@ -221,7 +222,7 @@ async fn grpcio_can_call_the_api_with_a_certificate_and_little_without() {
 
 #[tokio::test]
 #[ignore = "needs third-party programs: make test-extended"]
-async fn tools_for_openapi_accept_what_a_node_says_of_its_http_surface() {
+async fn openapi_tools_accept_the_nodes_openapi_document() {
     let cluster = Cluster::of(1).await;
     let api = cluster.nodes[0].api();
     let answer = https::get(&api, &cluster.root(), None, "/v1/openapi.json").await;

@@ -1,4 +1,4 @@
-//! Histories that break a law, with the violations that have to be found.
+//! Histories that violate an invariant, each with the violations that the checker must report.
 
 use chancery_tests::history::{
     Complaint::{self, *},

@@ -1,4 +1,4 @@
-//! Histories that break no law, but nearly do.
+//! Valid histories that come close to violating an invariant.
 
 use chancery_tests::history::{Deed, Outcome, Verb};
 

@@ -1,5 +1,5 @@
-//! Tests the laws in `tests/src/history`: each has histories that break only this law, and
-//! histories that nearly break it.
+//! Tests the history checker in `tests/src/history`. Each invariant has histories that violate only
+//! that invariant, and valid borderline histories.
 
 mod bad;
 mod good;
@@ -16,7 +16,7 @@ use good::good;
 use story::{PROMISES, Story};
 
 #[test]
-fn each_bad_history_has_exactly_the_expected_complaints() {
+fn each_invalid_history_has_exactly_the_expected_violations() {
     for (what, story, expected) in bad() {
         let expected: BTreeSet<Complaint> = expected.iter().copied().collect();
         assert_eq!(story.complaints(), expected, "{what}");
@@ -24,7 +24,7 @@ fn each_bad_history_has_exactly_the_expected_complaints() {
 }
 
 #[test]
-fn every_complaint_has_a_bad_history() {
+fn every_kind_of_violation_has_an_example_history() {
     let covered: BTreeSet<Complaint> = bad()
         .iter()
         .flat_map(|(.., it)| it.iter().copied())
@@ -52,7 +52,7 @@ fn every_complaint_has_a_bad_history() {
 }
 
 #[test]
-fn good_histories_have_no_complaints() {
+fn valid_histories_have_no_violations() {
     for (what, story) in good() {
         assert_eq!(story.0.judge(&PROMISES), [], "{what}");
     }
@@ -60,7 +60,7 @@ fn good_histories_have_no_complaints() {
 
 /// A violation is also found among many correct operations.
 #[test]
-fn a_bad_history_within_a_good_one_is_found() {
+fn a_violation_is_found_among_many_valid_operations() {
     for (what, story, expected) in bad() {
         let mut all = Story::default();
         for number in 0..20_000_u64 {

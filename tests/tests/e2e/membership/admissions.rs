@@ -91,9 +91,9 @@ async fn a_node_that_is_added_again_keeps_its_number() {
     );
 }
 
-/// Their peer keys must not be trusted.
+/// A new node must not trust the peer keys of revoked nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_admission_does_not_list_revoked_nodes() {
+async fn a_join_bundle_omits_revoked_nodes() {
     let mut cluster = Cluster::of(3).await;
     let revoke = ["epoch", "revoke", "--node", "3", "--reason", "a mistake"];
     let _ = json(&cluster.path(), &with_profile(&revoke));

@@ -51,7 +51,7 @@ async fn node_of(client: &Client) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_outlive_their_only_seed_even_while_suspended_or_restarted() {
+async fn clients_survive_removal_of_their_only_seed_node_even_while_suspended_or_restarted() {
     let mut cluster = Cluster::of(1).await;
     let cluster_home = cluster.path();
     let agent = Agent::register(&cluster, "steady").await;
@@ -128,7 +128,7 @@ async fn clients_outlive_their_only_seed_even_while_suspended_or_restarted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_spread_unless_their_endpoints_are_fixed() {
+async fn clients_spread_over_the_nodes_unless_their_endpoints_are_fixed() {
     let cluster = Cluster::of(2).await;
     let client = || cluster.client(&[0], Some(cluster.operator_identity()), patient());
     let fixed = client();

@@ -26,9 +26,9 @@ fn change_ports(to: &Path) {
     std::fs::write(&configuration, changed).unwrap();
 }
 
-/// What a node says that does not start from this directory.
+/// The error output of a node that must refuse to start from this directory.
 fn refused(directory: &Path) -> String {
-    // Ends one that serves, which would do so until it is told to stop.
+    // `timeout` stops the node if it wrongly starts serving.
     let serving = Command::new("timeout")
         .arg("30")
         .arg(Build::this().path())
@@ -40,7 +40,7 @@ fn refused(directory: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_of_a_running_node_does_not_start_and_the_node_goes_on() {
+async fn a_copy_of_a_running_node_refuses_to_start_and_the_original_keeps_serving() {
     let mut cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "steady").await;
     let clone = cluster.path().join("clone");
@@ -78,7 +78,7 @@ async fn a_node_that_was_moved_does_not_start_from_its_former_directory() {
     rustix::process::kill_process(pid, Signal::TERM).unwrap();
     there.wait().unwrap();
 
-    // What it would say for itself is older than what it had confirmed.
+    // The old directory lacks writes that the node has since acknowledged.
     for _ in 0..2 {
         let stderr = refused(&former);
         assert!(

@@ -135,7 +135,7 @@ async fn a_removal_on_slow_disks_waits_for_its_own_earlier_requests() {
     for disk in &disks {
         disk.sync_takes(Duration::from_secs(1));
     }
-    // Through a node that has to ask the leader, and for longer than one request may take.
+    // Send the removal through a follower, and make it outlast one request's timeout.
     let (lost, endpoint) = ((lost + 1).to_string(), cluster.nodes[entrance].api());
     let directory = cluster.path();
     let removal = tokio::task::spawn_blocking(move || {
@@ -146,7 +146,7 @@ async fn a_removal_on_slow_disks_waits_for_its_own_earlier_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compromised_node_loses_its_issuers_and_its_vote_at_once() {
+async fn a_compromised_node_loses_its_signing_keys_and_its_vote_at_once() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "robbed").await;
     let stolen = mint(&agent.at(&cluster, &[1])).await.unwrap();

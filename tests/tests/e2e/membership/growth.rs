@@ -149,7 +149,7 @@ impl Scenario {
         (node.standing() == v1::node::Standing::Voter).then_some(())
     }
 
-    /// Removes a node in order.
+    /// Removes a node gracefully.
     async fn shrink(&mut self, number: usize) {
         let which = number.to_string();
         self.load.leave(number - 1);

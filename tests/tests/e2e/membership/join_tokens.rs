@@ -194,7 +194,7 @@ async fn a_reused_expired_or_altered_token_admits_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_invitation_waits_for_the_second_person() {
+async fn a_node_invitation_waits_for_two_person_approval() {
     let cluster = Cluster::of(1).await;
     let (home, here, subnet) = (cluster.path(), Place::default(), Subnet::lease());
     let as_operator = |line: &str| succeed(&home, &words(&format!("{line} --profile profile")));

@@ -264,7 +264,7 @@ async fn the_latest_release_and_this_build_replay_a_log_to_the_same_state() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
-async fn a_client_of_an_older_release_takes_no_condition_from_a_grant() {
+async fn an_older_client_cannot_drop_grant_conditions_that_it_does_not_know() {
     let Some(released) = Release::FIRST.build() else {
         return;
     };

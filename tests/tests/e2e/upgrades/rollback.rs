@@ -301,7 +301,7 @@ async fn every_kind_of_file_survives_a_rollback_to_the_release_before_gateways()
 /// `def14724` writes its own format at cluster version 1, which the first cannot read.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
-async fn records_that_a_rollback_between_the_releases_set_aside_are_read_again() {
+async fn issuance_records_set_aside_by_a_rollback_are_readable_after_the_upgrade() {
     let (Some(first), Some(later)) = (Release::FIRST.build(), Release::BEFORE_GATEWAYS.build())
     else {
         return;

@@ -147,7 +147,7 @@ fn counts<const N: usize>(all: [(&str, u32); N]) -> BTreeMap<String, u32> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_calls_at_two_services_count_once_although_their_node_is_killed() {
+async fn a_thousand_calls_are_each_logged_once_although_their_node_is_killed() {
     let mut scene = Scene::start(3).await;
     let (agent, client) = scene.agent("billing").await;
     let token = client.mint(reading()).await.unwrap().token;
@@ -246,7 +246,7 @@ fn resource() -> std::collections::HashMap<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_requires_tokens_for_one_request_and_reports_its_own_calls() {
+async fn a_service_requires_transaction_tokens_and_reports_its_own_calls() {
     let scene = Scene::start(1).await;
     let (agent, client) = scene.agent("buyer").await;
     let url = "https://ledger.example/v1/transfers";

@@ -125,7 +125,7 @@ async fn the_example_service_answers_only_authorized_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_of_the_example_mcp_server_is_told_where_tokens_are_to_be_had() {
+async fn the_example_mcp_server_points_clients_to_the_authorization_server() {
     let cluster = Cluster::of(1).await;
     let resource = "https://tools.example/mcp";
     let server = Example::start(&cluster, "mcp_server", resource, &[]).await;
@@ -213,7 +213,7 @@ async fn the_sample_of_the_guide_verifies_a_certificate() {
     let agent = Agent::register(&cluster, "billing").await;
     let client = agent.at(&cluster, &[0]);
     let certified = until("the node certified the agent", || async {
-        // This covers the node only once the node has offered its issuing CA.
+        // Retried, because renewal skips a node that has not yet submitted its issuing CA key.
         let renew = ["workload-root", "renew", "--ca=ca", "--profile=profile"];
         let _ = run(&cluster.path(), &renew);
         client.certify(&[]).await.ok()

@@ -1,4 +1,4 @@
-//! The feed for verifiers, tested with single messages: terms, pings and pongs.
+//! The revocation feed at the message level: verification parameters (`Terms`), pings and pongs.
 
 use chancery_client::{Client, Idempotence, meta, v1};
 use chancery_tests::{
@@ -177,7 +177,7 @@ async fn a_verifier_gets_new_terms_when_the_limit_of_its_max_age_is_lowered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_cannot_prove_that_it_is_fresh_answers_no_ping_until_it_can() {
+async fn a_node_without_a_read_lease_answers_no_ping_until_it_regains_one() {
     let cluster = Cluster::of(3).await;
     let isolated = cluster.operator_at(2);
     let mut watch = Watch::begin(&isolated, 0).await;

@@ -129,7 +129,7 @@ async fn a_verifier_follows_another_node_when_its_own_hangs_or_accepts_nothing()
     .await;
 }
 
-/// A node that was held up answers pings at once, and applies what it missed a moment later.
+/// After a stall, a node answers pings before it has applied the entries that it missed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_good_token_is_accepted_while_the_followed_node_lags() {
     let cluster = Cluster::of(3).await;

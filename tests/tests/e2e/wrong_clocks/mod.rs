@@ -74,14 +74,14 @@ struct Scenario {
     clocks: Vec<WallClock>,
     operator: Client,
     agent: Client,
-    /// The number of calls of [`Self::act`].
+    /// The number of times that [`Self::act`] has run.
     count: usize,
     /// The library and the clocks, which the nodes read until they end.
     _files: TempDir,
 }
 
 impl Scenario {
-    /// Creates the cluster. `enter` are the words before the command of each node.
+    /// Creates the cluster. `enter` is a command prefix for each node's process.
     async fn begin(build: Build, enter: &[&str]) -> Self {
         let files = tempfile::tempdir().unwrap();
         let library = compile("clock", files.path());
@@ -173,7 +173,7 @@ async fn revoke(operator: &Client, token: String) -> Result<v1::RevokeResponse, 
 
 /// No two clocks agree, and none is far off.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stops_succeed_while_all_three_clocks_differ() {
+async fn suspensions_and_revocations_succeed_while_all_three_clocks_differ() {
     let mut scenario = Scenario::begin(Build::this(), &[]).await;
     let apart = Duration::from_secs(3);
     scenario.clocks[0].set(apart, true);
@@ -209,6 +209,6 @@ async fn run_all_steps(begin: impl AsyncFn() -> Scenario) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_stop_is_refused_while_clocks_are_wrong() {
+async fn no_suspension_or_revocation_is_refused_while_clocks_are_wrong() {
     run_all_steps(async || Scenario::begin(Build::this(), &[]).await).await;
 }

@@ -13,8 +13,8 @@ use chancery_tests::{
 
 use super::{HOUR, Scenario, VOTERS, run_all_steps};
 
-/// The words before the command of a released node. It reads its clock without the C library, so it
-/// runs in an emulator, whose own calls can be changed.
+/// A command prefix that runs a released node in an emulator. That binary reads the clock without
+/// libc, so only the emulator's clock calls can be intercepted.
 const EMULATED: [&str; 5] = [
     "qemu-x86_64",
     "-U",
@@ -75,7 +75,7 @@ impl Scenario {
 /// raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
-async fn stops_succeed_while_log_time_is_an_hour_ahead() {
+async fn suspensions_and_revocations_succeed_while_log_time_is_an_hour_ahead() {
     let Some(released) = Release::FIRST.build() else {
         return;
     };
@@ -131,7 +131,7 @@ async fn no_command_waits_for_log_time_once_the_version_is_raised() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
-async fn one_upgraded_node_refuses_no_stop_beside_two_released_ones() {
+async fn an_upgraded_node_in_a_mixed_cluster_accepts_suspensions_despite_wrong_clocks() {
     let Some(released) = Release::FIRST.build() else {
         return;
     };

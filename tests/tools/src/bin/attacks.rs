@@ -1,4 +1,4 @@
-//! Tries what must not succeed, on a cluster of its own: `make attacks`.
+//! Runs the attack suite against a temporary cluster: `make attacks`.
 
 use std::process::ExitCode;
 

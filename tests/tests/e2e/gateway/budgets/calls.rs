@@ -65,7 +65,7 @@ impl Load {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn exactly_the_limit_arrives_from_many_callers_at_three_gateways() {
+async fn concurrent_callers_at_three_gateways_get_exactly_the_budgeted_calls() {
     within_one_period(async || {
         let load = Load::start().await;
         let succeeded: u64 = load.callers.join_all().await.iter().sum();
@@ -101,7 +101,7 @@ async fn exactly_the_limit_arrives_from_many_callers_at_three_gateways() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_more_than_the_limit_arrives_when_gateways_and_the_leader_fail() {
+async fn a_budget_is_not_exceeded_when_gateways_and_the_leader_fail() {
     within_one_period(async || {
         let mut load = Load::start().await;
         load.reach(1_000).await;

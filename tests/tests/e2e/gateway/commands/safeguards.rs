@@ -58,7 +58,7 @@ async fn a_secret_is_sealed_only_to_confirmed_settings_and_a_current_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn apply_keeps_a_gateway_that_opens_the_secrets() {
+async fn apply_keeps_a_gateway_that_can_decrypt_the_secrets() {
     let (mut d, _) = deploy(2).await;
     let (home, flags) = (d.cluster.path(), d.flags());
     assert_eq!(d.gateways[1].stop().await, Some(0));
@@ -85,7 +85,7 @@ async fn apply_keeps_a_gateway_that_opens_the_secrets() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slips_are_named_without_printing_a_secret() {
+async fn input_mistakes_are_explained_without_printing_a_secret() {
     let (d, _) = deploy(1).await;
     let write = |text: &str| fs::write(d.cluster.path().join("all.toml"), text).unwrap();
     for entry in [

@@ -156,7 +156,7 @@ impl Streams {
         }
     }
 
-    /// Ends the answers, which must arrive whole.
+    /// Ends the streamed responses, and checks that each completes normally.
     pub async fn finish(self, deployment: &Deployment) {
         deployment.upstream.finish();
         for (_caller, body) in self.0 {

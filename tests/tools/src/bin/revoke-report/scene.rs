@@ -1,4 +1,4 @@
-//! The cluster, and the observers that ask all the time whether a token is in force.
+//! The cluster, and observers that continuously check whether a token is still accepted.
 
 use std::{
     collections::BTreeMap,
@@ -46,7 +46,7 @@ struct Watched {
 #[derive(Default)]
 struct Observations {
     watched: Mutex<Option<Watched>>,
-    /// When the last acceptance of each token at each place began.
+    /// The start time of each token's last successful check, at each node and verifier.
     accepted: Mutex<BTreeMap<(usize, Place), Moment>>,
     over: AtomicBool,
 }

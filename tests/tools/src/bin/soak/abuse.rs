@@ -26,11 +26,11 @@ use crate::{
 const CALM: Duration = Duration::from_secs(30);
 /// The time after which a node must have noticed the connections that were left open.
 const SETTLE: Duration = Duration::from_secs(15);
-/// Changes of the view, which continue in all phases.
+/// The rate of revocation state changes, which continue in all phases.
 const CHANGES_A_SECOND: u32 = 20;
 /// By which factor the latency may rise above that before the phase.
 const FACTOR: f64 = 2.0;
-/// A smaller difference is due to the scheduler, milliseconds.
+/// Latency differences below this many milliseconds are treated as scheduler noise.
 const NOISE: f64 = 5.0;
 /// How often a phase is tried on a machine whose speed varies.
 const TRIES: usize = 3;
@@ -91,7 +91,7 @@ async fn phase(kind: &Kind, plan: &Plan, regular: &RegularCallers, sampler: &Sam
 enum PhaseResult {
     Passed,
     Failed,
-    /// The latency after the phase was no better than during it, or not as before.
+    /// Inconclusive: latency did not return to its baseline after the phase.
     Unsteady,
 }
 

@@ -72,7 +72,7 @@ impl Rig {
         enrol(&operator, &shop, &auditor).await;
         let steady = register_all(&cluster, "steady", run.agents, &[]).await;
         let fickle = register_all(&cluster, "fickle", FICKLE, &[GRANT_SET]).await;
-        // A state that has this change knows all agents.
+        // A node that has applied this change has also applied all registrations.
         let last = put_grant_set(&operator, &["ledger:*", "ledger:read"]).await;
         let last = last.unwrap().committed.unwrap().consistency_token;
         for position in 0..cluster.nodes.len() {
@@ -187,7 +187,7 @@ async fn register_all(
     callers
 }
 
-/// A caller that prefers the node of its number.
+/// A caller whose preferred node is selected by `number`.
 pub fn caller(cluster: &Cluster, agent: Agent, number: usize) -> Caller {
     Caller {
         client: agent.at(cluster, &beginning_with(number)),

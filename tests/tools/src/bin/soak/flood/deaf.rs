@@ -28,7 +28,7 @@ use chancery_tests::tls;
 const SUBSCRIBERS: usize = 100;
 /// How long a subscriber does not read, before it checks whether it is still connected.
 const STAY: Duration = Duration::from_secs(75);
-/// Enough for the first part of what a node sends, and little more.
+/// A receive window that holds little more than the node's first message.
 const NARROW: u32 = 4 * 1024;
 const WIDE: u32 = (1 << 31) - 1;
 

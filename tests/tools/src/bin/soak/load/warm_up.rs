@@ -1,4 +1,4 @@
-//! Fills everything in a node that has a limit, so that later growth shows what has none.
+//! Fills a node's bounded caches and buffers, so that any later memory growth indicates a leak.
 
 use chancery_client::{Client, Error, meta, v1};
 use chancery_tests::agent::Agent;
@@ -11,7 +11,7 @@ use crate::{
     rig::Rig,
 };
 
-/// The recent changes of a node, which take longest to reach their limit.
+/// The metric of the recent-changes buffer, which is the last to fill.
 const FULL_LAST: &str = "chancery_memory_bytes{part=\"recent_changes\"}";
 /// The number of agents that are suspended and resumed at a time, and how often between two
 /// measurements.
