@@ -5,16 +5,17 @@ usage: python3 tests/handbook CHANCERY PAGE[,PAGE…]…
 Pages that are joined by commas run in one shell, so that each continues with the cluster of the one before.
 Each argument has a directory of its own. Where Linux permits it, the run has its own loopback interface, so
 that nodes have the ports shown, and its own tmpfs, so that `chancery doctor` finds no slow or full disk.
-page.py says what is compared. A command has to succeed unless the page shows its error. One that can be typed
-again is repeated until it prints what the page shows, for a while. `$CHECKOUT` is the repository.
+page.py says what is compared. A command has to succeed unless the page shows its error. A repeatable command
+is retried for a while until its output matches. README.md describes hidden set-up blocks.
 
-REWRITE=1 writes what was printed to the pages: read the difference.
+REWRITE=1 writes the actual output to the pages: review the diff.
 """
 
 from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -27,32 +28,35 @@ from pathlib import Path
 
 from links import broken_links
 from page import Step, steps
-from samples import untested_samples
-from shell import Answer, Shell
+from samples import untested_samples, visible_scaffolding
+from shell import LIMIT_SECONDS, Answer, Shell
 
-AGAIN = re.compile(r"^(chancery (doctor|top|history|records find|\S+ (list|status|renew))\b|curl|grep)")
-PATIENCE_SECONDS = 20
+REPEATABLE = re.compile(
+    r"^(chancery (doctor|top|history|calls|records find|\S+ (list|status|renew))\b|curl|grep)"
+)
+SETUP = Path(__file__).resolve().with_name("setup.sh")
+RETRY_SECONDS = 20
 ERROR = "chancery: "
 OWN_LOOPBACK = ["unshare", "--map-root-user", "--net", "--mount"]
 
 
-def is_true(step: Step, answer: Answer) -> bool:
+def matches(step: Step, answer: Answer) -> bool:
     """Whether a command did what the page says."""
     fails = step.command.startswith("chancery") and any(line.startswith(ERROR) for line in step.shown)
-    return answer.code is not None and (answer.code != 0) == fails and step.fits(answer.printed)
+    return answer.code is not None and (answer.code != 0) == fails and step.matches(answer.printed)
 
 
 def run(shell: Shell, step: Step) -> Answer:
-    """Runs a command, and again if the page may show what the nodes are still about to do."""
-    limit = time.monotonic() + PATIENCE_SECONDS
+    """Runs a command. Retries a repeatable one, because the nodes may not have caught up yet."""
+    limit = time.monotonic() + RETRY_SECONDS
     while True:
         answer = shell.run(step.command)
-        if is_true(step, answer) or not AGAIN.match(step.command) or time.monotonic() > limit:
+        if matches(step, answer) or not REPEATABLE.match(step.command) or time.monotonic() > limit:
             return answer
 
 
-def untrue(page: Path, step: Step, answer: Answer) -> str:
-    """What is wrong with the page."""
+def describe_mismatch(page: Path, step: Step, answer: Answer) -> str:
+    """The error message for a command whose result differs from the page."""
     ended = "did not end" if answer.code is None else f"ended with {answer.code}"
     difference = step.difference(str(page), answer.printed) or "\n".join(answer.printed)
     return f"{page}:{step.line}: `{step.command}` {ended}, and the page says otherwise\n{difference}\n"
@@ -75,13 +79,23 @@ def check_pages(pages: list[Path], chancery: Path) -> bool:
     """Runs pages in one new shell and directory, until one of them is wrong."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("CHANCERY_")}
     environment["PATH"] = f"{chancery.parent}:{environment['PATH']}"
-    environment["CHECKOUT"] = str(Path.cwd())
     with scratch_directory() as directory, Shell(directory, environment) as shell:
-        return all(check(page, shell) for page in pages)
+        shell.run(f"source {shlex.quote(str(SETUP))}")
+        try:
+            return all(check(page, shell) for page in pages)
+        finally:
+            stop_detached_clusters(directory, chancery)
+
+
+def stop_detached_clusters(directory: Path, chancery: Path) -> None:
+    """Stops the clusters of `chancery dev --detach`, which would outlive the shell and keep their ports."""
+    for pid_file in directory.glob("*/dev.pid"):
+        stop = [str(chancery), "dev", "--stop", str(pid_file.parent)]
+        subprocess.run(stop, capture_output=True, check=True, timeout=LIMIT_SECONDS)
 
 
 def check(page: Path, shell: Shell) -> bool:
-    """Runs the commands of a page. The first that the page is wrong about ends it."""
+    """Runs the commands of a page, and stops at the first mismatch."""
     begin = time.monotonic()
     lines = page.read_text().splitlines()
     rewrites = os.environ.get("REWRITE") == "1"
@@ -90,12 +104,12 @@ def check(page: Path, shell: Shell) -> bool:
     for step in steps(page.read_text()):
         answer = run(shell, step)
         count += 1
-        if is_true(step, answer):
+        if matches(step, answer):
             continue
-        print(untrue(page, step, answer), file=sys.stderr)
+        print(describe_mismatch(page, step, answer), file=sys.stderr)
         if not rewrites or answer.code is None:
             return False
-        start = step.begins - 1 + shifted
+        start = step.output_line - 1 + shifted
         lines[start : start + len(step.shown)] = answer.printed
         shifted += len(answer.printed) - len(step.shown)
         page.write_text("\n".join(lines) + "\n")
@@ -111,7 +125,7 @@ def permitted(command: list[str]) -> bool:
 
 
 def main() -> int:
-    """Starts itself anew with a loopback interface of its own, where that is permitted."""
+    """Checks the pages, after re-executing itself in a new network namespace if that is permitted."""
     if len(sys.argv) < 3:
         print(__doc__, file=sys.stderr)
         return 2
@@ -125,10 +139,10 @@ def main() -> int:
     if found is None:
         print(f"no such program: {sys.argv[1]}", file=sys.stderr)
         return 2
-    # The nodes of a page end with it, also when this process is told to end.
+    # Unwind on SIGTERM, so that the page's nodes are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     sequences = [[Path(name) for name in argument.split(",")] for argument in sys.argv[2:]]
-    broken = broken_links(Path()) + untested_samples(Path())
+    broken = broken_links(Path()) + untested_samples(Path()) + visible_scaffolding(Path())
     print("".join(f"{link}\n" for link in broken), end="", file=sys.stderr)
     results = [check_pages(pages, Path(found).resolve()) for pages in sequences]
     return 0 if all(results) and not broken else 1

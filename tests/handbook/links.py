@@ -21,13 +21,13 @@ def broken_links(root: Path) -> list[str]:
             target = page.parent / link[1] if link[1] else page
             if not target.exists() or (link[2] and link[2] not in anchors(target)):
                 line = text.count("\n", 0, link.start()) + 1
-                broken.append(f"{page}:{line}: no such place: {link[0][2:-1]}")
+                broken.append(f"{page}:{line}: broken link: {link[0][2:-1]}")
     return broken
 
 
 @cache
 def anchors(page: Path) -> frozenset[str]:
-    """The headings of a page, as links name them."""
+    """The URL fragments of a page's headings."""
     headings = re.findall(
         r"^#+ (.*)$", re.sub(r"```.*?```", "", page.read_text(), flags=re.DOTALL), re.MULTILINE
     )

@@ -7,8 +7,8 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-# What is different each time, in the order in which it is looked for. A number of one digit counts as it is,
-# since it names a node, or says how many there are. But what has a unit, or is inside a table, was measured.
+# Output that differs between runs, in order of precedence. A single digit is compared exactly, because it is
+# a node's number or a count, unless it has a unit or is inside a table, where it is a measurement.
 VARYING = re.compile(
     r"(?P<address>\b\d+\.\d+\.\d+\.\d+(?::\d+)?)"
     r"|(?P<time>\b\d{4}-\d\d-\d\d[T ][\d:.]+Z?|\b\d{8}T\d{6}Z)"
@@ -16,8 +16,10 @@ VARYING = re.compile(
     r"|\b(?=[\w-]*[a-z])(?=[\w-]*[A-Z])[\w-]{22}\b)"
     r"|(?P<number>\d[\d.,]*\d|\d(?= ?(?:ms|s|m|h|MiB|%|days|bytes)\b)|(?<=  )\d(?=  ))"
 )
-# A line of its own stands for any number of lines; at the end of a line, for the rest of it.
+# Alone on a line, it matches any number of lines. At the end of a line, it matches the rest of that line.
 ELLIPSIS = "..."
+# The opening and closing lines of the blocks that are run. A hidden block is an HTML comment.
+BLOCKS = {"```console": "```", "<!-- hidden": "-->"}
 
 
 @dataclass(frozen=True)
@@ -29,35 +31,38 @@ class Step:
     shown: tuple[str, ...]
 
     @property
-    def begins(self) -> int:
+    def output_line(self) -> int:
         """The line on which its output begins."""
         return self.line + self.command.count("\n") + 1
 
-    def fits(self, printed: list[str]) -> bool:
-        """Whether the page is true. Where it shows nothing, anything may be printed."""
-        return not self.shown or _fits(_alike(self.shown), _alike(printed))
+    def matches(self, printed: list[str]) -> bool:
+        """Whether the output matches the page. If the page shows none, any output matches."""
+        return not self.shown or _matches(_normalize(self.shown), _normalize(printed))
 
     def difference(self, page: str, printed: list[str]) -> str:
         """What the page shows and what was printed, as a diff."""
         lines = difflib.unified_diff(
-            self.shown, printed, f"{page}:{self.begins}", "printed", lineterm="", n=99
+            self.shown, printed, f"{page}:{self.output_line}", "printed", lineterm="", n=99
         )
         return "\n".join(lines)
 
 
 def steps(text: str) -> Iterator[Step]:
-    """Each command in the console blocks of a page, in order."""
+    """Each command in the console blocks and hidden blocks of a page, in order."""
     lines = text.splitlines()
     number = 0
     while number < len(lines):
         number += 1
-        if lines[number - 1] != "```console":
+        closing = BLOCKS.get(lines[number - 1])
+        if closing is None:
             continue
-        end = lines.index("```", number)
+        if closing not in lines[number:]:
+            raise ValueError(f"line {number}: the block is not closed with {closing}")
+        end = lines.index(closing, number)
         while number < end:
             begin = number
             if not lines[begin].startswith("$ "):
-                raise ValueError(f"line {begin + 1}: a console block begins with a command: $ …")
+                raise ValueError(f"line {begin + 1}: a block must begin with a command: $ …")
             while lines[number].endswith("\\"):
                 number += 1
             number += 1
@@ -68,8 +73,8 @@ def steps(text: str) -> Iterator[Step]:
             yield Step(begin + 1, command, tuple(lines[output:number]))
 
 
-def _alike(lines: tuple[str, ...] | list[str]) -> list[str]:
-    """Lines in which what is different each time looks the same. Columns may have another width."""
+def _normalize(lines: tuple[str, ...] | list[str]) -> list[str]:
+    """Replaces values that vary between runs with placeholders, and collapses whitespace."""
 
     def constant(found: re.Match[str]) -> str:
         return found[0] if found.lastgroup == "address" else f"<{found.lastgroup}>"
@@ -77,14 +82,14 @@ def _alike(lines: tuple[str, ...] | list[str]) -> list[str]:
     return [" ".join(VARYING.sub(constant, line).split()) for line in lines]
 
 
-def _fits(shown: list[str], printed: list[str]) -> bool:
+def _matches(shown: list[str], printed: list[str]) -> bool:
     if not shown:
         return not printed
     if shown[0] == ELLIPSIS:
-        return any(_fits(shown[1:], printed[skipped:]) for skipped in range(len(printed) + 1))
+        return any(_matches(shown[1:], printed[skipped:]) for skipped in range(len(printed) + 1))
     if not printed or not _is_same(shown[0], printed[0]):
         return False
-    return _fits(shown[1:], printed[1:])
+    return _matches(shown[1:], printed[1:])
 
 
 def _is_same(shown: str, printed: str) -> bool:

@@ -14,6 +14,21 @@ from pathlib import Path
 
 PAGES = ["README.md", "docs/*.md", "docs/guides/*.md", "docs/getting-started/quickstart.md"]
 BLOCK = re.compile(r"^(?:<!-- (from|run by) (\S+) -->\n)? *```(\w*)\n(.*?)^ *```$", re.DOTALL | re.MULTILINE)
+HIDDEN = re.compile(r"^<!-- hidden$.*?^-->$", re.DOTALL | re.MULTILINE)
+SCAFFOLDING = re.compile(r"\b(until|while) .*; do sleep|tests/handbook/|^\$ (mock_|eventually |append_options )")
+
+
+def visible_scaffolding(root: Path) -> list[str]:
+    """Each line of the manual that shows readers a wait loop or one of the runner's helpers."""
+    found = []
+    for page in sorted([*root.glob("docs/**/*.md"), *root.glob("examples/README.md")]):
+        if "internals" in page.parts:
+            continue
+        visible = HIDDEN.sub(lambda block: "\n" * block[0].count("\n"), page.read_text())
+        for number, line in enumerate(visible.splitlines(), start=1):
+            if SCAFFOLDING.search(line):
+                found.append(f"{page}:{number}: test scaffolding belongs in a hidden block")
+    return found
 
 
 def untested_samples(root: Path) -> list[str]:
@@ -41,6 +56,6 @@ def untested_samples(root: Path) -> list[str]:
 
 def is_excerpt(sample: str, source: str) -> bool:
     """Whether the source has these consecutive lines, apart from their common indentation."""
-    wanted, lines = textwrap.dedent(sample).splitlines(), source.splitlines()
-    windows = ("\n".join(lines[at : at + len(wanted)]) + "\n" for at in range(len(lines)))
-    return any(textwrap.dedent(window).splitlines() == wanted for window in windows)
+    excerpt, lines = textwrap.dedent(sample).splitlines(), source.splitlines()
+    windows = ("\n".join(lines[at : at + len(excerpt)]) + "\n" for at in range(len(lines)))
+    return any(textwrap.dedent(window).splitlines() == excerpt for window in windows)

@@ -1,4 +1,4 @@
-"""A shell in which the commands of a page follow each other."""
+"""A shell that runs a page's commands in sequence."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ import threading
 from dataclasses import dataclass
 from pathlib import Path
 
-# What no command of a page takes, even on a machine that is busy with other tests.
+# The timeout of one command. It allows for a machine that is busy with other tests.
 LIMIT_SECONDS = 120
 END = "end-of-the-command"
 
 
 @dataclass(frozen=True)
 class Answer:
-    """What a command printed, on either stream, and its exit code. None: it did not end in time."""
+    """A command's exit code (None after a timeout), and its combined stdout and stderr."""
 
     code: int | None
     printed: list[str]
@@ -35,7 +35,7 @@ def _processes_in(session: int) -> list[int]:
 
 
 class Shell:
-    """One bash in a directory. What it starts ends with it."""
+    """A bash process. Leaving the context kills every process in its session."""
 
     def __init__(self, directory: Path, environment: dict[str, str]) -> None:
         self._bash = subprocess.Popen(
@@ -62,7 +62,7 @@ class Shell:
         self._bash.wait()
 
     def run(self, command: str) -> Answer:
-        """Runs a command, whose variables and processes stay for those that follow."""
+        """Runs a command. Its variables and background jobs remain for later commands."""
         assert self._bash.stdin is not None
         assert self._bash.stdout is not None
         self._bash.stdin.write(f"eval {shlex.quote(command)} </dev/null\nprintf '\\n%s %d\\n' {END} $?\n")
@@ -73,7 +73,7 @@ class Shell:
         try:
             for line in self._bash.stdout:
                 if line.startswith(END):
-                    # What comes before the mark is the rest of a line, or nothing.
+                    # Drop the empty line that the newline before the end marker produced.
                     if not printed[-1]:
                         printed.pop()
                     return Answer(int(line.split()[1]), printed)

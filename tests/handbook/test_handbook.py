@@ -1,4 +1,4 @@
-"""What the handbook's runner says of pages that are true, and of pages that are not."""
+"""Tests the handbook runner with correct and incorrect pages."""
 
 from __future__ import annotations
 
@@ -24,14 +24,18 @@ class Pages(unittest.TestCase):
 
     def run_page(self, *lines: str) -> tuple[int, str]:
         """The exit code of the runner for a page with these lines in a console block, and its errors."""
-        self.page.write_text("\n".join(["# A page", "```console", *lines, "```", ""]))
+        return self.run_markdown("```console", *lines, "```")
+
+    def run_markdown(self, *lines: str) -> tuple[int, str]:
+        """The runner's exit code and errors for a page with these lines."""
+        self.page.write_text("\n".join(["# A page", *lines, ""]))
         command = [sys.executable, str(RUNNER), str(self.chancery), str(self.page)]
         ran = subprocess.run(command, cwd=self.page.parent, capture_output=True, text=True, check=False)
         return ran.returncode, ran.stderr
 
-    def test_what_differs_each_time_is_not_compared(self) -> None:
-        said = self.run_page(
-            "$ name=n2; cd /    # what a command sets stays",
+    def test_values_that_vary_between_runs_are_not_compared(self) -> None:
+        result = self.run_page(
+            "$ name=n2; cd /    # shell state persists",
             "$ echo $name $PWD; date -u +%FT%TZ; seq 30",
             "n2   /",
             "2026-12-22T05:00:00Z",
@@ -42,9 +46,9 @@ class Pages(unittest.TestCase):
             "$ chancery stop",
             "chancery: refused: stop",
         )
-        self.assertEqual(said, (0, ""))
+        self.assertEqual(result, (0, ""))
 
-    def test_an_untrue_line_is_shown_with_its_place(self) -> None:
+    def test_a_mismatch_is_reported_with_its_line_number(self) -> None:
         code, errors = self.run_page(
             "$ true", "$ echo 2 voters, \\", "      127.0.0.1:7421", "3 voters, 127.0.0.1:7421"
         )
@@ -68,10 +72,47 @@ class Pages(unittest.TestCase):
         self.assertEqual(self.run_page(*refusal)[0], 0)
         self.assertEqual(self.run_page("$ export CODE=0", *refusal)[0], 1)
 
-    def test_a_link_to_no_heading_is_found(self) -> None:
+    def test_hidden_blocks_run_in_page_order_in_the_same_shell(self) -> None:
+        result = self.run_markdown(
+            *("```console", "$ order=a", "```"),
+            *("<!-- hidden", "$ order+=b", "-->"),
+            *("<!--", "$ order+=comment", "-->"),
+            *("```console", "$ echo $order", "ab", "```"),
+        )
+        self.assertEqual(result, (0, ""))
+
+    def test_a_failing_or_unclosed_hidden_block_fails_the_page(self) -> None:
+        for lines, error in [(["$ false", "-->"], ":3: `false` ended with 1"), (["$ true"], "not closed")]:
+            code, errors = self.run_markdown("<!-- hidden", *lines)
+            self.assertEqual(code, 1)
+            self.assertIn(error, errors)
+
+    def test_options_are_appended_only_to_the_named_subcommand(self) -> None:
+        self.chancery.write_text('#!/bin/sh\nprintf "[%s]" "$@"\n')
+        result = self.run_page(
+            "$ append_options 'gateway run' --ca 'a b'",
+            *("$ chancery gateway run dir", "[gateway][run][dir][--ca][a b]"),
+            *("$ chancery gateway list", "[gateway][list]"),
+        )
+        self.assertEqual(result, (0, ""))
+
+    def test_a_detached_cluster_is_stopped_even_if_the_page_fails(self) -> None:
+        self.chancery.write_text('#!/bin/sh\necho "$@" >"$0.arguments"\n')
+        self.assertEqual(self.run_page("$ mkdir cluster; touch cluster/dev.pid", "$ false")[0], 1)
+        self.assertRegex(self.chancery.with_suffix(".arguments").read_text(), r"^dev --stop /.*/cluster$")
+
+    def test_a_wait_loop_is_allowed_only_in_a_hidden_block(self) -> None:
+        guide = self.page.parent / "docs/operations/guide.md"
+        guide.parent.mkdir(parents=True)
+        loop = "$ until true; do sleep 1; done"
+        guide.write_text(f"<!-- hidden\n{loop}\n-->\n```console\n{loop}\n```\n")
+        error = "docs/operations/guide.md:5: test scaffolding belongs in a hidden block\n"
+        self.assertEqual(self.run_page("$ true"), (1, error))
+
+    def test_a_link_to_a_missing_heading_is_reported(self) -> None:
         (self.page.parent / "README.md").write_text("[here](page.md#a-page), [there](page.md#another)\n")
         code, errors = self.run_page("$ true")
-        self.assertEqual((code, errors), (1, "README.md:1: no such place: page.md#another\n"))
+        self.assertEqual((code, errors), (1, "README.md:1: broken link: page.md#another\n"))
 
     def test_a_sample_must_be_an_excerpt_of_a_file(self) -> None:
         readme = self.page.parent / "README.md"
