@@ -1,5 +1,5 @@
 //! Each kind of suspension against each way to get a credential, on a real node (law L2 of
-//! `docs/concepts/guarantees.md`). Messages are built field by field and commands are matched exhaustively, so
+//! `docs/concepts/laws.md`). Messages are built field by field and commands are matched exhaustively, so
 //! a new field or command does not compile until it has a place in the table.
 
 use std::{cell::Cell, fs};

@@ -19,7 +19,7 @@ mod interop {
 
     use super::super::{agent, certify, certify_nodes, directory};
 
-    const GUIDE: &str = include_str!("../../../../docs/guides/run-agents.md");
+    const GUIDE: &str = include_str!("../../../../docs/guides/certificates.md");
     /// PostgreSQL refuses to run as root.
     const NOBODY: u32 = 65534;
 

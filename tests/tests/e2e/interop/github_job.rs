@@ -1,4 +1,4 @@
-//! Runs the GitHub Actions step of `docs/guides/run-agents.md` against a mock of GitHub's token service.
+//! Runs the GitHub Actions step of `docs/guides/workload-identity.md` against a mock of GitHub's token service.
 //! The mock follows GitHub's "OpenID Connect reference": a GET of `ACTIONS_ID_TOKEN_REQUEST_URL`, which
 //! already has a query, with a bearer token, returns the JWT as `value`.
 
@@ -19,7 +19,7 @@ use chancery_tests::{
 };
 use serde_json::json;
 
-const GUIDE: &str = include_str!("../../../../docs/guides/run-agents.md");
+const GUIDE: &str = include_str!("../../../../docs/guides/workload-identity.md");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs third-party programs: make test-extended"]

@@ -59,7 +59,7 @@ impl Report {
              last acceptance, for each scenario](revocation.svg)\n",
             std::thread::available_parallelism().map_or(0, usize::from),
             if cfg!(debug_assertions) {
-                "without optimization, as for the tests"
+                "with the test profile, which is only partly optimized"
             } else {
                 "with optimization"
             },
