@@ -10,7 +10,7 @@ tools=$(cd "$tools" && pwd)
 cd "$(dirname "$0")"
 ../tests/need.sh venv:python3-venv
 
-# The MCP SDK has two lines, and LangChain's adapters take the first.
+# One environment for each major version of the MCP SDK. LangChain's adapters need version 1.
 for line in mcp1 mcp2; do
     wanted=$(cat "tests/requirements-$line.txt" tests/requirements-grpc.txt ../examples/python/requirements.txt)
     installed=$tools/$line/installed.txt

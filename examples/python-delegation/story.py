@@ -38,7 +38,7 @@ async def orchestrator(id_token: str) -> str:
 
 
 async def researcher(token: str) -> str:
-    """Passes on less than it was given."""
+    """Delegates a narrower token than the one that it received."""
     socket = HOME / "researcher.sock"
     small = ["pay.send(amount<=50)"]
     auth = Auth(LEDGER, subject_token=token, may_act="tool", tools=small, socket=socket)

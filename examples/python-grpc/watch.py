@@ -71,7 +71,7 @@ class Follower:
             await asyncio.sleep(RETRY_DELAY_S)
 
     async def follow(self, channel: grpc.aio.Channel, max_age_ms: int) -> None:
-        """Reads one stream, and raises why it ended."""
+        """Reads one stream until it fails, and raises that error."""
         has_view = asyncio.Event()
 
         async def requests() -> AsyncIterator[pb.WatchRequest]:
@@ -126,7 +126,7 @@ class Follower:
                 self.clear()
                 raise StreamError("unknown kind of change: update the stubs")
             self.view.apply(change)
-        # Of a snapshot, only the last part has a revision and a consistency token.
+        # In a snapshot, only the last part has a revision and a consistency token.
         self.since, self.previous = update.consistency_token, update.revision
         self.revision = max(self.revision, update.revision)
 
@@ -136,7 +136,7 @@ class Follower:
 
 
 async def report(follower: Follower) -> None:
-    """A service does this for each request, and validates the token before its next `await`."""
+    """Prints freshness. A service checks it per request, and validates before its next `await`."""
     shown = ""
     while True:
         state = "stale: refuse every token"

@@ -131,7 +131,7 @@ def read(token: str) -> tuple[Json, Json, list[str]]:
 
 
 def verify_signature(token: str, header: Json, issuer: Json) -> None:
-    """Step 5."""
+    """Verifies the signature (step 5 of the validation algorithm)."""
     signed, _, encoded = token.rpartition(".")
     signature, is_p256 = decode(encoded), header["kid"] != issuer["key_id"]
     require(is_p256 == (header["alg"] == "ES256"), "BAD_SIGNATURE")

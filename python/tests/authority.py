@@ -1,7 +1,7 @@
-"""A real node, agents with endpoints of their own, and a service: what the tests run against.
+"""Test fixtures: a real node, a service, and agents with their own workload agents.
 
-CHANCERY_BIN names the binary (the workspace's debug build unless it does); CHANCERY_ENDPOINT one
-that serves `SOCKET PROFILE…`, if `chancery workload` is not to be used.
+CHANCERY_BIN names the binary (default: the workspace's debug build). CHANCERY_ENDPOINT names a
+replacement for `chancery workload`, which takes the arguments `SOCKET PROFILE…`.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def served(app: Any, url: str) -> Iterator[None]:
 
 
 class Process:
-    """A process of the tests, and what it prints."""
+    """A child process and its captured output."""
 
     def __init__(self, *command: str, env: dict[str, str] | None = None, ready: str = "") -> None:
         self.output: list[str] = []
@@ -108,7 +108,7 @@ class Process:
         self._reader.join(timeout=10)
 
     def terminate(self) -> None:
-        """Asks it to end, as a supervisor does: it ends its own child processes first."""
+        """Sends SIGTERM, so that the process can stop its own children first."""
         self._process.terminate()
         self.wait()
 
@@ -174,7 +174,7 @@ class Authority:
 
 
 class Endpoint:
-    """A local endpoint for some profiles."""
+    """A workload agent that serves the given profiles."""
 
     def __init__(self, path: Path, *profiles: Path) -> None:
         path.parent.mkdir(exist_ok=True)
@@ -206,10 +206,10 @@ class Agent:
         self.endpoint = Endpoint(authority.directory / "Büro Süd" / f"{name}.sock", profile)
 
     def suspend(self) -> None:
-        """Returns once every verifier has heard of it."""
+        """Suspends the agent, and waits until every verifier enforces that."""
         until = ("--reason=test", "--until=verifiers")
         self._authority.run("suspend", "agent", self.name, *until)
 
     def revoke(self) -> None:
-        """Ends all tokens of the agent, which may have others."""
+        """Revokes all of the agent's tokens. It can still mint new ones."""
         self._authority.run("revoke", "agent", self.name, "--reason=test", "--until=verifiers")

@@ -43,7 +43,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Authority]:
 
 @pytest.fixture(scope="session")
 def shop(authority: Authority) -> Iterator[Shop]:
-    """A service in a process of its own, with an endpoint of its own."""
+    """A service in a separate process, with its own workload agent."""
     endpoint = Endpoint(authority.directory / "service.sock", authority.directory / "service")
     program = str(Path(__file__).with_name("shop.py"))
     env = {"CHANCERY_SOCKET": str(endpoint.path), "PYTHONUNBUFFERED": "1"}

@@ -1,4 +1,4 @@
-"""An imitated workload agent, for what a real one cannot be made to do on demand."""
+"""A fake workload agent, for behavior that a real one cannot produce on demand."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class Endpoint:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.answer: Answer = in_force
+        self.answer: Answer = accept_token
         self.reports_status = 204
         self.reports: list[dict[str, Any]] = []
         """The bodies of the requests to `/calls`."""
@@ -84,8 +84,8 @@ def say(connection: socket.socket, status: int, body: dict[str, Any], headers: s
     connection.sendall(f"{head}content-length: {len(text)}\r\n\r\n{text}".encode())
 
 
-def in_force(connection: socket.socket, path: str) -> None:
-    """The token is in force until the service hangs up."""
+def accept_token(connection: socket.socket, path: str) -> None:
+    """Reports the token as valid, and keeps the connection open until the service closes it."""
     begin(connection)
     connection.recv(1)
 

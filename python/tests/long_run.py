@@ -1,4 +1,4 @@
-"""Hours on tokens of five minutes: `make long-run HOURS=2`. No request is refused meanwhile."""
+"""Calls a service for hours with five-minute tokens: `make long-run HOURS=2`."""
 
 from __future__ import annotations
 
@@ -47,6 +47,6 @@ def test_no_request_is_refused(
 
     anyio.run(both)
     agent.endpoint.end()
-    # Each is renewed before its five minutes are over.
+    # Each token is renewed within its five-minute lifetime.
     assert len(tokens) >= SECONDS / 300
     print(f"{len(tokens)} tokens in {SECONDS:.0f} s")

@@ -54,7 +54,7 @@ def pay_blocking(times: int) -> str:
 
 
 def who() -> str:
-    """Say who calls."""
+    """Return the caller's identity."""
     return caller().subject
 
 
@@ -93,7 +93,7 @@ async def chat(socket: WebSocket) -> None:
 
 
 def mcp_server() -> Any:
-    """A server of whichever line of the SDK is installed."""
+    """An MCP server for whichever major version of the SDK is installed."""
     try:
         from mcp.server.fastmcp import FastMCP as Server
     except ImportError:
@@ -118,7 +118,7 @@ def app(url: str) -> Any:
 
 
 class Shop:
-    """The service, as the tests see it."""
+    """A handle to the running test service."""
 
     def __init__(self, url: str, process: Process, endpoint: Endpoint) -> None:
         self.url = url

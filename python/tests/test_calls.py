@@ -55,7 +55,7 @@ def test_every_call_with_one_token_at_two_services_is_counted_once(authority: Au
     }
 
 
-def test_a_throttled_agent_waits_and_its_neighbour_does_not(authority: Authority) -> None:
+def test_a_throttle_delays_only_the_throttled_agent(authority: Authority) -> None:
     statuses: list[int] = []
     with ExitStack() as stack:
         url, socket = stack.enter_context(authority.site("throttling"))
@@ -85,7 +85,7 @@ def test_a_throttled_agent_waits_and_its_neighbour_does_not(authority: Authority
         wait_for(lambda: counted(authority, "hasty")["POST", "", "throttled"], "the report")
 
         def batch_is_throttled() -> bool:
-            """Its first call fits into the burst of five, sooner or later. The rest never does."""
+            """The batch's first call eventually fits into the burst of five; the rest never do."""
             assert client.post(url, json=[pay(1)] * 50, headers=headers).status_code == 429
             return counted(authority, "hasty")["", "", "throttled"] >= 49
 

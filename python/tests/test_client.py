@@ -1,4 +1,4 @@
-"""Tokens in requests, on good days and bad ones."""
+"""How `Auth` adds tokens to requests, renews them and reports failures."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from chancery import Auth, ChanceryError, Stopped, TokenRefused, Unavailable
 from shop import Shop
 
 
-def test_a_run_outlives_many_tokens(shop: Shop, agent: Agent) -> None:
+def test_requests_keep_succeeding_as_tokens_expire(shop: Shop, agent: Agent) -> None:
     seen: set[str] = set()
     with httpx.Client(auth=Auth(shop.url), timeout=60) as client:
         while len(seen) < 4:
@@ -54,7 +54,7 @@ def test_forked_workers_use_the_parents_auth(shop: Shop, agent: Agent) -> None:
 
 
 def test_a_refused_request_is_sent_again_with_another_token(shop: Shop, agent: Agent) -> None:
-    """A large body arrives whole the second time; a stream that is gone is not repeated."""
+    """A large body is resent in full. A consumed stream is not resent."""
     came: list[tuple[str, int]] = []
 
     class Service(httpx.BaseTransport):
@@ -85,8 +85,10 @@ def test_a_large_body_reaches_the_service(shop: Shop, agent: Agent) -> None:
     assert answer.json()["size"] == 20_000_000
 
 
-def test_a_suspended_agent_is_told_so(shop: Shop, agent: Agent) -> None:
-    # An endpoint listens before it has its identity, and a suspended agent gets none.
+def test_a_suspended_agent_gets_an_error_that_names_the_suspension(
+    shop: Shop, agent: Agent
+) -> None:
+    # Wait until the workload agent has its identity, which it cannot get once suspended.
     assert Auth(shop.url, ["shop:read"]).token()
     agent.suspend()
     with pytest.raises(Stopped) as refused:
@@ -96,13 +98,13 @@ def test_a_suspended_agent_is_told_so(shop: Shop, agent: Agent) -> None:
     assert "suspended" in str(refused.value)
 
 
-def test_a_scope_without_a_grant_is_named(shop: Shop, agent: Agent) -> None:
+def test_the_error_names_the_scope_that_lacks_a_grant(shop: Shop, agent: Agent) -> None:
     with pytest.raises(TokenRefused, match="shop:burn") as refused:
         Auth(shop.url, ["tools:call", "shop:burn"]).token()
     assert not isinstance(refused.value, Stopped)
 
 
-def test_a_restarting_endpoint_is_waited_for(shop: Shop, agent: Agent) -> None:
+def test_a_client_waits_for_a_restarting_workload_agent(shop: Shop, agent: Agent) -> None:
     auth = Auth(shop.url)
     agent.endpoint.end()
     with ThreadPoolExecutor() as threads:
@@ -111,7 +113,7 @@ def test_a_restarting_endpoint_is_waited_for(shop: Shop, agent: Agent) -> None:
         assert token.result()
 
 
-def test_without_an_endpoint_the_error_says_how_to_get_one(
+def test_a_missing_workload_agent_gives_an_error_with_instructions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CHANCERY_SOCKET", str(tmp_path / "none/workload.sock"))
@@ -119,7 +121,7 @@ def test_without_an_endpoint_the_error_says_how_to_get_one(
         Auth("https://shop.example/mcp").token()
 
 
-def test_a_token_goes_nowhere_but_to_its_service() -> None:
+def test_a_token_is_never_sent_to_another_origin() -> None:
     with pytest.raises(ChanceryError, match="use another client"):
         httpx.get("http://127.0.0.1:9/", auth=Auth("https://shop.example/mcp"))
     with pytest.raises(ValueError, match="begin with https://"):

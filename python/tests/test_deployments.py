@@ -1,4 +1,4 @@
-"""`protect` behind a path prefix, and for browsers. The endpoint is imitated."""
+"""`protect` behind a path prefix, and for browsers. The workload agent is a fake."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ BOUND = urlsafe_b64encode(b'{"typ":"transaction+jwt"}').decode().rstrip("=") + "
 
 
 def refusing(endpoint: Endpoint) -> FastAPI:
-    """An app with a handler for any method, and an endpoint that accepts no token."""
+    """An app with a handler for any method, whose workload agent rejects every token."""
     app = FastAPI()
     app.api_route("/mcp", methods=["OPTIONS", "POST"])(lambda: pytest.fail("the handler ran"))
     app.get("/health")(lambda: "ok")

@@ -94,7 +94,7 @@ def client(authority: Authority) -> Iterator[Client]:
 
 
 @pytest.mark.parametrize("vector", FILE["vectors"], ids=lambda vector: vector["name"])
-def test_a_vector_gets_its_status(client: Client, vector: dict[str, Any]) -> None:
+def test_each_dpop_vector_gets_the_expected_status(client: Client, vector: dict[str, Any]) -> None:
     *earlier, last = client.statuses(FILE["request"] | vector)
     assert last == vector["status"]
     assert earlier in ([], [200])

@@ -30,7 +30,7 @@ def test_every_stub_loads_with_the_oldest_supported_libraries() -> None:
         importlib.import_module(f"chancery.v1.{module.stem}")
 
 
-def test_only_the_stubs_need_the_extra() -> None:
+def test_only_the_stubs_need_the_grpc_extra() -> None:
     program = """
 import sys
 sys.modules["grpc"] = sys.modules["google.protobuf"] = None

@@ -82,7 +82,7 @@ def service(services: tuple[Service, Service], endpoint: Endpoint) -> Service:
 
 @pytest.fixture
 def waits(monkeypatch: pytest.MonkeyPatch) -> list[float]:
-    """The waits of clients, which take no time."""
+    """Records the clients' sleeps instead of sleeping."""
     waited: list[float] = []
     pause = _retries.Retries.pause
 

@@ -53,7 +53,7 @@ def endless_lease(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("endless_lease")
-def test_a_known_token_needs_no_round_trip_and_has_its_own_claims(service: Service) -> None:
+def test_a_cached_token_needs_no_round_trip_and_its_claims_are_copied(service: Service) -> None:
     async def run() -> None:
         assert await service.call(lambda: caller().claims["tool_calls"].clear()) == 200
         with service.workload.process.paused():
@@ -75,7 +75,7 @@ def test_a_known_token_is_checked_again_for_other_requirements(service: Service)
 
 
 @pytest.mark.usefixtures("endless_lease")
-def test_a_throttle_reaches_a_known_token(service: Service, authority: Authority) -> None:
+def test_a_throttle_applies_to_a_cached_token(service: Service, authority: Authority) -> None:
     async def run() -> None:
         assert await service.call() == 200
         authority.run("slow", service.agent.name, "--to=1", "--reason=test")
@@ -121,7 +121,7 @@ def test_a_suspension_cancels_a_waiting_handler(service: Service) -> None:
     assert asyncio.run(asyncio.wait_for(service.call(handler), 60)) == 401
 
 
-def test_an_answer_that_is_read_after_a_suspension_admits_nobody(service: Service) -> None:
+def test_a_verdict_read_after_a_suspension_does_not_admit_the_request(service: Service) -> None:
     async def run() -> None:
         assert await service.call() == 200
         asyncio.get_running_loop().call_soon(service.agent.suspend)
@@ -130,7 +130,7 @@ def test_an_answer_that_is_read_after_a_suspension_admits_nobody(service: Servic
     asyncio.run(run())
 
 
-def test_a_token_that_nobody_uses_or_remembers_is_released(
+def test_a_token_that_is_neither_in_use_nor_cached_is_released(
     service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(_lease, "MAX_KNOWN", 1)

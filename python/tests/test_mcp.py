@@ -1,4 +1,4 @@
-"""MCP clients and servers of whichever line of the SDK is installed."""
+"""MCP clients and servers, with whichever major version of the SDK is installed."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ from chancery import Auth
 from shop import Shop
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
-IS_FIRST_LINE = not hasattr(mcp, "Client")
-MODES = ["session"] if IS_FIRST_LINE else ["session", "stateless"]
+IS_SDK_1 = not hasattr(mcp, "Client")
+MODES = ["session"] if IS_SDK_1 else ["session", "stateless"]
 
 
 @asynccontextmanager
 async def connected(url: str, mode: str, auth: Auth | None = None) -> AsyncIterator[Call]:
-    """What calls a tool of the server, in a session or as protocol version 2026-07-28 has it."""
+    """Yields a function that calls tools, in a session or statelessly (protocol 2026-07-28)."""
     auth = auth or Auth(url)
     if mode == "sse":
         async with sse_client(url, auth=auth) as streams, mcp.ClientSession(*streams) as session:
             await session.initialize()
             yield session.call_tool
-    elif IS_FIRST_LINE:
+    elif IS_SDK_1:
         import httpx
         from mcp.client.streamable_http import streamable_http_client
 
@@ -51,7 +51,7 @@ async def connected(url: str, mode: str, auth: Auth | None = None) -> AsyncItera
 
 
 def call(url: str, mode: str, tool: str, times: int | None = None) -> str:
-    """Call a tool, and return what came of it: its text, or the error."""
+    """Call a tool, and return its text or the error."""
 
     async def run() -> str:
         with anyio.fail_after(120):
@@ -77,7 +77,7 @@ def test_a_tool_knows_its_caller(shop: Shop, agent: Agent, mode: str) -> None:
 
 @pytest.mark.parametrize("mode", MODES)
 def test_a_session_outlives_many_tokens(shop: Shop, agent: Agent, mode: str) -> None:
-    """Tokens live for two seconds; work that began in time goes on."""
+    """Tokens last two seconds. Work that began with a valid token continues after it expires."""
     assert call(shop.url, mode, "pay", 80) == "paid"
 
 

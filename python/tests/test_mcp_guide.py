@@ -15,7 +15,7 @@ import pytest
 
 from authority import CHANCERY, Authority, Process, free_port, wait_for
 from chancery import Auth
-from test_mcp import IS_FIRST_LINE, connected
+from test_mcp import IS_SDK_1, connected
 
 
 def copy(name: str, directory: Path, url: str) -> Path:
@@ -51,7 +51,7 @@ def test_the_client_calls_a_service(authority: Authority, tmp_path: Path) -> Non
             program = str(copy("call", tmp_path, url))
             Process(sys.executable, program, env=env, ready="guide-reader has 42").wait()
             assert httpx.get(f"{url}/balance").status_code == 401
-            if IS_FIRST_LINE:  # Only that environment has aiohttp.
+            if IS_SDK_1:  # Only that environment has aiohttp.
                 clients = Process(sys.executable, str(copy("clients", tmp_path, url)), env=env)
                 clients.wait()
                 assert "".join(clients.output).count("has 42") == 2, clients.output

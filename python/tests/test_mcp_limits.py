@@ -72,14 +72,14 @@ def test_a_refused_call_names_its_limit_and_the_session_goes_on(
                 refused = await call("pay", {"payment": {"amount": 4}})
                 assert "the tool `refund` is not allowed" in refused.content[0].text
                 assert (await call("pay", {"payment": {"amount": 5}})).content[0].text == "paid"
-                while bank.app.sessions.left_alone:  # noqa: ASYNC110
+                while bank.app.sessions.detached:  # noqa: ASYNC110
                     await anyio.sleep(0.01)
 
     anyio.run(run)
     assert bank.paid == [5]
 
 
-def test_a_stop_is_one_error_during_a_call_and_after_it(bank: Bank) -> None:
+def test_a_suspension_raises_the_same_error_during_and_after_a_call(bank: Bank) -> None:
     auth = bank.auth()
 
     def stop() -> None:

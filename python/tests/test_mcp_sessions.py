@@ -1,4 +1,4 @@
-"""A caller that writes its own JSON-RPC cannot keep a tool running. The endpoint is imitated."""
+"""A caller that crafts its own JSON-RPC cannot keep a tool running after a revocation."""
 
 from __future__ import annotations
 
@@ -167,7 +167,7 @@ def play(directory: Path, scenario: Scenario) -> None:
 
 
 @pytest.mark.parametrize("hangs_up", [False, True])
-def test_a_reused_id_does_not_hide_a_call(tmp_path: Path, hangs_up: bool) -> None:
+def test_reusing_a_call_id_does_not_evade_cancellation(tmp_path: Path, hangs_up: bool) -> None:
     async def scenario(session: Session, revoke: Callable[[], None]) -> None:
         await session.work(2, hangs_up=hangs_up)
         for id in (2, "2", " +2", 2.0):
@@ -202,7 +202,7 @@ def test_a_session_that_receives_no_cancellation_is_terminated(tmp_path: Path) -
     play(tmp_path, scenario)
 
 
-def test_a_call_is_followed_after_its_stream_has_ended_without_an_answer(tmp_path: Path) -> None:
+def test_a_call_is_still_monitored_after_its_stream_ends_unanswered(tmp_path: Path) -> None:
     async def scenario(session: Session, revoke: Callable[[], None]) -> None:
         session.closes_streams = True
         call = await session.work(2, hangs_up=True)
@@ -216,7 +216,7 @@ def test_a_call_is_followed_after_its_stream_has_ended_without_an_answer(tmp_pat
 def test_calls_beyond_the_limit_cancel_the_oldest(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_work, "MAX_LEFT_ALONE", 1)
+    monkeypatch.setattr(_work, "MAX_DETACHED", 1)
 
     async def scenario(session: Session, revoke: Callable[[], None]) -> None:
         await session.work(2, hangs_up=True)

@@ -1,4 +1,4 @@
-"""A `protect` inside another one adds requirements, but no call."""
+"""A nested `protect` adds requirements, but does not count the call twice."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_a_request_is_verified_and_counted_once(authority: Authority) -> None:
         assert reasons() == ["", "", "INSUFFICIENT_SCOPE", "NOT_FOR_ONE_REQUEST", "NOT_SINGLE_USE"]
 
 
-def test_the_inner_one_enforces_limits_that_the_outer_one_leaves(endpoint: Endpoint) -> None:
+def test_an_inner_protect_enforces_tool_limits_that_the_outer_skips(endpoint: Endpoint) -> None:
     limit(endpoint, "nested")
     inner = protect(bank(), URL, socket=endpoint.path)
     app = protect(inner, URL, socket=endpoint.path, check_tools=False)

@@ -27,7 +27,7 @@ def run(*command: str | Path, cwd: Path | None = None) -> None:
 
 @pytest.fixture(scope="module")
 def sources(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """A repository of its own: pip cannot clone a shallow checkout reliably."""
+    """The installation sources, from a new repository: pip cannot clone a shallow one reliably."""
     repository = tmp_path_factory.mktemp("repository")
     caches = shutil.ignore_patterns(".*_cache", "__pycache__", "dist")
     shutil.copytree(ROOT / "python", repository / "python", ignore=caches)

@@ -1,4 +1,4 @@
-"""What is reported to `/calls`, and when. The endpoint is imitated."""
+"""What is reported to `/calls`, and when. The workload agent is a fake."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ from starlette.testclient import TestClient
 from authority import wait_for
 from chancery import _endpoint, _inspection, _reporter, caller, protect
 from chancery._reporter import Call, Reporter
-from fake_endpoint import Endpoint, begin, in_force, line
+from fake_endpoint import Endpoint, accept_token, begin, line
 
 URL = "https://bank.example"
 TOKEN = {"authorization": "Bearer a"}
 
 
-def test_a_running_call_is_reported_once_and_checked_again_silently(endpoint: Endpoint) -> None:
+def test_rechecking_a_running_call_does_not_report_it_again(endpoint: Endpoint) -> None:
     app = FastAPI()
 
     def hang_up_once(connection: socket.socket, path: str) -> None:
-        endpoint.answer = in_force
+        endpoint.answer = accept_token
         begin(connection)
 
     @app.post("/mcp")
@@ -72,7 +72,7 @@ def test_a_refusal_after_the_report_is_reported_too(endpoint: Endpoint) -> None:
 
 
 @pytest.mark.parametrize(("late", "tools"), [("client", ["pay"]), ("app", [None])])
-def test_a_late_body_is_one_call(
+def test_a_request_whose_body_arrives_late_is_reported_once(
     endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch, late: str, tools: list[str | None]
 ) -> None:
     monkeypatch.setattr(_inspection, "UNREAD_SECONDS", 60)
@@ -107,7 +107,7 @@ def test_stopped_from_a_handler_is_a_401(endpoint: Endpoint) -> None:
 
     def remember(connection: socket.socket, path: str) -> None:
         connections.append(connection)
-        in_force(connection, path)
+        accept_token(connection, path)
 
     app = FastAPI()
 
@@ -121,7 +121,7 @@ def test_stopped_from_a_handler_is_a_401(endpoint: Endpoint) -> None:
     assert client.get("/", headers=TOKEN).status_code == 401
 
 
-def test_calls_wait_for_the_endpoint_and_the_overflow_is_counted(
+def test_reports_queue_while_the_workload_agent_is_down_and_overflow_is_counted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(_reporter, "MAX_WAITING", 3000)

@@ -1,4 +1,4 @@
-"""What a protected service answers, and how its work ends."""
+"""The responses of a protected service, and the cancellation of its work."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from chancery import Auth
 from shop import Shop
 
 
-def test_a_stranger_learns_where_tokens_come_from(shop: Shop) -> None:
+def test_a_request_without_a_token_is_pointed_to_the_resource_metadata(shop: Shop) -> None:
     refused = httpx.get(f"{shop.origin}/read")
     metadata = f"{shop.origin}/.well-known/oauth-protected-resource/mcp"
     assert refused.status_code == 401
@@ -36,7 +36,7 @@ def test_a_stranger_learns_where_tokens_come_from(shop: Shop) -> None:
         ([("authorization", "Bearer a"), ("authorization", "Bearer b")], 400, "invalid_request"),
     ],
 )
-def test_bad_headers_are_the_callers_fault(
+def test_malformed_headers_get_a_client_error(
     shop: Shop, headers: list[tuple[str, str]], status: int, error: str
 ) -> None:
     answer = httpx.get(f"{shop.origin}/read", headers=headers)
@@ -44,14 +44,14 @@ def test_bad_headers_are_the_callers_fault(
     assert "resource_metadata=" in answer.headers["www-authenticate"]
 
 
-def test_a_token_without_the_scope_is_not_enough(shop: Shop, agent: Agent) -> None:
+def test_a_token_without_the_required_scope_is_refused(shop: Shop, agent: Agent) -> None:
     answer = httpx.get(f"{shop.origin}/read", auth=Auth(shop.url, "shop:read"))
     assert answer.status_code == 403
     assert 'error="insufficient_scope"' in answer.headers["www-authenticate"]
 
 
-def test_a_request_ends_with_its_callers_token(shop: Shop, agent: Agent) -> None:
-    """A stream breaks off. The agent may go on with another token."""
+def test_revoking_a_token_cancels_its_running_request(shop: Shop, agent: Agent) -> None:
+    """The response stream is aborted. The agent can continue with a new token."""
     with httpx.Client(auth=Auth(shop.url), timeout=60) as client:
         with client.stream("GET", f"{shop.origin}/stream") as response:
             lines = response.iter_lines()
@@ -62,7 +62,7 @@ def test_a_request_ends_with_its_callers_token(shop: Shop, agent: Agent) -> None
         assert client.get(f"{shop.origin}/read").status_code == 200
 
 
-def test_work_goes_on_when_the_services_endpoint_restarts(shop: Shop, agent: Agent) -> None:
+def test_work_continues_while_the_workload_agent_restarts(shop: Shop, agent: Agent) -> None:
     address = f"{shop.origin}/stream"
     with httpx.stream("GET", address, auth=Auth(shop.url), timeout=60) as response:
         lines = response.iter_lines()
@@ -72,7 +72,7 @@ def test_work_goes_on_when_the_services_endpoint_restarts(shop: Shop, agent: Age
         assert [next(lines) for _ in range(20)][-1] == "20"
 
 
-def test_nothing_is_accepted_while_nothing_can_be_known(shop: Shop, agent: Agent) -> None:
+def test_requests_are_refused_while_token_status_is_unknown(shop: Shop, agent: Agent) -> None:
     token = Auth(shop.url).token()
     shop.endpoint.end()
     try:
@@ -131,7 +131,7 @@ def test_a_token_limits_what_is_passed_to_a_tool(shop: Shop, authority: Authorit
         buyer.endpoint.end()
 
 
-def test_work_stops_when_the_node_is_away_and_begins_again(
+def test_work_stops_while_the_node_is_unreachable_and_the_service_recovers(
     shop: Shop, authority: Authority
 ) -> None:
     patient = authority.agent("patient", f"{shop.url} tools:call bearer ttl=5m")

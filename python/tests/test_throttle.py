@@ -1,4 +1,4 @@
-"""A throttle counts every call of a batch or a WebSocket. The endpoint is imitated."""
+"""A throttle counts every call of a batch or a WebSocket. The workload agent is a fake."""
 
 from __future__ import annotations
 

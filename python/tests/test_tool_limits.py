@@ -1,4 +1,4 @@
-"""Tool limits: the shared vectors, and bodies that try to hide a call. The endpoint is imitated."""
+"""Tool limits: the shared test vectors, and bodies that try to evade the check."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ JSON = {"content-type": "application/json"}
 
 
 @pytest.mark.parametrize("vector", FILE["vectors"], ids=lambda vector: vector["name"])
-def test_a_vector_gets_its_decision(vector: dict[str, Any]) -> None:
+def test_each_tool_call_vector_gets_the_expected_decision(vector: dict[str, Any]) -> None:
     who = Caller({"tool_calls": FILE["limits"][vector["limits"]]})
     where = {name: vector.get(name) for name in ("action", "location")}
     if vector["refusal"] is None:
@@ -117,7 +117,9 @@ def hidden_calls() -> Iterator[tuple[str, bytes, dict[str, str]]]:
 
 
 @pytest.mark.parametrize("case", list(hidden_calls()), ids=lambda case: case[0])
-def test_no_body_hides_a_call(endpoint: Endpoint, case: tuple[str, bytes, dict[str, str]]) -> None:
+def test_no_body_encoding_evades_tool_limits(
+    endpoint: Endpoint, case: tuple[str, bytes, dict[str, str]]
+) -> None:
     """A token without limits gets the same body through, unchanged."""
     _, body, headers = case
     app = protect(bank(), URL, socket=endpoint.path, max_body=2000)
@@ -138,7 +140,7 @@ def test_no_body_hides_a_call(endpoint: Endpoint, case: tuple[str, bytes, dict[s
     ],
     ids=["allowed call", "other JSON", "nothing", "long file"],
 )
-def test_limits_let_other_bodies_through(
+def test_tool_limits_allow_bodies_without_a_forbidden_call(
     endpoint: Endpoint, body: bytes, headers: dict[str, str]
 ) -> None:
     limit(endpoint, "nested")

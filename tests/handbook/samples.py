@@ -15,7 +15,9 @@ from pathlib import Path
 PAGES = ["README.md", "docs/*.md", "docs/guides/*.md", "docs/getting-started/quickstart.md"]
 BLOCK = re.compile(r"^(?:<!-- (from|run by) (\S+) -->\n)? *```(\w*)\n(.*?)^ *```$", re.DOTALL | re.MULTILINE)
 HIDDEN = re.compile(r"^<!-- hidden$.*?^-->$", re.DOTALL | re.MULTILINE)
-SCAFFOLDING = re.compile(r"\b(until|while) .*; do sleep|tests/handbook/|^\$ (mock_|eventually |append_options )")
+SCAFFOLDING = re.compile(
+    r"\b(until|while) .*; do sleep|tests/handbook/|^\$ (mock_|eventually |append_options )"
+)
 
 
 def visible_scaffolding(root: Path) -> list[str]:

@@ -33,7 +33,7 @@ const configuration = {
     },
   ],
   claims: { openid: ['sub'], email: ['email'], groups: ['groups'] },
-  // The library forgets the nonce of a device's request. This is the last call before it keeps the code.
+  // oidc-provider drops the nonce in the device flow. This is the last hook before it stores the code.
   expiresWithSession: (_, code) => {
     if ('params' in code) Object.assign(code, { nonce: /** @type {any} */ (code.params).nonce });
     return true;

@@ -1,4 +1,4 @@
-"""A service that knows the key set and status lists, and nothing of Chancery.
+"""A verifier that uses only the JWKS and status lists, without Chancery's code.
 
 usage: status.py JWKS TOKEN LIST, three files. Prints `valid`, or `revoked`, for the token.
 """
@@ -26,7 +26,7 @@ def verified(text, kind, keys, audience=None):
 
 
 def status(list_claims, index):
-    """Section 4.1 of draft-ietf-oauth-status-list."""
+    """The status at `index` of the list (section 4.1 of draft-ietf-oauth-status-list)."""
     status_list = list_claims["status_list"]
     bits, text = status_list["bits"], status_list["lst"]
     packed = zlib.decompress(base64.urlsafe_b64decode(text + "=" * (-len(text) % 4)))
@@ -35,7 +35,7 @@ def status(list_claims, index):
 
 
 def main():
-    """Judges the token, as section 8.3 of the draft has it."""
+    """Validates the token according to section 8.3 of the draft."""
     jwks, token, status_list = (pathlib.Path(name).read_text() for name in sys.argv[1:])
     keys = jwt.PyJWKSet.from_dict(json.loads(jwks))
     claims = verified(token, "at+jwt", keys, "https://ledger.example/v1")

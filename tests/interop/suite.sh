@@ -13,7 +13,7 @@ into=$(cd "$1" && pwd)
 # Not git's top level: the sources may be an unpacked archive.
 tests=$(cd "$(dirname "$0")" && until [ -x tests/skip.sh ] || [ "$PWD" = / ]; do cd ..; done && pwd)/tests
 
-# once FILE…: ends install.sh if it has run with these files as they are. `: >"$stamp"` says that it has.
+# once FILE…: exits install.sh if these files are unchanged since its last run, which `: >"$stamp"` records.
 once() {
     stamp="$into/installed-$(cat "$@" | sha256sum | cut -c1-16)"
     [ ! -e "$stamp" ] || exit 0
@@ -40,7 +40,7 @@ install_go() {
     PATH="$into/python/bin:$PATH"
 }
 
-# Makes $into/node a Node.js that runs TypeScript as it is: 22.18 or newer.
+# Makes $into/node a Node.js that runs TypeScript without compiling it: 22.18 or newer.
 install_node() {
     node=$(command -v node)
     if [ "$(node -p '!!process.features.typescript')" != true ]; then
@@ -51,7 +51,7 @@ install_node() {
     ln -sf "$node" "$into/node"
 }
 
-# Begins run.sh: $work is a directory for it, and what it starts ends with it.
+# Sets up run.sh: creates the directory $work, and stops background processes at exit.
 begin() {
     [ -n "${CHANCERY_BIN:-}" ] || fail 'CHANCERY_BIN has to name the binary of Chancery'
     work=$(mktemp -d)
@@ -84,7 +84,7 @@ stop() {
     processes=${processes% *}
 }
 
-# await NAME COMMAND…: until it succeeds, for a minute at most. Shows the log of NAME if it never does.
+# await NAME COMMAND…: retries the command for up to a minute. Prints the log of NAME on a timeout.
 await() {
     log="$work/$1.log"
     shift
@@ -96,12 +96,12 @@ await() {
     done
 }
 
-# answers URL: whether a server does, with any status.
+# answers URL: whether a server responds, with any status.
 answers() {
     curl --silent --output "$work/answer" "$1"
 }
 
-# Prints as many free ports as it is told.
+# free_ports COUNT: prints that many free ports.
 free_ports() {
     python3 -c '
 import socket, sys
@@ -110,7 +110,7 @@ print(*(each.getsockname()[1] for each in sockets))
 ' "$1"
 }
 
-# start_node API PEER ADMIN: a cluster of one node at these ports, of which everything that follows is an operator.
+# start_node API PEER ADMIN: starts a one-node cluster on these ports. Later commands use its operator's profile.
 start_node() {
     start node "$CHANCERY_BIN" dev "$work/cluster" --api-port "$1" --peer-port "$2" --admin-port "$3"
     await node grep -q 'Ctrl-C ends it' "$work/node.log"
@@ -124,7 +124,7 @@ chancery() {
     "$CHANCERY_BIN" "$@" >"$work/command.log" 2>&1 || { cat "$work/command.log" >&2; fail "chancery $* failed"; }
 }
 
-# make_key NAME OPTION…: a key as people have them, with a certificate that it signed itself, in the directory $KEYS.
+# make_key NAME OPTION…: creates a key and a self-signed certificate with OpenSSL, in the directory $KEYS.
 make_key() {
     name=$1
     shift
@@ -132,7 +132,7 @@ make_key() {
     openssl req -x509 -new -key "$KEYS/$name.key" -subj "/CN=$name" -out "$KEYS/$name.pem"
 }
 
-# run TITLE TEXT COMMAND…: counts whether the command succeeds and prints the text, and shows all that it prints.
+# run TITLE TEXT COMMAND…: runs one check, which passes if the command succeeds and prints TEXT. Shows its output.
 run() {
     echo "$1"
     text=$2
@@ -152,7 +152,7 @@ skip() {
     skipped=$((skipped + 1))
 }
 
-# Ends run.sh.
+# Reports the result of run.sh, and fails if any check failed.
 verdict() {
     echo "$passed passed, $failed failed, $skipped skipped"
     [ "$failed" -eq 0 ]

@@ -33,7 +33,7 @@ done </proc/self/cgroup
 mount --bind /proc/sys/net /proc/sys/net
 mount --rbind /proc/sys /proc/sys
 mount -o remount,bind,ro /proc/sys
-# The kubelet requires these values, so it is shown files that have them.
+# The kubelet requires these sysctl values, so files with them are mounted over the real ones.
 for setting in vm/overcommit_memory=1 kernel/panic=10 kernel/panic_on_oops=1; do
     file=$(mktemp -p /run)
     echo "${setting#*=}" >"$file"
@@ -119,7 +119,7 @@ imageGCHighThresholdPercent: 100
 evictionHard: {memory.available: 50Mi}
 containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
 END
-# The times to live are those of kubeadm.
+# The DNS TTLs are kubeadm's defaults.
 cat >Corefile <<END
 .:53 {
     bind 10.99.0.1

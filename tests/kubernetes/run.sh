@@ -21,7 +21,7 @@ state=$(mktemp -d "$cache/state.XXXXXX")
 cgroups=
 cluster=
 remove() {
-    # The end of its PID 1 ends every process of the namespace.
+    # Killing the namespace's PID 1 kills all of its processes.
     [ -z "$cluster" ] || kill -KILL "$cluster" 2>/dev/null || true
     for cgroup in $cgroups; do
         tries=0

@@ -42,7 +42,7 @@ new_directory() {
 ln -s "$CHANCERY_BIN" "$KUBE_STATE/bin/chancery"
 "$project/tests/kubernetes/images.sh" "$CHANCERY_BIN" $image:0.1.0 $image:0.2.0
 
-# From nothing to a stopped agent.
+# Installs the chart, enrols the example agent, and suspends it.
 install_and_stop_an_agent() {
     new_directory
     installing=$(date +%s)
@@ -146,7 +146,7 @@ change_under_load() {
     within delete pod load
 }
 
-# Backups, and admission from outside.
+# Takes a backup, moves the root key out of Kubernetes, and admits a pod from this machine.
 back_up_and_move_the_root_key() {
     within create --filename - <<END
 apiVersion: v1
@@ -208,7 +208,7 @@ released_chart() {
 
     docs $page Upgrade
     within rollout status statefulset/chancery --timeout 10m
-    # Even with the values that create a cluster.
+    # An upgrade must keep the existing cluster, even with the values that would create one.
     helm upgrade chancery deploy/helm/chancery -n chancery --reuse-values --set cluster.trustDomain=other.org,admit.enabled=true
     init_has_finished
     ! within get secret chancery-ca || fail 'the chart created a second cluster'

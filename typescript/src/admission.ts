@@ -34,7 +34,7 @@ interface Admitted {
 
 /** A throttle counts an MCP request whose body cannot be read as a batch of this size. */
 const UNREADABLE_CALLS = 100;
-const THROTTLE_PATIENCE_MS = 5000;
+const THROTTLE_RETRY_MS = 5000;
 
 /** A second guard for the same service must not redeem a token, or count a call, a second time. */
 const ADMITTED = Symbol("admitted");
@@ -44,7 +44,7 @@ export class Admission {
   readonly #endpoint: Endpoint;
   readonly #reporter: Reporter;
   readonly #policy: Policy;
-  /** The tokens of MCP requests that are being followed. */
+  /** The tokens of MCP requests that are being monitored for revocation. */
   readonly #ofMcp = new Map<string, Following>();
 
   constructor(endpoint: Endpoint, policy: Policy) {
@@ -121,7 +121,7 @@ export class Admission {
       following.close();
       throw this.#refusalOf(answer, shown);
     }
-    // The client may have hung up during the check: nothing tells of that any more.
+    // If the client disconnected during verification, the `close` event has already fired.
     if (response.closed) {
       following.close();
       const caller = new Caller(answer.said);
@@ -136,7 +136,7 @@ export class Admission {
   async #throttle(token: string, count: number): Promise<void> {
     const body = { resource: this.#policy.resource, token, count };
     const question = { method: "POST", path: "/throttle", body } as const;
-    const { status, headers } = await this.#endpoint.ask(question, THROTTLE_PATIENCE_MS);
+    const { status, headers } = await this.#endpoint.ask(question, THROTTLE_RETRY_MS);
     // An older workload agent has no `/throttle`.
     if (status === 204 || status === 404) return;
     if (status !== 429) throw new Unavailable(`the workload agent returned ${status}`);

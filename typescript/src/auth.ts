@@ -111,7 +111,7 @@ export class Auth {
     };
   }
 
-  /** A service takes the origin from its own URL, wherever the client reaches it. */
+  /** Gives the request the origin of the service's URL, which the service checks bound tokens against. */
   #asTheServiceSees(request: BoundRequest): BoundRequest {
     const { origin, pathname, search } = serviceUrl(String(request.url));
     const own = (origin === this.#origin && httpUrl(this.url)?.origin) || origin;
@@ -128,7 +128,7 @@ export class Auth {
       await waitForTurn(key, deadline, signal);
       const token = await mint(this.#endpoint, { ...wanted, refused }, deadline, signal);
       const response = await fetch(input, withToken(input, init, token));
-      // After a redirect the service has done what it was asked for, and another page has answered.
+      // Never retry after a redirect: the service may already have processed the original request.
       if (response.redirected) return response;
       if (response.status === 429) {
         const waitMs = retryAfterMs(response.headers.get("retry-after"));
@@ -143,7 +143,7 @@ export class Auth {
     }
   }
 
-  /** Returns a 401 whose request cannot be repeated, unless a stop is the cause. */
+  /** Returns the 401 of a request that cannot be retried, or throws `Stopped` if a stop caused it. */
   async #unlessStopped(response: Response, wanted: Mint, signal: Signal): Promise<Response> {
     const failure = await mint(this.#endpoint, wanted, 0, signal).catch((error: unknown) => error);
     signal?.throwIfAborted();

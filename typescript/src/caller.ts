@@ -96,7 +96,7 @@ interface WithAuth {
   extra?: Record<string, unknown>;
 }
 
-/** Whatever knows the caller: a request, or what an MCP server passes to its tools. */
+/** An object that carries the caller: a request, or the context that an MCP server passes to tools. */
 export interface CallerSource {
   auth?: WithAuth | undefined;
   authInfo?: WithAuth | undefined;

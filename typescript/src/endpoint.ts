@@ -24,7 +24,7 @@ export interface Answer {
   said: Record<string, unknown>;
 }
 
-/** An answer that goes on: its lines, until `close`. */
+/** A streamed response, which is read line by line until `close`. */
 export interface Conversation {
   answer: Answer;
   next(): Promise<Record<string, unknown> | undefined>;
@@ -40,16 +40,16 @@ export class Endpoint {
     this.path = path || process.env.CHANCERY_SOCKET || DEFAULT_SOCKET;
   }
 
-  /** Ask for one answer. */
-  async ask(question: Question, patienceMs: number): Promise<Answer> {
-    const conversation = await this.converse(question, patienceMs);
+  /** Sends a request and returns its response. */
+  async ask(question: Question, retryForMs: number): Promise<Answer> {
+    const conversation = await this.converse(question, retryForMs);
     conversation.close();
     return conversation.answer;
   }
 
-  /** Ask, and leave the connection open for more. A restarting endpoint is waited for. */
-  async converse(question: Question, patienceMs: number): Promise<Conversation> {
-    const end = Date.now() + patienceMs;
+  /** Sends a request and streams the response. Retries while the workload agent restarts. */
+  async converse(question: Question, retryForMs: number): Promise<Conversation> {
+    const end = Date.now() + retryForMs;
     for (let delay = 20; ; delay = Math.min(delay * 2, 500)) {
       try {
         return await this.#begin(question);
@@ -118,7 +118,7 @@ export class Endpoint {
   }
 }
 
-/** The objects of an answer: one a line, or one in all. */
+/** Parses a response body as newline-delimited JSON, or as a single JSON object. */
 async function* readLines(response: IncomingMessage): AsyncGenerator<Record<string, unknown>, undefined> {
   let text = "";
   const isLines = response.headers["content-type"]?.startsWith("application/x-ndjson");

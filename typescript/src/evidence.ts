@@ -7,7 +7,7 @@ import { boundUrl, isRequestBound, sha256 } from "./request-binding.ts";
 import { Misconfigured, malformed } from "./responses.ts";
 
 const LONGEST_TOKEN = 16_384;
-/** Scheme and host in a request target (RFC 9112 §3.2.2). Like `Host`, they prove nothing. */
+/** Scheme and host in a request target (RFC 9112 §3.2.2). Like `Host`, they are untrusted. */
 const ABSOLUTE_FORM = /^https?:\/\/[^/?]+\/?/i;
 
 /** Members of a request to `/verify`. */
@@ -47,7 +47,7 @@ export async function evidence(request: IncomingMessage, body: Body, base: strin
   return found;
 }
 
-/** The path that was asked for, also where Express has mounted the guard below another one. */
+/** The full request path, even if Express has mounted the guard under a prefix. */
 export function pathOf(request: IncomingMessage): string {
   return targetOf(request).replace(/\?.*$/s, "");
 }
@@ -58,7 +58,7 @@ function targetOf(request: IncomingMessage & { originalUrl?: string }): string {
 
 function originForm(target: string): string {
   const path = target.replace(ABSOLUTE_FORM, "/");
-  // Anything else would continue the host of the origin that it is appended to.
+  // Without a leading slash, the path would change the host when appended to the origin.
   if (!path.startsWith("/")) throw malformed("the request target is not a path");
   return path;
 }

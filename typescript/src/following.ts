@@ -6,18 +6,18 @@ import type { Answer, Conversation, Endpoint } from "./endpoint.ts";
 import { LeaseConnection, type Verdict, type VerifyRequest } from "./lease.ts";
 import { isRequestBound } from "./request-binding.ts";
 
-/** How long work goes on while nothing can be known of its caller's token. */
+/** How long work may continue while the status of its caller's token is unknown. */
 const UNKNOWN_MS = 5000;
-/** How long a token is followed after its last request, if work may outlive that. */
-const LEFT_ALONE_MS = 3_600_000;
+/** How long a token is monitored after its last request, if work may outlive that request. */
+const DETACHED_MS = 3_600_000;
 /** Beyond this number of such tokens, the work of the oldest is stopped early. */
-const MAX_LEFT_ALONE = 1000;
-const leftAlone = new Set<Following>();
-/** Those of them that are request-bound. One client can send thousands, so they are given up first. */
-const leftAloneBound = new Set<Following>();
+const MAX_DETACHED = 1000;
+const detached = new Set<Following>();
+/** The detached tokens that are request-bound. One client can send thousands, so they are evicted first. */
+const detachedBound = new Set<Following>();
 
 /**
- * A question about a token, which is monitored while work goes on. It uses the process's `/lease` connection.
+ * Verifies one token, and monitors it while work continues. It uses the process's `/lease` connection.
  * It opens a `/verify` connection of its own with an older workload agent, and after the shared one has closed.
  */
 export class Following {
@@ -76,7 +76,7 @@ export class Following {
       headers: { "chancery-report": report },
     } as const;
     this.#conversation = await this.#endpoint.converse(question, UNKNOWN_MS);
-    // The service and the work itself keep the process, and not that somebody listens.
+    // Monitoring a token must not keep the process alive.
     this.#conversation.unref();
     return this.#conversation.answer;
   }
@@ -114,7 +114,7 @@ export class Following {
       this.#openResponses -= 1;
       if (this.#openResponses > 0 || this.#isOver) return;
       if (response.writableFinished && !this.#unshare) this.close();
-      else this.#leaveAlone();
+      else this.#detach();
     });
     return caller;
   }
@@ -129,7 +129,7 @@ export class Following {
     this.#forget();
   }
 
-  /** Without a reason, the token is monitored on a connection of its own from here on. */
+  /** An empty reason means that the shared connection closed, so monitoring moves to a dedicated one. */
   readonly #onEnded = (reason: string): void => {
     if (this.#isOver) return;
     if (!reason) {
@@ -148,25 +148,25 @@ export class Following {
 
   #forget(): void {
     if (!this.#timer) return;
-    leftAlone.delete(this);
-    leftAloneBound.delete(this);
+    detached.delete(this);
+    detachedBound.delete(this);
     clearTimeout(this.#timer);
   }
 
-  #leaveAlone(): void {
-    const [oldest] = leftAloneBound.size > 0 ? leftAloneBound : leftAlone;
-    if (oldest && leftAlone.size >= MAX_LEFT_ALONE) oldest.#stop(UNFOLLOWED);
-    leftAlone.add(this);
-    if (this.#isRequestBound) leftAloneBound.add(this);
-    this.#timer = setTimeout(() => this.#stop(UNFOLLOWED), LEFT_ALONE_MS).unref();
+  #detach(): void {
+    const [oldest] = detachedBound.size > 0 ? detachedBound : detached;
+    if (oldest && detached.size >= MAX_DETACHED) oldest.#stop(UNFOLLOWED);
+    detached.add(this);
+    if (this.#isRequestBound) detachedBound.add(this);
+    this.#timer = setTimeout(() => this.#stop(UNFOLLOWED), DETACHED_MS).unref();
   }
 
-  /** Returns the reason code. */
+  /** Waits until the work must stop, and returns the reason code. */
   async #untilStopped(): Promise<string> {
     while (!this.#isOver) {
       const said = await this.#conversation?.next().catch(() => undefined);
       if (said) return String(said.reason);
-      // The endpoint restarted, unless the work is over.
+      // If the work is still running, the connection closed because the workload agent restarted.
       if (!this.#isOver && !(await this.#askAgain())) return "STALE";
     }
     return "";

@@ -73,7 +73,7 @@ export class LeaseConnection {
   readonly #opened = now();
   /** Keeps the process alive while an answer is outstanding. */
   readonly #timer = setInterval(() => this.#timeOut(), 1000).unref();
-  /** By the end of their tokens, oldest first. */
+  /** Cached verdicts by `keyOf`, oldest first. */
   readonly #known = new Map<string, Verdict>();
   readonly #held = new Map<number, Verdict>();
   readonly #waiting = new Map<number, Waiting>();
@@ -133,7 +133,7 @@ export class LeaseConnection {
     this.#releaseIfUnused(verdict);
   }
 
-  /** The release is sent with the next line. */
+  /** Queues the release of an unused verdict. It is sent with the next message. */
   #releaseIfUnused({ id, users, reuseUntil }: Verdict): void {
     if (!users && !reuseUntil && this.#held.delete(id)) this.#unsent += `release ${id}\n`;
   }
@@ -206,7 +206,7 @@ export class LeaseConnection {
     const key = keyOf(verdict.request);
     const previous = this.#known.get(key);
     if (previous) this.#forget(previous);
-    // Finding a map's first entry is slow after deletions, so many go at once.
+    // Finding a map's first entry is slow after deletions, so evict in batches.
     if (this.#known.size >= MAX_KNOWN) this.#evict(MAX_KNOWN * 0.95);
     verdict.reuseUntil = until;
     this.#known.set(key, verdict);
@@ -249,12 +249,12 @@ export class LeaseConnection {
   }
 }
 
-/** Hashing a whole token takes longer than comparing it. */
+/** The cache key uses only the token's suffix, because hashing a whole token is slow. */
 function keyOf({ token = "", scope }: VerifyRequest): string {
   return token.slice(-24) + scope;
 }
 
-/** A request with a URL has a proof or a body to check. Otherwise, the method decides nothing. */
+/** Whether a cached verdict applies. Never with a URL, which implies a proof or a body to check. */
 function isSame(known: VerifyRequest, asked: VerifyRequest): boolean {
   return (
     asked.url === undefined &&

@@ -28,7 +28,7 @@ export class Metadata {
     return this.#url.origin + this.#rootPath + this.#mountPath(request) + this.#path;
   }
 
-  /** Where Express has mounted the guard. The request can influence it, so it must begin the service's URL. */
+  /** The guard's mount path in Express. Clients influence it, so it must be a prefix of the service's path. */
   #mountPath({ baseUrl = "" }: IncomingMessage & { baseUrl?: string }): string {
     return `${this.#url.pathname}/`.startsWith(`${this.#rootPath}${baseUrl}/`) ? baseUrl : "";
   }

@@ -7,7 +7,7 @@ const INTERVAL_MS = 400;
 /** How long a call stays in the queue at least, so that its handler can still name a tool or refuse it. */
 const HOLD_MS = 400;
 const TIMEOUT_MS = 2000;
-/** The workload agent takes 64 KiB. */
+/** Below the workload agent's body limit of 64 KiB. */
 const MAX_BATCH_BYTES = 60_000;
 const MAX_QUEUE_BYTES = 32 << 20;
 /** The approximate size of a queued call without its token. */

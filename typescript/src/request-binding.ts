@@ -20,7 +20,7 @@ export function sha256(bytes: string | Uint8Array): string {
   return createHash("sha256").update(bytes).digest("base64url");
 }
 
-/** A cluster has few different token headers. */
+/** Caches whether a JWT header marks a request-bound token. A cluster has few distinct headers. */
 const boundHeaders = new Map<string, boolean>();
 
 /** Whether the token says that it is bound to a request. This does not verify the token. */

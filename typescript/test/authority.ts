@@ -1,7 +1,7 @@
-// A real node, an agent and a service, each with an endpoint of its own: what the tests run against.
+// Test fixtures: a real node, and agents and services with their own workload agents.
 //
-// CHANCERY_BIN names the binary (the workspace's debug build unless it does); CHANCERY_ENDPOINT one
-// that serves `SOCKET PROFILE…`, if `chancery workload` is not to be used.
+// CHANCERY_BIN names the binary (default: the workspace's debug build). CHANCERY_ENDPOINT names a
+// replacement for `chancery workload`, which takes the arguments `SOCKET PROFILE…`.
 
 import assert from "node:assert/strict";
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
@@ -105,7 +105,7 @@ export class Authority {
     return this.#at(agent);
   }
 
-  /** Returns once every verifier has heard of it. */
+  /** Suspends the agent, and waits until every verifier enforces that. */
   suspend(agent: string): void {
     this.run("suspend", "agent", agent, "--reason=test", "--until=verifiers");
   }

@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { Auth, Stopped, Throttled, TokenRefused, Unavailable } from "../src/index.ts";
 import { endpoint, service } from "./fakes.ts";
 
-/** Its tokens are the parameters that they were asked for with. */
+/** A fake workload agent that echoes a request's parameters as the token. */
 const { socket } = await endpoint(async (request, response) =>
   response.end(JSON.stringify({ access_token: await text(request) })),
 );

@@ -1,4 +1,4 @@
-// `protect` judges the body that the app will get, and the app can still read it.
+// `protect` checks the body that the app will get, and the app can still read it.
 
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
@@ -87,7 +87,7 @@ async function sendLate(path: string, chunks: string[], agent?: Agent, before = 
   return `${response.statusCode} ${await text(response)}`;
 }
 
-test("a chunked body is judged whole, and its connection stays usable", async () => {
+test("a chunked body is checked in full, and its connection stays usable", async () => {
   const agent = new Agent({ keepAlive: true, maxSockets: 1 });
   assert.equal(await sendLate("/", [], agent), "200 0");
   assert.equal(await sendLate("/", [...small], agent), `200 ${small.length}`);
@@ -121,7 +121,7 @@ test("a bound token is verified for the configured origin, the raw target and th
   assert.equal((await post(counter, BOUND, padding + small)).status, 413);
 });
 
-test("after a body parser, its result is judged, and a bound token gets a clear error", async () => {
+test("after a body parser, the parsed body is checked, and a bound token gets a clear error", async () => {
   const app = express().use(express.json(), express.text(), protect(URL_OF_SERVICE, "", options));
   const origin = await service(app.use((_, response) => void response.end()));
   assert.equal((await post(origin, "limited", small)).status, 200);

@@ -45,7 +45,7 @@ test("calls with one token are counted by tool and outcome", async () => {
   assert.deepEqual(logged(name), { "tools/call pay accepted": 60, "tools/call pay refused": 40 });
 });
 
-test("a throttled agent gets 429 and waits, and its neighbour does not", async () => {
+test("a throttled agent gets 429 and waits, and other agents are unaffected", async () => {
   const { name, socket } = await authority.agent(`${url} pay`, "5m");
   const neighbour = new Auth(url, "", { socket: (await authority.agent(`${url} pay`, "5m")).socket });
   const authorization = `Bearer ${await new Auth(url, "", { socket }).token()}`;

@@ -1,4 +1,4 @@
-// Tokens in requests, on good days and bad ones.
+// How `Auth` adds tokens to requests, renews them and reports failures.
 
 import assert from "node:assert/strict";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
@@ -34,7 +34,7 @@ after(async () => {
   server?.closeAllConnections();
 });
 
-test("a run outlives many tokens", async () => {
+test("requests keep succeeding as tokens expire", async () => {
   const { name, socket } = await authority.agent(`${url} shop:read`);
   const auth = new Auth(url, "shop:read", { socket });
   const seen = new Set<string>();
@@ -54,7 +54,7 @@ test("a large body arrives whole", async () => {
   assert.equal(((await answer.json()) as { size: number }).size, body.length);
 });
 
-test("a refused request is sent again with another token, unless its body is gone", async () => {
+test("a refused request is retried with a new token, unless its body was consumed", async () => {
   const { socket } = await authority.agent(`${url} shop:read`);
   const came: string[] = [];
   const strict = createServer((request, response) => {
@@ -98,7 +98,7 @@ test("a service that is an agent acts for its caller", async (context) => {
   );
 });
 
-test("a suspended agent is told so", async () => {
+test("a suspended agent gets an error that names the suspension", async () => {
   const { name, socket } = await authority.agent(`${url} shop:read`);
   authority.suspend(name);
   await assert.rejects(new Auth(url, "", { socket }).fetch(url), (error) => {
@@ -109,7 +109,7 @@ test("a suspended agent is told so", async () => {
   });
 });
 
-test("without an endpoint the error says how to get one", async () => {
+test("a missing workload agent gives an error with instructions", async () => {
   const auth = new Auth(url, "", { socket: "/nowhere/workload.sock" });
   await assert.rejects(auth.token(), (error) => {
     assert(error instanceof Unavailable);
@@ -118,12 +118,12 @@ test("without an endpoint the error says how to get one", async () => {
   });
 });
 
-test("a token goes nowhere but to its service", async () => {
+test("a token is never sent to another origin", async () => {
   await assert.rejects(new Auth(url).fetch("http://127.0.0.1:9/"), /use another Auth/);
   assert.throws(() => new Auth("shop.example"), /must begin with https/);
 });
 
-test("a stranger learns where tokens come from", async () => {
+test("a request without a token is pointed to the resource metadata", async () => {
   const { origin } = new URL(url);
   assert.equal(await (await fetch(`${origin}/health`)).text(), "well");
   const refused = await fetch(url);
@@ -135,7 +135,7 @@ test("a stranger learns where tokens come from", async () => {
   assert.deepEqual(document.scopes_supported, ["shop:read"]);
 });
 
-test("bad headers and forged tokens are the caller's fault", async () => {
+test("malformed headers and forged tokens get a client error", async () => {
   const ask = async (authorization: string) => (await fetch(url, { headers: { authorization } })).status;
   assert.equal(await ask("Bearer forged"), 401);
   assert.equal(await ask("Basic YTpi"), 401);

@@ -1,4 +1,4 @@
-// `protect` below a path prefix, and in front of browsers.
+// `protect` under a path prefix, and with CORS.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -64,7 +64,7 @@ test("a second guard adds its requirements without verifying the token again", a
   assert.equal(questions.length, asked + 4);
 });
 
-test("a workload agent that does not know bound tokens lets none of them in", async () => {
+test("bound tokens are refused if the workload agent does not support them", async () => {
   const { socket } = await endpoint((_, response) =>
     response.writeHead(422).end('{"error_description":"unknown field `body_sha256`"}'),
   );

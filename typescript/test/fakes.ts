@@ -1,4 +1,4 @@
-// Imitated workload agents and services, for answers that a real one gives rarely or slowly.
+// Fake workload agents and services, for responses that real ones give rarely or slowly.
 
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -36,14 +36,14 @@ export async function serve(at: string | number, answer: Answer): Promise<Server
   return server;
 }
 
-/** A service that answers like this. Returns its origin. */
+/** Starts a service with this handler, and returns its origin. */
 export async function service(answer: Answer): Promise<string> {
   const port = await freePort();
   await serve(port, answer);
   return `http://127.0.0.1:${port}`;
 }
 
-/** A workload agent that answers like this. */
+/** Starts a fake workload agent with this handler. */
 export async function endpoint(answer: Answer): Promise<{ socket: string; server: Server }> {
   const socket = join(directory, `${servers.length}.sock`);
   return { socket, server: await serve(socket, answer) };

@@ -16,7 +16,7 @@ before(async () => {
 });
 after(() => authority.end());
 
-/** A new agent's request, which the connection knows. */
+/** A verification request for a new agent's token, whose verdict is already cached. */
 async function knownRequest() {
   const agent = await authority.agent(`${resource} read`, "5m");
   const token = await new Auth(resource, "read", { socket: agent.socket }).token();
@@ -52,7 +52,7 @@ test("an event loop that was blocked during a suspension refuses the token, also
   assert.equal((await connection.ask(request))?.answer?.status, 401);
 });
 
-test("a throttled agent's token is forgotten although other calls renew the lease", async () => {
+test("a throttled agent's token leaves the cache although other calls renew the lease", async () => {
   const neighbour = await knownRequest();
   const { name, request, connection } = await knownRequest();
   authority.run("slow", name, "--to=1", "--reason=test");

@@ -1,4 +1,4 @@
-// Hours on tokens of five minutes: `make long-run HOURS=2`. No request is refused meanwhile.
+// Calls a service for hours with five-minute tokens: `make long-run HOURS=2`.
 
 import assert from "node:assert/strict";
 import { createServer } from "node:http";

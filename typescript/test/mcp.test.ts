@@ -1,4 +1,4 @@
-// Both lines of the MCP SDK, client and server: who calls a tool, and what stops it.
+// Caller identity and tool cancellation, with clients and servers of both major versions of the MCP SDK.
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
@@ -24,7 +24,7 @@ const ended = new Set<string>();
 let url: string;
 let server: Server | undefined;
 
-/** Pays again and again, until its caller may no longer. */
+/** Pays repeatedly until the caller's token is revoked. */
 async function pay(context: object) {
   const { subject, signal } = caller(context);
   try {
@@ -45,7 +45,7 @@ async function balance(context: object) {
   return { content: [{ type: "text" as const, text: "42" }] };
 }
 
-/** An MCP server of the first line, whose tools run in a session. */
+/** A server of MCP SDK version 1, whose tools run in a session. */
 function sessions(): express.Handler {
   const open = new Map<string, StreamableHTTPServerTransport>();
   return async (request, response) => {
@@ -142,7 +142,7 @@ for (const [line, connect] of Object.entries(lines)) {
     const subject = `spiffe://dev.internal/${name}`;
     const client = await connect(new Auth(url, "", { socket }).fetch);
     const answer = client.callTool({ name: "pay" }).then(JSON.stringify, String);
-    // Longer than a token lives: work that began in time goes on.
+    // Wait past the token's expiry: work that began with a valid token continues.
     await until(() => (payments.get(subject) ?? 0) > 60, "a minute's payments");
     authority.suspend(name);
     const before = payments.get(subject) ?? 0;

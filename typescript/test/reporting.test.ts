@@ -1,4 +1,4 @@
-// What `protect` reports, and what happens to reports on bad days.
+// Which calls `protect` reports, and how reporting handles failures.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -50,7 +50,7 @@ test("each call is reported once, with its method, tool and outcome", async () =
   assert(questions.every((it) => it.report === "deferred"));
 });
 
-test("a running request is reported, its re-check is not a call, and its stop is a refusal", async () => {
+test("a running request is reported once despite re-checks, and as refused when it is stopped", async () => {
   const { socket, questions, calls } = await acceptingEndpoint();
   let running: Caller | undefined;
   const guard = protect(resource, "", { socket, log: () => {} });

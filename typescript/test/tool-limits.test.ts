@@ -1,4 +1,4 @@
-// What a token lets its caller pass to a tool.
+// Checks of tool arguments against a token's limits.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";

@@ -41,7 +41,7 @@ func main() {
 	follower := &Follower{View: printer{}}
 	go follower.Run(strings.Split(*nodes, ","), mutualTLS, *maxAgeMs)
 
-	// A service does this for each request, and validates the token before it unlocks.
+	// A real service checks freshness for each request, and validates the token under the same lock.
 	shown := ""
 	for range time.Tick(50 * time.Millisecond) {
 		state := "stale: refuse every token"

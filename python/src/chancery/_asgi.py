@@ -19,7 +19,7 @@ log = logging.getLogger("chancery")
 
 
 class Refusal:
-    """Answers a request, or a WebSocket's, as RFC 6750 and RFC 9728 want it."""
+    """Rejects an HTTP request or a WebSocket handshake, following RFC 6750 and RFC 9728."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class Refusal:
         await self._refuse(status, code, description, challenge)
 
     async def as_answered(self, answer: Answer) -> None:
-        """Pass on what the endpoint says that the caller is to be told."""
+        """Forward the workload agent's refusal to the caller."""
         if answer.status == 429:
             await self.throttled(answer.headers.get("retry-after", "1"))
             return
@@ -64,7 +64,7 @@ class Refusal:
         await self.problem(429, "throttled", "the agent is throttled; try again later", retry_after)
 
     async def unknown(self, retry_after: str = "1") -> None:
-        """Nothing can be known of the token at the moment, so it is not accepted."""
+        """Respond with 503, because the token's status cannot be determined."""
         description = "tokens cannot be checked at the moment; try again"
         await self.problem(503, "temporarily_unavailable", description, retry_after)
 

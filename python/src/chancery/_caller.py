@@ -17,13 +17,13 @@ from ._reporter import NOT_ALLOWED, Report
 from ._tool_limits import refusal
 
 KEY = "chancery.caller"
-"""Where the caller stands in an ASGI scope."""
+"""The key of the `Caller` in an ASGI scope."""
 current: ContextVar[Caller] = ContextVar(KEY)
 UNKNOWN_SECONDS = 5.0
-"""How long work goes on while nothing can be known of the caller's token."""
+"""How long work may continue while the status of the caller's token is unknown."""
 STALE = "STALE"
 Poll = Callable[[], str | None]
-"""Returns the reason code of a stop that a blocked event loop could not read. Raises `OSError`."""
+"""Checks for a revocation without the event loop, and returns its reason. Raises `OSError`."""
 
 
 class Caller:
@@ -107,7 +107,7 @@ class Caller:
         return bool(self._why)
 
     def _follow(self, poll: Poll | None, line: socket.socket | None = None) -> None:
-        """`line` is the socket that `poll` reads, if it is this caller's to close."""
+        """Set how `check` polls for a revocation. This object closes `line`, the polled socket."""
         if self._line is not None:
             self._line.close()
         self._poll, self._line = poll, line
@@ -122,7 +122,7 @@ class Caller:
             self._why = why or "its token was revoked" + (f" ({reason})" if reason else "")
 
     def _end(self) -> None:
-        """The request is over, and nobody hears of the token any more."""
+        """Stop monitoring the token, because the request has finished."""
         self._why = self._why or "its request has ended"
         if self._report is not None:
             self._report.end()

@@ -117,7 +117,7 @@ class Auth(TokenSource, _HttpAuth):
         """The request to send next, if any. httpx has already followed redirects."""
         sent = response.request
         if self._per_request and sent is not request:
-            # It carried the token for the first URL. httpx limits the number of redirects.
+            # The redirect reused the token for the original URL. httpx limits redirects.
             retries.may_renew = True
             request = sent
         can = bool(self._per_request) or _is_repeatable(request, response)
@@ -144,7 +144,7 @@ class Auth(TokenSource, _HttpAuth):
         return request
 
     def _buffer(self, request: Any) -> bytes:
-        """Make the body of a request of requests the bytes that a per-request token is bound to."""
+        """Buffer a `requests` body, so that a per-request token is bound to the bytes sent."""
         body = request.body
         if not self._per_request or body is None:
             return b""
@@ -181,10 +181,10 @@ class Auth(TokenSource, _HttpAuth):
 
 
 def _is_repeatable(request: Any, response: Any) -> bool:
-    """Whether a request of httpx was refused before anything was done, and its body is in memory.
+    """Whether an httpx request is safe to resend: it had no effect, and its body is in memory.
 
     307 and 308 ask for the same request at another address, `/mcp/` for `/mcp`. Other redirects may
-    follow what was done already.
+    come after the server has processed the request.
     """
     try:
         request.content  # noqa: B018
@@ -196,7 +196,7 @@ def _is_repeatable(request: Any, response: Any) -> bool:
 
 @contextmanager
 def _about(request: Any) -> Iterator[None]:
-    """Errors of httpx name their request."""
+    """Attach the request to errors raised in the block, as httpx does for its own."""
     try:
         yield
     except ChanceryError as error:

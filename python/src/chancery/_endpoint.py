@@ -21,11 +21,11 @@ from ._http import Answer, Exchange, Request
 
 DEFAULT_SOCKET = "/run/chancery/workload.sock"
 ANSWER_SECONDS = 30.0
-"""How long an answer may take: the endpoint asks a node, and then others."""
+"""The response timeout. It allows for the workload agent failing over between nodes."""
 
 
 class Conversation:
-    """An exchange on an open connection, read as it comes."""
+    """A request on an open connection, whose response is read incrementally."""
 
     def __init__(self, exchange: Exchange, stream: SocketStream) -> None:
         self._exchange = exchange
@@ -45,7 +45,7 @@ class Conversation:
         self._exchange.receive(data)
 
     async def begin(self, *, whole: bool) -> None:
-        """Send the request, and read the answer: all of it, or of a good one the beginning."""
+        """Send the request and read the response. Unless `whole`, a success is left to stream."""
         try:
             await self._stream.send(self._exchange.to_send)
         except (anyio.BrokenResourceError, anyio.ClosedResourceError):
@@ -64,7 +64,7 @@ class Conversation:
         return line
 
     def handle(self) -> socket.socket:
-        """A second handle on the connection, to look at it from outside the event loop."""
+        """A duplicate of the socket, for polling it from outside the event loop."""
         raw = self._stream.extra(SocketAttribute.raw_socket)
         return socket.socket(fileno=os.dup(raw.fileno()))
 
@@ -74,7 +74,7 @@ class Conversation:
 
 @dataclass(frozen=True)
 class Endpoint:
-    """Where the endpoint is."""
+    """A client of the workload agent at one socket path."""
 
     path: str
 
@@ -82,9 +82,9 @@ class Endpoint:
     def at(cls, path: str | os.PathLike[str] | None) -> Endpoint:
         return cls(os.fspath(path or os.environ.get("CHANCERY_SOCKET") or DEFAULT_SOCKET))
 
-    def call(self, request: Request, *, patience: float) -> Answer:
-        """Ask from a thread. A restarting endpoint is waited for."""
-        pauses = self._pauses(patience)
+    def call(self, request: Request, *, retry_for: float) -> Answer:
+        """Send a blocking request. Retries while the workload agent restarts."""
+        pauses = self._pauses(retry_for)
         while True:
             try:
                 with self.connect(ANSWER_SECONDS) as connection:
@@ -103,27 +103,29 @@ class Endpoint:
         return connection
 
     def exchange(self, connection: socket.socket, request: Request) -> Answer:
-        """Ask once, without retries."""
+        """Send one request on this connection, without retries."""
         exchange = Exchange(request)
         connection.sendall(exchange.to_send)
         while not exchange.is_complete:
             exchange.receive(connection.recv(65536))
         return exchange.answer
 
-    async def call_async(self, request: Request, *, patience: float) -> Answer:
-        """Ask from an event loop."""
-        conversation = await self.open(request, patience=patience)
+    async def call_async(self, request: Request, *, retry_for: float) -> Answer:
+        """The async version of `call`."""
+        conversation = await self.open(request, retry_for=retry_for)
         try:
             return conversation.answer
         finally:
             await conversation.aclose()
 
-    async def open(self, request: Request, *, patience: float, first: bool = False) -> Conversation:
-        """Ask, and leave the connection open.
+    async def open(
+        self, request: Request, *, retry_for: float, first: bool = False
+    ) -> Conversation:
+        """Send a request, and leave the connection open.
 
-        The answer is complete, unless `first` asks for its head and the rest as it comes.
+        Reads the whole response, unless `first` is set: then the body is left to stream.
         """
-        pauses = self._pauses(patience)
+        pauses = self._pauses(retry_for)
         while True:
             try:
                 with anyio.fail_after(ANSWER_SECONDS):
@@ -141,9 +143,9 @@ class Endpoint:
             raise
         return conversation
 
-    def _pauses(self, patience: float) -> Iterator[float]:
-        """Pauses between attempts. Without its directory there never was an endpoint."""
-        end = time.monotonic() + patience
+    def _pauses(self, retry_for: float) -> Iterator[float]:
+        """Delays between retries. A missing socket directory means that retrying is useless."""
+        end = time.monotonic() + retry_for
         pause = 0.02
         while time.monotonic() < end and Path(self.path).parent.is_dir():
             yield pause

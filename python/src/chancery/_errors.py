@@ -12,7 +12,7 @@ ErrorT = TypeVar("ErrorT", bound=Exception)
 
 
 def of_http_clients(name: str) -> Iterable[type]:
-    """A class of httpx and httpx2, whichever are installed: each takes only its own."""
+    """The class `name` from httpx and httpx2, if installed. Each library accepts only its own."""
     for module in ("httpx", "httpx2"):
         try:
             yield getattr(importlib.import_module(module), name)
@@ -23,7 +23,7 @@ def of_http_clients(name: str) -> Iterable[type]:
 if TYPE_CHECKING:
     _RequestError = Exception
 else:
-    # MCP clients tell whoever waits for an answer of such errors only.
+    # MCP clients propagate only `RequestError` to the code that awaits a response.
     _RequestError = type("_RequestError", (*of_http_clients("RequestError"), Exception), {})
 
 

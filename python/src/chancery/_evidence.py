@@ -12,7 +12,7 @@ from ._request_binding import request_url, sha256
 
 LONGEST_TOKEN = 16_384
 ABSOLUTE_FORM = re.compile(r"https?://[^/]+", re.IGNORECASE)
-"""Scheme and host in a request target (RFC 9112 §3.2.2). Like `Host`, they prove nothing."""
+"""Scheme and host in a request target (RFC 9112 §3.2.2). Like `Host`, they are untrusted."""
 
 
 class Unreadable(Exception):
@@ -20,7 +20,7 @@ class Unreadable(Exception):
 
 
 def evidence(scope: Scope, origin: str, prefix: str = "") -> dict[str, Any]:
-    """The fields of a request, as the endpoint's `/verify` wants them."""
+    """The request's credentials, in the format of the workload agent's `/verify`."""
     found: dict[str, Any] = {"method": scope.get("method", "GET")}
     scheme, _, token = (_one(scope, b"authorization") or "").partition(" ")
     scheme = scheme.lower()
@@ -51,12 +51,12 @@ def is_below(path: str, prefix: str) -> bool:
 
 
 def _path(scope: Scope) -> str:
-    """The path as the client wrote it and signed it: `path` itself is decoded."""
+    """The raw path that the client signed. ASGI's `path` is percent-decoded."""
     raw: bytes = scope.get("raw_path") or quote(scope["path"]).encode()
     path = raw.partition(b"?")[0].decode("latin-1")
     if absolute := ABSOLUTE_FORM.match(path):
         path = path[absolute.end() :] or "/"
-    # Anything else would continue the host of the origin that it is appended to.
+    # Without a leading slash, the path would change the host when appended to the origin.
     if not path.startswith("/"):
         raise Unreadable("the request target is not a path")
     return path
@@ -76,6 +76,6 @@ def _one(scope: Scope, name: bytes) -> str | None:
 
 
 def _certificate(scope: Scope) -> bytes | None:
-    """The client's certificate, where the server shows it (ASGI's `tls` extension)."""
+    """The client's certificate, if the server provides it (ASGI's `tls` extension)."""
     chain = scope["extensions"].get("tls", {}).get("client_cert_chain") or ()
     return ssl.PEM_cert_to_DER_cert(next(iter(chain))) if chain else None

@@ -20,7 +20,7 @@ from ._lease import Verdict, connection_to
 
 
 class Following:
-    """A question about a token, which is monitored while work goes on.
+    """Verifies one token, and monitors it for revocation while the request is handled.
 
     It uses the event loop's `/lease` connection. It opens a `/verify` connection of its own under
     Trio, with an older workload agent, and after the shared connection has closed.
@@ -32,7 +32,7 @@ class Following:
         self._endpoint = endpoint
         self._question = question
         self._connection = connection_to(endpoint.path)
-        # A question with a URL is about one request. Otherwise, the method decides nothing.
+        # A result that depends on the URL cannot be cached. Other results ignore the method.
         self._key = (
             None
             if "url" in question
@@ -72,7 +72,7 @@ class Following:
         return answer.json() if answer.status == 200 else answer
 
     async def _ask(self, report: str) -> Answer:
-        """Whether the token is valid now. The body is the first line.
+        """Call `/verify`. The returned body is the first line of the streamed response.
 
         With `deferred`, the caller of this method reports an accepted call. With `none`, this is no
         call, but another check of running work.
@@ -81,7 +81,7 @@ class Following:
         question = self._question | {"follow": True}
         request = Request.json("/verify", question, ("chancery-report", report))
         self._conversation = await self._endpoint.open(
-            request, patience=UNKNOWN_SECONDS, first=True
+            request, retry_for=UNKNOWN_SECONDS, first=True
         )
         answer = self._conversation.answer
         if answer.status != 200:
@@ -90,7 +90,7 @@ class Following:
         return Answer(answer.status, answer.headers, line or b"")
 
     def show(self, caller: Caller) -> None:
-        """Let the caller look at the connection by itself."""
+        """Let `caller.check()` poll the connection directly, even if the event loop is blocked."""
         if self.verdict:
             caller._follow(partial(self._poll, self.verdict))
         elif self._conversation is not None:
@@ -106,7 +106,7 @@ class Following:
         return verdict.ended
 
     def _ask_blocking(self) -> str | None:
-        """A forked process must not read from its parent's connection."""
+        """Check the token on a new connection: a fork must not read from its parent's."""
         question = {name: self._question[name] for name in ("resource", "token")}
         with self._endpoint.connect(UNKNOWN_SECONDS) as connection:
             answer = self._endpoint.exchange(connection, Request.json("/ended", question))
@@ -116,7 +116,7 @@ class Following:
         return ended
 
     async def until_stopped(self, caller: Caller) -> str:
-        """Wait until the work has to end; return the reason code. A restart is survived."""
+        """Wait until the work must stop, and return the reason code. Reconnects if needed."""
         if verdict := self.verdict:
             over = anyio.Event()
             verdict.listeners[over.set] = None
@@ -155,7 +155,7 @@ class Following:
         return False
 
     def hand_over(self) -> Following:
-        """The same connection for somebody who outlives this request."""
+        """Move the connection to a new `Following`, for work that outlives this request."""
         successor = copy(self)
         self._conversation = self.verdict = None
         return successor

@@ -14,7 +14,7 @@ MAX_ANSWER = 1 << 20
 
 @dataclass(frozen=True, repr=False)
 class Request:
-    """What the endpoint is asked. Its body may hold a token, so it is never printed."""
+    """A request to the workload agent. Its body may hold a token, so it is never printed."""
 
     method: str
     target: str
@@ -34,14 +34,14 @@ class Request:
 
 @dataclass(repr=False)
 class Answer:
-    """What the endpoint said."""
+    """A response from the workload agent."""
 
     status: int = 0
     headers: dict[str, str] = field(default_factory=dict)
     body: bytes = b""
 
     def json(self) -> dict[str, Any]:
-        """The answer's object; empty if it is none."""
+        """The body as a JSON object; empty if it is not one."""
         try:
             value = json.loads(self.body)
         except ValueError:
@@ -50,7 +50,7 @@ class Answer:
 
 
 class Exchange:
-    """A request on its way: bytes out, bytes in."""
+    """One HTTP exchange: provides the bytes to send, and parses the bytes received."""
 
     def __init__(self, request: Request) -> None:
         self._http = h11.Connection(h11.CLIENT)
@@ -65,7 +65,7 @@ class Exchange:
         self.is_complete = False
 
     def receive(self, data: bytes) -> None:
-        """Take what came; nothing means that the other side hung up."""
+        """Parse received bytes. Empty `data` means that the peer closed the connection."""
         try:
             self._http.receive_data(data)
             while not self.is_complete:

@@ -1,4 +1,4 @@
-"""Inspects what a request brings to the app: it names and counts calls, and enforces limits."""
+"""Finds the MCP calls in a request, reports and counts them, and enforces tool limits."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def _is_json_post(scope: Scope) -> bool:
 
 
 class Inspection:
-    """Without `limits`, it only watches the body as the app reads it.
+    """Inspects one request. Without `limits`, it only observes the body as the app reads it.
 
     Without `throttle`, an outer inspection counts and reports the calls, and this adds refusals.
     """
@@ -75,7 +75,7 @@ class Inspection:
         if not why:
             self._checked = messages
             return True
-        # An MCP client shows an error to its caller, but a status ends its whole session.
+        # An MCP client passes a JSON-RPC error on, but an HTTP error ends its session.
         answer = _error(messages, why)
         if answer["id"] is None:
             await refuse.not_allowed(why)

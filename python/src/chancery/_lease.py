@@ -134,7 +134,7 @@ class LeaseConnection:
         return verdict
 
     def release_if_unused(self, verdict: Verdict) -> None:
-        """The release is sent with the next line."""
+        """Queue the release of an unused verdict. It is sent with the next message."""
         if not verdict.users and not verdict.reuse_until and verdict.id in self._held:
             del self._held[verdict.id]
             self._unsent += b"release %d\n" % verdict.id
@@ -146,7 +146,7 @@ class LeaseConnection:
                 self._loop.call_soon_threadsafe(self._dispatch)
 
     def end_if_unused(self) -> bool:
-        """Let go of an event loop that no longer runs. If it runs again, it reconnects."""
+        """Disconnect if the event loop no longer runs. If it runs again, it reconnects."""
         if self._loop.is_closed():
             self.abandon()
         elif (

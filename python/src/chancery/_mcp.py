@@ -25,7 +25,7 @@ from ._sse import EventStream
 
 log = logging.getLogger("chancery")
 LONGEST_BODY = 64 << 20
-"""The SDKs take 4 MiB, unless they are configured for more."""
+"""Well above the MCP SDKs' default body limit of 4 MiB, which apps can raise."""
 MAX_CANCELLED = 100_000
 DELIVERY_SECONDS = 1.0
 """How long a session may take to receive a message. A client that does not read can block it."""
@@ -36,7 +36,7 @@ class Ambiguous(Exception):
 
 
 class CallIds:
-    """The ids that no new call may have, in all sessions of an app. Each is a hash."""
+    """Hashes of the JSON-RPC ids that new calls must not reuse, across an app's sessions."""
 
     def __init__(self) -> None:
         self.running: set[int] = set()
@@ -66,7 +66,7 @@ class SessionCalls:
         self._events = events
         self._session = events.key if events else _header(scope["headers"], b"mcp-session-id")
         self.has_session = bool(self._session)
-        # Whether the app has confirmed the session: any route can be sent its header.
+        # Whether the app has confirmed the session. A client can send the header to any route.
         self._is_session = events is not None
         self._is_stream = False
         self.running: dict[int, object] = {}
@@ -148,7 +148,7 @@ class SessionCalls:
                 await self._request("DELETE", b"")
 
     def _key(self, id: Any) -> int:
-        """The same for all ids that an SDK may confuse: 2, 2.0, "2" and " +2"."""
+        """A key that is equal for all ids that an SDK may confuse: 2, 2.0, "2" and " +2"."""
         with suppress(TypeError, ValueError, OverflowError):
             id = int(id)
         return hash((self._session, str(id)))
@@ -194,7 +194,7 @@ def _is_final(message: dict[str, Any]) -> bool:
 
 
 def with_mcp_user(scope: Scope, caller: Caller) -> Scope:
-    """Tell the MCP SDK who calls, as its own authentication would.
+    """Tell the MCP SDK who the caller is, as its own authentication would.
 
     It then lets nobody else into the caller's session.
     """

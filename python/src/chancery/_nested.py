@@ -36,7 +36,7 @@ class Admitted:
     """The token's tool limits, if that `protect` leaves them to the app."""
 
     async def meets(self, scopes: str, require: PerRequest | None, refuse: Refusal) -> bool:
-        """If this returns False, the request is answered."""
+        """Check the inner requirements. Sends a refusal and returns False if they are not met."""
         token = self.caller.token
         if missing := " ".join(it for it in scopes.split() if it not in self.caller.scopes):
             self.report.refuse("INSUFFICIENT_SCOPE")

@@ -53,7 +53,7 @@ class Call:
 
 
 class Reporter:
-    """The calls of this process that wait for one workload agent."""
+    """This process's queue of calls to report to one workload agent."""
 
     def __init__(self, endpoint: Endpoint) -> None:
         self._endpoint = endpoint
@@ -112,7 +112,7 @@ class Reporter:
                     return
 
     def _send_batch(self, calls: deque[Call]) -> bool:
-        """Send the first calls. `/calls` is not idempotent: they stay only if none was taken."""
+        """Send one batch. `/calls` is not idempotent, so retry only if nothing was recorded."""
         try:
             connection = self._endpoint.connect(SEND_SECONDS)
         except OSError as error:
@@ -201,7 +201,7 @@ class Report:
         reporter.add(self._first)
 
     def await_body(self, seconds: float = math.inf) -> None:
-        """Hold the report while the body arrives, so that a slow body hides no tool."""
+        """Delay the report until the body has arrived, so that it can name the tool."""
         self._first.due = time.monotonic() + seconds
 
     def name(self, messages: list[tuple[str, str]], reason: str = "") -> None:
@@ -244,7 +244,7 @@ class Report:
                 call.tool, call.reason = tool or call.tool, reason
 
     def end(self) -> None:
-        """The outcome is final."""
+        """Mark the outcome as final, so that the calls can be sent."""
         self._first.due = 0.0
         for call in self._calls:
             call.due = 0.0

@@ -12,7 +12,7 @@ MAX_ATTEMPTS = 16
 MAX_HOLDS = 10_000
 
 _holds: dict[Hashable, float] = {}
-"""Until when calls are held back. It is shared, since programs often make an `Auth` per call."""
+"""When each backoff ends. It is global, since programs often create an `Auth` per call."""
 
 
 class Retries:
@@ -56,7 +56,7 @@ class Retries:
                 _holds.clear()
             _holds[self._key] = time.monotonic() + seconds
             return seconds <= self._left and self._attempts < MAX_ATTEMPTS
-        # A hold that was set after this attempt began is newer than its response.
+        # Keep a backoff that began after this attempt: it is newer than this response.
         if self._hold is not None and _holds.get(self._key) == self._hold:
             _holds.pop(self._key, None)
         if status == 401 and self.may_renew:

@@ -120,7 +120,7 @@ class _Protect:
         if (root := scope.get("root_path")) and (root := root.rstrip("/")):
             # Servers differ in whether `path` includes `root_path`.
             relative = (path[len(root) :] or "/") if is_below(path, root) else path
-            # A proxy that strips a prefix may route nothing else to this app.
+            # Behind a proxy that strips a prefix, only URLs with that prefix may reach this app.
             prefix = quote(root) if is_below(self._path, quote(root)) else ""
         metadata, cors = self._metadata_path, self._cors
         refuse = Refusal(scope, receive, send, self.origin + prefix + metadata, cors)
@@ -129,7 +129,7 @@ class _Protect:
         elif path in self.public or relative in self.public:
             await self.app(scope, receive, send)
         elif cors and is_preflight(scope):
-            # The CORS middleware around the refusal answers in its place.
+            # The CORS middleware that wraps `refuse` answers the preflight instead.
             await refuse(401, "invalid_token", "the request has no token")
         else:
             try:
@@ -138,7 +138,7 @@ class _Protect:
                 return
 
     async def _lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """After SIGTERM, a server may end the process by that signal, with no exit handlers."""
+        """Flush call reports at shutdown: a server may die by SIGTERM without exit handlers."""
 
         async def flushing_receive() -> Message:
             message = await receive()
@@ -244,7 +244,7 @@ class _Protect:
 
     async def _serve_metadata(self, refuse: Refusal) -> None:
         try:
-            identity = await self.endpoint.call_async(Request("GET", "/identity"), patience=5)
+            identity = await self.endpoint.call_async(Request("GET", "/identity"), retry_for=5)
         except Unavailable as error:
             log.error("cannot serve the protected resource metadata: %s", error)
             await refuse.unknown()

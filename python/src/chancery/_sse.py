@@ -44,7 +44,7 @@ class EventStream:
         self.close = close
         """Ends the stream, which cancels every call in its session."""
         self.listeners: dict[Callable[[bytes | None], None], None] = {}
-        """They get each part of the stream, and None at its end."""
+        """Callbacks that receive each chunk of the stream, and None at its end."""
         self._send = send
 
     def publish(self, part: bytes | None) -> None:

@@ -44,7 +44,7 @@ class Throttle:
         question = {"resource": self.resource, "token": self.token, "count": calls}
         try:
             request = Request.json("/throttle", question)
-            answer = await self.endpoint.call_async(request, patience=UNKNOWN_SECONDS)
+            answer = await self.endpoint.call_async(request, retry_for=UNKNOWN_SECONDS)
             # An older workload agent has no `/throttle`.
             if answer.status not in (204, 404, 429):
                 raise Unavailable(f"the workload agent returned {answer.status}")

@@ -17,8 +17,8 @@ from ._http import Answer, Request
 from ._request_binding import PerRequest, check_kind, origin_of, request_url, sha256
 from ._retries import Retries, retry_after
 
-PATIENCE = 10.0
-"""Seconds for an endpoint that restarts, has no identity yet, or reaches no node."""
+RETRY_SECONDS = 10.0
+"""How long to retry while the workload agent restarts, has no identity, or reaches no node."""
 
 
 class Target(NamedTuple):
@@ -35,7 +35,7 @@ def words(scopes: str | Iterable[str]) -> str:
 
 
 class TokenSource:
-    """The part of `Auth` that knows no HTTP client."""
+    """The part of `Auth` that is independent of any HTTP client."""
 
     def __init__(
         self,
@@ -63,7 +63,7 @@ class TokenSource:
         self._per_request = per_request
         self._max_wait = max_wait
         self._origin = origin_of(origin or url)
-        # The service knows itself by `url`, wherever it is reached.
+        # The service checks bound tokens against `url`, even if it is reached at another origin.
         is_http = urlsplit(url).scheme in ("http", "https")
         self._service_origin = origin_of(url) if is_http else self._origin
         self._socket = socket
@@ -145,9 +145,9 @@ class TokenSource:
         return Retries(key, self._max_wait)
 
     def _mint(self, retries: Retries, target: Target | None, refused: str | None = None) -> str:
-        request, end = self._request(target, refused), time.monotonic() + PATIENCE
+        request, end = self._request(target, refused), time.monotonic() + RETRY_SECONDS
         while True:
-            answer = Endpoint.at(self._socket).call(request, patience=PATIENCE)
+            answer = Endpoint.at(self._socket).call(request, retry_for=RETRY_SECONDS)
             if (pause := _pause(answer, end, retries)) is None:
                 return self._read(answer)
             time.sleep(pause)
@@ -155,9 +155,9 @@ class TokenSource:
     async def _mint_async(
         self, retries: Retries, target: Target | None, refused: str | None = None
     ) -> str:
-        request, end = self._request(target, refused), time.monotonic() + PATIENCE
+        request, end = self._request(target, refused), time.monotonic() + RETRY_SECONDS
         while True:
-            answer = await Endpoint.at(self._socket).call_async(request, patience=PATIENCE)
+            answer = await Endpoint.at(self._socket).call_async(request, retry_for=RETRY_SECONDS)
             if (pause := _pause(answer, end, retries)) is None:
                 return self._read(answer)
             await anyio.sleep(pause)
@@ -204,7 +204,7 @@ def _field(name: str, value: object) -> tuple[str, str]:
 
 
 def _pause(answer: Answer, end: float, retries: Retries) -> float | None:
-    """How long to wait before asking again; None if the answer counts."""
+    """How long to wait before retrying; None if the response is final."""
     seconds = retry_after(answer.headers) or 1.0
     if answer.status == 429:
         return seconds if retries.spend(seconds) else None

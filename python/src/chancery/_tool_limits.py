@@ -1,6 +1,6 @@
 """Checks tool calls against a token's `authorization_details` (RFC 9396).
 
-Every SDK reaches the decisions in tests/vectors/tool-calls.json.
+All SDKs are tested against the vectors in tests/vectors/tool-calls.json.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ def _has(values: Mapping[str, Any], value: object) -> bool:
 
 
 def _is_same_number(text: str, number: float) -> bool:
-    """`1` and `1.0` are the same. From 2^53 on, floats are too coarse, and the digits count."""
+    """`1` equals `1.0`. From 2^53 on, floats lose precision, so the digits are compared."""
     if not JSON_NUMBER.fullmatch(text):
         return False
     return float(text) == number if abs(number) < EXACT_BELOW else text == json.dumps(number)

@@ -23,10 +23,10 @@ from ._throttle import Deferred
 log = logging.getLogger("chancery")
 WIND_DOWN_SECONDS = 5.0
 """How long an MCP server may take to answer a call that was cancelled."""
-LEFT_ALONE_SECONDS = 3600.0
-"""How long calls of tools are followed whose request has ended. They are cancelled then."""
-MAX_LEFT_ALONE = 1000
-"""Beyond this number, the oldest of them is cancelled early."""
+DETACHED_SECONDS = 3600.0
+"""How long a tool call may outlive its HTTP request before it is cancelled."""
+MAX_DETACHED = 1000
+"""The most requests whose tool calls outlive them. Beyond it, the oldest is cancelled early."""
 INVALID_REQUEST = -32600
 NO_LONGER_VALID = "the token is no longer valid"
 
@@ -35,7 +35,7 @@ _tasks: set[asyncio.Task[None]] = set()
 
 @cache
 def _asyncio_scope() -> type[anyio.CancelScope]:
-    """Call it under asyncio. It spares AnyIO the detection of the event loop for each request."""
+    """AnyIO's cancel scope class for asyncio, to avoid detecting the backend for each request."""
     return type(anyio.CancelScope())
 
 
@@ -46,7 +46,7 @@ class Sessions:
         self.ids = CallIds()
         self.no_calls = SessionCalls(app, {"headers": ()}, self.ids, None)
         """For requests without MCP messages. It has no session, so it stays empty."""
-        self.left_alone: dict[Work, anyio.CancelScope] = {}
+        self.detached: dict[Work, anyio.CancelScope] = {}
         self.streams: dict[SessionKey | None, EventStream] = {}
 
 
@@ -80,7 +80,7 @@ class Work:
     async def run(self, scope: Scope, body: Body, send: Send, refuse: Refusal) -> None:
         """Let the app answer; cancel it when the caller's token is revoked."""
         self._may_open_stream = scope.get("method") == "GET"
-        # Only an inspection finds calls.
+        # Without an inspection of the body, there are no MCP calls to track.
         inspection, calls, events = self._inspection, self._sessions.no_calls, None
         if inspection:
             if streams := self._sessions.streams:
@@ -107,13 +107,13 @@ class Work:
                     self._on_body(part, send)
                 await send(message)
 
-        # An app that blocks from its first step on lets no task begin that could do it.
+        # Set up polling now: if the app blocks at once, no other task gets to run.
         self._following.show(self._caller)
         token = current.set(self._caller)
         try:
             handling = self._handle(scope, watched_receive, watched_send, refuse, events)
             if verdict := self._following.verdict:
-                # A task is only started if the token ends.
+                # Start the watcher task lazily, once the token is no longer valid.
                 watch = partial(copy_context().run, self._start_watching, calls)
                 verdict.listeners[watch] = None
                 if verdict.is_over:
@@ -215,7 +215,7 @@ class Work:
     async def _refuse_for(self, error: BaseException | None, refuse: Refusal) -> bool:
         """Answer for a handler that raised `NotAllowed`, or the `Stopped` of `check()`.
 
-        Returns whether the error is dealt with. After a response has begun, it must break it off.
+        Returns whether the error was handled. If the response has begun, it must be aborted.
         """
         refusal = find(NotAllowed, error)
         if refusal:
@@ -245,12 +245,12 @@ class Work:
         return caller._why
 
     async def _finish(self, calls: SessionCalls) -> None:
-        """The request has ended. Calls that it has not answered may run on in their session."""
+        """Clean up after the request. Its unanswered calls may still run in their MCP session."""
         if self._stream:
             self._sessions.streams.pop(self._stream.key, None)
             self._stream.publish(None)
         if calls.running and not self._caller.stopped.is_set():
-            if self._leave_alone(calls):
+            if self._detach(calls):
                 return
             await self._cancel_unanswered(calls, self._stop("", "its request has ended"))
         else:
@@ -259,23 +259,23 @@ class Work:
         self._caller._end()
 
     async def _cancel_unanswered(self, calls: SessionCalls, why: str) -> None:
-        # No answer can confirm it, and SDK 1 ignores a cancellation just before a call begins.
+        # The cancellation is unconfirmed, and SDK 1 ignores one just before a call begins.
         with anyio.CancelScope(shield=True):
             if await calls.cancel(why):
                 await anyio.sleep(0.1)
                 await calls.cancel(why)
 
-    def _leave_alone(self, calls: SessionCalls) -> bool:
-        """Follow the token in a task of its own, which only asyncio offers."""
+    def _detach(self, calls: SessionCalls) -> bool:
+        """Keep monitoring the token in a background task. That is possible only under asyncio."""
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:
             return False
         following = self._following.hand_over()
-        left_alone = self._sessions.left_alone
-        if len(left_alone) >= MAX_LEFT_ALONE:
-            left_alone.pop(next(iter(left_alone))).cancel()
-        left_alone[self] = limit = anyio.move_on_after(LEFT_ALONE_SECONDS)
+        detached = self._sessions.detached
+        if len(detached) >= MAX_DETACHED:
+            detached.pop(next(iter(detached))).cancel()
+        detached[self] = limit = anyio.move_on_after(DETACHED_SECONDS)
         calls.on_answered = limit.cancel
 
         async def watch() -> None:
@@ -286,7 +286,7 @@ class Work:
                 if calls.running:
                     await self._cancel_unanswered(calls, self._stop(reason, why))
             finally:
-                left_alone.pop(self, None)
+                detached.pop(self, None)
                 calls.release()
                 self._caller._end()
                 await following.aclose()

@@ -12,7 +12,7 @@ sources=$(find "$here" "$examples/java-spring" -type f | LC_ALL=C sort)
 # shellcheck disable=SC2086
 once $sources "$here/../suite.sh" "$examples"/python-authlib/requirements.txt "$examples"/typescript-oauth4webapi/package.json
 
-# Each waits for its registry most of the time, so all do so together.
+# The installs mostly wait for downloads, so they run in parallel.
 (
     install_python -r "$here/python/requirements.txt"
     install_go

@@ -31,7 +31,7 @@ chancery agent register "$AGENT" --owner team --grant "$RESOURCE tools:call bear
 chancery service add ledger --audience "$RESOURCE" --public-key "$KEYS/service.pem"
 chancery agent register nightly --owner team --grant "$RESOURCE tools:call bearer"
 chancery platform put ci --issuer https://ci.test --key-set "$KEYS/platform.json" --rule 'nightly sub=nightly'
-# A token of an agent that has the helper act for it.
+# Another agent's token, which the helper may exchange.
 chancery agent key "$work/boss"
 chancery agent register boss --owner team --grant "$RESOURCE tools:call bearer" --public-key "$work/boss/identity.pub"
 chancery token mint --profile "$work/boss" --audience "$RESOURCE" --scope tools:call --may-act helper \
@@ -50,7 +50,7 @@ get_token() {
 get_token
 run 'curl, TLS 1.2' "$ISSUER" curl --silent --show-error --fail --tls-max 1.2 \
     "$ISSUER/.well-known/oauth-authorization-server"
-# What was signed before a rotation counts, and what is signed after it.
+# Tokens signed before and after a key rotation must both verify.
 chancery epoch rotate
 
 for program in requests_client authlib_client requests_oauthlib_client mcp_client mcp_workload_client pyjwt_verifier \

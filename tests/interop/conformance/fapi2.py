@@ -41,7 +41,7 @@ def connection(certificate: str = "") -> ssl.SSLContext:
 
 
 def ask(form: dict[str, str], certificate: str = "", **headers: str) -> tuple[int, dict[str, Any]]:
-    """What the token endpoint says. Keeps the nonce for the next proof."""
+    """Posts to the token endpoint, and returns the status and body. Saves the DPoP nonce."""
     global nonce
     body = urllib.parse.urlencode({"grant_type": "client_credentials", **form}).encode()
     request = urllib.request.Request(endpoint, body, headers)
@@ -104,7 +104,7 @@ def refused(name: str, answer: tuple[int, dict[str, Any]], *errors: str) -> None
     print(name)
 
 
-# 5.3.2.1-1
+# 5.3.2.1-1: discovery metadata
 for place in ("oauth-authorization-server", "openid-configuration"):
     with urllib.request.urlopen(f"{issuer}/.well-known/{place}", context=connection()) as answer:
         metadata = json.load(answer)
@@ -112,12 +112,12 @@ for place in ("oauth-authorization-server", "openid-configuration"):
     assert metadata["token_endpoint"] == endpoint
 print("5.3.2.1-1: the metadata name the issuer and its endpoints")
 
-# -2, -3
+# 5.3.2.1-2 and -3: no password grant, and only confidential clients
 password = {"grant_type": "password", "username": "a", "password": "b"}
 refused("5.3.2.1-2: no password grant", ask(assertion() | password), "unsupported_grant_type")
 refused("5.3.2.1-3: no public clients", ask({"client_id": client}), "invalid_client")
 
-# -4, -5, -6: the clients' methods, each with both ways to bind a token
+# 5.3.2.1-4 to -6: each client authentication method, with both kinds of token binding
 ask(assertion(), DPoP=proof())
 certificate = ssl.PEM_cert_to_DER_cert((keys / "ec.pem").read_text())
 digest = base64.urlsafe_b64encode(hashlib.sha256(certificate).digest()).rstrip(b"=").decode()
@@ -143,11 +143,11 @@ for name, said in {
     assert claims_of(answer["access_token"])["cnf"] == {"jkt": proof_key.thumbprint()}
     assert "refresh_token" not in answer
 
-# -8: the audience of an assertion
+# 5.3.2.1-8: the audience of an assertion
 for audience in (endpoint, [issuer, endpoint], "https://other.example", None):
     refused(f"5.3.2.1-8: no assertion for {audience}", ask(assertion(aud=audience), "ec"), "invalid_client")
 
-# -13: clocks
+# 5.3.2.1-13: clock skew
 for seconds in (-10, 10):
     accepted(f"5.3.2.1-13: a proof of {seconds:+} s", ask(assertion(), DPoP=proof(seconds)))
 now = int(time.time())

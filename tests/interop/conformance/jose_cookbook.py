@@ -1,6 +1,6 @@
-"""RFC 7520, the JOSE cookbook: a platform whose keys are the cookbook's, and tokens that they signed.
+"""RFC 7520, the JOSE cookbook: an identity provider that signs tokens with the cookbook's keys.
 
-The package jwcrypto brings the cookbook's keys and signatures along. Its payloads are no claims, so JWTs are
+jwcrypto includes the cookbook's keys and signatures. Their payloads are not JWT claims, so new JWTs are
 signed with its keys here. The Ed25519 key is that of RFC 8037, which continues the cookbook.
 """
 
@@ -38,7 +38,7 @@ ED25519 = {
 
 
 def trust_platform(keys: list[dict[str, str]]) -> str:
-    """Have the node accept tokens that one of these keys signed, and return what it says if it will not."""
+    """Registers an identity provider with these keys. Returns the error message if that is refused."""
     path = work / "cookbook.json"
     path.write_text(json.dumps({"keys": keys}))
     command = [os.environ["CHANCERY_BIN"], "platform", "put", "cookbook", "--issuer", "https://cookbook.test"]
@@ -47,7 +47,7 @@ def trust_platform(keys: list[dict[str, str]]) -> str:
 
 
 def answer(assertion: str) -> tuple[int, dict[str, Any]]:
-    """What the node says to a platform's token. It takes a moment until it has the platform's keys."""
+    """The node's response to a provider's token. Retries until the node has loaded the keys."""
     form = {"grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion": assertion}
     end = time.monotonic() + 30
     while True:

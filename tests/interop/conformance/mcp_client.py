@@ -2,7 +2,7 @@
 
 mcp_client.py URL
 
-The suite's server is another one each time, so the tokens are for RESOURCE, and go to URL.
+The suite's server has a new URL each time, so tokens are minted for RESOURCE and sent to URL.
 """
 
 import os

@@ -105,7 +105,7 @@ async def test_tool_with_logging(ctx: Context) -> str:
 
 @server.tool()
 async def test_tool_with_progress(ctx: Context) -> str:
-    """Tells how far it is."""
+    """Reports its progress."""
     for progress in (0, 50, 100):
         await ctx.report_progress(progress, 100)
         await asyncio.sleep(0.05)
@@ -119,7 +119,7 @@ async def test_tool_with_progress(ctx: Context) -> str:
 async def test_sampling(prompt: str, ctx: Context) -> str:
     """Asks the client's model."""
     message = SamplingMessage(role="user", content=TextContent(text=prompt))
-    # A request that is related to none goes to the client's own stream, and is lost if that is not open yet.
+    # Without `related_request_id`, the request uses the client's standalone stream, which may not be open.
     answer = await ctx.session.create_message([message], max_tokens=100, related_request_id=ctx.request_id)
     return f"LLM response: {answer.content}"
 
@@ -166,7 +166,7 @@ async def test_elicitation_sep1330_enums(ctx: Context) -> str:
     return f"Elicitation completed: {answer}"
 
 
-# In protocol 2026-07-28 a tool ends with what it asks for, and is called again with the answers.
+# In protocol 2026-07-28 a tool returns its input requests, and is called again with the answers.
 
 
 def question(message: str, name: str, kind: str = "string") -> ElicitRequest:
@@ -214,13 +214,13 @@ def test_input_required_result_list_roots(ctx: Context) -> str | InputRequiredRe
 
 @server.tool()
 def test_input_required_result_request_state(ctx: Context) -> str | InputRequiredResult:
-    """Asks the user, and knows the question again."""
+    """Asks the user, and recognizes the retry by its request state."""
     return ask(ctx, "asked", confirm=question("Please confirm", "ok", "boolean")) or "state-ok"
 
 
 @server.tool()
 def test_input_required_result_tampered_state(ctx: Context) -> str | InputRequiredResult:
-    """Refuses a state that was changed on its way."""
+    """Refuses a request state that was tampered with."""
     return ask(ctx, "asked", confirm=question("Please confirm", "ok", "boolean")) or "state-ok"
 
 
@@ -271,14 +271,14 @@ def test_missing_capability(answer: Annotated[CreateMessageResult, Resolve(model
 
 @server.tool()
 async def test_trigger_tool_change(ctx: Context) -> str:
-    """Says that there are other tools."""
+    """Notifies the client that the list of tools changed."""
     await ctx.notify_tools_changed()
     return "done"
 
 
 @server.tool()
 async def test_trigger_prompt_change(ctx: Context) -> str:
-    """Says that there are other prompts."""
+    """Notifies the client that the list of prompts changed."""
     await ctx.notify_prompts_changed()
     return "done"
 
@@ -347,7 +347,7 @@ async def accept(*_: object) -> EmptyResult:
     return EmptyResult()
 
 
-# `MCPServer` has no place for these requests, which end with protocol version 2025-11-25.
+# `MCPServer` has no API for these requests, which were removed after protocol version 2025-11-25.
 for method, params in {
     "logging/setLevel": SetLevelRequestParams,
     "resources/subscribe": SubscribeRequestParams,
@@ -357,7 +357,7 @@ for method, params in {
 
 
 def with_tokens(app: ASGIApp, url: str) -> ASGIApp:
-    """What the suite's client would do if it had `Auth`."""
+    """Adds a token to each request that lacks one, because the suite's client sends none."""
     auth = Auth(url)
 
     async def with_token(scope: Scope, receive: Receive, send: Send) -> None:

@@ -1,4 +1,4 @@
-"""OCSF: agents ask for what they may not have, and who follows the findings gets Detection Findings."""
+"""OCSF: provokes findings with refused token requests, and validates the exported events."""
 
 import atexit
 import json
@@ -13,7 +13,7 @@ from urllib.parse import urlencode
 
 from ocsf_schema import problems
 
-# So many agents that do the same are one finding.
+# This many agents with the same anomaly are grouped into one finding.
 MANY = 20
 
 binary, issuer = os.environ["CHANCERY_BIN"], os.environ["ISSUER"]
@@ -30,7 +30,7 @@ def agent(number: int) -> str:
 
 
 def probe(number: int) -> None:
-    """Have an agent ask for tokens for service after service, which nobody granted to it."""
+    """Makes an agent request tokens for many services that it has no grant for."""
     trust = ssl.create_default_context(cafile=os.environ["ROOT"])
     trust.load_cert_chain(keys / str(number) / "identity.pem", keys / str(number) / "identity.key")
     connection = HTTPSConnection(issuer.removeprefix("https://"), context=trust)
@@ -44,7 +44,7 @@ def probe(number: int) -> None:
 
 
 def told(name: str, about: str | None, **expected: str) -> dict[str, Any]:
-    """Wait for an event about an agent, or about many, that says what is expected. The schema judges it."""
+    """Waits for an event with the expected fields, about one agent or a group, and validates it."""
     end = time.monotonic() + 60
     while time.monotonic() < end:
         # The last line may not be complete yet.

@@ -1,4 +1,4 @@
-"""Judges events by the schema of OCSF, in the version that each event names."""
+"""Validates events against the OCSF schema of the version that each event names."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -10,13 +10,13 @@ Json = dict[str, Any]
 
 
 def misnamed(objects: Json, described: Json, value: Json, path: str = "$") -> Iterator[str]:
-    """Names that are not those of the numbers beside them, in an object and in all within it."""
+    """Recursively finds enum captions that do not match their numeric `_id` attribute."""
     for name in described["attributes"].keys() & value.keys():
         attribute, found, at = described["attributes"][name], value[name], f"{path}.{name}"
         beside = value.get(attribute.get("sibling"))
         if beside is not None:
             caption = attribute["enum"][str(found)]["caption"]
-            # The product itself says what is meant by `Other`.
+            # For the value `Other`, OCSF allows any caption.
             if caption not in (beside, "Other"):
                 yield f"{at}: {found} is {caption!r}, not {beside!r}"
         if attribute["type"] == "object_t":
@@ -25,7 +25,7 @@ def misnamed(objects: Json, described: Json, value: Json, path: str = "$") -> It
 
 
 def problems(event: Json) -> list[str]:
-    """What the schema has against an event: missing and unknown attributes, types, enums, names."""
+    """An event's schema violations: missing or unknown attributes, and wrong types, enums or captions."""
     dictionary = get_ocsf_schema(event["metadata"]["version"])
     schemas = OcsfJsonSchemaEmbedded(dictionary)
     name = schemas.lookup_class_name_from_uid(event["class_uid"])

@@ -11,7 +11,7 @@ begin
 # shellcheck disable=SC2046
 set -- $(free_ports 6)
 start_node "$@"
-# FAPI wants assertions for the issuer alone. The node reads that when it starts.
+# FAPI allows only the issuer as an assertion's audience. That setting needs a restart.
 stop
 sed -i '1i assertions_for_endpoints = false' "$work/cluster/node/node.toml"
 start_node "$@"
@@ -64,7 +64,7 @@ suite() {
     "$into/node" "$into/node_modules/@modelcontextprotocol/conformance/dist/index.js" "$@" \
         --output-dir "$work/results" >"$work/output" 2>&1
 }
-# The suite also runs what it does not demand of servers, and lists that at the end.
+# The suite also runs optional scenarios, which it lists last. Only the required ones are checked.
 demanded='
 /^=== SUMMARY/ { summary = 1 }
 /^Not scored/ { exempt = 1 }

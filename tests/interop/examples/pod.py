@@ -1,6 +1,6 @@
-"""Runs the pod of examples/kubernetes as Kubernetes would, until its agent has an answer of the service.
+"""Runs the pod of examples/kubernetes as Kubernetes would, until its agent gets a response.
 
-pod.py DIR URL: DIR has what the ConfigMap has, and becomes the other volumes; the service is at URL.
+pod.py DIR URL: DIR holds the ConfigMap's files and backs the other volumes. The service is at URL.
 """
 
 import os
@@ -30,7 +30,7 @@ token = ci.token("https://kubernetes.test", subject, os.environ["ISSUER"], **{"k
 
 
 def command(container: dict[str, Any], words: list[str]) -> list[str]:
-    """The words, with the directories of the volumes that the container has."""
+    """The command line, with the container's mount paths replaced by local directories."""
     for mount in container["volumeMounts"]:
         path = mount["mountPath"]
         assert paths[path] == mount["name"], mount

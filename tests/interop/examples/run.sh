@@ -33,7 +33,7 @@ chancery service add ledger --audience "$ledger" --public-key ledger/identity.pu
 
 ln -s "$into/typescript-oauth4webapi/node_modules" examples/typescript-oauth4webapi/
 (cd examples/go-oauth2 && go build -o "$work/go-oauth2" .)
-# What a service does with strangers, and with each agent.
+# Checks that a service refuses unauthenticated callers, and serves each example agent.
 agents_call() {
     run "$1, without a token" 401 curl --silent --output answer --write-out '%{http_code}\n' "$ledger/balance"
     run "$1, from Python" 42 "$into/python/bin/python" examples/python-authlib/agent.py
@@ -59,7 +59,7 @@ mkdir files
 printf 42 >files/balance
 start service python3 -m http.server --bind 127.0.0.1 --directory files "$4"
 await service answers "$service"
-# endpoint NAME PROFILE…: one that answers at NAME.sock.
+# endpoint NAME PROFILE…: starts a workload agent on NAME.sock.
 endpoint() {
     name=$1
     shift
@@ -138,7 +138,7 @@ if command -v envoy >/dev/null 2>&1; then
         start "envoy-$side" envoy --use-dynamic-base-id --concurrency 1 --log-level warning \
             -c "examples/envoy/$side.yaml"
     done
-    # Until both have their certificates, the agent's says 503.
+    # The agent's Envoy answers 503 until both Envoys have their certificates.
     passes() { [ "$(curl --silent --output answer --write-out '%{http_code}' "$through_envoy/balance")" = 401 ]; }
     await envoy-agent passes
     answer=$(curl --silent --unix-socket agent.sock 'http://localhost/token?resource=https://ledger.example/v1')

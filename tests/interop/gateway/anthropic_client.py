@@ -1,4 +1,4 @@
-"""Anthropic's SDK, by the base URL in its environment and by the proxy: a message, a stream, a refusal."""
+"""Anthropic's SDK, through its base URL variable and the proxy: a message, a stream, a refusal."""
 
 import anthropic
 from anthropic.types import MessageParam

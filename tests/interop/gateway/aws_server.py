@@ -66,7 +66,7 @@ def verify(token: str) -> dict[str, Any]:
 
 
 def assume_role_with_web_identity(request: Request) -> Response:
-    """The call is unsigned, and moto then fails. So it gets the signature of a user, once it is verified."""
+    """Verifies the token, then signs the call as an IAM user, because moto rejects unsigned calls."""
     token = request.values["WebIdentityToken"]
     try:
         claims = verify(token)

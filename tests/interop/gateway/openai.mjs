@@ -1,4 +1,4 @@
-// OpenAI's SDK, by the base URL in its environment and by the proxy: a completion, a stream, a refusal.
+// OpenAI's SDK, through its base URL variable and the proxy: a completion, a stream, a refusal.
 import assert from 'node:assert';
 import OpenAI from 'openai';
 

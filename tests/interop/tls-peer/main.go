@@ -162,7 +162,7 @@ func readLists(file string) ([]*x509.RevocationList, error) {
 	}
 }
 
-// checkRevocation demands a current list for each certificate below the root.
+// checkRevocation requires a current CRL for each certificate below the root.
 func checkRevocation(chain []*x509.Certificate, lists []*x509.RevocationList) error {
 	for position, certificate := range chain[:len(chain)-1] {
 		issuer := chain[position+1]

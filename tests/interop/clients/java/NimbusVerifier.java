@@ -10,7 +10,7 @@ import com.nimbusds.jwt.proc.DefaultJWTProcessor;
 import java.net.URI;
 import java.util.Set;
 
-/** Nimbus: verifies a token by the key set. */
+/** Nimbus: verifies a token with the JWKS. */
 public final class NimbusVerifier {
     private NimbusVerifier() {}
 

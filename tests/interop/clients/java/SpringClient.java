@@ -9,7 +9,7 @@ import org.springframework.security.oauth2.client.registration.ClientRegistratio
 import org.springframework.security.oauth2.core.AuthorizationGrantType;
 import org.springframework.security.oauth2.core.ClientAuthenticationMethod;
 
-/** Spring Security: an agent gets a token by an assertion, and one by its certificate. */
+/** Spring Security: an agent gets one token with a JWT assertion, and one with its certificate. */
 public final class SpringClient {
     private SpringClient() {}
 

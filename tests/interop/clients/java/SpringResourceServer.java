@@ -2,7 +2,7 @@ import org.springframework.security.oauth2.jwt.JwtDecoders;
 import org.springframework.security.oauth2.jwt.JwtValidators;
 import org.springframework.security.oauth2.jwt.NimbusJwtDecoder;
 
-/** Spring Security: what a resource server does with a token. */
+/** Spring Security: validates a token as a resource server would. */
 public final class SpringResourceServer {
     private SpringResourceServer() {}
 

@@ -1,10 +1,10 @@
-// jose: verifies a token by the key set.
+// jose: verifies a token with the JWKS.
 import assert from 'node:assert';
 import { createRemoteJWKSet, jwtVerify } from 'jose';
 import { setting } from './settings.mjs';
 
 const issuer = setting('ISSUER');
-// A node that restarts signs with another key at once. By default, jose waits for half a minute before it asks again.
+// A restarted node signs with a new key at once, but by default jose refetches the JWKS only after 30 seconds.
 const keys = createRemoteJWKSet(new URL(`${issuer}/.well-known/jwks.json`), { cooldownDuration: 1000 });
 const expected = { issuer, audience: setting('RESOURCE'), typ: 'at+jwt', clockTolerance: 2 };
 const { payload } = await jwtVerify(setting('TOKEN'), keys, expected);

@@ -1,4 +1,4 @@
-// oauth4webapi: an agent proves itself by each kind of key, and gets a token that is bound to a key of the moment. A
+// oauth4webapi: an agent authenticates with each key type, and gets a token bound to an ephemeral DPoP key. A
 // service validates and introspects it.
 import assert from 'node:assert';
 import * as oauth from 'oauth4webapi';

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { importPKCS8 } from 'jose';
 
 /**
- * What run.sh says of the node and the agent.
+ * Reads an environment variable that run.sh sets.
  *
  * @param {string} name
  */
@@ -21,7 +21,7 @@ export function setting(name) {
 export const pem = (name) => readFileSync(`${setting('KEYS')}/${name}.key`, 'utf8');
 
 /**
- * A private key that signs by an algorithm.
+ * Imports a private key for signing with the given algorithm.
  *
  * @param {string} name
  * @param {string} [algorithm]

@@ -1,4 +1,4 @@
-"""Authlib: an agent gets tokens by each kind of key, and a service introspects them."""
+"""Authlib: an agent gets tokens with each key type, and a service introspects them."""
 
 import os
 import pathlib

@@ -1,4 +1,4 @@
-"""A platform, whose tokens make processes agents. As a program it prints its key set."""
+"""A mock identity provider for workloads. When run as a program, it prints its JWKS."""
 
 import json
 import os
@@ -12,7 +12,7 @@ KEY = RSAKey.import_key(pathlib.Path(os.environ["KEYS"], "platform.key").read_te
 
 
 def token(issuer: str, subject: str, audience: str, **claims: object) -> str:
-    """The token that the platform gives to one of its processes."""
+    """The token that the identity provider would issue to a workload."""
     now = int(time.time())
     registered = {"iss": issuer, "sub": subject, "aud": audience, "iat": now, "exp": now + 600}
     return jwt.encode({"alg": "RS256", "kid": "ci"}, registered | claims, KEY)

@@ -1,4 +1,4 @@
-"""joserfc: verifies a token by the key set."""
+"""joserfc: verifies a token with the JWKS."""
 
 import os
 

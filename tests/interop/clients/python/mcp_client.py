@@ -1,4 +1,4 @@
-"""The MCP SDK: an agent signs with each kind of key, gets a token and calls a tool, by both providers."""
+"""The MCP SDK: an agent gets a token and calls a tool, with each key type and both auth providers."""
 
 import asyncio
 import os
@@ -21,7 +21,7 @@ keys = pathlib.Path(os.environ["KEYS"])
 
 
 class Memory(TokenStorage):
-    """Keeps the token of the older provider."""
+    """In-memory token storage for the SDK's deprecated auth provider."""
 
     token: OAuthToken | None = None
 
@@ -49,7 +49,7 @@ async def call(auth: httpx2.Auth) -> None:
 
 
 async def main() -> None:
-    warnings.simplefilter("ignore")  # The older provider says that it is old.
+    warnings.simplefilter("ignore")  # The older provider warns that it is deprecated.
     for name, algorithm in {"rsa": "RS256", "ec": "ES256", "ed25519": "EdDSA"}.items():
         print(algorithm)
         key = (keys / f"{name}.key").read_text()

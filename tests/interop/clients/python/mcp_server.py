@@ -1,4 +1,4 @@
-"""An MCP server on loopback that accepts the tokens which a node calls active.
+"""An MCP server on loopback that validates tokens by introspection at a node.
 
 mcp_server.py PORT
 """
@@ -18,7 +18,7 @@ keys = pathlib.Path(os.environ["KEYS"])
 
 
 class Introspection(TokenVerifier):
-    """Asks the node for each token. The server proves itself by its certificate."""
+    """Introspects each token at the node, authenticating with the server's certificate."""
 
     def __init__(self) -> None:
         trust = ssl.create_default_context(cafile=os.environ["ROOT"])
@@ -40,7 +40,7 @@ class Introspection(TokenVerifier):
         )
 
 
-# As text: `AnyHttpUrl` would add a slash to the issuer, which is then another one to clients.
+# Pass strings: `AnyHttpUrl` would append a slash, and clients compare the issuer exactly.
 auth = AuthSettings.model_validate(
     {
         "issuer_url": issuer,

@@ -1,6 +1,6 @@
-"""The MCP SDK: a process without a key of its own calls a tool. Its platform's token makes it an agent.
+"""The MCP SDK: a keyless workload authenticates with its identity provider's token, and calls a tool.
 
-On a platform such as GitHub Actions the process would ask the platform for the token that it signs here.
+This program signs that token itself. A real job would request it from, for example, GitHub Actions.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""PyJWT: verifies a token by the key set."""
+"""PyJWT: verifies a token with the JWKS."""
 
 import os
 

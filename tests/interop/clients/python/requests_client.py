@@ -1,4 +1,4 @@
-"""requests: a token by each grant, as a form."""
+"""requests: gets a token with each OAuth grant type, by posting a form."""
 
 import os
 import pathlib

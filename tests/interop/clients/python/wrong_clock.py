@@ -1,4 +1,4 @@
-"""A client signs by a wrong clock: 40 s do not matter, and after two minutes it is told the time."""
+"""Clock skew in assertions: 40 s is tolerated, and at two minutes the error gives the node's time."""
 
 import os
 import pathlib
@@ -22,7 +22,7 @@ def ask(seconds: int) -> requests.Response:
         "client_assertion": jwt.encode({"alg": "RS256"}, claims | {"iat": now, "exp": now + 60}, key),
     }
     answer = requests.post(f"{issuer}/oauth/token", form, timeout=10)
-    if answer.status_code == 503:  # The assertion seems older than the node.
+    if answer.status_code == 503:  # The assertion's `iat` is before the node started.
         time.sleep(int(answer.headers["retry-after"]))
         return ask(seconds)
     return answer

@@ -1,4 +1,4 @@
-// The program oidc uses go-oidc: a service finds the key set by the issuer URL, and verifies a token.
+// Command oidc uses go-oidc to discover the JWKS from the issuer URL, and to verify a token.
 package main
 
 import (
@@ -16,7 +16,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	// What the library calls the client is the audience.
+	// go-oidc compares ClientID with the token's audience.
 	verifier := provider.Verifier(&oidc.Config{ClientID: os.Getenv("RESOURCE")})
 	token, err := verifier.Verify(ctx, os.Getenv("TOKEN"))
 	if err != nil {

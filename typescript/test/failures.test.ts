@@ -1,4 +1,4 @@
-// What happens when an endpoint is slow, or set up in the wrong way. It is imitated.
+// Behavior with a slow or misconfigured workload agent, using a fake one.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -12,8 +12,8 @@ import { endpoint, serve } from "./fakes.ts";
 
 const URL_OF_SERVICE = "https://ledger.example/v1";
 
-/** The first line about a token in force; the connection stays open. */
-function isInForce(response: ServerResponse): void {
+/** Reports the token as valid, and leaves the connection open. */
+function acceptToken(response: ServerResponse): void {
   response.writeHead(200, { "content-type": "application/x-ndjson" });
   response.write('{"active":true,"sub":"spiffe://dev.internal/billing"}\n');
 }
@@ -36,21 +36,21 @@ test("a client that hangs up during the check leaves no connection behind", asyn
     asked.on("error", () => {}).end();
     await until(() => questions.length === round, "a question");
     asked.destroy();
-    // The service has to notice it, too, before the endpoint answers.
+    // The service must see the disconnect before the workload agent responds.
     await until(() => isIdle(front), "the end of the connection");
     const question = questions.at(-1);
     assert(question);
-    isInForce(question);
+    acceptToken(question);
     await until(() => admitted === round, "the end of the check");
   }
   await until(() => isIdle(server), "the end of the endpoint's connections");
 });
 
-test("what was done before a redirect is not done again", async () => {
+test("a request that ran before a redirect is not retried", async () => {
   const { socket } = await endpoint((_, response) => response.end('{"access_token":"a"}'));
   const port = await freePort();
   const came: string[] = [];
-  // The service pays, and the page to which it leads wants another login.
+  // The service makes a payment, and redirects to a page that answers 401.
   await serve(port, (request, response) => {
     came.push(request.url ?? "");
     if (request.url === "/receipt") response.writeHead(401).end();
@@ -66,7 +66,7 @@ test("what was done before a redirect is not done again", async () => {
   }
 });
 
-test("the log says what is wrong with the service, and its callers may try again", async () => {
+test("a misconfiguration is logged, and callers get a retryable error", async () => {
   const why = "start the endpoint with the profile of a service, too";
   let status = 0;
   const answer = (_: unknown, response: ServerResponse) =>
@@ -84,7 +84,7 @@ test("the log says what is wrong with the service, and its callers may try again
   }
 });
 
-/** A service that stops to serve as soon as a client has hung up during its work. */
+/** A service that closes its server when a client disconnects during a request. */
 const ENDS = `
   import { createServer } from "node:http";
   import { protect } from "./src/index.ts";
@@ -96,9 +96,9 @@ const ENDS = `
   }).listen(Number(port), "127.0.0.1", () => console.log("ready"));
 `;
 
-test("a process can end although a client hung up", { timeout: 60_000 }, async ({ signal }) => {
+test("a process can exit after a client disconnected", { timeout: 60_000 }, async ({ signal }) => {
   const { socket } = await endpoint((request, response) =>
-    request.url === "/verify" ? isInForce(response) : response.writeHead(404).end(),
+    request.url === "/verify" ? acceptToken(response) : response.writeHead(404).end(),
   );
   const port = await freePort();
   const cwd = join(import.meta.dirname, "..");
@@ -116,7 +116,7 @@ test("a process can end although a client hung up", { timeout: 60_000 }, async (
   assert.deepEqual(await ended, [0, null]);
 });
 
-test("whoever gives up does not wait for a token", { timeout: 10_000 }, async () => {
+test("aborting a request ends its wait for a token", { timeout: 10_000 }, async () => {
   const { socket } = await endpoint(() => {});
   const auth = new Auth(URL_OF_SERVICE, "", { socket });
   const early = AbortSignal.abort(new Error("too late"));
@@ -128,11 +128,11 @@ test("whoever gives up does not wait for a token", { timeout: 10_000 }, async ()
   await assert.rejects(answer, /enough/);
 });
 
-test("nobody is told of an issuer that is not known yet", async () => {
+test("metadata is unavailable until the issuer is known", async () => {
   const { socket } = await endpoint((_, response) => response.end('{"issuer":null}'));
   const port = await freePort();
   await serve(port, protect(URL_OF_SERVICE, "", { socket, log: () => {} }));
-  // Clients keep what they are told for minutes.
+  // Clients would cache incomplete metadata for minutes.
   const told = await fetch(`http://127.0.0.1:${port}/.well-known/oauth-protected-resource/v1`);
   assert.equal(told.status, 503);
 });

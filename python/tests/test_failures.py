@@ -1,4 +1,4 @@
-"""What happens when an endpoint is slow, or set up in the wrong way. It is imitated."""
+"""Behavior with a slow or misconfigured workload agent, using a fake one."""
 
 from __future__ import annotations
 
@@ -68,14 +68,14 @@ def test_code_that_blocks_from_its_first_step_learns_of_a_revocation(endpoint: E
         (303, "/receipt", ["/pay", "/receipt"]),
         (302, "/receipt", ["/pay", "/receipt"]),
         (307, "https://login.example/", ["/pay", "/"]),
-        # The same request is wanted elsewhere: nothing was done.
+        # A 307 means that the request was not processed, so it is safe to retry.
         (307, "/pay/", ["/pay", "/pay/", "/pay", "/pay/"]),
     ],
 )
-def test_what_may_have_been_done_before_a_redirect_is_not_done_again(
+def test_a_request_that_may_have_run_before_a_redirect_is_not_retried(
     endpoint: Endpoint, status: int, location: str, came: list[str]
 ) -> None:
-    """A service pays, and the page to which it leads wants another login."""
+    """The service makes a payment, and redirects to a page that answers 401."""
     seen: list[str] = []
 
     async def service(scope: Any, receive: Any, send: Any) -> None:
@@ -100,10 +100,10 @@ def test_what_may_have_been_done_before_a_redirect_is_not_done_again(
 
 
 @pytest.mark.parametrize("status", [422, 500, 501, 503])
-def test_the_log_says_what_is_wrong_with_the_service(
+def test_a_misconfiguration_is_logged_but_hidden_from_callers(
     endpoint: Endpoint, caplog: pytest.LogCaptureFixture, status: int
 ) -> None:
-    """Its callers learn that they may try again, and not what they cannot change."""
+    """Callers get only a retryable error, because they cannot fix the cause."""
     why = "start the endpoint with the profile of a service, too"
     endpoint.answer = lambda connection, _: say(connection, status, {"error_description": why})
     start, body = request(protect(unreached, URL, socket=endpoint.path))
@@ -116,18 +116,16 @@ def test_the_log_says_what_is_wrong_with_the_service(
     ("raw_path", "signed"),
     [(b"/a%2Fb%20c", "/a%2Fb%20c"), (b"/a%2Fb%20c?d=e", "/a%2Fb%20c"), (None, "/a/b%20c")],
 )
-def test_a_proof_is_for_the_path_as_the_client_wrote_it(
-    raw_path: bytes | None, signed: str
-) -> None:
+def test_a_dpop_proof_is_checked_against_the_raw_path(raw_path: bytes | None, signed: str) -> None:
     headers = [(b"authorization", b"DPoP a"), (b"dpop", b"a.b.c")]
     scope = {"path": "/a/b c", "raw_path": raw_path, "headers": headers}
     assert evidence(scope, "https://ledger.example")["url"] == f"https://ledger.example{signed}"
 
 
-def test_an_app_that_gets_no_token_itself_fails_by_itself(
+def test_an_apps_own_failure_to_get_a_token_propagates(
     endpoint: Endpoint, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Its caller's token was checked, and it may have answered already."""
+    """`protect` must not respond: the caller's token is valid, and a response may have begun."""
 
     async def app(scope: Any, receive: Any, send: Any) -> None:
         raise Unavailable("no node answers")
@@ -137,8 +135,8 @@ def test_an_app_that_gets_no_token_itself_fails_by_itself(
     assert "cannot be checked" not in caplog.text
 
 
-def test_nobody_is_told_of_an_issuer_that_is_not_known_yet(endpoint: Endpoint) -> None:
-    """Clients keep what they are told for minutes."""
+def test_metadata_is_unavailable_until_the_issuer_is_known(endpoint: Endpoint) -> None:
+    """Clients would cache incomplete metadata for minutes."""
     endpoint.answer = lambda connection, _: say(connection, 200, {"issuer": None})
     app = protect(unreached, URL, socket=endpoint.path)
     start, _ = request(app, "/.well-known/oauth-protected-resource/v1")
