@@ -6,12 +6,13 @@ use std::{
     time::Duration,
 };
 
+use chancery_admin::{ClusterAccess, time::DurationArg};
 use chancery_client::{Client, v1};
 use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::{cluster::ClusterArgs, output::Output, span::DurationArg, stop::interrupted};
+use crate::{output::Output, stop::interrupted};
 
 /// How long one node may take to answer.
 pub const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(1));
@@ -39,7 +40,7 @@ struct LastPoll {
 
 impl FederatedStatus {
     /// Waits until the others refuse the agent, as far as they can be expected to do so soon.
-    pub async fn of_stop(cluster: &ClusterArgs, agent: &str, output: Output) -> Self {
+    pub async fn of_stop(cluster: &ClusterAccess, agent: &str, output: Output) -> Self {
         tokio::select! {
             found = wait(cluster, agent, output) => found,
             () = interrupted() => Self::default(),
@@ -47,7 +48,7 @@ impl FederatedStatus {
     }
 
     /// As it is now.
-    pub async fn now(cluster: &ClusterArgs, agent: &str) -> Self {
+    pub async fn now(cluster: &ClusterAccess, agent: &str) -> Self {
         match cluster.client_per_node(TIMEOUT) {
             Ok(clients) => Self::from(places(&clients, agent).await),
             Err(_) => Self::default(),
@@ -55,7 +56,7 @@ impl FederatedStatus {
     }
 }
 
-async fn wait(cluster: &ClusterArgs, agent: &str, output: Output) -> FederatedStatus {
+async fn wait(cluster: &ClusterAccess, agent: &str, output: Output) -> FederatedStatus {
     let Ok(clients) = cluster.client_per_node(TIMEOUT) else {
         return FederatedStatus::default();
     };

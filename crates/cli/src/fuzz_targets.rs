@@ -4,22 +4,18 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use chancery_admin::{
+    budget::syntax::{Measure, amount},
+    grant::{Grant, audience},
+    http_rule::{self, HttpRule},
+    time::{DurationArg, Expiry, Moment, instant},
+    tool_calls,
+    write::RequestId,
+};
 use chancery_client::{Profile, ToolLimit};
 
-use crate::{
-    command::{
-        agent::{
-            fleet_file::fleet_lines,
-            grant::{Grant, audience},
-            http_rule::{self, HttpRule},
-        },
-        budget::syntax::{Measure, amount},
-        platform::rule::Rule,
-        token::inspect::inspect,
-    },
-    order::RequestId,
-    span::{DurationArg, Expiry, Moment, instant},
-    tool_calls,
+use crate::command::{
+    agent::fleet_file::fleet_lines, platform::rule::Rule, token::inspect::inspect,
 };
 
 fn text(input: &[u8]) -> &str {

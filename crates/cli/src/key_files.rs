@@ -1,19 +1,21 @@
 //! Options that read public keys from files, and the `key` commands, which generate a private key
 //! on the machine that will use it.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use chancery_admission::{read, spki_from_pem};
+use chancery_admin::{
+    Failure,
+    key_file::public_key,
+    profile::{self, IDENTITY_FILE, certificate_beside, public_key_beside, write_identity},
+};
+use chancery_admission::read;
 use chancery_client::Identity;
-use chancery_connection::PublicSealingKey;
 use clap::Args;
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    profile::{self, IDENTITY_FILE, certificate_beside, public_key_beside, write_identity},
 };
 
 /// The public keys of a new agent, operator or service.
@@ -92,28 +94,6 @@ impl KeyChangeArgs {
     pub fn removed(&self) -> Vec<String> {
         self.removed.clone()
     }
-}
-
-/// The `SubjectPublicKeyInfo`, DER, in the file of a public key or a certificate.
-pub fn public_key(file: &Path) -> Result<Vec<u8>, Failure> {
-    let text = read(file)?;
-    if text.parse::<PublicSealingKey>().is_ok() {
-        return Err(Failure::local(format_args!(
-            "`{}` is a sealing key, which is for --sealing-key; a gateway's public key is \
-             `identity.pub` in its directory",
-            file.display()
-        )));
-    }
-    spki_from_pem(&text).map_err(|why| {
-        Failure::local(format_args!(
-            "`{}` does not contain a public key: {why}",
-            file.display()
-        ))
-        .next(
-            "`chancery agent key DIR` generates a key pair, and writes the public key to \
-             DIR/identity.pub",
-        )
-    })
 }
 
 /// Arguments of `agent key`, `operator key` and `service key`.

@@ -1,9 +1,8 @@
 //! Options that select how new private keys are stored.
 
+use chancery_admin::Failure;
 use chancery_keystore::{KeyStorage, Passphrase};
 use clap::Args;
-
-use crate::failure::Failure;
 
 /// A passphrase, a token, or neither.
 #[derive(Debug, Clone, Default, Args)]

@@ -10,48 +10,41 @@
 )]
 #![forbid(unsafe_code)]
 
-mod caller;
-mod cluster;
+mod cluster_args;
 mod command;
-mod credential_file;
 mod examples;
-mod failure;
+mod exit;
 mod federated_status;
 #[cfg(test)]
 mod fuzz_targets;
 mod help;
 mod key_files;
 mod key_storage;
-mod new_file;
 mod ocsf;
-mod order;
 mod other_clusters;
 mod output;
 mod person;
-mod plain;
 mod plain_log;
 mod processor;
-mod profile;
 mod read;
-mod redaction;
 #[cfg(test)]
 mod reference;
 mod secret_input;
 mod shell;
 mod similar_names;
-mod span;
 mod stop;
 mod subject;
-mod tool_calls;
 mod webhook;
+mod write_args;
 
 use std::process::ExitCode;
 
+use chancery_admin::{Failure, Kind, plain, redaction};
 use clap::{CommandFactory, FromArgMatches, Parser, builder::Resettable};
 
 use crate::{
     command::Command,
-    failure::{EXIT_CODES, Failure, Kind},
+    exit::EXIT_CODES,
     output::{Format, Output},
 };
 
@@ -102,11 +95,14 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if output.is_json() {
-                eprintln!("{}", plain::plain_json(&failure.to_json().to_string()));
+                eprintln!(
+                    "{}",
+                    plain::plain_json(&exit::to_json(&failure).to_string())
+                );
             } else {
                 eprintln!("{}", failure.to_text());
             }
-            ExitCode::from(failure.kind.exit_code())
+            ExitCode::from(exit::code(failure.kind))
         }
     }
 }
@@ -146,14 +142,17 @@ fn report_usage(error: &clap::Error) -> ExitCode {
     if error.use_stderr() && asks_for_json(std::env::args().skip(1)) {
         let failure = Failure::usage(text.trim_start_matches("error: ").trim_end())
             .next("`chancery --help` lists the commands, and `--help` after a command its options");
-        eprintln!("{}", plain::plain_json(&failure.to_json().to_string()));
+        eprintln!(
+            "{}",
+            plain::plain_json(&exit::to_json(&failure).to_string())
+        );
     } else if error.use_stderr() && safe != text {
         eprint!("{safe}");
     } else {
         // A failure to print cannot be reported anywhere.
         let _ = error.print();
     }
-    ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(Kind::Usage.exit_code()))
+    ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(exit::code(Kind::Usage)))
 }
 
 /// Whether an invalid command line contains `--output json`.

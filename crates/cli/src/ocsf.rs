@@ -3,10 +3,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use chancery_admin::time::Moment;
 use chancery_client::v1;
 use serde_json::{Value, json};
-
-use crate::span::Moment;
 
 const VERSION: &str = "1.3.0";
 const CATEGORY: (u64, &str) = (2, "Findings");

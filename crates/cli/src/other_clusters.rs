@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use chancery_admin::{ClusterAccess, Failure};
 use chancery_client::{
     Channel, ClusterId, headers,
     v1::{
@@ -13,8 +14,6 @@ use chancery_client::{
 };
 use futures::future::join_all;
 use serde::Serialize;
-
-use crate::{cluster::ClusterArgs, failure::Failure};
 
 /// How long a node may take to answer. It is asked once.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,7 +32,7 @@ pub struct ProbedNode {
 
 /// The nodes at these addresses that answer, whichever cluster they belong to.
 pub async fn probe(
-    cluster: &ClusterArgs,
+    cluster: &ClusterAccess,
     endpoints: impl IntoIterator<Item = &String>,
 ) -> Result<Vec<ProbedNode>, Failure> {
     let mut probes = Vec::new();
@@ -79,7 +78,7 @@ async fn ask(endpoint: &str, channel: Channel) -> Option<ProbedNode> {
 /// newest one that answers. At an address that is no longer listed only an older cluster is
 /// reported: a restore drill may use that address.
 pub async fn find(
-    cluster: &ClusterArgs,
+    cluster: &ClusterAccess,
     own: Option<ClusterId>,
 ) -> Result<Vec<ProbedNode>, Failure> {
     let (listed, pin) = (cluster.endpoints()?, cluster.pin()?);

@@ -5,15 +5,14 @@
 
 use std::io::{self, Write};
 
+use chancery_admin::{
+    Failure, Notes,
+    plain::{plain, plain_json, plain_lines},
+};
 use clap::ValueEnum;
 use comfy_table::{Table, presets};
 use serde::Serialize;
 use serde_json::Value;
-
-use crate::{
-    failure::Failure,
-    plain::{plain, plain_json, plain_lines},
-};
 
 /// The format of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -36,6 +35,18 @@ pub struct Output {
 impl Output {
     pub const fn new(format: Format) -> Self {
         Self { format }
+    }
+
+    /// The reporter through which library crates print notes in this format.
+    pub fn notes(self) -> Notes {
+        match self.format {
+            Format::Table => &Self {
+                format: Format::Table,
+            },
+            Format::Json => &Self {
+                format: Format::Json,
+            },
+        }
     }
 
     pub const fn is_json(self) -> bool {
@@ -110,6 +121,16 @@ impl Output {
         if !self.is_json() {
             let _ = writeln!(io::stderr(), "{}", plain_lines(text));
         }
+    }
+}
+
+impl chancery_admin::Reporter for Output {
+    fn note(&self, text: &str) {
+        Self::note(*self, text);
+    }
+
+    fn note_always(&self, text: &str) {
+        Self::note_always(*self, text);
     }
 }
 

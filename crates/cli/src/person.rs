@@ -3,10 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use chancery_admin::Failure;
 use chancery_client::v1;
 use chancery_credential::SpiffeId;
-
-use crate::failure::Failure;
 
 /// The IDs that a rule gives to people: `spiffe://example.org/staff/{tid}/{sub}`.
 struct Pattern<'a> {

@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use crate::plain::{plain, plain_json};
+use chancery_admin::plain::{plain, plain_json};
 
 /// A writer that takes one log event at a time and writes it as one line, so that a line
 /// break in a value cannot forge another event.

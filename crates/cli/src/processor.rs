@@ -1,7 +1,7 @@
 //! Checks at startup that the CPU has the required instructions. Without this check, the program
 //! would crash with "Illegal instruction" on an older CPU.
 
-use crate::failure::Failure;
+use chancery_admin::Failure;
 
 /// The instructions that builds for x86-64 use, each with its bit of CPUID (leaf 1, ECX).
 #[cfg(target_arch = "x86_64")]

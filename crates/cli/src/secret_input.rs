@@ -8,13 +8,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use chancery_admin::Failure;
 use chancery_admission::JOIN_TOKEN_PREFIX;
 use chancery_credential::TokenId;
 use chancery_files::{FileError, read_text_from};
 use clap::Args;
 use zeroize::Zeroizing;
-
-use crate::failure::Failure;
 
 /// More than any token (8 KiB) takes, even in UTF-16 and with white space.
 const MAX_INPUT_BYTES: usize = 20 << 10;

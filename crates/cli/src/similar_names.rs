@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use chancery_admin::Failure;
 use chancery_client::{
     Client, reasons,
     v1::{self, subject::Subject},
 };
 
-use crate::{failure::Failure, person};
+use crate::person;
 
 const PAGE: u32 = 1_000;
 /// How long a refusal waits for its hint.

@@ -4,14 +4,17 @@
 
 use std::{cell::RefCell, future::pending, ops::ControlFlow, pin::pin, time::Duration};
 
+use chancery_admin::{
+    ClusterAccess, Failure, Kind,
+    caller::in_domain,
+    write::{CommittedView, GatewayWait, WriteRequest, present_state},
+};
 use chancery_client::{Call, Client, Error, reasons, v1};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::{Failure, Kind},
-    order::{CommittedView, GatewayWait, StopWriteArgs, WriteArgs, WriteRequest},
     output::Output,
+    write_args::{StopWriteArgs, WriteArgs},
 };
 
 /// The maximum length of the reason in the message, bytes. The history keeps fewer.
@@ -41,7 +44,7 @@ struct Attempts {
 }
 
 impl StopWriteArgs {
-    pub fn stop(&self, cluster: &ClusterArgs, output: Output) -> Result<Stop, Failure> {
+    pub fn stop(&self, cluster: &ClusterAccess, output: Output) -> Result<Stop, Failure> {
         let until_done = !(self.is_bounded() || cluster.is_bounded());
         Ok(Stop::new(self.order()?, until_done, output))
     }
@@ -221,7 +224,7 @@ impl Stop {
 /// request id for a minute. After that, a command that may have been carried out is not sent
 /// under another id, since that could remove what was added again meanwhile: `is_gone` reads
 /// whether the removal happened.
-pub async fn remove<T>(
+async fn retry_removal<T>(
     client: &Client,
     begin: impl Fn() -> Result<Stop, Failure>,
     send: impl AsyncFn(&Stop) -> Result<(Option<v1::Committed>, T), Failure>,
@@ -254,31 +257,6 @@ pub async fn remove<T>(
     }
 }
 
-/// Waits until gateways enforce all steps that a command has carried out through `client`.
-pub async fn await_gateways_after_steps(client: &Client, output: Output) -> Result<(), Failure> {
-    let present = present_state(client).await?;
-    let mut gateways = GatewayWait::new(Some(client), &present.consistency_token);
-    gateways.within(WriteRequest::DEFAULT_WAIT).await?;
-    if gateways.is_enforced() {
-        output.note("enforced, at all gateways too");
-    }
-    Ok(())
-}
-
-/// The present state of a node, as the answer of a command whose own answer was lost.
-async fn present_state(client: &Client) -> Result<v1::Committed, Failure> {
-    let status = client.status(v1::StatusRequest::default()).await?;
-    Ok(v1::Committed {
-        consistency_token: status.consistency_token,
-        enforcement: Some(v1::Enforcement {
-            state: v1::EnforcementState::Committed.into(),
-            may_have_gateways: true,
-            ..v1::Enforcement::default()
-        }),
-        reason_cut: false,
-    })
-}
-
 /// Resolves at SIGINT or SIGTERM. Once this was called, these signals no longer end the process by
 /// themselves.
 pub async fn interrupted() {
@@ -294,8 +272,60 @@ pub async fn interrupted() {
     }
 }
 
+/// Expands an agent's name to its SPIFFE ID, retrying through an outage, so that a suspension by
+/// short name is as reliable as one by full ID.
+pub async fn agent_id_to_stop(
+    client: &Client,
+    order: &Stop,
+    name: &str,
+) -> Result<String, Failure> {
+    if name.starts_with("spiffe://") {
+        return Ok(name.to_owned());
+    }
+    let who = order.send(client.who_am_i(v1::WhoAmIRequest {})).await?;
+    in_domain(&who.trust_domain, name)
+}
+
+/// The response of an RPC that removes an object.
+pub trait Removal: Default + Send + 'static {
+    fn committed(&self) -> Option<v1::Committed>;
+}
+
+macro_rules! removals {
+    ($($response:ident),*) => {$(
+        impl Removal for v1::$response {
+            fn committed(&self) -> Option<v1::Committed> {
+                self.committed.clone()
+            }
+        }
+    )*};
+}
+
+removals!(
+    RemoveResponse,
+    RemoveConnectionResponse,
+    RemoveGatewayResponse,
+    RemoveGrantSetResponse,
+    RemovePrincipalResponse
+);
+
+/// Removes an object with the RPC that `call` builds, retrying as [`retry_removal`] describes. The
+/// response is `None` if it was lost and `is_gone` confirmed the removal.
+pub async fn remove<T: Removal, C: Into<Call<T>>>(
+    client: &Client,
+    begin: impl Fn() -> Result<Stop, Failure>,
+    call: impl Fn(Option<v1::CommandMeta>) -> C,
+    is_gone: impl AsyncFn() -> Result<bool, Failure>,
+) -> Result<(CommittedView, Option<T>), Failure> {
+    let send = async |stop: &Stop| {
+        let response: T = stop.send(call(stop.meta())).await?;
+        Ok::<_, Failure>((response.committed(), response))
+    };
+    retry_removal(client, begin, send, is_gone).await
+}
+
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use std::cell::Cell;
 
     use chancery_client::{Config, Identity, RetryPolicy};
@@ -320,7 +350,7 @@ pub(crate) mod tests {
     }
 
     /// A client that is never used.
-    pub(crate) fn unused_client() -> Client {
+    fn unused_client() -> Client {
         Client::new(Config {
             endpoints: vec!["127.0.0.1:1".to_owned()],
             root: Identity::generate().unwrap().certificate_pem(),
@@ -344,7 +374,7 @@ pub(crate) mod tests {
             reasons::REQUEST_TOO_OLD.clone_into(&mut too_old.reason);
             Err(too_old)
         };
-        let removed = remove(&unused_client(), begin, send, async || Ok(false)).await;
+        let removed = retry_removal(&unused_client(), begin, send, async || Ok(false)).await;
         (removed.map(|(committed, _)| committed), sent.get())
     }
 

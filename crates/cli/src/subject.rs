@@ -2,11 +2,10 @@
 
 use std::fmt;
 
+use chancery_admin::Failure;
 use chancery_client::v1;
 use chancery_credential::InstanceNumber;
 use clap::{Args, ValueEnum};
-
-use crate::failure::Failure;
 
 /// A kind of subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -117,7 +116,7 @@ impl fmt::Display for SubjectArgs {
             SubjectKind::Everything => return f.write_str("everything"),
         })?;
         match name {
-            Some(name) => write!(f, " {}", crate::plain::plain(name)),
+            Some(name) => write!(f, " {}", chancery_admin::plain::plain(name)),
             None => Ok(()),
         }
     }

@@ -11,6 +11,7 @@ use std::{
 
 use aws_lc_rs::{digest, hmac};
 use base64::{Engine, engine::general_purpose::STANDARD};
+use chancery_admin::Failure;
 use chancery_files::{read, read_secret};
 use chancery_server::Fetcher;
 use clap::Args;
@@ -18,7 +19,7 @@ use reqwest::StatusCode;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-use crate::{failure::Failure, output::Output};
+use crate::output::Output;
 
 /// The lengths of a key that the standard allows, bytes.
 const KEY_BYTES: std::ops::RangeInclusive<usize> = 24..=64;

@@ -2,17 +2,19 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use chancery_admin::{
+    Failure,
+    caller::agent_id,
+    time::{DurationArg, instant},
+};
 use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
 use crate::{
-    caller::agent_id,
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
-    span::{DurationArg, instant},
 };
 
 const PAGE: u32 = 500;

@@ -1,25 +1,18 @@
 //! `chancery allow`: lets an agent mint tokens, and registers it if it is new.
 
+use chancery_admin::{
+    Failure,
+    agent::get_agent,
+    caller::{agent_id, who_am_i},
+    connection::grants::{self, connection_of},
+    grant::{Grant, GrantView, audience},
+};
 use chancery_client::{Client, reasons, v1};
 use clap::Args;
 use serde::Serialize;
 
-use super::{
-    agent::{
-        Grant, GrantView,
-        grant::audience,
-        read,
-        registration::{AgentView, COLUMNS},
-    },
-    connection::grants::{self, connection_of},
-};
-use crate::{
-    caller::{agent_id, who_am_i},
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::ReasonArgs,
-    output::Output,
-};
+use super::agent::registration::{AgentView, COLUMNS};
+use crate::{cluster_args::ClusterArgs, output::Output, write_args::ReasonArgs};
 
 /// The reason code for an owner that is there already.
 const OWNER_EXISTS: &str = "OWNER_EXISTS";
@@ -65,8 +58,8 @@ pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let id = agent_id(&client, &args.agent).await?;
     let grants: Vec<v1::Grant> = args.grants.iter().map(granted).collect();
-    grants::check(&client, &grants, output).await?;
-    let (agent, new) = match read::agent(&client, &id, String::new()).await {
+    grants::check(&client, &grants, output.notes()).await?;
+    let (agent, new) = match get_agent(&client, &id, String::new()).await {
         Ok(former) => (extend(args, &client, former, &grants).await?, false),
         Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => {
             (register(args, &client, &id, grants, output).await?, true)

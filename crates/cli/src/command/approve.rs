@@ -1,20 +1,20 @@
 //! `chancery approve`: lists, approves and declines changes that wait for two-person approval.
 
+use chancery_admin::{
+    Failure,
+    grant::GrantView,
+    time::{Moment, instant},
+};
 use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
-use super::{agent::GrantView, platform::rule};
+use super::platform::rule;
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::WriteArgs,
+    cluster_args::ClusterArgs,
     output::{Column, Output, print},
-    span::{Moment, instant},
+    write_args::WriteArgs,
 };
-
-/// The cluster's reason when a command waits for a second operator.
-pub const SECOND_PERSON_NEEDED: &str = "SECOND_PERSON_NEEDED";
 
 const HELP: &str = "\
 With two-person approval (`chancery settings set --second-person true`), some changes wait until a \
@@ -145,7 +145,7 @@ pub async fn run(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
         (approved.committed, "approved")
     };
     let committed = order.committed(committed).await?;
-    committed.print(&format!("{done} {number}"), output)
+    output.committed(&format!("{done} {number}"), committed)
 }
 
 async fn list(args: &ApproveArgs, output: Output) -> Result<(), Failure> {

@@ -1,15 +1,15 @@
 //! `chancery audience`: sets the signing algorithm and status list option for each audience.
 
+use chancery_admin::Failure;
 use chancery_client::v1;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::WriteArgs,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
+    write_args::WriteArgs,
 };
 
 /// Audiences.
@@ -136,7 +136,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         .send(args.cluster.client()?.put_audience(request))
         .await?;
     let committed = order.committed(put.committed).await?;
-    committed.print(&args.audience, output)
+    output.committed(&args.audience, committed)
 }
 
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
@@ -163,5 +163,5 @@ async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         .send(args.cluster.client()?.remove_audience(request))
         .await?;
     let committed = order.committed(removed.committed).await?;
-    committed.print(&args.audience, output)
+    output.committed(&args.audience, committed)
 }

@@ -1,8 +1,9 @@
 //! `chancery completions`: the completion script for a shell.
 
+use chancery_admin::Failure;
 use clap::{Args, CommandFactory as _, ValueEnum};
 
-use crate::{Chancery, failure::Failure, output::print};
+use crate::{Chancery, output::print};
 
 const WHERE: &str = "\
 Save the script where the shell looks for it, and open a new shell:

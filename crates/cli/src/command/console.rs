@@ -8,6 +8,7 @@ use std::{
     thread,
 };
 
+use chancery_admin::{Failure, time::DurationArg};
 use chancery_admission::{create_private_directory, write_new_private};
 use chancery_console::{Console, own_address};
 use clap::Args;
@@ -16,10 +17,8 @@ use tokio::{net::TcpListener, process::Command};
 
 use super::signals;
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    span::DurationArg,
 };
 
 /// Arguments of `console`.

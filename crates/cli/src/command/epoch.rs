@@ -1,15 +1,15 @@
 //! `chancery epoch`: signing keys and their epochs.
 
+use chancery_admin::{Failure, write::CommittedView};
 use chancery_client::v1::{self, issuer::State, revoke_key_request::Keys};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::{CommittedView, StopWriteArgs, WriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
+    write_args::{StopWriteArgs, WriteArgs},
 };
 
 /// Key epochs and issuers.

@@ -5,20 +5,23 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use chancery_admin::{
+    Failure,
+    caller::agent_id,
+    time::{DurationArg, Moment},
+    write::CommittedView,
+};
 use chancery_client::{Client, v1};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::{
-    caller::agent_id,
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     ocsf::detection_finding,
-    order::{CommittedView, WriteArgs},
     output::{Column, Output, print},
     read::ReadArgs,
-    span::{DurationArg, Moment},
     webhook::WebhookArgs,
+    write_args::WriteArgs,
 };
 
 /// How often `--follow` asks.
@@ -241,7 +244,7 @@ async fn close_finding(args: &CloseArgs, output: Output) -> Result<(), Failure> 
         .send(args.cluster.client()?.close_finding(request))
         .await?;
     let committed = order.committed(closed.committed).await?;
-    committed.print(&format!("finding {}", args.number), output)
+    output.committed(&format!("finding {}", args.number), committed)
 }
 
 /// Whether an agent is throttled. `false` if that cannot be read.

@@ -1,20 +1,22 @@
 //! `chancery grant-set`: grants that many agents share.
 
+use chancery_admin::{
+    Failure,
+    connection::grants,
+    grant::{Grant, GrantView},
+    pages,
+    write::CommittedView,
+};
 use chancery_client::{Client, reasons, v1};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::{
-    agent::{Grant, GrantView},
-    connection::grants,
-};
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::{COMMITTED, CommittedView, StopWriteArgs, WriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
-    stop::{self, Stop},
+    stop,
+    write_args::{COMMITTED, StopWriteArgs, WriteArgs},
 };
 
 /// Grant sets. `chancery suspend grant-set NAME` revokes the tokens that were minted under a
@@ -182,7 +184,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         keep_held: args.keep_tokens,
     };
     let client = args.cluster.client()?;
-    grants::check(&client, &request.grants, output).await?;
+    grants::check(&client, &request.grants, output.notes()).await?;
     let put = order.send(client.put_grant_set(request)).await?;
     let view = PutView {
         grant_set: put.grant_set.map(GrantSetView::from),
@@ -203,7 +205,7 @@ async fn share(args: &ShareArgs, output: Output) -> Result<(), Failure> {
         .send(args.cluster.client()?.share_grant_set(request))
         .await?;
     let committed = order.committed(shared.committed).await?;
-    committed.print(&format!("grant set {}", args.name), output)
+    output.committed(&format!("grant set {}", args.name), committed)
 }
 
 async fn get(args: &GetArgs, output: Output) -> Result<(), Failure> {
@@ -230,42 +232,27 @@ async fn grant_set(
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let mut views = Vec::new();
-    let mut request = v1::ListGrantSetsRequest {
+    let request = v1::ListGrantSetsRequest {
         min_revision: args.read.min_revision(),
         ..Default::default()
     };
-    loop {
-        let page = page(&client, &request).await?;
-        views.extend(page.grant_sets.into_iter().map(GrantSetView::from));
-        if page.next_page_token.is_empty() {
-            return output.list(&views, &COLUMNS);
-        }
-        request.page_token = page.next_page_token;
-    }
-}
-
-async fn page(
-    client: &Client,
-    request: &v1::ListGrantSetsRequest,
-) -> Result<v1::ListGrantSetsResponse, Failure> {
-    Ok(client.list_grant_sets(request.clone()).await?)
+    pages::for_each(&client, request, |set| views.push(GrantSetView::from(set))).await?;
+    output.list(&views, &COLUMNS)
 }
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.order.stop(&args.cluster, output);
-    let send = async |order: &Stop| {
-        let request = v1::RemoveGrantSetRequest {
-            meta: order.meta(),
+    let call = |meta| {
+        client.remove_grant_set(v1::RemoveGrantSetRequest {
+            meta,
             name: args.name.clone(),
-        };
-        let removed = order.send(client.remove_grant_set(request)).await?;
-        Ok::<_, Failure>((removed.committed, ()))
+        })
     };
     let is_gone = async || match grant_set(&client, &args.name, String::new()).await {
         Err(failure) if failure.reason == reasons::GRANT_SET_UNKNOWN => Ok(true),
         found => found.map(|_| false),
     };
-    let (committed, _) = stop::remove(&client, begin, send, is_gone).await?;
+    let (committed, _) = stop::remove(&client, begin, call, is_gone).await?;
     output.record(&RemoveView { committed }, &COMMITTED)
 }

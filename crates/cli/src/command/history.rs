@@ -2,17 +2,15 @@
 
 use std::time::SystemTime;
 
+use chancery_admin::{Failure, caller::agent_id, time::Moment};
 use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
 use crate::{
-    caller::agent_id,
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
-    span::Moment,
 };
 
 /// The number of entries in one page.

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use chancery_admin::Failure;
 use chancery_admission::replace_private;
 use chancery_keystore::{KeyStorage, StoredKey};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::{
-    failure::Failure,
     key_storage::KeyStorageArgs,
     output::{Column, Output},
 };

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use chancery_admin::Failure;
 use clap::{Args, CommandFactory as _};
 
-use crate::{Chancery, failure::Failure};
+use crate::Chancery;
 
 /// Arguments of `manual`.
 #[derive(Debug, Args)]

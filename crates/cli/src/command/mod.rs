@@ -58,12 +58,10 @@ mod whoami;
 mod workload;
 mod workload_root;
 
+use chancery_admin::Failure;
 use clap::Subcommand;
 
-use crate::{
-    failure::Failure,
-    output::{Output, print},
-};
+use crate::output::{Output, print};
 
 /// The command.
 #[derive(Debug, Subcommand)]

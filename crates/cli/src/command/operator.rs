@@ -2,18 +2,20 @@
 
 use std::time::SystemTime;
 
+use chancery_admin::{
+    Failure,
+    time::{Ending, Expiry, instant},
+};
 use chancery_client::v1::{self, principal::Kind, remove_principal_request::Principal as Removed};
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
 use super::principal::{ListArgs, RemoveArgs, principals, remove};
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     key_files::{self, KeyArgs, KeyChangeArgs, PublicKeyArgs},
-    order::WriteArgs,
     output::{Column, Output},
-    span::{Ending, Expiry, instant},
+    write_args::WriteArgs,
 };
 
 /// Operators.
@@ -203,10 +205,7 @@ async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let added = order
         .send(args.cluster.client()?.add_operator(request))
         .await?;
-    order
-        .committed(added.committed)
-        .await?
-        .print(&args.name, output)
+    output.committed(&args.name, order.committed(added.committed).await?)
 }
 
 async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
@@ -234,10 +233,7 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
     let updated = order
         .send(args.cluster.client()?.update_operator(request))
         .await?;
-    order
-        .committed(updated.committed)
-        .await?
-        .print(&args.name, output)
+    output.committed(&args.name, order.committed(updated.committed).await?)
 }
 
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {

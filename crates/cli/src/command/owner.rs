@@ -1,5 +1,6 @@
 //! `chancery owner`: the owners, who are accountable for agents.
 
+use chancery_admin::{Failure, pages, write::SECOND_PERSON_NEEDED};
 use chancery_client::{
     Client,
     v1::{self, subject::Subject},
@@ -7,13 +8,12 @@ use chancery_client::{
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::{approve::SECOND_PERSON_NEEDED, review::of_owner};
+use super::review::of_owner;
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::{ReasonArgs, WriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
+    write_args::{ReasonArgs, WriteArgs},
 };
 
 /// Owners.
@@ -117,10 +117,7 @@ async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let added = order
         .send(args.cluster.client()?.add_owner(request))
         .await?;
-    order
-        .committed(added.committed)
-        .await?
-        .print(&args.name, output)
+    output.committed(&args.name, order.committed(added.committed).await?)
 }
 
 /// Checks that there is an owner of this name.
@@ -138,19 +135,11 @@ pub async fn check_is_known(client: &Client, name: &str) -> Result<(), Failure> 
 
 /// All owners, which come in pages.
 async fn owners(client: &Client, min_revision: String) -> Result<Vec<v1::Owner>, Failure> {
-    let mut owners = Vec::new();
-    let mut request = v1::ListOwnersRequest {
+    let request = v1::ListOwnersRequest {
         min_revision,
         ..Default::default()
     };
-    loop {
-        let page = client.list_owners(request.clone()).await?;
-        owners.extend(page.owners);
-        if page.next_page_token.is_empty() {
-            return Ok(owners);
-        }
-        request.page_token = page.next_page_token;
-    }
+    Ok(pages::all(client, request).await?)
 }
 
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {

@@ -1,5 +1,6 @@
 //! The parts that `chancery operator` and `chancery service` have in common.
 
+use chancery_admin::{Failure, pages};
 use chancery_client::{
     Client,
     v1::{self, principal::Kind, remove_principal_request::Principal as Removed},
@@ -7,12 +8,7 @@ use chancery_client::{
 use clap::Args;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::StopWriteArgs,
-    output::Output,
-    read::ReadArgs,
-    stop::{self, Stop},
+    cluster_args::ClusterArgs, output::Output, read::ReadArgs, stop, write_args::StopWriteArgs,
 };
 
 /// Arguments of `operator list` and `service list`.
@@ -41,19 +37,11 @@ pub async fn principals(args: &ListArgs) -> Result<Vec<v1::Principal>, Failure> 
 }
 
 async fn all(client: &Client, min_revision: String) -> Result<Vec<v1::Principal>, Failure> {
-    let mut all = Vec::new();
-    let mut request = v1::ListPrincipalsRequest {
+    let request = v1::ListPrincipalsRequest {
         min_revision,
         ..Default::default()
     };
-    loop {
-        let page = client.list_principals(request.clone()).await?;
-        all.extend(page.principals);
-        if page.next_page_token.is_empty() {
-            return Ok(all);
-        }
-        request.page_token = page.next_page_token;
-    }
+    Ok(pages::all(client, request).await?)
 }
 
 /// Removes an operator or a service.
@@ -65,14 +53,12 @@ pub async fn remove(
 ) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.order.stop(&args.cluster, output);
-    let send = async |order: &Stop| {
-        let request = v1::RemovePrincipalRequest {
-            meta: order.meta(),
+    let call = |meta| {
+        client.remove_principal(v1::RemovePrincipalRequest {
+            meta,
             principal: Some(removed.clone()),
             leave_no_responder,
-        };
-        let answer = order.send(client.remove_principal(request)).await?;
-        Ok::<_, Failure>((answer.committed, ()))
+        })
     };
     let is_removed = |principal: &v1::Principal| match (&principal.kind, &removed) {
         (Some(Kind::Operator(operator)), Removed::Operator(name)) => operator.name == *name,
@@ -81,6 +67,6 @@ pub async fn remove(
     };
     let is_gone =
         async || Ok::<_, Failure>(!all(&client, String::new()).await?.iter().any(is_removed));
-    let (committed, _) = stop::remove(&client, begin, send, is_gone).await?;
-    committed.print(&args.name, output)
+    let (committed, _) = stop::remove(&client, begin, call, is_gone).await?;
+    output.committed(&args.name, committed)
 }

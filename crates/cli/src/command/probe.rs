@@ -2,10 +2,9 @@
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
+use chancery_admin::Failure;
 use clap::Args;
 use tokio::net::UnixStream;
-
-use crate::failure::Failure;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 

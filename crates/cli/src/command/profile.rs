@@ -5,16 +5,15 @@ use std::{
     time::{Duration, Instant},
 };
 
+use chancery_admin::{ClusterAccess, Failure, Kind, profile};
 use chancery_client::ClusterId;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::{Failure, Kind},
+    cluster_args::ClusterArgs,
     other_clusters::probe,
     output::{Column, Output},
-    profile,
 };
 
 /// The pause before nodes are asked again, if none has answered.
@@ -63,7 +62,7 @@ impl ProfileCommand {
     }
 }
 
-async fn pin(cluster: &ClusterArgs, output: Output) -> Result<(), Failure> {
+async fn pin(cluster: &ClusterAccess, output: Output) -> Result<(), Failure> {
     let directory = cluster.profile();
     let directory = directory
         .ok_or_else(|| Failure::usage("no profile was specified").next("give --profile DIR"))?;
@@ -99,7 +98,7 @@ async fn pin(cluster: &ClusterArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// The cluster that all nodes that answer belong to.
-async fn only_cluster(cluster: &ClusterArgs, endpoints: &[String]) -> Result<ClusterId, Failure> {
+async fn only_cluster(cluster: &ClusterAccess, endpoints: &[String]) -> Result<ClusterId, Failure> {
     let began = Instant::now();
     let mut nodes = probe(cluster, endpoints).await?;
     while nodes.is_empty() && began.elapsed() < cluster.timeout().0 {
@@ -160,7 +159,7 @@ impl Successor {
     }
 
     async fn repoint(&self, directory: &Path, endpoints: &[String]) -> Result<(), Failure> {
-        let cluster = ClusterArgs::for_profile(directory, crate::federated_status::TIMEOUT);
+        let cluster = ClusterAccess::for_profile(directory, crate::federated_status::TIMEOUT);
         if let Some(node) = probe(&cluster, &cluster.endpoints()?).await?.first() {
             return Err(Failure::refused(format_args!(
                 "the profile's previous cluster is still running at {}",

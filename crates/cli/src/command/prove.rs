@@ -3,6 +3,11 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use chancery_admin::{
+    ClusterAccess, Failure, Kind,
+    new_file::check_is_new,
+    time::{DurationArg, instant},
+};
 use chancery_admission::write_new_public;
 use chancery_client::{Client, v1};
 use chancery_credential::TokenId;
@@ -15,11 +20,8 @@ use super::checkpoint::{
     signing::{CheckpointQuery, ask, signed_by_all},
 };
 use crate::{
-    cluster::ClusterArgs,
-    failure::{Failure, Kind},
-    new_file::check_is_new,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    span::{DurationArg, instant},
 };
 
 /// How long a node may search its records.
@@ -116,7 +118,7 @@ impl ProveArgs {
 }
 
 async fn prove(
-    cluster: &ClusterArgs,
+    cluster: &ClusterAccess,
     token: TokenId,
     output: Output,
 ) -> Result<TlogProof, Failure> {

@@ -5,6 +5,7 @@ use std::{
     time::SystemTime,
 };
 
+use chancery_admin::{Failure, key_file::REQUEST_FILE, time::Moment};
 use chancery_admission::{
     ADMISSION_FILE, Admission, NodeKeys, NodeRequest, SubjectName, data_directory,
 };
@@ -20,15 +21,13 @@ use super::{
     init::next_lineage,
     node::{
         check_root, load_root,
-        request::{self, CONFIG_FILE, REQUEST_FILE, RequestArgs},
+        request::{self, CONFIG_FILE, RequestArgs},
     },
     profile::{ProfileOutcome, Successor},
 };
 use crate::{
-    failure::Failure,
     output::{Column, Output},
     shell::shell_word,
-    span::Moment,
 };
 
 /// Arguments of `restore`.
@@ -125,7 +124,11 @@ impl NewClusterView {
 /// The key of a profile. Without one the command still works, and warns.
 pub fn restorer(profile: Option<&Path>) -> Option<KeyThumbprint> {
     let key = Profile::load(profile?).ok()?.identity?;
-    Some(crate::profile::read_identity(&key).ok()?.key_thumbprint())
+    Some(
+        chancery_admin::profile::read_identity(&key)
+            .ok()?
+            .key_thumbprint(),
+    )
 }
 
 pub async fn run(args: &RestoreArgs, output: Output) -> Result<(), Failure> {

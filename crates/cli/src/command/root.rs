@@ -5,16 +5,14 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use chancery_admin::{Failure, time::DurationArg};
 use chancery_admission::{FORMER_FILE, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, replace_public};
 use chancery_client::{Error, v1};
 use chancery_keystore::{KeyStorage, StoredKey};
 use clap::{Args, Subcommand};
 
 use super::node::load_root;
-use crate::{
-    cluster::ClusterArgs, failure::Failure, key_storage::KeyStorageArgs, output::Output,
-    span::DurationArg,
-};
+use crate::{cluster_args::ClusterArgs, key_storage::KeyStorageArgs, output::Output};
 
 /// How long a node may take to answer.
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(5));

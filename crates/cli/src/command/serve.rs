@@ -5,15 +5,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use chancery_admin::{Failure, Kind};
 use chancery_server::{Config, ConfigError, ServeError};
 use clap::{Args, ValueEnum};
 use tracing_subscriber::EnvFilter;
 
 use super::{node::request::CONFIG_FILE, signals};
-use crate::{
-    failure::{Failure, Kind},
-    plain_log::PlainLog,
-};
+use crate::plain_log::PlainLog;
 
 /// Arguments of `serve`.
 #[derive(Debug, Clone, Args)]

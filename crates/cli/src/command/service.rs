@@ -1,16 +1,16 @@
 //! `chancery service`: the services that verify tokens, and their audiences.
 
+use chancery_admin::Failure;
 use chancery_client::v1::{self, principal::Kind, remove_principal_request::Principal as Removed};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::principal::{ListArgs, RemoveArgs, principals, remove};
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     key_files::{self, KeyArgs, KeyChangeArgs, PublicKeyArgs},
-    order::WriteArgs,
     output::{Column, Output},
+    write_args::WriteArgs,
 };
 
 /// Services.
@@ -111,10 +111,7 @@ async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let added = order
         .send(args.cluster.client()?.add_service(request))
         .await?;
-    order
-        .committed(added.committed)
-        .await?
-        .print(&args.name, output)?;
+    output.committed(&args.name, order.committed(added.committed).await?)?;
     output.note(
         "\nnext: using its own profile, the service can verify tokens (`chancery token \
          verify`),\nstream revocations (`chancery watch`), or poll for revocations over \
@@ -140,10 +137,7 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
     let updated = order
         .send(args.cluster.client()?.update_service(request))
         .await?;
-    order
-        .committed(updated.committed)
-        .await?
-        .print(&args.name, output)
+    output.committed(&args.name, order.committed(updated.committed).await?)
 }
 
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {

@@ -1,10 +1,8 @@
 //! The signals that shut a node down gracefully.
 
-use std::{
-    fs,
-    io::{self, IsTerminal as _},
-};
+use std::io::{self, IsTerminal as _};
 
+use chancery_supervisor::program::is_ignored;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::info;
@@ -60,14 +58,4 @@ pub fn until_stopped_with(
 pub fn follow_parent(parent: Option<u32>) -> io::Result<bool> {
     set_parent_process_death_signal(Some(Signal::TERM))?;
     Ok(parent == Some(std::os::unix::process::parent_id()))
-}
-
-/// Whether this process ignores a signal. Installing a handler ends that.
-pub(super) fn is_ignored(signal: Signal) -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status
-        .lines()
-        .find_map(|line| line.strip_prefix("SigIgn:"))
-        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_some_and(|mask| (mask >> (signal.as_raw() - 1)) & 1 != 0)
 }

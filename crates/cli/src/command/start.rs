@@ -2,9 +2,10 @@
 
 use std::{os::unix::process::CommandExt, path::PathBuf, process::Command};
 
+use chancery_admin::Failure;
 use clap::Args;
 
-use crate::{failure::Failure, secret_input::TokenInput};
+use crate::secret_input::TokenInput;
 
 /// The program of the package that makes the first node of a cluster.
 const FOUND: &str = "/usr/sbin/chancery-found";

@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
+use chancery_admin::{Failure, agent::get_agent};
 use chancery_client::{
     Client, reasons,
     v1::{self, subject::Subject},
 };
 use clap::Args;
 
-use super::{agent::read, verb};
+use super::verb;
 use crate::{
-    caller::agent_id_to_stop, cluster::ClusterArgs, failure::Failure, order::WriteArgs,
-    output::Output, similar_names::with_hint, stop::Stop,
+    cluster_args::ClusterArgs,
+    output::Output,
+    similar_names::with_hint,
+    stop::{Stop, agent_id_to_stop},
+    write_args::WriteArgs,
 };
 
 /// How long the suspension waits for a node to say whether the agent is known. The nodes that answer
@@ -53,7 +57,7 @@ pub(super) async fn known_agent(
 
 /// Finds an agent that is registered, or that expired so recently that its work may still run.
 async fn look_up(client: &Client, id: &str) -> Result<(), Failure> {
-    let Err(failure) = read::agent(client, id, String::new()).await else {
+    let Err(failure) = get_agent(client, id, String::new()).await else {
         return Ok(());
     };
     // Unlike `Get`, `Can` answers for such an agent, whatever the audience.

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use chancery_admin::{Failure, time::DurationArg};
 use chancery_client::v1;
 use clap::Args;
 use futures::future::join_all;
@@ -16,10 +17,8 @@ use super::{
     signals,
 };
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    span::DurationArg,
 };
 
 /// How long one node may take to answer.

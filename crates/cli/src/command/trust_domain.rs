@@ -2,18 +2,17 @@
 
 use std::path::PathBuf;
 
+use chancery_admin::{ClusterAccess, Failure, time::instant};
 use chancery_client::v1;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     federated_status::{TIMEOUT, asking},
-    order::WriteArgs,
     output::{Column, Output},
     read::ReadArgs,
-    span::instant,
+    write_args::WriteArgs,
 };
 
 /// Federated trust domains (SPIFFE Federation). Agents' programs can authenticate workloads from
@@ -169,7 +168,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         .send(args.cluster.client()?.put_trust_domain(request))
         .await?;
     let committed = order.committed(put.committed).await?;
-    committed.print(&format!("trust domain {}", args.name), output)?;
+    output.committed(&format!("trust domain {}", args.name), committed)?;
     output.note(&format!(
         "\nnext: run `chancery trust-domain show {}` to check that the bundle was fetched.",
         args.name
@@ -177,7 +176,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn views(read: &ReadArgs, cluster: &ClusterArgs) -> Result<Vec<TrustDomainView>, Failure> {
+async fn views(read: &ReadArgs, cluster: &ClusterAccess) -> Result<Vec<TrustDomainView>, Failure> {
     let request = v1::ListTrustDomainsRequest {
         min_revision: read.min_revision(),
     };
@@ -229,5 +228,5 @@ async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         .send(args.cluster.client()?.remove_trust_domain(request))
         .await?;
     let committed = order.committed(removed.committed).await?;
-    committed.print(&format!("trust domain {}", args.name), output)
+    output.committed(&format!("trust domain {}", args.name), committed)
 }

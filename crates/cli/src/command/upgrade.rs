@@ -1,14 +1,14 @@
 //! `chancery cluster upgrade`.
 
+use chancery_admin::{Failure, write::CommittedView};
 use chancery_client::v1;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::{CommittedView, WriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
+    write_args::WriteArgs,
 };
 
 /// The cluster as a whole.

@@ -1,5 +1,6 @@
 //! `chancery suspend`, `resume` and `revoke`.
 
+use chancery_admin::{ClusterAccess, Failure, caller::agent_id, write::CommittedView};
 use chancery_client::{
     Client, ClusterId, reasons,
     v1::{self, subject::Subject},
@@ -9,17 +10,15 @@ use serde::Serialize;
 
 use super::{findings::is_throttled, stop_agent::known_agent};
 use crate::{
-    caller::{agent_id, agent_id_to_stop},
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     federated_status::FederatedStatus,
-    order::{CommittedView, StopWriteArgs},
     other_clusters::{self, ProbedNode},
     output::{Column, Output},
     person::person_id,
     similar_names::{self, Unregistered, with_hint},
-    stop::Stop,
+    stop::{Stop, agent_id_to_stop},
     subject::SubjectArgs,
+    write_args::StopWriteArgs,
 };
 
 /// Arguments of `suspend`, `resume` and `revoke`.
@@ -180,7 +179,7 @@ fn message(subject: &Subject) -> Option<v1::Subject> {
 /// Suspends a subject, and shows it as `name`. Returns whether its name is unknown. Whether the
 /// suspension has missed its target is checked afterwards, so that no check delays it.
 pub async fn suspend_subject(
-    cluster: &ClusterArgs,
+    cluster: &ClusterAccess,
     client: &Client,
     order: &Stop,
     subject: Subject,
@@ -237,7 +236,7 @@ pub async fn suspend_subject(
 
 /// The nodes that serve clients of another cluster than the one that committed a command.
 async fn serving_others(
-    cluster: &ClusterArgs,
+    cluster: &ClusterAccess,
     committed: &CommittedView,
 ) -> Result<Vec<ProbedNode>, Failure> {
     let own = ClusterId::of_consistency_token(&committed.consistency_token);

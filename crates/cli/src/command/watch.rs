@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+use chancery_admin::{
+    Failure, Kind,
+    plain::plain,
+    time::{DurationArg, instant},
+};
 use chancery_client::v1::{self, view_change::Change, watch_response::Event};
 use chancery_credential::{ConsistencyToken, TokenId};
 use clap::Args;
@@ -9,11 +14,8 @@ use serde::Serialize;
 use tonic::{Code, Status, Streaming};
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::{Failure, Kind},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    plain::plain,
-    span::{DurationArg, instant},
     subject::subject_text,
 };
 

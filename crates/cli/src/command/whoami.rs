@@ -1,19 +1,14 @@
 //! `chancery whoami`: shows the caller's identity, roles and grants.
 
+use chancery_admin::{Failure, caller::who_am_i, grant::GrantView, time::instant};
 use chancery_client::{OTHER_CLUSTER, v1};
 use clap::Args;
 use serde::Serialize;
 
-use super::{
-    agent::GrantView,
-    operator::{api_role_name, role_name},
-};
+use super::operator::{api_role_name, role_name};
 use crate::{
-    caller::who_am_i,
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    span::instant,
 };
 
 /// Arguments of `whoami`.

@@ -8,23 +8,19 @@ use std::{
     time::Duration,
 };
 
+use chancery_admin::{ClusterAccess, Failure, caller::who_am_i};
 use chancery_client::{CallReporting, Client, Error, Verifier, VerifierConfig};
+use chancery_supervisor::{
+    EnrolmentOptions, Instance, InstanceDir, InstanceSession, describe,
+    program::{Launcher, Program, Signals, endpoint_url, exit_like},
+};
 use chancery_workload::{Access, Agent, BindError, Checking, Identities, SocketFile, serve};
 use clap::Args;
 use tokio::{net::UnixListener, sync::watch, task::JoinSet, time::MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    agent::{
-        program::{Launcher, Program, Signals, endpoint_url, exit_like},
-        run::{EnrolmentOptions, Instance, InstanceDir, InstanceSession, describe},
-    },
-    serve::LogArgs,
-    signals::until_stopped,
-};
-use crate::{
-    caller::who_am_i, cluster::ClusterArgs, failure::Failure, order::ReasonArgs, output::Output,
-};
+use super::{serve::LogArgs, signals::until_stopped};
+use crate::{cluster_args::ClusterArgs, output::Output, write_args::ReasonArgs};
 
 /// How often the cluster is asked what the agent may do.
 const ASK_EVERY: Duration = Duration::from_secs(10);
@@ -110,7 +106,7 @@ const FAREWELL: Duration = Duration::from_secs(3);
 
 pub async fn run(args: &WorkloadArgs, output: Output) -> Result<(), Failure> {
     args.log.start()?;
-    let launcher = Launcher::new(output);
+    let launcher = Launcher::new(output.is_json());
     // Each caller that a service follows needs one.
     let _ = chancery_server::raise_open_files();
     let of_command = match (&args.socket, &*args.command) {
@@ -202,8 +198,8 @@ impl WorkloadArgs {
                 self.command.first().or(Some(&"chancery workload".into())),
             ),
             shares_key: false,
-            order: self.order.clone(),
-            cluster: self.cluster.clone(),
+            reason: self.order.reason().to_owned(),
+            cluster: ClusterAccess::clone(&self.cluster),
         }
     }
 }
@@ -273,7 +269,7 @@ async fn hold(
         }
     };
     let (mut holder, _) = loop {
-        match InstanceSession::begin(&of, &instance, &agent, output).await {
+        match InstanceSession::begin(&of, &instance, &agent, output.notes()).await {
             Ok(begun) => break begun,
             Err(failure) => report(&failure),
         }

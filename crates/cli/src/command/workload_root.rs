@@ -5,6 +5,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use chancery_admin::{
+    Failure,
+    write::{SECOND_PERSON_NEEDED, WriteRequest},
+};
 use chancery_admission::{
     ISSUING_CA_DAYS, IssuingCa, WORKLOAD_ROOT_CERTIFICATE_FILE, WORKLOAD_ROOT_KEY_FILE,
     WorkloadRoot, is_renewal_due,
@@ -13,13 +17,8 @@ use chancery_client::{Client, SystemClock, v1};
 use chancery_credential::{NodeNumber, PeerPublicKey, TrustDomain};
 use clap::{Args, Subcommand};
 
-use super::{approve::SECOND_PERSON_NEEDED, node::members};
-use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::{WriteArgs, WriteRequest},
-    output::Output,
-};
+use super::node::members;
+use crate::{cluster_args::ClusterArgs, output::Output, write_args::WriteArgs};
 
 /// How long a node that has just begun to serve may take to offer its issuing CA.
 const OFFERED_WITHIN: Duration = Duration::from_secs(10);
@@ -86,10 +85,7 @@ async fn renew(args: &RenewArgs, output: Output) -> Result<(), Failure> {
         return output.record(&view, &[("renewal due", "/renewal_due")]);
     }
     let (certified, committed) = certify_nodes(&client, &ca, args.replace, &order).await?;
-    order
-        .committed(committed)
-        .await?
-        .print("workload root", output)?;
+    output.committed("workload root", order.committed(committed).await?)?;
     let members = members(&client).await?;
     let missing = match members.saturating_sub(certified) {
         0 => String::new(),

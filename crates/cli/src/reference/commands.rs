@@ -6,7 +6,7 @@ use chancery_testing::{assert_generated_section, markdown_line};
 use clap::{Arg, Args as _, Command, CommandFactory as _};
 
 use crate::{
-    Chancery, cluster::ClusterArgs, examples::with_examples, failure::EXIT_CODES, help::GROUPS,
+    Chancery, cluster_args::ClusterArgs, examples::with_examples, exit::EXIT_CODES, help::GROUPS,
 };
 
 fn describe(argument: &Arg) -> String {

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use chancery_admin::grant::Grant;
 use chancery_authority::{MAX_GRANT_SCOPES, MAX_GRANTS, MAX_GRANTS_BYTES};
 use chancery_credential::{MAX_ACTORS, MAX_GRANT_SETS, MAX_TOOL_CALLS};
 use chancery_testing::{assert_generated_section, markdown_table};
-
-use crate::command::agent::grant::Grant;
 
 /// An example of each option, and its meaning.
 const OPTIONS: [(&str, &str); 7] = [

@@ -187,8 +187,43 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["consensus", "credential", "files", "outbound", "wire"],
     ),
     (
+        "admin",
+        &[
+            "admission",
+            "backup",
+            "client",
+            "connection",
+            "credential",
+            "files",
+            "keystore",
+        ],
+    ),
+    (
+        "supervisor",
+        &[
+            "admin",
+            "admission",
+            "client",
+            "connection",
+            "credential",
+            "files",
+            "proxy",
+            "workload",
+        ],
+    ),
+    (
+        "kubernetes",
+        &["admin", "admission", "client", "credential"],
+    ),
+    ("reconciler", &["admin", "client", "credential", "files"]),
+    (
+        "loadtest",
+        &["admin", "client", "credential", "load", "machine"],
+    ),
+    (
         "cli",
         &[
+            "admin",
             "admission",
             "backup",
             "calls",
@@ -199,12 +234,13 @@ const ARROWS: &[(&str, &[&str])] = &[
             "files",
             "gateway",
             "keystore",
-            "load",
-            "proxy",
+            "kubernetes",
+            "loadtest",
+            "reconciler",
             "records",
             "server",
+            "supervisor",
             "transparency",
-            "wire",
             "workload",
         ],
     ),
@@ -212,6 +248,7 @@ const ARROWS: &[(&str, &[&str])] = &[
 
 /// Libraries that only one crate may use.
 const OWNED: &[(&str, &str)] = &[
+    ("clap", "cli"),
     ("rocksdb", "storage"),
     ("openraft", "consensus"),
     ("openraft-rt", "consensus"),

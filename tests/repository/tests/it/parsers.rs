@@ -49,11 +49,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "parse_request",
         Not("hands each field to a parser that has a target"),
     ),
-    (
-        "cli/src/command/agent/grant.rs",
-        "Grant",
-        By("grant_argument"),
-    ),
+    ("admin/src/grant.rs", "Grant", By("grant_argument")),
     (
         "cli/src/command/token/inspect.rs",
         "decode",
@@ -95,12 +91,12 @@ const PARSERS: &[(&str, &str, Run)] = &[
         Not("splits a node's lines at their last space"),
     ),
     (
-        "cli/src/command/apply/budgets.rs",
+        "reconciler/src/budgets.rs",
         "parse",
         Not("splits a line into what `budget_argument` reads"),
     ),
     (
-        "cli/src/command/budget/syntax.rs",
+        "admin/src/budget/syntax.rs",
         "Measure",
         By("budget_argument"),
     ),
@@ -109,12 +105,12 @@ const PARSERS: &[(&str, &str, Run)] = &[
         "Destination",
         Not("a path, or the location of a bucket as for backups"),
     ),
-    ("cli/src/order.rs", "RequestId", By("request_id_argument")),
-    ("cli/src/span.rs", "DurationArg", By("span")),
-    ("cli/src/span.rs", "Expiry", By("expiry")),
-    ("cli/src/span.rs", "Moment", By("moment")),
+    ("admin/src/write.rs", "RequestId", By("request_id_argument")),
+    ("admin/src/time.rs", "DurationArg", By("span")),
+    ("admin/src/time.rs", "Expiry", By("expiry")),
+    ("admin/src/time.rs", "Moment", By("moment")),
     (
-        "cli/src/span.rs",
+        "admin/src/time.rs",
         "Ending",
         Not("a word, or what `expiry` reads"),
     ),
@@ -379,7 +375,11 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ("credential/src/token_id.rs", "TokenId", By("encoded_id")),
     ("files/src/text.rs", "decode", By("file_text")),
     ("keystore/src/uri.rs", "TokenUri", By("token_uri")),
-    ("backup/src/place.rs", "BackupLocation", By("backup_place")),
+    (
+        "backup/src/location.rs",
+        "BackupLocation",
+        By("backup_place"),
+    ),
     ("backup/src/s3/mod.rs", "Object", By("backup_place")),
     (
         "backup/src/encryption.rs",
@@ -480,7 +480,7 @@ const PARSERS: &[(&str, &str, Run)] = &[
     ("storage/src/row.rs", "parse_key", By("row_key")),
     ("storage/src/state/mod.rs", "parse", By("applied")),
     (
-        "cli/src/command/agent/http_rule.rs",
+        "admin/src/http_rule.rs",
         "HttpRule",
         By("http_rule_argument"),
     ),

@@ -1,16 +1,16 @@
 //! `agent can`: checks whether a node would mint a token, without minting it.
 
+use chancery_admin::{
+    Failure, Kind, caller::agent_id, connection::Registry, grant::Grant, http_rule,
+};
 use chancery_client::{Client, v1};
 use chancery_connection::AUDIENCE_PREFIX;
 use clap::Args;
 use serde::Serialize;
 
-use super::{Grant, http_rule};
 use crate::{
-    caller::agent_id,
-    cluster::ClusterArgs,
-    command::{connection::Registry, token::request_options::TokenRequestArgs},
-    failure::{Failure, Kind},
+    cluster_args::ClusterArgs,
+    command::token::request_options::TokenRequestArgs,
     output::{Column, Output},
     read::ReadArgs,
 };

@@ -2,23 +2,19 @@
 
 use std::time::SystemTime;
 
+use chancery_admin::{Failure, agent::get_agent, caller::agent_id, write::CommittedView};
 use chancery_client::{reasons, v1};
 use clap::Args;
 use serde::Serialize;
 
-use super::{
-    read,
-    registration::{AgentView, RegistrationArgs, UpdateOnlyArgs},
-};
+use super::registration::{AgentView, RegistrationArgs, UpdateOnlyArgs};
 use crate::{
-    caller::{agent_id, agent_id_to_stop},
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     key_files::AgentKeyArgs,
-    order::{COMMITTED, CommittedView, StopWriteArgs, WriteArgs},
     output::{Column, Output},
-    stop::{self, Stop},
+    stop::{self, agent_id_to_stop},
     subject::subject_text,
+    write_args::{COMMITTED, StopWriteArgs, WriteArgs},
 };
 
 /// Arguments of `agent register`.
@@ -115,7 +111,7 @@ pub async fn register(args: &RegisterArgs, output: Output) -> Result<(), Failure
 /// Reads the registration, replaces what the options give, and sends all of it.
 pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let former = read::agent(&client, &args.id, String::new()).await?;
+    let former = get_agent(&client, &args.id, String::new()).await?;
     let spec = former
         .spec
         .ok_or_else(|| Failure::unexpected("registration"))?;
@@ -155,20 +151,22 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.order.stop(&args.cluster, output);
     let id = agent_id_to_stop(&client, &begin()?, &args.id).await?;
-    let send = async |order: &Stop| {
-        let request = v1::RemoveRequest {
-            meta: order.meta(),
+    let call = |meta| {
+        client.remove_agent(v1::RemoveRequest {
+            meta,
             id: id.clone(),
-        };
-        let removed = order.send(client.remove_agent(request)).await?;
-        Ok::<_, Failure>((removed.committed, (removed.suspensions, removed.may_return)))
+        })
     };
-    let is_gone = async || match read::agent(&client, &id, String::new()).await {
+    let is_gone = async || match get_agent(&client, &id, String::new()).await {
         Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(true),
         found => found.map(|_| false),
     };
-    let (committed, answer) = stop::remove(&client, begin, send, is_gone).await?;
-    let (suspensions, may_return) = answer.unwrap_or_default();
+    let (committed, answer) = stop::remove(&client, begin, call, is_gone).await?;
+    let v1::RemoveResponse {
+        suspensions,
+        may_return,
+        ..
+    } = answer.unwrap_or_default();
     let suspensions = names(suspensions);
     let view = ChangeView {
         agent: None,

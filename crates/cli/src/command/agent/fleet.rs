@@ -5,8 +5,13 @@ use std::{
     time::SystemTime,
 };
 
+use chancery_admin::{
+    Failure, Kind,
+    agent::{MAX_AGENTS, MAX_BYTES, get_agent, in_order},
+    key_file::public_key,
+    write::CommittedView,
+};
 use chancery_client::{Client, reasons, v1};
-use chancery_credential::KeyThumbprint;
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
@@ -14,20 +19,14 @@ use serde::Serialize;
 
 use super::{
     fleet_file::{FleetLine, InvalidLine, fleet_lines},
-    read,
     registration::RegistrationArgs,
 };
 use crate::{
-    cluster::ClusterArgs,
-    failure::{Failure, Kind},
-    key_files::public_key,
-    order::{CommittedView, WriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
+    write_args::WriteArgs,
 };
 
-/// The limits of one command: the number of agents, and the size of its message in bytes.
-pub const MAX_AGENTS: usize = 256;
-pub const MAX_BYTES: usize = 64 << 10;
 /// The maximum size of the file, bytes: enough for a million lines.
 const MAX_FILE: usize = 256 << 20;
 /// The number of registrations that are read at once.
@@ -244,7 +243,7 @@ impl FleetArgs {
         part: Vec<ListedAgent>,
     ) -> Result<Vec<ListedAgent>, Failure> {
         let looked_up = stream::iter(part).map(|agent| async move {
-            let known = match read::agent(client, &agent.spec.id, String::new()).await {
+            let known = match get_agent(client, &agent.spec.id, String::new()).await {
                 Ok(known) => known.spec.unwrap_or_default(),
                 Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => return Ok(Some(agent)),
                 Err(failure) => return Err(failure),
@@ -291,31 +290,10 @@ fn is_same_registration(known: &v1::AgentSpec, listed: &v1::AgentSpec) -> bool {
     ends_alike && in_order(known) == in_order(listed.clone())
 }
 
-/// The same registration, with its lists in one order and its keys as thumbprints.
-pub fn in_order(mut spec: v1::AgentSpec) -> v1::AgentSpec {
-    let sort = |words: &mut Vec<String>| {
-        words.sort_unstable();
-        words.dedup();
-    };
-    let keys = std::mem::take(&mut spec.public_keys);
-    let thumbprints = keys
-        .iter()
-        .map(|key| KeyThumbprint::of_spki(key).to_string());
-    spec.key_thumbprints.extend(thumbprints);
-    sort(&mut spec.key_thumbprints);
-    sort(&mut spec.owners);
-    sort(&mut spec.grant_sets);
-    for grant in &mut spec.grants {
-        sort(&mut grant.scopes);
-    }
-    spec.grants.sort_by_cached_key(Message::encode_to_vec);
-    spec.grants.dedup();
-    spec.limits.get_or_insert_default();
-    spec
-}
-
 #[cfg(test)]
 mod tests {
+    use chancery_credential::KeyThumbprint;
+
     use super::*;
 
     fn listed(line: usize, description: usize) -> ListedAgent {

@@ -1,29 +1,19 @@
 //! `agent secret`, `agent enrol` and `agent instances`.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::PathBuf, time::Duration};
 
-use chancery_admission::{write_new_private, write_new_public};
-use chancery_client::{
-    CLIENT_FILE, Client, Config, Enrolment, Error, Identity, Instance, RetryPolicy, v1,
-};
-use chancery_files::read_secret;
+use chancery_admin::{Failure, caller::agent_id, new_file::check_is_new, pages, time::DurationArg};
+use chancery_admission::write_new_private;
+use chancery_client::{Client, Error, v1};
+use chancery_supervisor::enrolment::{add, enrol_in, machine_name, read};
 use clap::Args;
 use serde::Serialize;
 use tonic::Code;
 
 use crate::{
-    caller::agent_id,
-    cluster::ClusterArgs,
-    command::approve::SECOND_PERSON_NEEDED,
-    failure::Failure,
-    new_file::check_is_new,
-    order::{ReasonArgs, StopWriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output, print},
-    profile::{self, IDENTITY_FILE, read_identity, write_identity},
-    span::DurationArg,
+    write_args::{ReasonArgs, StopWriteArgs},
 };
 
 /// Arguments of `agent secret`.
@@ -122,7 +112,7 @@ pub async fn secret(args: &SecretArgs, output: Output) -> Result<(), Failure> {
         &client,
         &args.cluster,
         &args.agent,
-        &args.order,
+        args.order.reason(),
         valid,
         lasts,
     )
@@ -153,34 +143,6 @@ pub async fn secret(args: &SecretArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// Makes an enrolment secret for an agent. Where a second operator has to approve it, it counts from then on.
-pub async fn add(
-    client: &Client,
-    cluster: &ClusterArgs,
-    agent: &str,
-    order: &ReasonArgs,
-    valid: Option<DurationArg>,
-    lasts: Option<DurationArg>,
-) -> Result<(Enrolment, Option<Failure>), Failure> {
-    let (endpoints, root) = cluster.endpoints_and_root()?;
-    let agent = agent_id(client, agent).await?;
-    let enrolment = Enrolment::draw(agent, endpoints, root)?;
-    let order = order.order()?;
-    let span = |span: Option<DurationArg>| span.and_then(|span| span.0.try_into().ok());
-    let request = v1::AddEnrolmentRequest {
-        meta: order.meta(),
-        agent: enrolment.agent.clone(),
-        secret_sha256: enrolment.secret_hash(),
-        valid_for: span(valid),
-        instance_lasts: span(lasts),
-    };
-    let added = order.send(client.add_enrolment(request)).await;
-    match added {
-        Err(waits) if waits.reason == SECOND_PERSON_NEEDED => Ok((enrolment, Some(waits))),
-        added => added.map(|_| (enrolment, None)),
-    }
-}
-
 pub async fn enrol(args: &EnrolArgs, output: Output) -> Result<(), Failure> {
     let enrolment = read(&args.file)?;
     let description = args.description.clone().unwrap_or_else(machine_name);
@@ -202,66 +164,6 @@ pub async fn enrol(args: &EnrolArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads the file that `agent secret` made.
-pub fn read(file: &Path) -> Result<Enrolment, Failure> {
-    let text = read_secret(file).map_err(chancery_admission::AdmissionError::from)?;
-    Enrolment::parse(&text).map_err(|error| {
-        // The error would quote the line, which may be the secret.
-        let message = error.message().to_owned();
-        Failure::local(format_args!(
-            "`{}` is not an enrolment secret: {message}",
-            file.display()
-        ))
-        .next("give the file created by `chancery agent secret --out FILE`")
-    })
-}
-
-/// Makes a profile in `directory`, with a new key, and enrols that key. If that failed after the key
-/// was made, the next call goes on with it.
-pub async fn enrol_in(
-    directory: &Path,
-    enrolment: &Enrolment,
-    description: &str,
-) -> Result<Instance, Failure> {
-    let client = client_in(directory, &enrolment.endpoints, &enrolment.root)?;
-    let enrolled = client.enrol(enrolment, description).await;
-    enrolled.map_err(|error| match error {
-        Error::Unknown { .. } => {
-            Failure::local("no node confirmed the enrolment, so it may or may not have succeeded")
-                .next(
-                    "run the command again. If the retry is refused, the enrolment secret has \
-                     already been used: create a new secret with `chancery agent secret`",
-                )
-        }
-        error => error.into(),
-    })
-}
-
-/// Makes a profile in `directory` with a new key, unless it has them, and a client with that key.
-pub fn client_in(directory: &Path, endpoints: &[String], root: &str) -> Result<Client, Failure> {
-    let key = directory.join(IDENTITY_FILE);
-    if !key.exists() {
-        write_identity(directory, &Identity::generate().map_err(Failure::local)?)?;
-    }
-    if !directory.join(CLIENT_FILE).exists() {
-        profile::create(directory, endpoints, root)?;
-    }
-    let identity = read_identity(&key)?;
-    if !identity.has_lasting_certificate() {
-        // An earlier call was interrupted.
-        let certificate = profile::certificate_beside(&key);
-        write_new_public(&certificate, identity.certificate_pem().as_bytes())?;
-    }
-    Client::new(Config {
-        endpoints: endpoints.to_vec(),
-        root: root.to_owned(),
-        identity: Some(identity),
-        retry: RetryPolicy::default(),
-    })
-    .map(|client| client.following_membership(Some(directory)))
-    .map_err(Failure::local)
-}
-
 fn whole_seconds(span: Duration) -> String {
     DurationArg(Duration::from_secs(span.as_secs())).to_string()
 }
@@ -276,43 +178,30 @@ pub async fn end(args: &EndArgs, output: Output) -> Result<(), Failure> {
         .send(args.cluster.client()?.remove_instance(request))
         .await?;
     let committed = order.committed(ended.committed).await?;
-    committed.print(&format!("instance {}", args.number), output)
-}
-
-/// The name of this machine, or nothing.
-pub fn machine_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    name.trim().to_owned()
+    output.committed(&format!("instance {}", args.number), committed)
 }
 
 pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let agent = agent_id(&client, &args.agent).await?;
     let mut views = Vec::new();
-    let mut request = v1::ListInstancesRequest {
+    let request = v1::ListInstancesRequest {
         agent: agent.clone(),
         page_size: 1000,
         ..v1::ListInstancesRequest::default()
     };
-    loop {
-        let page = client.list_instances(request.clone()).await?;
-        views.extend(page.instances.into_iter().map(|instance| {
-            InstanceView {
-                number: instance.number,
-                agent: agent.clone(),
-                description: instance.description,
-                ends_in: instance
-                    .ends_in
-                    .and_then(|span| Duration::try_from(span).ok())
-                    .map(whole_seconds),
-                suspended: instance.suspended,
-                key_thumbprint: instance.key_thumbprint,
-            }
-        }));
-        if page.next_page_token.is_empty() {
-            break;
-        }
-        request.page_token = page.next_page_token;
+    for instance in pages::all(&client, request).await? {
+        views.push(InstanceView {
+            number: instance.number,
+            agent: agent.clone(),
+            description: instance.description,
+            ends_in: instance
+                .ends_in
+                .and_then(|span| Duration::try_from(span).ok())
+                .map(whole_seconds),
+            suspended: instance.suspended,
+            key_thumbprint: instance.key_thumbprint,
+        });
     }
     output.list(&views, &LIST_COLUMNS)?;
     if views.is_empty() && !is_registered(&client, &agent).await {

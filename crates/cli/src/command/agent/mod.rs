@@ -4,23 +4,18 @@ mod can;
 mod change;
 mod fleet;
 pub(crate) mod fleet_file;
-pub(crate) mod grant;
-pub(crate) mod http_rule;
+mod helper;
 mod instance;
-pub(crate) mod program;
 mod public_key;
 pub(crate) mod read;
 pub(crate) mod registration;
 pub(crate) mod run;
 
-pub(super) use fleet::{MAX_AGENTS, MAX_BYTES, in_order};
-pub(super) use grant::{Grant, GrantView};
-
+use chancery_admin::Failure;
 use clap::Subcommand;
 
 use super::{stop_agent, verb};
 use crate::{
-    failure::Failure,
     key_files::{self, KeyArgs},
     output::Output,
 };
@@ -117,7 +112,7 @@ pub enum AgentCommand {
     Remove(change::RemoveArgs),
     /// Internal steps of `agent run`
     #[command(subcommand, hide = true)]
-    Helper(program::HelperCommand),
+    Helper(helper::HelperCommand),
 }
 
 impl AgentCommand {

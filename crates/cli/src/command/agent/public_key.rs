@@ -2,15 +2,14 @@
 
 use std::path::PathBuf;
 
+use chancery_admin::{Failure, key_file::public_key};
 use chancery_client::v1;
 use clap::Args;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    key_files::public_key,
-    order::WriteArgs,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
+    write_args::WriteArgs,
 };
 
 const KEPT: [Column; 2] = [

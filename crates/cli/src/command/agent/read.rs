@@ -1,15 +1,14 @@
 //! `agent get` and `agent list`.
 
-use chancery_client::{Client, v1};
+use chancery_admin::{Failure, agent::get_agent};
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
 use super::registration::{AgentView, COLUMNS, LIST_COLUMNS};
 use crate::{
-    caller::agent_id,
-    cluster::ClusterArgs,
+    cluster_args::ClusterArgs,
     command::budget::read::{self as budgets, BudgetView},
-    failure::Failure,
     output::{Output, print},
     read::ReadArgs,
 };
@@ -63,7 +62,7 @@ struct GetView {
 
 pub async fn get(args: &GetArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let agent = agent(&client, &args.id, args.read.min_revision()).await?;
+    let agent = get_agent(&client, &args.id, args.read.min_revision()).await?;
     let budgets = budgets::of_agent(&client, &agent).await;
     let budgets = budgets.unwrap_or_else(|failure| {
         output.note_always(&format!("budgets are not shown: {}", failure.message));
@@ -79,16 +78,6 @@ pub async fn get(args: &GetArgs, output: Output) -> Result<(), Failure> {
     }
     print("\nBudgets:")?;
     output.list(&view.budgets, &budgets::COLUMNS)
-}
-
-/// Reads one agent.
-pub async fn agent(client: &Client, id: &str, min_revision: String) -> Result<v1::Agent, Failure> {
-    let request = v1::GetRequest {
-        id: agent_id(client, id).await?,
-        min_revision,
-    };
-    let answer = client.get_agent(request).await?;
-    answer.agent.ok_or_else(|| Failure::unexpected("agent"))
 }
 
 pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {

@@ -2,17 +2,19 @@
 
 use std::time::SystemTime;
 
+use chancery_admin::{
+    Failure,
+    connection::grants,
+    grant::{Grant, GrantView},
+    time::{Ending, instant},
+};
 use chancery_client::{Client, v1};
 use clap::Args;
 use serde::Serialize;
 
-use super::{Grant, GrantView};
 use crate::{
-    command::connection::grants,
-    failure::Failure,
     key_files::ReplacementKeyArgs,
     output::{Column, Output},
-    span::{Ending, instant},
     subject::subject_text,
 };
 
@@ -84,7 +86,12 @@ pub struct UpdateOnlyArgs {
 impl RegistrationArgs {
     /// Compares the given grants with the connections that they name.
     pub async fn check_grants(&self, client: &Client, output: Output) -> Result<(), Failure> {
-        grants::check(client, self.grants.iter().map(|grant| &grant.0), output).await
+        grants::check(
+            client,
+            self.grants.iter().map(|grant| &grant.0),
+            output.notes(),
+        )
+        .await
     }
 
     /// A new registration with these options.

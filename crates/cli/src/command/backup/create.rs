@@ -3,6 +3,7 @@
 
 use std::{io::Write as _, path::PathBuf, time::Duration};
 
+use chancery_admin::{Failure, Kind, time::Moment};
 use chancery_backup::{ArchiveWriter, BackupError, BackupLocation, Progress, Recipients};
 use chancery_client::{
     Client,
@@ -15,10 +16,8 @@ use tonic::Status;
 
 use super::progress::ProgressLine;
 use crate::{
-    cluster::ClusterArgs,
-    failure::{Failure, Kind},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    span::Moment,
 };
 
 /// Parts between the network and the disk.

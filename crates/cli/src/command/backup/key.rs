@@ -2,16 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use chancery_admin::{Failure, new_file::check_is_new};
 use chancery_admission::{write_new_private, write_new_public};
 use chancery_backup::KeyPair;
 use clap::Args;
 use serde::Serialize;
 
-use crate::{
-    failure::Failure,
-    new_file::check_is_new,
-    output::{Column, Output},
-};
+use crate::output::{Column, Output};
 
 /// Arguments of `backup key`.
 #[derive(Debug, Args)]

@@ -7,10 +7,11 @@ mod verify;
 
 use std::path::PathBuf;
 
-use chancery_backup::{BackupError, Keys};
+use chancery_admin::Failure;
+use chancery_backup::Keys;
 use clap::{Args, Subcommand};
 
-use crate::{failure::Failure, output::Output};
+use crate::output::Output;
 
 /// Backups.
 #[derive(Debug, Subcommand)]
@@ -45,21 +46,5 @@ pub struct OpenArgs {
 impl OpenArgs {
     pub fn keys(&self) -> Result<Option<Keys>, Failure> {
         Ok(self.key.as_deref().map(Keys::read).transpose()?)
-    }
-}
-
-impl From<BackupError> for Failure {
-    fn from(error: BackupError) -> Self {
-        let failure = Self::local(&error);
-        match error {
-            BackupError::CutOff | BackupError::Damaged(_) => failure.next(
-                "use another backup; `chancery backup verify` checks whether a backup is \
-                     intact",
-            ),
-            BackupError::KeyMissing | BackupError::WrongKey => {
-                failure.next("set --key to the private key that `chancery backup key` created")
-            }
-            _ => failure,
-        }
     }
 }

@@ -1,5 +1,6 @@
 //! `chancery backup verify`: reads a whole backup to check that it is intact.
 
+use chancery_admin::{Failure, time::Moment};
 use chancery_backup::{Archive, BackupLocation, Summary, verify};
 use chancery_client::v1::BackupHead;
 use chancery_credential::Lineage;
@@ -8,11 +9,7 @@ use serde::Serialize;
 use tokio::runtime::Handle;
 
 use super::{OpenArgs, progress::ProgressLine};
-use crate::{
-    failure::Failure,
-    output::{Column, Output},
-    span::Moment,
-};
+use crate::output::{Column, Output};
 
 /// Arguments of `backup verify`.
 #[derive(Debug, Args)]

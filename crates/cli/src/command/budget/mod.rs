@@ -1,8 +1,21 @@
 //! `chancery budget`: limits the calls or model tokens of an agent or an owner at a connection.
 
 pub(super) mod read;
-pub(crate) mod syntax;
 
+use chancery_admin::{
+    Failure,
+    agent::get_agent,
+    budget::{
+        list_budgets, send_budget,
+        syntax::{Measure, amount, describe, subject_of},
+    },
+    caller::agent_id,
+    connection::{
+        Registry,
+        delivery::{self, Delivery},
+    },
+    write::CommittedView,
+};
 use chancery_client::{
     Client, reasons,
     v1::{self, budget_key::Subject},
@@ -10,20 +23,10 @@ use chancery_client::{
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use self::syntax::{Measure, amount, describe};
-use super::{
-    agent,
-    connection::{
-        Registry,
-        delivery::{self, Delivery},
-    },
-};
 use crate::{
-    caller::agent_id,
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::{CommittedView, WriteArgs, WriteRequest},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
+    write_args::WriteArgs,
 };
 
 /// Budgets.
@@ -162,10 +165,10 @@ async fn change(
     if limit.is_some() && !has_known_subject(&client, &key).await? {
         output.note_always(&format!(
             "warning: {} is not registered, so check the name",
-            syntax::subject_of(&key)
+            subject_of(&key)
         ));
     }
-    let same = read::all(&client, same).await?;
+    let same = list_budgets(&client, same).await?;
     let previous = same.iter().find(|it| it.key.as_ref() == Some(&key));
     let (budget, previous_limit) = (describe(&key), previous.map(|it| it.limit));
     let order = args.order.order()?;
@@ -185,33 +188,12 @@ async fn change(
         gateways,
     };
     output.record(&view, &COLUMNS)?;
-    delivery::report(&view.gateways, output)
-}
-
-/// Sends the command that sets a budget or, without a limit, removes it.
-pub async fn send_budget(
-    client: &Client,
-    order: &WriteRequest,
-    key: v1::BudgetKey,
-    limit: Option<u64>,
-) -> Result<v1::Committed, Failure> {
-    let (meta, key) = (order.meta(), Some(key));
-    let committed = match limit {
-        Some(limit) => {
-            let request = v1::PutBudgetRequest { meta, key, limit };
-            order.send(client.put_budget(request)).await?.committed
-        }
-        None => {
-            let request = v1::RemoveBudgetRequest { meta, key };
-            order.send(client.remove_budget(request)).await?.committed
-        }
-    };
-    committed.ok_or_else(|| Failure::unexpected("commitment"))
+    delivery::report(&view.gateways, output.notes())
 }
 
 async fn has_known_subject(client: &Client, key: &v1::BudgetKey) -> Result<bool, Failure> {
     match &key.subject {
-        Some(Subject::Agent(id)) => match agent::read::agent(client, id, String::new()).await {
+        Some(Subject::Agent(id)) => match get_agent(client, id, String::new()).await {
             Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(false),
             found => found.map(|_| true),
         },

@@ -1,21 +1,23 @@
 //! `budget list`, and the budgets that other commands show.
 
+use chancery_admin::{
+    Failure,
+    budget::{
+        list_budgets,
+        syntax::{Measure, subject_of},
+    },
+    caller::agent_id,
+    time::instant,
+};
 use chancery_client::{Client, v1};
 use clap::Args;
 use serde::Serialize;
 
-use super::syntax::{Measure, subject_of};
 use crate::{
-    caller::agent_id,
-    cluster::ClusterArgs,
-    command::connection::is_unsupported,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
-    span::instant,
 };
-
-const PAGE: u32 = 1_000;
 
 /// Arguments of `budget list`.
 #[derive(Debug, Args)]
@@ -94,30 +96,10 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
         min_revision: args.read.min_revision(),
         ..v1::ListBudgetsRequest::default()
     };
-    let budgets = all(&client, request).await?;
+    let budgets = list_budgets(&client, request).await?;
     let mut views: Vec<_> = budgets.iter().map(BudgetView::from).collect();
     views.retain(|view| !args.exhausted || view.left == 0);
     output.list(&views, &COLUMNS)
-}
-
-/// Reads every page. A node of a release without budgets has none.
-pub async fn all(
-    client: &Client,
-    mut request: v1::ListBudgetsRequest,
-) -> Result<Vec<v1::Budget>, Failure> {
-    request.page_size = PAGE;
-    let mut budgets = Vec::new();
-    loop {
-        let page = match client.list_budgets(request.clone()).await {
-            Err(error) if is_unsupported(&error) && budgets.is_empty() => return Ok(budgets),
-            page => page?,
-        };
-        budgets.extend(page.budgets);
-        if page.next_page_token.is_empty() {
-            return Ok(budgets);
-        }
-        request.page_token = page.next_page_token;
-    }
 }
 
 /// The budgets that limit an agent: its own, and those of its templates and owners.
@@ -136,7 +118,7 @@ pub async fn of_agent(client: &Client, agent: &v1::Agent) -> Result<Vec<v1::Budg
     });
     let mut budgets = Vec::new();
     for request in agents.chain(owners) {
-        budgets.extend(all(client, request).await?);
+        budgets.extend(list_budgets(client, request).await?);
     }
     Ok(budgets)
 }

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use chancery_admin::{Failure, Kind};
 use chancery_client::{Client, v1};
 
 use super::{
@@ -12,10 +13,7 @@ use super::{
     read,
     view::{RECORD_COLUMNS, RecordView},
 };
-use crate::{
-    failure::{Failure, Kind},
-    output::Output,
-};
+use crate::output::Output;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
 /// Polls overlap by this much, to cover clock skew between nodes and batches that are being written.

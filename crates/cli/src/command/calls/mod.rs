@@ -6,6 +6,7 @@ mod view;
 
 use std::time::SystemTime;
 
+use chancery_admin::{Failure, caller::agent_id, time::Moment};
 use chancery_client::{Client, Error, v1};
 use chancery_credential::TokenId;
 use clap::{Args, ValueEnum};
@@ -15,12 +16,9 @@ use self::{
     view::{RECORD_COLUMNS, RecordView, SUMMARY_COLUMNS, Summary},
 };
 use crate::{
-    caller::agent_id,
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Output, print},
     person::person_id,
-    span::Moment,
 };
 
 const PAGE: usize = 2_000;

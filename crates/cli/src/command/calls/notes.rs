@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chancery_admin::time::Moment;
 use chancery_calls::MAX_GAPS;
 use chancery_client::v1;
 use serde::Serialize;
-
-use crate::span::Moment;
 
 #[derive(Default, Serialize)]
 pub struct Notes {

@@ -2,11 +2,12 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use chancery_admin::time::Moment;
 use chancery_client::v1;
 use serde::Serialize;
 
 use super::notes::Notes;
-use crate::{output::Column, span::Moment};
+use crate::output::Column;
 
 pub const RECORD_COLUMNS: [Column; 10] = [
     ("time", "/time"),

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use chancery_admin::{Failure, time::DurationArg};
 use chancery_admission::{create_private_directory, replace_public};
 use chancery_client::Client;
 use chancery_transparency::{Checkpoint, Note, Untrusted};
@@ -17,10 +18,8 @@ use super::{
     signing::{CheckpointQuery, Signed, signed_by_all},
 };
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    span::DurationArg,
 };
 
 const KEYS: &str = "keys";
@@ -81,7 +80,7 @@ pub async fn run(args: &FollowArgs, output: Output) -> Result<(), Failure> {
             Err(failure) if !args.once && failure.reason == UNSIGNED => {
                 output.note_always(&failure.message);
             }
-            Err(failure) if !args.once && failure.kind == crate::failure::Kind::Outage => {
+            Err(failure) if !args.once && failure.kind == chancery_admin::failure::Kind::Outage => {
                 output.note_always(&failure.message);
             }
             Err(failure) => return Err(failure),

@@ -5,16 +5,15 @@ pub mod signing;
 
 use std::{path::Path, time::Duration};
 
+use chancery_admin::{Failure, time::DurationArg};
 use chancery_transparency::LogKeys;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use signing::Signed;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Output, print},
-    span::DurationArg,
 };
 
 /// How long a node may take to sign.

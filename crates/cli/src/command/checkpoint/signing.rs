@@ -1,10 +1,9 @@
 //! Collects every node's signature on a checkpoint. Each node is asked directly, because no node
 //! can sign for another.
 
+use chancery_admin::Failure;
 use chancery_client::{Client, v1};
 use chancery_transparency::{Checkpoint, Hash, LogKeys, Malformed, Note, TreeHead};
-
-use crate::failure::Failure;
 
 /// What a node is asked to prove with its checkpoint.
 #[derive(Debug, Clone, Default)]

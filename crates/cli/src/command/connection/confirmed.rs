@@ -3,13 +3,13 @@
 
 use std::path::PathBuf;
 
+use chancery_admin::{ClusterAccess, Failure, connection::definition::settings_of};
 use chancery_admission::{create_private_directory, read, replace_public};
 use chancery_client::v1;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
-use super::definition::settings_of;
-use crate::{cluster::ClusterArgs, failure::Failure, output::Output};
+use crate::output::Output;
 
 /// The directory in a profile, with one file for each connection.
 const DIRECTORY: &str = "connections";
@@ -20,18 +20,18 @@ fn digest(spec: &v1::ConnectionSpec) -> String {
     hex::encode(digest.get(..DIGEST_BYTES).unwrap_or(&digest))
 }
 
-fn file(cluster: &ClusterArgs, spec: &v1::ConnectionSpec) -> Option<PathBuf> {
+fn file(cluster: &ClusterAccess, spec: &v1::ConnectionSpec) -> Option<PathBuf> {
     let directory = cluster.profile()?.join(DIRECTORY);
     Some(directory.join(format!("{}.digest", spec.name)))
 }
 
-fn remembered(cluster: &ClusterArgs, spec: &v1::ConnectionSpec) -> Option<String> {
+fn remembered(cluster: &ClusterAccess, spec: &v1::ConnectionSpec) -> Option<String> {
     Some(read(&file(cluster, spec)?).ok()?.trim().to_owned())
 }
 
 /// Refuses settings that match neither the `given` digest nor, without one, the profile's.
 pub fn require(
-    cluster: &ClusterArgs,
+    cluster: &ClusterAccess,
     spec: &v1::ConnectionSpec,
     given: Option<&str>,
 ) -> Result<(), Failure> {
@@ -56,7 +56,7 @@ pub fn require(
 }
 
 /// Records these settings in the profile. A read-only profile does not fail the command.
-pub fn remember(cluster: &ClusterArgs, spec: &v1::ConnectionSpec, output: Output) {
+pub fn remember(cluster: &ClusterAccess, spec: &v1::ConnectionSpec, output: Output) {
     let (Some(profile), Some(file)) = (cluster.profile(), file(cluster, spec)) else {
         return;
     };

@@ -1,9 +1,6 @@
 //! `chancery connection`: the outside APIs whose keys gateways hold for agents.
 
 pub(super) mod confirmed;
-pub(super) mod definition;
-pub(super) mod delivery;
-pub(super) mod grants;
 mod options;
 mod put;
 mod read;
@@ -12,20 +9,11 @@ mod secret;
 mod setup;
 mod test_command;
 
-use chancery_client::{Client, Error, v1};
+use chancery_admin::{Failure, connection::Registry};
+use chancery_client::v1;
 use clap::{Args, Subcommand};
-use tonic::Code;
 
-use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::StopWriteArgs,
-    output::Output,
-    stop::{self, Stop},
-};
-
-/// The reason with which a node refuses a method that its release lacks.
-const UNKNOWN_METHOD: &str = "METHOD_NOT_IN_TABLE";
+use crate::{cluster_args::ClusterArgs, output::Output, stop, write_args::StopWriteArgs};
 
 /// Connections.
 #[derive(Debug, Subcommand)]
@@ -102,93 +90,21 @@ impl ConnectionCommand {
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.order.stop(&args.cluster, output);
-    let send = async |order: &Stop| {
-        let request = v1::RemoveConnectionRequest {
-            meta: order.meta(),
+    let call = |meta| {
+        client.remove_connection(v1::RemoveConnectionRequest {
+            meta,
             name: args.name.clone(),
-        };
-        let removed = order.send(client.remove_connection(request)).await?;
-        Ok::<_, Failure>((removed.committed, ()))
+        })
     };
     let is_gone = async || {
         let registry = Registry::read(&client, String::new()).await?;
         Ok::<_, Failure>(registry.find(&args.name).is_none())
     };
-    let (committed, _) = stop::remove(&client, begin, send, is_gone).await?;
-    committed.print(&args.name, output)?;
+    let (committed, _) = stop::remove(&client, begin, call, is_gone).await?;
+    output.committed(&args.name, committed)?;
     output.note(
         "\nnext: revoke the secret at its provider; backups still contain its ciphertext. If the \
          connection had no secret, remove the provider's trust in its audience",
     );
     Ok(())
-}
-
-/// A cluster's connections and gateways.
-#[derive(Debug, Default)]
-pub struct Registry {
-    pub connections: Vec<v1::Connection>,
-    pub gateways: Vec<v1::Gateway>,
-    pub trust_domain: String,
-}
-
-impl Registry {
-    /// Reads a state that is at least as fresh as the consistency token, which may be empty.
-    pub async fn read(client: &Client, min_revision: String) -> Result<Self, Failure> {
-        let registry = Self::read_if_supported(client, min_revision).await?;
-        registry.ok_or_else(|| {
-            Failure::refused("the node runs a release without gateways and connections")
-                .next("upgrade every node, and then run `chancery cluster upgrade`")
-        })
-    }
-
-    /// As [`Self::read`], but `None` from a node of a release without gateways.
-    pub async fn read_if_supported(
-        client: &Client,
-        min_revision: String,
-    ) -> Result<Option<Self>, Failure> {
-        let request = v1::ListConnectionsRequest { min_revision };
-        match client.list_connections(request).await {
-            Ok(listed) => Ok(Some(Self {
-                connections: listed.connections,
-                gateways: listed.gateways,
-                trust_domain: listed.trust_domain,
-            })),
-            Err(error) if is_unsupported(&error) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    pub fn find(&self, name: &str) -> Option<&v1::Connection> {
-        self.connections.iter().find(|it| name_of(it) == name)
-    }
-
-    pub fn get(&self, name: &str) -> Result<&v1::Connection, Failure> {
-        self.find(name).ok_or_else(|| {
-            Failure::refused(format_args!("there is no connection `{name}`"))
-                .next("`chancery connection list` shows the connections")
-        })
-    }
-
-    /// The connections that have a secret.
-    pub fn sealed(&self) -> impl Iterator<Item = &v1::Connection> {
-        self.connections.iter().filter(|it| it.secret.is_some())
-    }
-
-    pub fn specs(&self) -> impl Iterator<Item = &v1::ConnectionSpec> {
-        self.connections.iter().filter_map(|it| it.spec.as_ref())
-    }
-}
-
-/// Whether the node runs a release without the method that was called.
-pub fn is_unsupported(error: &Error) -> bool {
-    matches!(error, Error::Refused(it) if it.code == Code::Unimplemented || it.reason == UNKNOWN_METHOD)
-}
-
-pub fn name_of(connection: &v1::Connection) -> &str {
-    connection.spec.as_ref().map_or("", |spec| &spec.name)
-}
-
-/// The id of the key that a connection's secret is sealed to. Empty if it has no secret.
-pub fn key_id_of(connection: &v1::Connection) -> &str {
-    connection.secret.as_ref().map_or("", |it| &it.key_id)
 }

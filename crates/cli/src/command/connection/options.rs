@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use chancery_admin::{
+    Failure,
+    connection::definition::{Definition, Upstream, presets},
+};
 use chancery_connection::{Target, provider::Kind};
 use clap::Args;
-
-use super::definition::{Definition, Upstream, presets};
-use crate::failure::Failure;
 
 /// What stands for the setting `region` in a preset's hosts.
 const REGION: &str = "REGION";
@@ -231,10 +232,9 @@ mod tests {
     use chancery_client::v1;
     use clap::Parser;
 
-    use super::{
-        super::definition::{credential_of, host_of, hosts_of, settings_of},
-        *,
-    };
+    use chancery_admin::connection::definition::{credential_of, host_of, hosts_of, settings_of};
+
+    use super::*;
 
     #[derive(Parser)]
     struct Line {

@@ -2,6 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use chancery_admin::{
+    ClusterAccess, Failure,
+    connection::{
+        Registry,
+        definition::{Definition, has_secret, hosts_of, settings_of},
+        delivery::{self, Delivery},
+        grants, key_id_of,
+    },
+    write::{CommittedView, SECOND_PERSON_NEEDED},
+};
 use chancery_client::{Client, v1};
 use chancery_connection::{PublicSealingKey, audience};
 use clap::Args;
@@ -9,21 +19,16 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{
-    Registry, confirmed,
-    definition::{Definition, has_secret, hosts_of, settings_of},
-    delivery::{self, Delivery},
-    grants, key_id_of,
+    confirmed,
     options::ApiArgs,
     sealing_key::{self, SealingKeyArgs},
     secret::SecretArgs,
     setup::Setup,
 };
 use crate::{
-    cluster::ClusterArgs,
-    command::approve::SECOND_PERSON_NEEDED,
-    failure::Failure,
-    order::{CommittedView, WriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output, print},
+    write_args::WriteArgs,
 };
 
 /// Arguments of `connection add`.
@@ -92,7 +97,7 @@ impl SealingArgs {
     fn key_for(
         &self,
         spec: &v1::ConnectionSpec,
-        cluster: &ClusterArgs,
+        cluster: &ClusterAccess,
     ) -> Result<Option<PublicSealingKey>, Failure> {
         match has_secret(spec) {
             true => self.key.read(cluster).map(Some),
@@ -169,7 +174,7 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     (view.granted_to, view.setup) = (granted_to, setup);
     output.record(&view, &COLUMNS)?;
     view.setup.iter().try_for_each(|it| it.print(output))?;
-    delivery::report(&view.gateways, output)?;
+    delivery::report(&view.gateways, output.notes())?;
     if !exists {
         output.note(&format!(
             "\nnext: allow an agent to use it, and run a program as that agent:\n  \
@@ -204,7 +209,7 @@ pub async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
     confirmed::require(&args.cluster, spec, args.confirm.as_deref())?;
     let view = change.put(spec, key, true, output).await?;
     output.record(&view, &COLUMNS)?;
-    delivery::report(&view.gateways, output)?;
+    delivery::report(&view.gateways, output.notes())?;
     output.note(
         "\nnext: once every gateway is ready, revoke the previous secret at its provider. If \
          `chancery apply` manages this connection, also replace its entry with the output of \
@@ -248,7 +253,7 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
 struct Change<'a> {
     sealing: &'a SealingArgs,
     order: &'a WriteArgs,
-    cluster: &'a ClusterArgs,
+    cluster: &'a ClusterAccess,
     client: Client,
     registry: Registry,
 }
@@ -257,7 +262,7 @@ impl<'a> Change<'a> {
     async fn begin(
         sealing: &'a SealingArgs,
         order: &'a WriteArgs,
-        cluster: &'a ClusterArgs,
+        cluster: &'a ClusterAccess,
     ) -> Result<Self, Failure> {
         let client = cluster.client()?;
         let registry = Registry::read(&client, String::new()).await?;

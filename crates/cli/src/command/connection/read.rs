@@ -2,20 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use chancery_admin::{
+    Failure,
+    connection::{
+        Registry,
+        definition::{self, credential_of, host_of, hosts_of},
+    },
+};
 use chancery_client::v1;
 use chancery_connection::audience;
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{
-    Registry,
-    definition::{self, credential_of, host_of, hosts_of},
-    setup::Setup,
-};
+use super::setup::Setup;
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
 };

@@ -3,12 +3,15 @@
 
 use std::path::Path;
 
+use chancery_admin::{
+    ClusterAccess, Failure,
+    connection::{Registry, delivery, key_id_of, name_of},
+};
 use chancery_admission::{read, replace_public};
 use chancery_connection::PublicSealingKey;
 use clap::Args;
 
-use super::{Registry, delivery, key_id_of, name_of};
-use crate::{cluster::ClusterArgs, failure::Failure, output::Output};
+use crate::output::Output;
 
 /// The file with the public key, in a profile and in a gateway's directory.
 pub const FILE: &str = "sealing-key.pub";
@@ -23,7 +26,7 @@ pub struct SealingKeyArgs {
 }
 
 impl SealingKeyArgs {
-    pub fn read(&self, cluster: &ClusterArgs) -> Result<PublicSealingKey, Failure> {
+    pub fn read(&self, cluster: &ClusterAccess) -> Result<PublicSealingKey, Failure> {
         let remembered = cluster.profile().map(|profile| profile.join(FILE));
         match (&self.sealing_key, remembered) {
             (Some(given), _) => from_argument(given),
@@ -91,7 +94,7 @@ pub fn write(directory: &Path, key: &PublicSealingKey) -> Result<(), Failure> {
 }
 
 /// Makes `key` the profile's key. A read-only profile does not fail the command.
-pub fn remember(cluster: &ClusterArgs, key: &PublicSealingKey, output: Output) {
+pub fn remember(cluster: &ClusterAccess, key: &PublicSealingKey, output: Output) {
     let Some(profile) = cluster.profile() else {
         return;
     };

@@ -8,6 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use chancery_admin::Failure;
 use chancery_client::v1::{self, upstream::Credential};
 use chancery_connection::{
     MAX_SECRET_BYTES,
@@ -16,8 +17,6 @@ use chancery_connection::{
 use chancery_files::read_text_from;
 use clap::Args;
 use zeroize::Zeroizing;
-
-use crate::failure::Failure;
 
 /// Enough for the longest secret in UTF-16.
 const MAX_INPUT_BYTES: usize = 32 << 10;
@@ -179,7 +178,9 @@ fn repeats(prefix: &str, secret: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::definition::presets, *};
+    use chancery_admin::connection::definition::presets;
+
+    use super::*;
 
     fn from(file: &Path) -> SecretArgs {
         SecretArgs {

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use chancery_admin::{Failure, plain::plain_lines};
 use chancery_client::{Client, v1};
 use chancery_connection::{
     assertion_audience,
@@ -12,9 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     command::discovery::{self, NOT_PUBLIC_REMEDY, is_private},
-    failure::Failure,
     output::{Output, print},
-    plain::plain_lines,
     shell::shell_word,
 };
 

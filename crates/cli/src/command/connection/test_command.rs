@@ -2,19 +2,21 @@
 
 use std::path::PathBuf;
 
+use chancery_admin::{
+    ClusterAccess, Failure,
+    connection::{Registry, grants},
+};
 use chancery_client::{Client, v1};
 use chancery_connection::{ConnectionTest, audience};
+use chancery_supervisor::{EnrolmentOptions, as_instance, describe};
 use clap::Args;
 use futures::future::join_all;
 use serde::Serialize;
 
-use super::{Registry, grants};
 use crate::{
-    cluster::ClusterArgs,
-    command::agent::run::{EnrolmentOptions, as_instance, describe},
-    failure::Failure,
-    order::ReasonArgs,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
+    write_args::ReasonArgs,
 };
 
 /// Arguments of `connection test`.
@@ -65,8 +67,8 @@ pub async fn run(args: &TestArgs, output: Output) -> Result<(), Failure> {
         platform: None,
         description: describe(None, Some(&"connection test".into())),
         shares_key: true,
-        order: args.order.clone(),
-        cluster: args.cluster.clone(),
+        reason: args.order.reason().to_owned(),
+        cluster: ClusterAccess::clone(&args.cluster),
     };
     let task = async |agent: &Client| test(agent, args).await;
     let views = as_instance(&options, args.dir.as_deref(), task).await?;

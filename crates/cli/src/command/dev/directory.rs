@@ -2,13 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use chancery_admin::Failure;
 use chancery_admission::ADMISSION_FILE;
 use chancery_server::Config;
 
-use crate::{
-    command::{node::request::CONFIG_FILE, serve},
-    failure::Failure,
-};
+use crate::command::{node::request::CONFIG_FILE, serve};
 
 /// The directory of a development cluster. A temporary one is removed when the process ends.
 pub(super) struct DevDirectory {

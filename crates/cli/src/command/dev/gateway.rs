@@ -9,6 +9,13 @@ use std::{
     time::Duration,
 };
 
+use chancery_admin::{
+    ClusterAccess, Failure,
+    connection::Registry,
+    profile::{IDENTITY_FILE, read_identity},
+    time::DurationArg,
+    write::WriteRequest,
+};
 use chancery_client::{Client, v1};
 use chancery_connection::GatewayStatus;
 use clap::Args;
@@ -27,17 +34,12 @@ use super::{
     ports::{Ports, loopback},
 };
 use crate::{
-    cluster::ClusterArgs,
     command::{
-        connection::{Registry, sealing_key},
+        connection::sealing_key,
         gateway::{directory, run::UpstreamArgs},
     },
-    failure::Failure,
-    order::WriteRequest,
     output::Output,
-    profile::{IDENTITY_FILE, read_identity},
     shell::shell_word,
-    span::DurationArg,
 };
 
 const NAME: &str = "dev-gateway";
@@ -87,7 +89,7 @@ impl GatewayArgs {
 pub(super) struct DevGateway {
     /// The gateway's directory; `None` with `--no-gateway`.
     directory: Option<PathBuf>,
-    cluster: ClusterArgs,
+    cluster: ClusterAccess,
     port: Option<u16>,
     default_port: u16,
     arguments: Vec<OsString>,
@@ -102,7 +104,7 @@ impl DevGateway {
         dev: &DevDirectory,
         has_default_ports: bool,
     ) -> Result<Self, Failure> {
-        let cluster = ClusterArgs::for_profile(&dev.profile(), DurationArg(TIMEOUT));
+        let cluster = ClusterAccess::for_profile(&dev.profile(), DurationArg(TIMEOUT));
         // The operator may have moved the profile elsewhere, and the nodes run without it.
         let is_wanted = !args.gateway.no_gateway && cluster.endpoints_and_root().is_ok();
         let path = dev.path.join("gateway");

@@ -12,6 +12,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use chancery_admin::{
+    ClusterAccess, Failure, caller::who_am_i, key_file::REQUEST_FILE, time::DurationArg,
+    write::WriteRequest,
+};
 use chancery_admission::host_of;
 use chancery_credential::PrincipalName;
 use chancery_server::Config;
@@ -27,16 +31,13 @@ use super::{
     join,
     node::{
         self,
-        request::{self, CONFIG_FILE, REQUEST_FILE, RequestArgs},
+        request::{self, CONFIG_FILE, RequestArgs},
     },
     serve::{self, LogArgs},
     signals,
     workload_root::certify_nodes,
 };
-use crate::{
-    caller::who_am_i, cluster::ClusterArgs, failure::Failure, key_storage::KeyStorageArgs,
-    order::WriteRequest, output::Output, shell::shell_word, span::DurationArg,
-};
+use crate::{key_storage::KeyStorageArgs, output::Output, shell::shell_word};
 
 const TRUST_DOMAIN: &str = "dev.internal";
 const DEFAULT_API_PORT: u16 = 7411;
@@ -232,7 +233,7 @@ fn create_cluster(ports: Ports, directory: &DevDirectory) -> Result<(), Failure>
 async fn guide(directory: PathBuf, gateway: DevGateway, output: Output, count: u16) {
     let profile = directory.join("profile");
     let timeout = DurationArg(Duration::from_secs(60));
-    let Ok(client) = ClusterArgs::for_profile(&profile, timeout).client() else {
+    let Ok(client) = ClusterAccess::for_profile(&profile, timeout).client() else {
         return;
     };
     if who_am_i(&client).await.is_err() {

@@ -9,6 +9,7 @@ use std::{
     process::Stdio,
 };
 
+use chancery_admin::{Failure, key_file::REQUEST_FILE};
 use futures::{FutureExt as _, future::select_all};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -18,9 +19,7 @@ use tokio::{
 };
 
 use super::{DevArgs, DevDirectory, DevGateway, Ports, guide, request_node};
-use crate::{
-    command::node::request::REQUEST_FILE, failure::Failure, output::Output, shell::shell_word,
-};
+use crate::{output::Output, shell::shell_word};
 
 /// A node's process.
 struct Node {

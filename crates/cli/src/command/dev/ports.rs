@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
-use crate::failure::Failure;
+use chancery_admin::Failure;
 
 /// The distance between the ports of one node and those of the next.
 const PORT_STEP: u16 = 10;

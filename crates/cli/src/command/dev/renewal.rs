@@ -5,19 +5,16 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use chancery_admin::{ClusterAccess, Failure, time::DurationArg, write::WriteRequest};
 use chancery_admission::{Admission, NodeKeys};
 
 use super::directory::DevDirectory;
 use crate::{
-    cluster::ClusterArgs,
     command::{
         node::{load_root, renew::ENOUGH},
         workload_root::{certify_nodes, is_due},
     },
-    failure::Failure,
-    order::WriteRequest,
     output::Output,
-    span::DurationArg,
 };
 
 const CHECK_EVERY: Duration = Duration::from_secs(3_600);
@@ -62,7 +59,7 @@ fn renew_servers(ca: &Path, nodes: &[PathBuf]) -> Result<(), Failure> {
 }
 
 async fn renew_issuing_cas(ca: &Path, profile: &Path) -> Result<(), Failure> {
-    let client = ClusterArgs::for_profile(profile, TIMEOUT).client()?;
+    let client = ClusterAccess::for_profile(profile, TIMEOUT).client()?;
     if is_due(&client, ca).await? {
         certify_nodes(&client, ca, false, &WriteRequest::step("chancery dev")?).await?;
     }

@@ -2,10 +2,9 @@
 
 use std::{fs, path::PathBuf, str::FromStr, time::Duration};
 
+use chancery_admin::Failure;
 use chancery_admission::{read, replace_public};
 use chancery_backup::{BackupError, S3Location};
-
-use crate::failure::Failure;
 
 const CACHE_CONTROL: &str = "public, max-age=60";
 /// How long a bucket may take for one document, including retries.

@@ -2,13 +2,12 @@
 
 use std::{cmp::Reverse, net::IpAddr};
 
+use chancery_admin::Failure;
 use chancery_client::{Client, v1};
 use chancery_credential::{Jwks, P256PublicKey, TokenKey};
 use reqwest::Url;
 use serde_json::json;
 use v1::issuer::State;
-
-use crate::failure::Failure;
 
 /// The paths below the issuer URL. Nodes serve their own documents at the same ones.
 pub const DISCOVERY_PATH: &str = ".well-known/openid-configuration";

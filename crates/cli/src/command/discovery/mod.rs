@@ -5,19 +5,20 @@ mod documents;
 
 use std::time::{Duration, Instant};
 
+use chancery_admin::Failure;
 use chancery_client::Client;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use super::signals::until_stopped_with;
+use crate::{
+    cluster_args::ClusterArgs,
+    output::{Column, Output},
+};
+
 pub use self::{
     destination::Destination,
     documents::{DISCOVERY_PATH, Issuer, JWKS_PATH, NOT_PUBLIC_REMEDY, is_private, settings},
-};
-use super::signals::until_stopped_with;
-use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    output::{Column, Output},
 };
 
 /// How often `--watch` reads the signing keys.

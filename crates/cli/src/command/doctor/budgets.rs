@@ -1,19 +1,19 @@
 //! Reports exhausted budgets.
 
+use chancery_admin::{
+    budget::{list_budgets, syntax::describe},
+    time::instant,
+};
 use chancery_client::{Client, v1};
 
 use super::finding::Finding;
-use crate::{
-    command::budget::{read, syntax::describe},
-    span::instant,
-};
 
 /// How many budgets are named.
 const MAX_NAMED: usize = 10;
 
 /// A limit of 0 is deliberate, and is not reported.
 pub(super) async fn check(client: &Client) -> Vec<Finding> {
-    let budgets = match read::all(client, v1::ListBudgetsRequest::default()).await {
+    let budgets = match list_budgets(client, v1::ListBudgetsRequest::default()).await {
         Ok(budgets) => budgets,
         Err(failure) => {
             let what = format!("the budgets were not checked: {}", failure.message);

@@ -5,12 +5,12 @@ use std::{
     time::Duration,
 };
 
+use chancery_admin::Failure;
 use chancery_client::{Client, Error, Metrics, v1};
 use chancery_credential::ConsistencyToken;
 use v1::node::Standing;
 
 use super::{finding::Finding, providers};
-use crate::failure::Failure;
 
 /// Clocks further apart than this end a node's service at 2 s.
 const CLOCK_WARNING_MS: u64 = 500;

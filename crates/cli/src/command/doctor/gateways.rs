@@ -1,17 +1,15 @@
 //! Checks that the gateways are ready, and can open every connection's secret.
 
+use chancery_admin::connection::{
+    Registry,
+    definition::has_secret,
+    delivery::{self, Probe},
+    key_id_of, name_of,
+};
 use chancery_client::Client;
 
 use super::{budgets, discovery, finding::Finding};
-use crate::command::{
-    connection::{
-        Registry,
-        definition::has_secret,
-        delivery::{self, Probe},
-        key_id_of, name_of,
-    },
-    discovery::Destination,
-};
+use crate::command::discovery::Destination;
 
 /// Asks a serving node for the gateways, and each gateway for its status. Also checks the budgets
 /// and the published documents, if connections depend on them.

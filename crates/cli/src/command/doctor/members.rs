@@ -1,13 +1,13 @@
 //! Collects a report from every member: directly where the profile lists it, and otherwise through
 //! a node that answers.
 
+use chancery_admin::Failure;
 use chancery_client::{Client, Metrics, v1};
 use futures::future::join_all;
 
 use super::{examination::NodeReport, finding::Finding};
 use crate::{
     command::node::{forwarder, is_from_older_release, is_member},
-    failure::Failure,
     output::Output,
 };
 

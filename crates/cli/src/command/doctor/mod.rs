@@ -14,20 +14,20 @@ mod tests;
 
 use std::time::Duration;
 
+use chancery_admin::{Failure, Kind, time::DurationArg};
 use chancery_client::OTHER_CLUSTER;
 use clap::Args;
 use futures::future::join_all;
 
-pub use self::examination::{NodeReport, examine};
 use self::finding::{Finding, Severity};
+use super::discovery::Destination;
 use crate::{
-    cluster::ClusterArgs,
-    command::discovery::Destination,
-    failure::{Failure, Kind},
+    cluster_args::ClusterArgs,
     other_clusters::{self, ProbedNode},
     output::{Column, Output},
-    span::DurationArg,
 };
+
+pub use self::examination::{NodeReport, examine};
 
 /// How long one node may take to answer.
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(3));

@@ -3,6 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
+use chancery_admin::{
+    ClusterAccess, Failure,
+    profile::{self, IDENTITY_FILE, public_key_beside},
+};
 use chancery_admission::{create_private_directory, write_new_private};
 use chancery_client::Identity;
 use chancery_connection::{PublicSealingKey, SealingKey};
@@ -10,11 +14,9 @@ use clap::Args;
 use serde_json::json;
 
 use crate::{
-    cluster::ClusterArgs,
+    cluster_args::ClusterArgs,
     command::connection::sealing_key,
-    failure::Failure,
     output::{Column, Output},
-    profile::{self, IDENTITY_FILE, public_key_beside},
     shell::shell_word,
 };
 
@@ -95,7 +97,7 @@ pub fn init(args: &InitArgs, output: Output) -> Result<(), Failure> {
 /// profile is not pinned to a cluster ID, so that it keeps working after a restore.
 pub fn create(
     directory: &Path,
-    cluster: &ClusterArgs,
+    cluster: &ClusterAccess,
     keys_from: Option<&Path>,
 ) -> Result<(Identity, PublicSealingKey), Failure> {
     let (endpoints, root) = cluster.endpoints_and_root()?;

@@ -6,10 +6,11 @@ pub(super) mod registration;
 mod reseal;
 pub(super) mod run;
 
+use chancery_admin::Failure;
 use clap::Subcommand;
 
 use self::directory::DirectoryArgs;
-use crate::{failure::Failure, output::Output};
+use crate::output::Output;
 
 /// Gateways.
 #[derive(Debug, Subcommand)]

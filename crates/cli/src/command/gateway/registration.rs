@@ -1,24 +1,26 @@
 //! `gateway add`, `gateway list` and `gateway remove`.
 
-use std::{net::IpAddr, num::NonZeroU16, path::PathBuf};
+use std::path::PathBuf;
 
+use chancery_admin::{
+    Failure,
+    connection::{
+        Registry, check_address,
+        delivery::{self, Probe, State},
+    },
+    key_file::public_key,
+};
 use chancery_client::v1;
 use chancery_credential::KeyThumbprint;
 use clap::Args;
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    command::connection::{
-        Registry,
-        delivery::{self, Probe, State},
-    },
-    failure::Failure,
-    key_files::public_key,
-    order::{StopWriteArgs, WriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
-    stop::{self, Stop},
+    stop,
+    write_args::{StopWriteArgs, WriteArgs},
 };
 
 /// Arguments of `gateway add`.
@@ -95,23 +97,6 @@ impl<'a> GatewayView<'a> {
     }
 }
 
-/// Refuses an address that no agent could connect to.
-pub fn check_address(address: &str) -> Result<(), String> {
-    let (host, port) = address.rsplit_once(':').unwrap_or_default();
-    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    if ip.is_ok_and(|ip| ip.is_unspecified()) {
-        return Err(format!(
-            "`{address}` is an address to listen on; give the one at which agents reach the gateway"
-        ));
-    }
-    if host.is_empty() || host.contains(['/', '@']) || port.parse::<NonZeroU16>().is_err() {
-        return Err(format!(
-            "`{address}` is not HOST:PORT, such as `gateway.example:7443`, without `https://`"
-        ));
-    }
-    Ok(())
-}
-
 pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     for address in &args.addresses {
         check_address(address).map_err(Failure::usage)?;
@@ -146,7 +131,7 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     }
     let added = order.send(client.put_gateway(request)).await?;
     let committed = order.committed(added.committed).await?;
-    committed.print(&args.name, output)?;
+    output.committed(&args.name, committed)?;
     output
         .note("\nnext: on the gateway's machine, run `chancery gateway run DIR --listen IP:PORT`");
     Ok(())
@@ -171,20 +156,18 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.order.stop(&args.cluster, output);
-    let send = async |order: &Stop| {
-        let request = v1::RemoveGatewayRequest {
-            meta: order.meta(),
+    let call = |meta| {
+        client.remove_gateway(v1::RemoveGatewayRequest {
+            meta,
             name: args.name.clone(),
-        };
-        let removed = order.send(client.remove_gateway(request)).await?;
-        Ok::<_, Failure>((removed.committed, ()))
+        })
     };
     let is_gone = async || {
         let gateways = Registry::read(&client, String::new()).await?.gateways;
         Ok::<_, Failure>(gateways.iter().all(|it| it.name != args.name))
     };
-    let (committed, _) = stop::remove(&client, begin, send, is_gone).await?;
-    committed.print(&args.name, output)?;
+    let (committed, _) = stop::remove(&client, begin, call, is_gone).await?;
+    output.committed(&args.name, committed)?;
     output.note(
         "\nnext: if the gateway's keys may have been stolen, rotate the sealing key, and replace \
          every connection's secret at its provider",

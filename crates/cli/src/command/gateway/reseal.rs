@@ -1,6 +1,16 @@
 //! `chancery gateway reseal`: rotates the sealing key. Gateways hold both keys meanwhile, so no
 //! request fails.
 
+use chancery_admin::{
+    Failure, Kind,
+    connection::{
+        Registry,
+        delivery::{self, State},
+        key_id_of, name_of,
+    },
+    profile::{IDENTITY_FILE, read_identity},
+    write::SECOND_PERSON_NEEDED,
+};
 use chancery_client::{Client, Error, v1};
 use chancery_connection::{PublicSealingKey, SealingKey};
 use clap::Args;
@@ -9,20 +19,10 @@ use serde_json::json;
 
 use super::directory::DirectoryArgs;
 use crate::{
-    cluster::ClusterArgs,
-    command::{
-        approve::SECOND_PERSON_NEEDED,
-        connection::{
-            Registry,
-            delivery::{self, State},
-            key_id_of, name_of, sealing_key,
-        },
-        serve,
-    },
-    failure::{Failure, Kind},
-    order::ReasonArgs,
+    cluster_args::ClusterArgs,
+    command::{connection::sealing_key, serve},
     output::{Column, Output},
-    profile::{IDENTITY_FILE, read_identity},
+    write_args::ReasonArgs,
 };
 
 /// Arguments of `gateway reseal`.
@@ -118,7 +118,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
         )?,
         false => output.list(&views, &COLUMNS)?,
     }
-    delivery::report(&gateways, output)?;
+    delivery::report(&gateways, output.notes())?;
     let most_serious = failures
         .into_iter()
         .min_by_key(|it| it.reason == SECOND_PERSON_NEEDED);

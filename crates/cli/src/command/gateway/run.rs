@@ -2,6 +2,7 @@
 
 use std::{ffi::OsString, net::SocketAddr, path::PathBuf};
 
+use chancery_admin::{ClusterAccess, Failure, time::DurationArg};
 use chancery_connection::Authority;
 use chancery_gateway::{Config, Error, Gateway, IpNet, Limits};
 use clap::Args;
@@ -10,14 +11,11 @@ use serde_json::json;
 
 use super::directory::DirectoryArgs;
 use crate::{
-    cluster::ClusterArgs,
     command::{
         serve::{self, LogArgs},
         signals,
     },
-    failure::Failure,
     output::{Output, print},
-    span::DurationArg,
 };
 
 /// Arguments of `gateway run`.
@@ -171,7 +169,7 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
             .next("give a directory that `chancery gateway init` created"));
     }
     let (root, key) = (args.root.clone(), args.identity.clone());
-    let cluster = ClusterArgs::for_directory(&args.directory.dir, &args.endpoints, root, key);
+    let cluster = ClusterAccess::for_directory(&args.directory.dir, &args.endpoints, root, key);
     let client = cluster.client()?;
     let identity = client.identity().ok_or_else(|| {
         Failure::usage("the directory has no private key")

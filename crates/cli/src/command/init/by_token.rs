@@ -2,12 +2,12 @@
 
 use std::time::{Duration, SystemTime};
 
+use chancery_admin::{ClusterAccess, Failure, time::DurationArg, write::WriteRequest};
 use chancery_admission::JoinAnswer;
 use chancery_client::v1;
 
 use super::{InitArgs, admission_path, generate_root, store_cluster};
 use crate::{
-    cluster::ClusterArgs,
     command::{
         node::{
             deadline::{Deadline, RETRY_PAUSE},
@@ -15,11 +15,8 @@ use crate::{
         },
         workload_root::certify_after_join,
     },
-    failure::Failure,
-    order::WriteRequest,
     output::Output,
     shell::shell_word,
-    span::DurationArg,
 };
 
 /// How long the node may take to start after it has joined.
@@ -37,7 +34,7 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
     let admission = store_cluster(args, settings, &new, &request, &invitee.names, now)?;
     let answer = invitation.sign(&request, &JoinAnswer::Admitted(Box::new(admission)))?;
 
-    let client = ClusterArgs::for_profile(&args.profile, CALL_TIMEOUT).client()?;
+    let client = ClusterAccess::for_profile(&args.profile, CALL_TIMEOUT).client()?;
     let not_started = format!("{} does not serve requests yet", invitee.name);
     let unfinished = |failure: Failure| {
         failure.next(format_args!(

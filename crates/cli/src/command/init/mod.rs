@@ -8,6 +8,11 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use chancery_admin::{
+    Failure,
+    profile::{self, write_identity},
+    time::DurationArg,
+};
 use chancery_admission::{
     Admission, Bootstrap, BootstrapSettings, FirstOperator, NewRoot, NodeRequest, SubjectName,
 };
@@ -18,11 +23,8 @@ use serde::Serialize;
 
 use super::node::invitation::InviteeArgs;
 use crate::{
-    failure::Failure,
     key_storage::KeyStorageArgs,
     output::{Column, Output},
-    profile::{self, write_identity},
-    span::DurationArg,
 };
 
 /// Arguments of `init`.
@@ -333,7 +335,7 @@ mod tests {
         let failure = args
             .settings("example.org", "https://issuer.example.org")
             .unwrap_err();
-        assert_eq!(failure.kind, crate::failure::Kind::Usage);
+        assert_eq!(failure.kind, chancery_admin::failure::Kind::Usage);
         assert!(
             failure.message.contains("freshness_ms"),
             "{}",

@@ -9,6 +9,7 @@ use std::{
     time::SystemTime,
 };
 
+use chancery_admin::Failure;
 use chancery_admission::{Admission, AdmissionError, Installation, NodeKeys};
 use clap::Args;
 use serde::Serialize;
@@ -18,7 +19,6 @@ use super::{
     serve,
 };
 use crate::{
-    failure::Failure,
     key_storage::KeyStorageArgs,
     output::{Column, Output},
     secret_input::TokenInput,

@@ -6,6 +6,7 @@ use std::{
     time::SystemTime,
 };
 
+use chancery_admin::Failure;
 use chancery_admission::{
     ADMISSION_FILE, Admission, Installation, JoinAnswer, JoinConnection, JoinToken,
 };
@@ -20,7 +21,6 @@ use crate::{
         node::request::{CONFIG_FILE, NewNode, RequestArgs},
         serve,
     },
-    failure::Failure,
     output::Output,
     secret_input::TokenInput,
 };

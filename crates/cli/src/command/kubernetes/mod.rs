@@ -1,36 +1,18 @@
 //! `chancery kubernetes`: runs a cluster as the StatefulSet of `deploy/helm/chancery`.
-//!
-//! ```text
-//!  pod, init container `request` ── termination message ──► pod status ──► `init` or `admit`
-//!  pod, init container `join`    ◄──────── ConfigMap `chancery-join` ◄──────────┘
-//! ```
-//!
-//! The nodes' service account can write no Kubernetes object. The kubelet copies each join request
-//! into the status of the pod that made it, so a pod can request admission only for itself.
 
 mod admit;
-mod api;
-mod bundles;
 mod init;
-mod kubectl;
-mod nodes;
-mod plan;
 mod pod;
 mod secrets;
-mod stateful_set;
 #[cfg(test)]
 mod tests;
 
-use std::{ffi::OsString, time::Duration};
+use std::ffi::OsString;
 
-use chancery_admission::SubjectName;
+use chancery_admin::Failure;
 use clap::{Args, Subcommand};
 
-use self::stateful_set::PodName;
-use crate::{failure::Failure, output::Output, stop::interrupted};
-
-/// The pause between two requests for the same Kubernetes object.
-const POLL: Duration = Duration::from_secs(1);
+use crate::{output::Output, stop::interrupted};
 
 /// Clusters on Kubernetes.
 #[derive(Debug, Subcommand)]
@@ -96,20 +78,6 @@ struct NamesArgs {
     names: Vec<String>,
 }
 
-impl NamesArgs {
-    /// A node answers to its own name, to the Service's name, and through a forwarded port.
-    fn of(&self, pod: PodName, namespace: &str) -> Result<Vec<SubjectName>, Failure> {
-        let own = [
-            pod.host(namespace),
-            format!("chancery.{namespace}.svc"),
-            "localhost".to_owned(),
-        ];
-        let names = own.iter().chain(&self.names);
-        let names = names.flat_map(|names| names.split_whitespace());
-        names.map(|name| Ok(name.parse()?)).collect()
-    }
-}
-
 /// Checks a name that becomes part of a URL and of a path.
 fn object_name(name: &str) -> Result<String, &'static str> {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
@@ -133,32 +101,4 @@ fn option(name: &str, value: impl Into<OsString>) -> OsString {
     let mut word = OsString::from(format!("--{name}="));
     word.push(value.into());
     word
-}
-
-/// Prints the problems of a loop, each only when it first appears.
-struct Problems {
-    output: Output,
-    current: Vec<String>,
-}
-
-impl Problems {
-    const fn new(output: Output) -> Self {
-        Self {
-            output,
-            current: Vec::new(),
-        }
-    }
-
-    fn set(&mut self, problems: Vec<String>) {
-        for problem in problems.iter().filter(|it| !self.current.contains(it)) {
-            self.output.note_always(problem);
-        }
-        self.current = problems;
-    }
-}
-
-/// A failure on one line.
-fn one_line(failure: &Failure) -> String {
-    let text = failure.to_text();
-    text.trim_start_matches("chancery: ").replace("\n  ", "; ")
 }

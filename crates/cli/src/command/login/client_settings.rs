@@ -3,13 +3,12 @@
 
 use std::path::Path;
 
+use chancery_admin::Failure;
 use chancery_admission::{read_private, replace_private, write_new_private};
 use chancery_client::v1;
 use oauth2::ClientSecret;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
-
-use crate::failure::Failure;
 
 const FILE: &str = "login.json";
 

@@ -7,6 +7,11 @@ mod session;
 
 use std::path::PathBuf;
 
+use chancery_admin::{
+    Failure, Kind,
+    time::{DurationArg, instant},
+    write::{CommittedView, WriteRequest},
+};
 use chancery_client::{Client, Identity, v1};
 use clap::Args;
 use serde::Serialize;
@@ -17,11 +22,9 @@ use self::{
 };
 use super::operator::{api_role_name, role_name};
 use crate::{
-    cluster::ClusterArgs,
-    failure::{Failure, Kind},
-    order::{COMMITTED, CommittedView, WriteRequest},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    span::{DurationArg, instant},
+    write_args::COMMITTED,
 };
 
 /// Arguments of `login`.

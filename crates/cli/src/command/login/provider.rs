@@ -3,6 +3,7 @@
 
 use std::{fmt, io};
 
+use chancery_admin::Failure;
 use chancery_client::v1;
 use chancery_server::Fetcher;
 use oauth2::{
@@ -19,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::redirect::Redirect;
-use crate::{command::token::inspect::decode, failure::Failure, output::Output};
+use crate::{command::token::inspect::decode, output::Output};
 
 /// The scopes that are requested if the provider supports them, with the claims that rules commonly use.
 const SCOPES: [(&str, &[&str]); 3] = [

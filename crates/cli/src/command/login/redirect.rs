@@ -9,6 +9,7 @@ use axum::{
     http::StatusCode,
     routing::get,
 };
+use chancery_admin::Failure;
 use tokio::{
     net::TcpListener,
     sync::{mpsc, oneshot},
@@ -16,7 +17,7 @@ use tokio::{
 };
 
 use super::provider::tell;
-use crate::{command::console::OpeningPage, failure::Failure, output::Output};
+use crate::{command::console::OpeningPage, output::Output};
 
 /// How long a person may take to sign in.
 const PATIENCE: Duration = Duration::from_secs(10 * 60);

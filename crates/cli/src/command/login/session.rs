@@ -6,23 +6,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_admission::{create_private_directory, replace_public, write_new_private};
-use chancery_client::{CLIENT_FILE, ClusterId, ClusterPin, Identity, Profile, v1};
-
-use zeroize::Zeroizing;
-
-use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    output::Output,
+use chancery_admin::{
+    ClusterAccess, Failure,
     profile::{certificate_beside, read_pin, write_pin},
 };
+use chancery_admission::{create_private_directory, replace_public, write_new_private};
+use chancery_client::{CLIENT_FILE, ClusterId, ClusterPin, Identity, Profile, v1};
+use zeroize::Zeroizing;
+
+use crate::output::Output;
 
 const KEY_FILE: &str = "login.key";
 const ROOT_FILE: &str = "root.pem";
 
 /// The profile's directory. It has no key but that of a sign-in.
-pub fn directory(cluster: &ClusterArgs) -> Result<PathBuf, Failure> {
+pub fn directory(cluster: &ClusterAccess) -> Result<PathBuf, Failure> {
     let directory = cluster.profile_to_make().ok_or_else(|| {
         Failure::usage("cannot find a home directory in which to save the profile")
             .next("give --profile DIR")

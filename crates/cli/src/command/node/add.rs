@@ -3,6 +3,10 @@
 
 use std::path::PathBuf;
 
+use chancery_admin::{
+    Failure, Kind, profile,
+    write::{CommittedView, WriteRequest},
+};
 use chancery_admission::NodeRequest;
 use chancery_client::{Client, v1};
 use chancery_credential::{ConsistencyToken, Revision};
@@ -11,11 +15,9 @@ use serde::Serialize;
 
 use super::admission::AdmissionArgs;
 use crate::{
-    cluster::ClusterArgs,
-    failure::{Failure, Kind},
-    order::{CommittedView, WriteArgs, WriteRequest},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    profile,
+    write_args::WriteArgs,
 };
 
 /// Arguments of `node add`.

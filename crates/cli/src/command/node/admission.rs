@@ -6,6 +6,7 @@ use std::{
     time::SystemTime,
 };
 
+use chancery_admin::{ClusterAccess, Failure};
 use chancery_admission::{
     Admission, AdmissionError, AdmittedPeer, NodeRequest, ROOT_CERTIFICATE_FILE, Root, SubjectName,
     read, spki_from_pem,
@@ -15,7 +16,6 @@ use chancery_credential::{Lineage, NodeNumber, PeerPublicKey};
 use clap::Args;
 
 use super::add::{as_of, status};
-use crate::{cluster::ClusterArgs, failure::Failure};
 
 /// The options for making an admission file on the operator's machine.
 #[derive(Debug, Args)]
@@ -45,7 +45,7 @@ pub struct Draft {
 
 impl AdmissionArgs {
     /// Does everything that can fail on this machine, before the cluster is called.
-    pub fn draft(&self, cluster: &ClusterArgs) -> Result<Draft, Failure> {
+    pub fn draft(&self, cluster: &ClusterAccess) -> Result<Draft, Failure> {
         let request = NodeRequest::read(&self.request)?;
         let root = load_root(&self.ca)?;
         check_root(&root, &self.ca, &cluster.root_file()?)?;

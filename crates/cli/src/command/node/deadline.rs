@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use chancery_admin::{Failure, time::DurationArg};
 use clap::Args;
 
-use crate::{failure::Failure, output::Output, span::DurationArg};
+use crate::output::Output;
 
 /// The pause between two requests, unless the cluster gives another.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(250);

@@ -1,14 +1,14 @@
 //! `chancery node demote`: turns a voter into a learner.
 
+use chancery_admin::{Failure, write::CommittedView};
 use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::{COMMITTED, CommittedView, WriteArgs},
+    cluster_args::ClusterArgs,
     output::Output,
+    write_args::{COMMITTED, WriteArgs},
 };
 
 /// Arguments of `node demote`.

@@ -5,13 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use chancery_admin::Failure;
 use chancery_client::{
     Client,
     v1::{self, dependent_client::Cause},
 };
 
 use super::{deadline::Deadline, forwarder, is_from_older_release};
-use crate::{failure::Failure, output::Output};
+use crate::output::Output;
 
 /// Long enough for every client that follows the membership to poll and probe twice.
 const LEARNING_TIME: Duration = Duration::from_secs(25);

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use chancery_admin::{Failure, Kind, time::DurationArg};
 use chancery_admission::{
     JoinAnswer, JoinToken, NodeRequest, Root, SubjectName, contact_joining_node, host_of,
 };
@@ -11,11 +12,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::deadline::{Deadline, RETRY_PAUSE};
-use crate::{
-    failure::{Failure, Kind},
-    output::{Output, print},
-    span::DurationArg,
-};
+use crate::output::{Output, print};
 
 const VALID_FOR: Duration = Duration::from_secs(15 * 60);
 const VALID_FOR_AT_MOST: Duration = Duration::from_secs(60 * 60);

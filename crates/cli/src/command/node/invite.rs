@@ -6,6 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use chancery_admin::{Failure, Kind, profile, time::DurationArg, write::SECOND_PERSON_NEEDED};
 use chancery_admission::{JoinAnswer, NodeRequest, SubjectName};
 use chancery_client::{Client, v1};
 use clap::Args;
@@ -19,13 +20,8 @@ use super::{
     promote::{catch_up_problem, promotion_problem},
 };
 use crate::{
-    cluster::ClusterArgs,
-    command::{approve::SECOND_PERSON_NEEDED, workload_root::certify_after_join},
-    failure::{Failure, Kind},
-    order::ReasonArgs,
-    output::Output,
-    profile,
-    span::DurationArg,
+    cluster_args::ClusterArgs, command::workload_root::certify_after_join, output::Output,
+    write_args::ReasonArgs,
 };
 
 const APPROVAL_PAUSE: Duration = Duration::from_secs(1);

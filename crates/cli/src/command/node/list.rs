@@ -1,12 +1,12 @@
 //! `chancery node list`.
 
+use chancery_admin::Failure;
 use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
 };

@@ -23,10 +23,11 @@ pub use admission::{check_root, load_root};
 
 use std::time::Duration;
 
+use chancery_admin::Failure;
 use chancery_client::{Client, RetryPolicy, reasons, v1};
 use clap::Subcommand;
 
-use crate::{failure::Failure, output::Output};
+use crate::output::Output;
 
 /// The number of nodes in the cluster, without the removed ones.
 pub(super) async fn members(client: &Client) -> Result<usize, chancery_client::Error> {

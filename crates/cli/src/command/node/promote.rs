@@ -1,5 +1,9 @@
 //! `chancery node promote`: waits until the learner has caught up.
 
+use chancery_admin::{
+    Failure,
+    write::{CommittedView, WriteRequest},
+};
 use chancery_client::{Client, reasons, v1};
 use clap::Args;
 use serde::Serialize;
@@ -9,10 +13,9 @@ use super::{
     forwarder,
 };
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::{COMMITTED, CommittedView, WriteArgs, WriteRequest},
+    cluster_args::ClusterArgs,
     output::Output,
+    write_args::{COMMITTED, WriteArgs},
 };
 
 /// Arguments of `node promote`.

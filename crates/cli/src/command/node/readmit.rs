@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use chancery_admin::{Failure, write::CommittedView};
 use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
@@ -12,10 +13,9 @@ use super::{
     admission::{AdmissionArgs, Draft},
 };
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::{CommittedView, WriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
+    write_args::WriteArgs,
 };
 
 /// Arguments of `node readmit`.

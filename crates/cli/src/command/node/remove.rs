@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use chancery_admin::{ClusterAccess, Failure, Kind, profile, write::CommittedView};
 use chancery_client::{
     Client, reasons,
     v1::{self, remove_node_request::Departure},
@@ -17,12 +18,10 @@ use super::{
     handover::warn_of_gap,
 };
 use crate::{
-    cluster::ClusterArgs,
-    failure::{Failure, Kind},
-    order::{CommittedView, WriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    profile,
     stop::{Stop, interrupted},
+    write_args::WriteArgs,
 };
 
 /// Arguments of `node remove`.
@@ -220,7 +219,7 @@ async fn once(
 
 /// Removes the address of a removed node from the profile.
 pub(super) async fn forget_endpoint(
-    cluster: &ClusterArgs,
+    cluster: &ClusterAccess,
     client: &Client,
     node: u64,
 ) -> Result<(), Failure> {

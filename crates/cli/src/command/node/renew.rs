@@ -7,6 +7,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use chancery_admin::{Failure, time::DurationArg};
 use chancery_admission::{Admission, AdmittedPeer, Root, SubjectName};
 use chancery_client::{Client, v1};
 use chancery_credential::{NodeNumber, PeerPublicKey};
@@ -15,10 +16,8 @@ use serde::Serialize;
 
 use super::{add, admission::load_root, forwarder, is_from_older_release};
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    span::DurationArg,
 };
 
 /// Arguments of `node renew`.

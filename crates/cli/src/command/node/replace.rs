@@ -3,6 +3,11 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use chancery_admin::{
+    Failure, profile,
+    time::DurationArg,
+    write::{CommittedView, WriteRequest},
+};
 use chancery_client::{Client, v1};
 use clap::Args;
 use futures::future::join_all;
@@ -17,13 +22,10 @@ use super::{
     remove::{RemovalModeArgs, forget_endpoint, remove},
 };
 use crate::{
-    cluster::ClusterArgs,
+    cluster_args::ClusterArgs,
     command::workload_root::certify_after_join,
-    failure::Failure,
-    order::{CommittedView, WriteArgs, WriteRequest},
     output::{Column, Output},
-    profile,
-    span::DurationArg,
+    write_args::WriteArgs,
 };
 
 /// The timeout for the status of one node.

@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use chancery_admin::{Failure, key_file::REQUEST_FILE};
 use chancery_admission::{NodeKeys, NodeRequest, PEER_KEY_FILE, host_of, write_new_public};
 use chancery_credential::PrincipalName;
 use chancery_server::made_in;
@@ -12,13 +13,10 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::{
-    failure::Failure,
     key_storage::KeyStorageArgs,
     output::{Column, Output},
 };
 
-/// The name of the request file in the node's directory.
-pub const REQUEST_FILE: &str = "request.json";
 /// The name of the node's configuration file, in the same directory.
 pub const CONFIG_FILE: &str = "node.toml";
 

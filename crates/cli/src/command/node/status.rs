@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use chancery_admin::{Failure, Kind, time::DurationArg};
 use chancery_client::{Client, Error, v1};
 use clap::Args;
 use futures::future::join_all;
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::{Failure, Kind},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    span::DurationArg,
 };
 
 /// The timeout for the answer of one node.

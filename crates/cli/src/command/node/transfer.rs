@@ -1,14 +1,14 @@
 //! `chancery node transfer`: makes another voter the leader.
 
+use chancery_admin::{Failure, write::CommittedView};
 use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::{CommittedView, WriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
+    write_args::WriteArgs,
 };
 
 /// Arguments of `node transfer`.

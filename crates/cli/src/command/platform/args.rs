@@ -9,7 +9,7 @@ use super::{
     people::PeopleRule,
     rule::{Jobs, Pods, Rule},
 };
-use crate::{cluster::ClusterArgs, order::WriteArgs, read::ReadArgs};
+use crate::{cluster_args::ClusterArgs, read::ReadArgs, write_args::WriteArgs};
 
 /// The issuer of GitHub Actions' tokens.
 const GITHUB: &str = "https://token.actions.githubusercontent.com";

@@ -1,10 +1,10 @@
 //! Merges a command's rules into an existing identity provider. The API replaces the whole
 //! provider, so a rule that is not sent again is removed.
 
+use chancery_admin::Failure;
 use chancery_client::v1;
 
 use super::rule;
-use crate::failure::Failure;
 
 /// What happens to the rules that a command does not repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,6 +9,7 @@ pub(crate) mod rule;
 
 use std::path::PathBuf;
 
+use chancery_admin::{Failure, caller::who_am_i, write::CommittedView};
 use chancery_client::{
     Client, PlatformAccess,
     v1::{self, platform::Keys},
@@ -24,12 +25,7 @@ use self::{
     change::{Mode, combine, removed_rules},
     rule::Rule,
 };
-use crate::{
-    caller::who_am_i,
-    failure::Failure,
-    order::CommittedView,
-    output::{Column, Output, print},
-};
+use crate::output::{Column, Output, print};
 
 /// Identity providers. With a token from its identity provider, a process enrols as an instance of
 /// an agent (`chancery agent run --platform FILE`) and needs no enrolment secret.

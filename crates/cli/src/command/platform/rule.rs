@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, str::FromStr};
 
+use chancery_admin::time::DurationArg;
 use chancery_client::v1;
 
-use crate::{command::operator::role_name, span::DurationArg};
+use crate::command::operator::role_name;
 
 /// A rule in one argument: `AGENT CLAIM=VALUE... [like=AGENT] [lasts=DURATION]`.
 #[derive(Debug, Clone, PartialEq)]

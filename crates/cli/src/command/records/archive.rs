@@ -2,15 +2,13 @@
 
 use std::{io, path::PathBuf};
 
+use chancery_admin::Failure;
 use chancery_records::archive;
 use clap::Args;
 use serde::Serialize;
 
 use super::{FilesArgs, unreadable};
-use crate::{
-    failure::Failure,
-    output::{Column, Output},
-};
+use crate::output::{Column, Output};
 
 /// Arguments of `records archive`.
 #[derive(Debug, Args)]

@@ -5,15 +5,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use chancery_admin::Failure;
 use chancery_calls::{Archived, CALLS_DIRECTORY, Verified};
 use chancery_records::{inherited_directory, inherited_nodes};
 use serde::Serialize;
 
 use super::FilesArgs;
-use crate::{
-    failure::Failure,
-    output::{Column, Output},
-};
+use crate::output::{Column, Output};
 
 #[derive(Serialize)]
 struct VerifiedView {

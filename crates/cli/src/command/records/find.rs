@@ -2,17 +2,17 @@
 
 use std::{ops::ControlFlow, time::SystemTime};
 
+use chancery_admin::{
+    Failure,
+    time::{Moment, instant},
+};
 use chancery_credential::{Audience, OwnerName, TokenId};
 use chancery_records::{Filter, Found};
 use clap::Args;
 use serde::Serialize;
 
 use super::{FilesArgs, damaged, sought_agent, unreadable, with_inherited};
-use crate::{
-    failure::Failure,
-    output::{Column, Output},
-    span::{Moment, instant},
-};
+use crate::output::{Column, Output};
 
 /// Arguments of `records find`.
 #[derive(Debug, Args)]

@@ -1,21 +1,20 @@
 //! Reads the heads (position and hash) of its issuance log that a node committed to the Raft log.
 
+use chancery_admin::{ClusterAccess, Failure, pages};
 use chancery_client::v1;
 use chancery_credential::{Lineage, NodeNumber};
 use chancery_records::{NotedHead, RecordsHead, SumsHead};
-
-use crate::{cluster::ClusterArgs, failure::Failure};
 
 const PAGE: u32 = 1_000;
 
 /// The heads that a node noted until `until_ms`, milliseconds since the Unix epoch.
 pub async fn noted_heads(
-    cluster: &ClusterArgs,
+    cluster: &ClusterAccess,
     node: NodeNumber,
     until_ms: Option<u64>,
 ) -> Result<Vec<NotedHead>, Failure> {
     let client = cluster.client()?;
-    let mut request = v1::ListHistoryRequest {
+    let request = v1::ListHistoryRequest {
         command: "NOTE_RECORDS".to_owned(),
         via: node.0,
         until_ms: until_ms.unwrap_or(0),
@@ -23,15 +22,13 @@ pub async fn noted_heads(
         ..v1::ListHistoryRequest::default()
     };
     let mut heads = Vec::new();
-    loop {
-        let page = client.list_history(request.clone()).await?;
-        let done = page.entries.iter().filter(|entry| entry.done);
-        heads.extend(done.filter_map(noted));
-        if page.next_page_token.is_empty() {
-            return Ok(heads);
+    pages::for_each(&client, request, |entry| {
+        if entry.done {
+            heads.extend(noted(&entry));
         }
-        request.page_token = page.next_page_token;
-    }
+    })
+    .await?;
+    Ok(heads)
 }
 
 fn noted(entry: &v1::HistoryEntry) -> Option<NotedHead> {

@@ -12,11 +12,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use chancery_admin::{Failure, time::Moment};
 use chancery_credential::{SpiffeId, SpiffeIdError};
 use chancery_records::{Damage, InheritedLog, RECORDS_DIRECTORY};
 use clap::{Args, Subcommand};
 
-use crate::{failure::Failure, output::Output, span::Moment};
+use crate::output::Output;
 
 /// Records of minted tokens.
 #[derive(Debug, Subcommand)]

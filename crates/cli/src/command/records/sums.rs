@@ -2,16 +2,16 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::SystemTime};
 
+use chancery_admin::{
+    Failure,
+    time::{Moment, instant},
+};
 use chancery_records::{HourSum, LogFile, is_agent};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 use super::{FilesArgs, damaged, inherited, sought_agent, unreadable};
-use crate::{
-    failure::Failure,
-    output::{Column, Output},
-    span::{Moment, instant},
-};
+use crate::output::{Column, Output};
 
 const DAY_S: u64 = 86_400;
 

@@ -5,6 +5,10 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use chancery_admin::{
+    Failure,
+    time::{Moment, instant},
+};
 use chancery_records::{
     Damage, Gap, Report, SegmentReport, Standing, copied_at, node_of, verify_noted,
 };
@@ -13,10 +17,8 @@ use serde::Serialize;
 
 use super::{FilesArgs, damaged, heads::noted_heads, inherited, unreadable};
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    span::{Moment, instant},
 };
 
 /// Arguments of `records verify`.

@@ -4,22 +4,23 @@ mod verdict;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use chancery_admin::{
+    Failure,
+    grant::{GrantView, audience},
+    pages,
+    time::{DurationArg, instant},
+};
 use chancery_client::{Client, v1};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
 use self::verdict::{Basis, Verdict};
-use super::{
-    agent::{GrantView, grant::audience},
-    owner::check_is_known,
-};
+use super::owner::check_is_known;
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::ReasonArgs,
+    cluster_args::ClusterArgs,
     output::{Column, Output},
-    span::{DurationArg, instant},
+    write_args::ReasonArgs,
 };
 
 /// How many agents are looked up at a time.
@@ -165,20 +166,12 @@ fn basis_notes(views: &[ReviewView]) -> Vec<String> {
 
 /// All agents of an owner.
 pub async fn of_owner(client: &Client, owner: &str) -> Result<Vec<v1::Agent>, Failure> {
-    let mut agents = Vec::new();
-    let mut request = v1::ListRequest {
+    let request = v1::ListRequest {
         owner: owner.to_owned(),
         page_size: PAGE,
         ..v1::ListRequest::default()
     };
-    loop {
-        let page = client.list_agents(request.clone()).await?;
-        agents.extend(page.agents);
-        if page.next_page_token.is_empty() {
-            return Ok(agents);
-        }
-        request.page_token = page.next_page_token;
-    }
+    Ok(pages::all(client, request).await?)
 }
 
 /// What an agent used since a time, if that can be judged. Also since when activity is known.

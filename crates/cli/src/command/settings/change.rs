@@ -1,9 +1,10 @@
 //! The options that change a cluster setting.
 
+use chancery_admin::{Failure, time::DurationArg};
 use chancery_client::v1;
 use clap::{Args, ValueEnum};
 
-use crate::{command::init::check_issuer, failure::Failure, span::DurationArg};
+use crate::command::init::check_issuer;
 
 /// The settings to change.
 #[derive(Debug, Args)]

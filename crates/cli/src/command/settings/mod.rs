@@ -4,6 +4,7 @@ mod change;
 
 use std::time::Duration;
 
+use chancery_admin::{Failure, time::DurationArg, write::CommittedView};
 use chancery_client::{Client, reasons, v1};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -11,12 +12,10 @@ use serde_json::Value;
 
 use self::change::ChangeArgs;
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::{CommittedView, WriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
-    span::DurationArg,
+    write_args::WriteArgs,
 };
 
 /// The replicated settings.

@@ -1,5 +1,6 @@
 //! `chancery token exchange`: exchanges a subject token for a token that acts on its behalf.
 
+use chancery_admin::Failure;
 use chancery_client::v1;
 use chancery_connection::AUDIENCE_PREFIX;
 use chancery_credential::UnverifiedToken;
@@ -10,10 +11,7 @@ use super::{
     minted::OutArgs,
     request_options::{DpopKeyArgs, TokenRequestArgs},
 };
-use crate::{
-    cluster::ClusterArgs, failure::Failure, output::Output, read::ReadArgs,
-    secret_input::TokenInput,
-};
+use crate::{cluster_args::ClusterArgs, output::Output, read::ReadArgs, secret_input::TokenInput};
 
 /// Arguments of `token exchange`.
 #[derive(Debug, Args)]

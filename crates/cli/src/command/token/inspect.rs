@@ -1,16 +1,15 @@
 //! `chancery token inspect`: decodes a token locally. It verifies nothing, and its output says so.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use chancery_admin::{Failure, time::instant};
 use chancery_credential::UnverifiedToken;
 use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::{
-    failure::Failure,
     output::{Column, Output},
     secret_input::TokenInput,
-    span::instant,
 };
 
 const WARNING: &str = "\

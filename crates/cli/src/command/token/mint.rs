@@ -1,5 +1,6 @@
 //! `chancery token mint`: mints a token.
 
+use chancery_admin::{ClusterAccess, Failure};
 use chancery_connection::AUDIENCE_PREFIX;
 use chancery_files::certificate_places;
 use clap::Args;
@@ -8,7 +9,7 @@ use super::{
     minted::OutArgs,
     request_options::{DpopKeyArgs, TokenRequestArgs},
 };
-use crate::{cluster::ClusterArgs, failure::Failure, output::Output, read::ReadArgs};
+use crate::{cluster_args::ClusterArgs, output::Output, read::ReadArgs};
 
 /// Arguments of `token mint`.
 #[derive(Debug, Args)]
@@ -58,7 +59,7 @@ pub async fn run(args: &MintArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// Warns if the token is bound to a certificate that ends with this process.
-pub fn note_lost_certificate(cluster: &ClusterArgs, output: Output) -> Result<(), Failure> {
+pub fn note_lost_certificate(cluster: &ClusterAccess, output: Output) -> Result<(), Failure> {
     let Some(key) = cluster.key_without_certificate()? else {
         return Ok(());
     };

@@ -2,17 +2,13 @@
 
 use std::path::PathBuf;
 
+use chancery_admin::{Failure, new_file::check_is_new, time::instant};
 use chancery_admission::write_new_private;
 use chancery_client::Minted;
 use clap::Args;
 use serde::Serialize;
 
-use crate::{
-    failure::Failure,
-    new_file::check_is_new,
-    output::{Column, Output, print},
-    span::instant,
-};
+use crate::output::{Column, Output, print};
 
 /// Where a new token goes.
 #[derive(Debug, Args)]

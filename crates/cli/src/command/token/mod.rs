@@ -11,9 +11,10 @@ mod revoke;
 mod tree;
 mod verify;
 
+use chancery_admin::Failure;
 use clap::Subcommand;
 
-use crate::{failure::Failure, output::Output};
+use crate::output::Output;
 
 /// Tokens.
 #[derive(Debug, Subcommand)]

@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
+use chancery_admin::Failure;
 use chancery_credential::{DpopTarget, UnverifiedToken};
 use clap::Args;
 
 use super::request_options::{check_method, dpop_key};
-use crate::{failure::Failure, output::print, secret_input::TokenInput};
+use crate::{output::print, secret_input::TokenInput};
 
 /// Arguments of `token proof`.
 #[derive(Debug, Args)]

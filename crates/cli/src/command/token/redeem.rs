@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use chancery_admin::Failure;
 use chancery_admission::read;
 use chancery_client::v1;
 use clap::{ArgAction, Args};
@@ -11,7 +12,7 @@ use super::{
     request_options::RequestArgs,
     verify::{show, thumbprint},
 };
-use crate::{cluster::ClusterArgs, failure::Failure, output::Output, secret_input::TokenInput};
+use crate::{cluster_args::ClusterArgs, output::Output, secret_input::TokenInput};
 
 /// Arguments of `token redeem`.
 #[derive(Debug, Args)]

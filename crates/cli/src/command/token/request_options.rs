@@ -6,14 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use chancery_admin::{Failure, caller::agent_id, http_rule::HttpRule, time::DurationArg};
 use chancery_client::{Client, DpopKey, ToolLimit, v1};
 use chancery_files::read_secret;
 use clap::{ArgAction, Args};
 use sha2::{Digest, Sha256};
-
-use crate::{
-    caller::agent_id, command::agent::http_rule::HttpRule, failure::Failure, span::DurationArg,
-};
 
 /// What a token is to allow, besides its audience and scopes.
 #[derive(Debug, Clone, Args)]

@@ -1,16 +1,15 @@
 //! `chancery token revoke`: revokes a token.
 
+use chancery_admin::{Failure, time::instant, write::CommittedView};
 use chancery_client::v1::{self, revoke_request::Credential};
 use clap::Args;
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::Failure,
-    order::{CommittedView, StopWriteArgs},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     secret_input::TokenInput,
-    span::instant,
+    write_args::StopWriteArgs,
 };
 
 /// Arguments of `token revoke`.

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow, path::PathBuf};
 
+use chancery_admin::{Failure, time::instant};
 use chancery_credential::TokenId;
 use chancery_records::{Damage, Filter, Found, RECORDS_DIRECTORY};
 use clap::Args;
@@ -9,9 +10,7 @@ use serde::Serialize;
 
 use crate::{
     command::records::{damaged, unreadable, with_inherited},
-    failure::Failure,
     output::{Column, Output},
-    span::instant,
 };
 
 /// Arguments of `token tree`.

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use chancery_admin::{Failure, Kind, time::instant, tool_calls};
 use chancery_admission::read;
 use chancery_client::v1::{self, verify_response::Verdict};
 use chancery_credential::CertificateThumbprint;
@@ -10,13 +11,10 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::{
-    cluster::ClusterArgs,
-    failure::{Failure, Kind},
+    cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
     secret_input::TokenInput,
-    span::instant,
-    tool_calls,
 };
 
 /// Arguments of `token verify`.

@@ -1,0 +1,49 @@
+//! Reads and compares agents' registrations.
+
+use chancery_client::{Client, v1};
+use chancery_credential::KeyThumbprint;
+use prost::Message;
+
+use crate::{Failure, caller::agent_id};
+
+/// The limits of one command: the number of agents, and the size of its message in bytes.
+pub const MAX_AGENTS: usize = 256;
+
+pub const MAX_BYTES: usize = 64 << 10;
+
+/// The same registration, with its lists in one order and its keys as thumbprints.
+pub fn in_order(mut spec: v1::AgentSpec) -> v1::AgentSpec {
+    let sort = |words: &mut Vec<String>| {
+        words.sort_unstable();
+        words.dedup();
+    };
+    let keys = std::mem::take(&mut spec.public_keys);
+    let thumbprints = keys
+        .iter()
+        .map(|key| KeyThumbprint::of_spki(key).to_string());
+    spec.key_thumbprints.extend(thumbprints);
+    sort(&mut spec.key_thumbprints);
+    sort(&mut spec.owners);
+    sort(&mut spec.grant_sets);
+    for grant in &mut spec.grants {
+        sort(&mut grant.scopes);
+    }
+    spec.grants.sort_by_cached_key(Message::encode_to_vec);
+    spec.grants.dedup();
+    spec.limits.get_or_insert_default();
+    spec
+}
+
+/// Reads one agent.
+pub async fn get_agent(
+    client: &Client,
+    id: &str,
+    min_revision: String,
+) -> Result<v1::Agent, Failure> {
+    let request = v1::GetRequest {
+        id: agent_id(client, id).await?,
+        min_revision,
+    };
+    let answer = client.get_agent(request).await?;
+    answer.agent.ok_or_else(|| Failure::unexpected("agent"))
+}

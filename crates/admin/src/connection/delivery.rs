@@ -1,0 +1,223 @@
+//! Asks the gateways whether they can open a secret, and whether a change has reached them.
+
+use std::time::Duration;
+
+use chancery_client::v1;
+use chancery_connection::GatewayStatus;
+use chancery_credential::ConsistencyToken;
+use futures::future::join_all;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use super::Registry;
+use crate::{Failure, Notes, write::CommittedView};
+
+/// How long a gateway may take to receive a change.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What one address of a gateway answered.
+pub struct Probe<'a> {
+    pub gateway: &'a v1::Gateway,
+    pub address: &'a str,
+    pub status: Result<GatewayStatus, String>,
+}
+
+/// Asks every address of every gateway once.
+pub async fn probe(gateways: &[v1::Gateway]) -> Vec<Probe<'_>> {
+    probe_until(gateways, |_| true).await
+}
+
+/// Asks each address again while it answers with a status that is not final, up to [`TIMEOUT`].
+async fn probe_until(
+    gateways: &[v1::Gateway],
+    is_final: impl Fn(&GatewayStatus) -> bool,
+) -> Vec<Probe<'_>> {
+    let (deadline, is_final) = (Instant::now() + TIMEOUT, &is_final);
+    let mut probes = Vec::new();
+    for gateway in gateways {
+        probes.extend(gateway.addresses.iter().map(|address| async move {
+            loop {
+                let status = GatewayStatus::fetch(gateway, address).await;
+                if status.as_ref().map_or(true, is_final) || Instant::now() >= deadline {
+                    return Probe {
+                        gateway,
+                        address,
+                        status,
+                    };
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        }));
+    }
+    join_all(probes).await
+}
+
+/// Refuses a sealing key that a reachable gateway lacks.
+pub fn require_key(probes: &[Probe<'_>], key_id: &str) -> Result<(), Failure> {
+    for probe in probes {
+        if let Ok(status) = &probe.status
+            && !status.key_ids.iter().any(|id| id == key_id)
+        {
+            return Err(Failure::refused(format_args!(
+                "gateway {} at {} could not open the secret, because it does not have sealing key \
+                 {key_id}; nothing was changed",
+                probe.gateway.name, probe.address
+            ))
+            .next(format_args!(
+                "seal to a key that `chancery gateway keys DIR` prints on that gateway's machine, \
+                 or copy `{key_id}.key` into its `sealing-keys` directory"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// How far a change has come at one address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub enum State {
+    #[serde(rename = "ready")]
+    Ready,
+    #[serde(rename = "not ready")]
+    NotReady,
+    #[serde(rename = "behind")]
+    Behind,
+    #[serde(rename = "unreachable")]
+    Unreachable,
+    #[serde(rename = "cannot open")]
+    CannotOpen,
+}
+
+impl Probe<'_> {
+    /// The state with respect to the connections that were changed at these revisions.
+    pub fn state(&self, revisions: &[u64]) -> State {
+        let status = self.status.as_ref();
+        status.map_or(State::Unreachable, |status| state(status, revisions))
+    }
+}
+
+fn state(status: &GatewayStatus, revisions: &[u64]) -> State {
+    let mut revisions = revisions.iter();
+    if (revisions.clone()).any(|it| status.unusable_revisions.contains(it)) {
+        State::CannotOpen
+    } else if !status.ready {
+        State::NotReady
+    } else if revisions.any(|revision| *revision > status.revision) {
+        State::Behind
+    } else {
+        State::Ready
+    }
+}
+
+/// Whether a change has reached one address of a gateway.
+#[derive(Debug, Serialize)]
+pub struct Delivery {
+    name: String,
+    address: String,
+    pub state: State,
+    error: Option<String>,
+}
+
+/// Waits until the reachable gateways have these connections as they are in `registry`.
+pub async fn wait(registry: &Registry, names: &[&str]) -> Vec<Delivery> {
+    let changed = names.iter().filter_map(|name| registry.find(name));
+    let revisions: Vec<u64> = changed.map(|it| it.changed_revision).collect();
+    wait_until(&registry.gateways, |status| state(status, &revisions)).await
+}
+
+/// Waits until the reachable gateways have the change of a budget that has this consistency token.
+/// With an empty token, it waits only until they are ready.
+pub async fn wait_for_budget(gateways: &[v1::Gateway], consistency_token: &str) -> Vec<Delivery> {
+    let revision = consistency_token.parse::<ConsistencyToken>();
+    let revision = revision.map_or(0, |token| token.revision.0);
+    let state_of = |status: &GatewayStatus| match state(status, &[]) {
+        State::Ready if status.state_revision < revision => State::Behind,
+        state => state,
+    };
+    wait_until(gateways, state_of).await
+}
+
+async fn wait_until(
+    gateways: &[v1::Gateway],
+    state_of: impl Fn(&GatewayStatus) -> State,
+) -> Vec<Delivery> {
+    let is_final =
+        |status: &GatewayStatus| matches!(state_of(status), State::Ready | State::CannotOpen);
+    let delivery = |probe: Probe<'_>| Delivery {
+        name: probe.gateway.name.clone(),
+        address: probe.address.to_owned(),
+        state: probe.status.as_ref().map_or(State::Unreachable, &state_of),
+        error: probe.status.err(),
+    };
+    let probes = probe_until(gateways, is_final).await;
+    probes.into_iter().map(delivery).collect()
+}
+
+/// Withdraws the claim of enforcement if a gateway still serves without the change. A gateway of an
+/// earlier release acknowledges budgets and connections that it has not received.
+pub fn qualify(mut committed: CommittedView, deliveries: &[Delivery]) -> CommittedView {
+    if deliveries
+        .iter()
+        .any(|it| matches!(it.state, State::Behind | State::CannotOpen))
+    {
+        (committed.state, committed.at_most_ms) = ("committed", None);
+        (committed.gateways, committed.verifiers) = (false, false);
+        "committed, not yet in effect at every gateway".clone_into(&mut committed.reached);
+    }
+    committed
+}
+
+/// Warns about each gateway that lacks the change, and fails if one cannot open a secret.
+pub fn report(deliveries: &[Delivery], notes: Notes) -> Result<(), Failure> {
+    if deliveries.is_empty() {
+        notes.note_always(
+            "no gateway is registered, so agents cannot use connections yet: see `chancery \
+             gateway --help`",
+        );
+    }
+    for delivery in deliveries {
+        let problem = match (delivery.state, &delivery.error) {
+            (State::Ready, _) => continue,
+            (State::CannotOpen, _) => {
+                "cannot open the secret, or cannot use the provider".to_owned()
+            }
+            (State::Behind, _) => "has not received the change yet".to_owned(),
+            (State::NotReady, _) => "is not ready, and may not have the change yet".to_owned(),
+            (State::Unreachable, error) => format!(
+                "is unreachable from here, so the change is not confirmed there: {}",
+                error.as_deref().unwrap_or_default()
+            ),
+        };
+        let Delivery { name, address, .. } = delivery;
+        notes.note_always(&format!("gateway {name} at {address} {problem}"));
+    }
+    if deliveries.iter().any(|it| it.state == State::CannotOpen) {
+        return Err(
+            Failure::unwell("the change was made, but a gateway cannot open the secret").next(
+                "read that gateway's log, and compare its keys in `chancery gateway list` with \
+                 `chancery connection list`",
+            ),
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_has_arrived_only_at_a_ready_gateway_that_can_open_it() {
+        let status = |ready| GatewayStatus {
+            ready,
+            revision: 9,
+            state_revision: 9,
+            key_ids: Vec::new(),
+            unusable_revisions: vec![4],
+        };
+        assert_eq!(state(&status(true), &[3, 9]), State::Ready);
+        assert_eq!(state(&status(true), &[3, 10]), State::Behind);
+        assert_eq!(state(&status(true), &[4, 9]), State::CannotOpen);
+        assert_eq!(state(&status(false), &[9]), State::NotReady);
+    }
+}

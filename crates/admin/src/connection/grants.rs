@@ -1,0 +1,190 @@
+//! Compares grants with the connections that they name.
+
+use std::collections::BTreeSet;
+
+use chancery_client::{Client, v1};
+use chancery_connection::{AUDIENCE_PREFIX, Authority};
+
+use super::{Registry, definition::hosts_of};
+use crate::{
+    Failure, Notes,
+    grant::audience,
+    http_rule::{is_methods, is_path},
+};
+
+/// How many agents, and how many grant sets, are searched for grants.
+const SEARCHED: u32 = 1_000;
+
+/// The name of the connection that a grant is for.
+pub fn connection_of(grant: &v1::Grant) -> Option<&str> {
+    audience(grant).strip_prefix(AUDIENCE_PREFIX)
+}
+
+/// Refuses grants that cannot work with their connections, and warns about unknown connections. It
+/// calls the cluster only if a grant names a connection.
+pub async fn check<'a>(
+    client: &Client,
+    grants: impl IntoIterator<Item = &'a v1::Grant>,
+    notes: Notes,
+) -> Result<(), Failure> {
+    let grants: Vec<_> = grants.into_iter().collect();
+    if grants.iter().all(|it| connection_of(it).is_none()) {
+        return check_against(&[], grants, notes);
+    }
+    let registry = Registry::read_if_supported(client, String::new()).await?;
+    let registry = registry.unwrap_or_default();
+    check_against(&registry.specs().collect::<Vec<_>>(), grants, notes)
+}
+
+/// As [`check`], for known connections.
+pub fn check_against<'a>(
+    specs: &[&v1::ConnectionSpec],
+    grants: impl IntoIterator<Item = &'a v1::Grant>,
+    notes: Notes,
+) -> Result<(), Failure> {
+    let mut unknown = BTreeSet::new();
+    for grant in grants {
+        let Some(name) = connection_of(grant) else {
+            if let Some(rule) = rule_in_scopes(&grant.scopes) {
+                notes.note_always(&format!(
+                    "`{rule}` is stored as two scopes of the audience `{}`, and allows no call \
+                     through a gateway. For that, write 'connection:NAME {rule}'",
+                    audience(grant)
+                ));
+            }
+            continue;
+        };
+        let Some(spec) = specs.iter().find(|spec| spec.name == name) else {
+            unknown.insert(name);
+            continue;
+        };
+        if let Some(why) = mismatch(spec, grant) {
+            return Err(Failure::usage(format_args!("connection `{name}` {why}"))
+                .next(format_args!("write a grant such as '{}'", example(spec))));
+        }
+    }
+    for name in unknown {
+        notes.note_always(&format!(
+            "there is no connection `{name}`, so no gateway accepts this grant yet; `chancery \
+             connection list` shows the connections"
+        ));
+    }
+    Ok(())
+}
+
+/// The first method and path among these scopes.
+fn rule_in_scopes(scopes: &[String]) -> Option<String> {
+    let is_rule = |pair: &&[String]| matches!(pair, [it, path] if is_methods(it) && is_path(path));
+    scopes.windows(2).find(is_rule).map(|pair| pair.join(" "))
+}
+
+/// What keeps these scopes from being an HTTP rule.
+fn near_miss(scopes: &[String]) -> Option<String> {
+    match scopes {
+        [star, ..] if star == "*" => Some("write `ANY` for every method, not `*`".to_owned()),
+        [path, ..] if is_path(path) => Some(format!("the method is missing, as in `GET {path}`")),
+        [methods, path, ..] if is_methods(methods) => Some(format!(
+            "a path begins with a slash, as in `{methods} /{path}`"
+        )),
+        [methods] if is_methods(methods) => Some(format!("the path after `{methods}` is missing")),
+        _ => None,
+    }
+}
+
+/// Why a gateway would allow nothing under one of this grant's rules.
+fn mismatch(spec: &v1::ConnectionSpec, grant: &v1::Grant) -> Option<String> {
+    let rules = &grant.tool_calls;
+    if rules.is_empty() {
+        let hint = near_miss(&grant.scopes).filter(|_| spec.mcp_path.is_empty());
+        let hint = hint.map(|it| format!(": {it}")).unwrap_or_default();
+        return Some(format!("needs a grant with at least one rule{hint}"));
+    }
+    let is_upstream = |origin: &&String| {
+        let host = origin.strip_prefix("https://").map(str::parse::<Authority>);
+        let mut upstreams = spec.upstreams.iter().map(Authority::of);
+        host.is_some_and(|host| host.is_ok() && upstreams.any(|upstream| upstream == host))
+    };
+    rules.iter().find_map(|rule| {
+        let is_path = rule.tool.starts_with('/');
+        if !spec.mcp_path.is_empty() {
+            let why = "is an MCP server, so its grants name tools, not methods and paths";
+            return is_path.then(|| why.to_owned());
+        }
+        if !(is_path || rule.tool == "*") || !rule.arguments.is_empty() {
+            let why =
+                "is an HTTP API, so its grants name methods and paths, not tools or arguments";
+            return Some(why.to_owned());
+        }
+        let other = rule.locations.iter().find(|it| !is_upstream(it))?;
+        let hosts = hosts_of(spec).join(", ");
+        Some(format!("does not reach {other}; its hosts are {hosts}"))
+    })
+}
+
+/// The form of a grant for this connection.
+pub fn example(spec: &v1::ConnectionSpec) -> String {
+    let audience = chancery_connection::audience(&spec.name);
+    match spec.mcp_path.is_empty() {
+        true => format!("{audience} GET,POST {}/PATH/", spec.base_url_path),
+        false => format!("{audience} tool=NAME"),
+    }
+}
+
+/// Agents and grant sets with a grant for this audience, among the first of each.
+pub async fn holders(client: &Client, wanted: &str) -> Vec<String> {
+    let agents = client.list_agents(v1::ListRequest {
+        page_size: SEARCHED,
+        ..v1::ListRequest::default()
+    });
+    let sets = client.list_grant_sets(v1::ListGrantSetsRequest {
+        page_size: SEARCHED,
+        ..v1::ListGrantSetsRequest::default()
+    });
+    let agents = agents.await.unwrap_or_default().agents.into_iter();
+    let agents = agents.filter_map(|it| it.spec);
+    let sets = sets.await.unwrap_or_default().grant_sets.into_iter();
+    (agents.map(|it| (format!("agent:{}", it.id), it.grants)))
+        .chain(sets.map(|it| (format!("grant-set:{}", it.name), it.grants)))
+        .filter(|(_, grants)| grants.iter().any(|grant| audience(grant) == wanted))
+        .map(|(holder, _)| holder)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::definition::presets, *};
+    use crate::grant::Grant;
+
+    #[test]
+    fn a_rule_must_fit_the_kind_and_the_hosts_of_its_connection() {
+        let http = presets().unwrap()["github"].connection.spec("x").unwrap();
+        let mcp = v1::ConnectionSpec {
+            mcp_path: "/mcp".to_owned(),
+            ..http.clone()
+        };
+        for (spec, rules, expected) in [
+            (&http, "GET /a/ POST https://github.com/b", None),
+            (&http, "tool=*", None),
+            (&mcp, "tool=search(limit<=10) tool=*", None),
+            (&http, "some-scope", Some("at least one rule")),
+            (&http, "GET repos/", Some("`GET /repos/`")),
+            (&http, "/user", Some("method is missing")),
+            (&http, "* /", Some("`ANY`")),
+            (&http, "GET", Some("path after")),
+            (&http, "GET /a tool=search", Some("HTTP API")),
+            (&http, "tool=/a(limit<=10)", Some("HTTP API")),
+            (
+                &http,
+                "GET https://github.com:8443/",
+                Some("does not reach"),
+            ),
+            (&mcp, "POST /mcp", Some("MCP server")),
+        ] {
+            let grant: Grant = format!("connection:x {rules}").parse().unwrap();
+            match (mismatch(spec, &grant.0), expected) {
+                (Some(why), Some(expected)) => assert!(why.contains(expected), "{rules}: {why}"),
+                (why, expected) => assert_eq!(why.as_deref(), expected, "{rules}"),
+            }
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! A cluster's connections and gateways.
+
+pub mod definition;
+pub mod delivery;
+pub mod grants;
+
+use std::{net::IpAddr, num::NonZeroU16};
+
+use chancery_client::{Client, v1};
+
+use crate::{Failure, is_unsupported};
+
+/// A cluster's connections and gateways.
+#[derive(Debug, Default)]
+pub struct Registry {
+    pub connections: Vec<v1::Connection>,
+    pub gateways: Vec<v1::Gateway>,
+    pub trust_domain: String,
+}
+
+impl Registry {
+    /// Reads a state that is at least as fresh as the consistency token, which may be empty.
+    pub async fn read(client: &Client, min_revision: String) -> Result<Self, Failure> {
+        let registry = Self::read_if_supported(client, min_revision).await?;
+        registry.ok_or_else(|| {
+            Failure::refused("the node runs a release without gateways and connections")
+                .next("upgrade every node, and then run `chancery cluster upgrade`")
+        })
+    }
+
+    /// As [`Self::read`], but `None` from a node of a release without gateways.
+    pub async fn read_if_supported(
+        client: &Client,
+        min_revision: String,
+    ) -> Result<Option<Self>, Failure> {
+        let request = v1::ListConnectionsRequest { min_revision };
+        match client.list_connections(request).await {
+            Ok(listed) => Ok(Some(Self {
+                connections: listed.connections,
+                gateways: listed.gateways,
+                trust_domain: listed.trust_domain,
+            })),
+            Err(error) if is_unsupported(&error) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub fn find(&self, name: &str) -> Option<&v1::Connection> {
+        self.connections.iter().find(|it| name_of(it) == name)
+    }
+
+    pub fn get(&self, name: &str) -> Result<&v1::Connection, Failure> {
+        self.find(name).ok_or_else(|| {
+            Failure::refused(format_args!("there is no connection `{name}`"))
+                .next("`chancery connection list` shows the connections")
+        })
+    }
+
+    /// The connections that have a secret.
+    pub fn sealed(&self) -> impl Iterator<Item = &v1::Connection> {
+        self.connections.iter().filter(|it| it.secret.is_some())
+    }
+
+    pub fn specs(&self) -> impl Iterator<Item = &v1::ConnectionSpec> {
+        self.connections.iter().filter_map(|it| it.spec.as_ref())
+    }
+}
+
+pub fn name_of(connection: &v1::Connection) -> &str {
+    connection.spec.as_ref().map_or("", |spec| &spec.name)
+}
+
+/// The id of the key that a connection's secret is sealed to. Empty if it has no secret.
+pub fn key_id_of(connection: &v1::Connection) -> &str {
+    connection.secret.as_ref().map_or("", |it| &it.key_id)
+}
+
+/// Refuses an address that no agent could connect to.
+pub fn check_address(address: &str) -> Result<(), String> {
+    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    if ip.is_ok_and(|ip| ip.is_unspecified()) {
+        return Err(format!(
+            "`{address}` is an address to listen on; give the one at which agents reach the gateway"
+        ));
+    }
+    if host.is_empty() || host.contains(['/', '@']) || port.parse::<NonZeroU16>().is_err() {
+        return Err(format!(
+            "`{address}` is not HOST:PORT, such as `gateway.example:7443`, without `https://`"
+        ));
+    }
+    Ok(())
+}

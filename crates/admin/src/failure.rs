@@ -1,0 +1,352 @@
+//! A command's failure: its kind, what went wrong, and what to do next.
+
+use std::fmt::{self, Write as _};
+
+use chancery_admission::AdmissionError;
+use chancery_backup::BackupError;
+use chancery_client::{Error, reasons};
+use chancery_keystore::KeyError;
+use tonic::Code;
+
+use crate::{plain::plain, redaction::redacted};
+
+/// The kind of a failure, by who has to act next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A fault on this machine: a file, a key, the disk.
+    Local,
+    /// The command line is invalid.
+    Usage,
+    /// The command was rejected, and would be rejected again.
+    Refused,
+    /// No node could answer, and nothing was changed.
+    Outage,
+    /// The command may have been carried out: the user has to repeat it with its request id.
+    Unknown,
+    /// The cluster was examined, and needs somebody.
+    Unwell,
+}
+
+impl Kind {
+    /// The word that introduces a failure of this kind.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Local => "failed",
+            Self::Usage => "usage",
+            Self::Refused => "refused",
+            Self::Outage => "outage",
+            Self::Unknown => "unknown outcome",
+            Self::Unwell => "found",
+        }
+    }
+}
+
+/// Why a command did not succeed, and what to do next.
+#[derive(Debug)]
+pub struct Failure {
+    pub kind: Kind,
+    /// The cluster's reason, `UPPER_SNAKE`; empty for a failure on this machine.
+    pub reason: String,
+    pub message: String,
+    /// What to do next; empty when the message says it.
+    pub next: String,
+}
+
+impl Failure {
+    /// A fault on this machine.
+    pub fn local(message: impl fmt::Display) -> Self {
+        Self::new(Kind::Local, message)
+    }
+
+    /// An invalid command line.
+    pub fn usage(message: impl fmt::Display) -> Self {
+        Self::new(Kind::Usage, message)
+    }
+
+    /// A command that was rejected.
+    pub fn refused(message: impl fmt::Display) -> Self {
+        Self::new(Kind::Refused, message)
+    }
+
+    /// A cluster that needs somebody.
+    pub fn unwell(message: impl fmt::Display) -> Self {
+        Self::new(Kind::Unwell, message)
+    }
+
+    /// An answer that lacks `what`: a defect, or a node of another release.
+    pub fn unexpected(what: &str) -> Self {
+        Self::new(
+            Kind::Refused,
+            format_args!("the node's response contains no {what}"),
+        )
+        .next(
+            "the node may be running a different release; compare its version with `chancery \
+             --version`",
+        )
+    }
+
+    fn new(kind: Kind, message: impl fmt::Display) -> Self {
+        Self {
+            kind,
+            reason: String::new(),
+            message: message.to_string(),
+            next: String::new(),
+        }
+    }
+
+    /// Sets what to do next.
+    #[must_use]
+    pub fn next(mut self, next: impl fmt::Display) -> Self {
+        self.next = next.to_string();
+        self
+    }
+
+    /// The human-readable text. Control characters from the network are escaped, and secrets
+    /// are removed.
+    pub fn to_text(&self) -> String {
+        let mut text = format!("chancery: {}", self.kind.label());
+        if !self.reason.is_empty() {
+            let _ = write!(text, " [{}]", plain(&self.reason));
+        }
+        let _ = write!(text, ": {}", plain(&self.message));
+        if !self.next.is_empty() {
+            let _ = write!(text, "\n  next: {}", plain(&self.next));
+        }
+        redacted(&text)
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&redacted(&plain(&self.message)))
+    }
+}
+
+impl std::error::Error for Failure {}
+
+impl From<Error> for Failure {
+    /// The failure of a call that changes nothing: an unknown outcome is an outage. For commands
+    /// see [`WriteRequest::failure`](crate::write::WriteRequest::failure).
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Refused(refusal) => refused(refusal),
+            Error::Unavailable {
+                last,
+                refusal: Some(refusal),
+            } => Self {
+                kind: Kind::Outage,
+                message: format!(
+                    "no node could complete the request in time, and nothing was changed. Last \
+                     error: {last}"
+                ),
+                ..refused(*refusal)
+            },
+            Error::Unavailable { last, .. } | Error::Unknown { last } => no_answer(&last),
+            Error::Entropy(why) => Self::local(format_args!(
+                "the operating system's random number generator failed: {why}"
+            )),
+            other => Self::new(Kind::Outage, other),
+        }
+    }
+}
+
+/// A refusal by the cluster, with the time to wait before a retry if there is one.
+fn refused(refusal: chancery_client::Refusal) -> Failure {
+    let next = match refusal.retry_after {
+        Some(wait) if !wait.is_zero() => {
+            let millis = u64::try_from(wait.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
+            let wait = humantime::format_duration(std::time::Duration::from_millis(millis));
+            format!("{}; wait {wait} first", refusal.remedy)
+        }
+        _ => refusal.remedy,
+    };
+    Failure {
+        kind: Kind::Refused,
+        message: if refusal.reason == reasons::EXPIRY_PAST {
+            with_instants(&refusal.message)
+        } else {
+            refusal.message
+        },
+        reason: refusal.reason,
+        next,
+    }
+}
+
+/// The message with each number of seconds since the Unix epoch replaced by a readable instant.
+fn with_instants(message: &str) -> String {
+    let seconds = |word: &str| {
+        let digits = word.trim_end_matches(',');
+        let instant = digits.parse().ok().and_then(crate::time::instant)?;
+        Some(word.replacen(digits, &instant, 1))
+    };
+    let words: Vec<_> = message
+        .split(' ')
+        .map(|word| seconds(word).unwrap_or_else(|| word.to_owned()))
+        .collect();
+    words.join(" ")
+}
+
+/// No node answered. What looks like an outage may be a mistake on this side, which
+/// waiting does not solve.
+fn no_answer(last: &str) -> Failure {
+    let mentions = |words: &[&str]| words.iter().any(|word| last.contains(word));
+    let (kind, next) = if mentions(&["UnknownIssuer", "BadSignature"]) {
+        (
+            Kind::Local,
+            "the node's certificate was not signed by the trusted root (the profile's \
+             `root.pem`, or --root); check that the node belongs to this cluster",
+        )
+    } else if mentions(&[
+        "certificate expired",
+        "certificate not valid yet",
+        "NotValidYet",
+    ]) {
+        (
+            Kind::Local,
+            "either this machine's clock is wrong (compare `date -u` with another machine), or \
+             the node's certificate has expired (check the node's log, and run `chancery node \
+             renew`)",
+        )
+    } else if mentions(&["NotValidForName"]) {
+        (
+            Kind::Local,
+            "the node's certificate is not valid for this hostname; connect with a name that is \
+             in the certificate, or add this name with `chancery node renew --san NAME`",
+        )
+    } else if mentions(&[
+        "InvalidContentType",
+        "NoApplicationProtocol",
+        "HandshakeFailure",
+    ]) {
+        (
+            Kind::Usage,
+            "check the port: it must be the node's client port (`api_listen` in the node's \
+             configuration), not its peer port or admin port",
+        )
+    } else {
+        (
+            Kind::Outage,
+            "run `chancery node status` to see which nodes are reachable, then try again; if the \
+             cluster's addresses have changed, update `endpoints` in the profile's client.toml",
+        )
+    };
+    let message =
+        format_args!("no node could answer in time, and nothing was changed. Last error: {last}");
+    Failure::new(kind, message).next(next)
+}
+
+impl From<KeyError> for Failure {
+    fn from(error: KeyError) -> Self {
+        AdmissionError::from(error).into()
+    }
+}
+
+impl From<AdmissionError> for Failure {
+    /// `next` stays empty: the text of an admission error says what to do.
+    fn from(error: AdmissionError) -> Self {
+        let kind = match &error {
+            AdmissionError::Name(_)
+            | AdmissionError::Address(_)
+            | AdmissionError::AddressNotNamed(_)
+            | AdmissionError::Key(KeyError::Uri { .. })
+            | AdmissionError::Settings(_) => Kind::Usage,
+            AdmissionError::BadProof(_)
+            | AdmissionError::OtherKeys(_)
+            | AdmissionError::OtherRoot(_)
+            | AdmissionError::NotJoined(_)
+            | AdmissionError::AlreadyJoined { .. }
+            | AdmissionError::DataGone { .. }
+            | AdmissionError::OtherData { .. }
+            | AdmissionError::Version { .. }
+            | AdmissionError::Untrusted(_) => Kind::Refused,
+            _ => Kind::Local,
+        };
+        Self::new(kind, error)
+    }
+}
+
+/// The reason with which a node refuses a method that its release lacks.
+const UNKNOWN_METHOD: &str = "METHOD_NOT_IN_TABLE";
+
+/// Whether the node runs a release without the method that was called.
+pub fn is_unsupported(error: &Error) -> bool {
+    matches!(error, Error::Refused(it) if it.code == Code::Unimplemented || it.reason == UNKNOWN_METHOD)
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Self {
+        let failure = Self::local(&error);
+        match error {
+            BackupError::CutOff | BackupError::Damaged(_) => failure.next(
+                "use another backup; `chancery backup verify` checks whether a backup is \
+                     intact",
+            ),
+            BackupError::KeyMissing | BackupError::WrongKey => {
+                failure.next("set --key to the private key that `chancery backup key` created")
+            }
+            _ => failure,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_names_the_culprit_and_the_next_step() {
+        let failure = Failure::refused("no grant covers `x\u{1b}[2J`").next("ask for less");
+        let text = failure.to_text();
+        assert!(
+            text.starts_with("chancery: refused: ") && text.ends_with("\n  next: ask for less")
+        );
+        assert!(!text.contains('\u{1b}'), "{text:?}");
+    }
+
+    #[test]
+    fn who_asks_too_often_is_told_how_long_to_wait() {
+        let refusal = chancery_client::Refusal {
+            code: Code::ResourceExhausted,
+            reason: "RATE_LIMITED".to_owned(),
+            message: "too many".to_owned(),
+            remedy: "ask less often".to_owned(),
+            retry_after: Some(std::time::Duration::from_millis(1_500)),
+        };
+        let text = refused(refusal).to_text();
+        assert!(text.contains("wait 1s 500ms first"), "{text}");
+    }
+
+    #[test]
+    fn a_node_that_answered_is_quoted_and_an_outage_is_one() {
+        let answered = Error::Unavailable {
+            last: "a:1: node 2 only checks".to_owned(),
+            refusal: Some(Box::new(chancery_client::Refusal {
+                code: Code::Unavailable,
+                reason: "CHECK_ONLY".to_owned(),
+                message: "node 2 only checks".to_owned(),
+                remedy: "ask another node".to_owned(),
+                retry_after: None,
+            })),
+        };
+        let failure = Failure::from(answered);
+        assert_eq!(
+            (failure.kind, &*failure.reason),
+            (Kind::Outage, "CHECK_ONLY")
+        );
+        assert_eq!(failure.next, "ask another node");
+        assert_eq!(no_answer("a:1: connection refused").kind, Kind::Outage);
+        let elsewhere = no_answer("a:1: invalid peer certificate: UnknownIssuer");
+        assert_eq!(elsewhere.kind, Kind::Local);
+        let early = no_answer("a:1: invalid peer certificate: certificate not valid yet: …");
+        assert!(early.next.contains("clock"), "{early:?}");
+    }
+
+    #[test]
+    fn an_instant_is_told_as_one() {
+        let message = "the registration would end at 60, which is past";
+        assert_eq!(
+            with_instants(message),
+            "the registration would end at 1970-01-01T00:01:00Z, which is past"
+        );
+    }
+}

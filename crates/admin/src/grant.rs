@@ -1,0 +1,278 @@
+//! Parses and formats the command-line syntax of grants.
+
+use std::{fmt, str::FromStr, time::SystemTime};
+
+use chancery_client::{ToolLimit, v1};
+use chancery_connection::AUDIENCE_PREFIX;
+use chancery_credential::MAX_TOOL_CALLS;
+use serde::Serialize;
+
+use crate::{
+    http_rule,
+    time::{DurationArg, Expiry, instant},
+    tool_calls,
+};
+
+/// A word that differs from `bearer` by at most this many letters counts as a typing error.
+const MAX_TYPOS: usize = 1;
+
+/// A grant in one argument. Audiences and scopes contain no spaces. A scope that looks
+/// like an option has to be written with `scope=` before it. A grant for a connection has rules
+/// in place of scopes.
+#[derive(Debug, Clone)]
+pub struct Grant(pub v1::Grant);
+
+impl FromStr for Grant {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut words = text.split_ascii_whitespace();
+        let audience = words
+            .next()
+            .ok_or("a grant must begin with an audience: `AUDIENCE SCOPE...`")?
+            .to_owned();
+        let mut words: Vec<_> = words.collect();
+        let is_connection = audience.starts_with(AUDIENCE_PREFIX);
+        let tool_calls = match is_connection {
+            true => http_rule::take_rules(&mut words)?,
+            false => Vec::new(),
+        };
+        let has_http_rules = !tool_calls.is_empty();
+        let mut grant = v1::Grant {
+            audience,
+            tool_calls,
+            ..v1::Grant::default()
+        };
+        for word in words {
+            match word.split_once('=') {
+                Some(("ttl", span)) => {
+                    let seconds = span.parse::<DurationArg>()?.0.as_secs();
+                    grant.max_ttl_seconds = u32::try_from(seconds)
+                        .ok()
+                        .filter(|seconds| *seconds > 0)
+                        .ok_or(
+                            "a grant's ttl must be at least one second and less than one hour",
+                        )?;
+                }
+                Some(("scope", scope)) => grant.scopes.push(scope.to_owned()),
+                Some(("from", from)) => grant.from = moment(from)?,
+                Some(("until", until)) => grant.until = moment(until)?,
+                Some(("depth", depth)) => {
+                    let depth = depth.parse::<u8>().ok().filter(|depth| *depth <= 8);
+                    let depth =
+                        depth.ok_or("a grant's depth must be a whole number from 0 to 8")?;
+                    grant.depth = Some(depth.into());
+                }
+                Some(("tool", calls)) => grant.tool_calls.push(calls.parse::<ToolLimit>()?.0),
+                Some(_) => return Err(unknown_option(word)),
+                None if word == "bearer" => grant.bearer = true,
+                None if is_misspelt_bearer(word) => return Err(unknown_option(word)),
+                None if has_http_rules => {
+                    return Err(format!(
+                        "`{word}` is not part of a rule: write methods and then paths that begin \
+                         with `/`, as in `GET,POST /a/ /b`. If you meant a scope, write \
+                         `scope={word}`"
+                    ));
+                }
+                None => grant.scopes.push(word.to_owned()),
+            }
+        }
+        if is_connection {
+            check_rules(&grant, has_http_rules)?;
+        } else if grant.scopes.is_empty() {
+            return Err(
+                "a grant needs at least one scope after the audience: `AUDIENCE SCOPE...`"
+                    .to_owned(),
+            );
+        }
+        // As the API has it: older nodes must not take it for a grant without conditions.
+        let is_limited = grant != without_conditions(&grant);
+        if is_limited {
+            grant.limited_audience = std::mem::take(&mut grant.audience);
+        }
+        Ok(Self(grant))
+    }
+}
+
+fn check_rules(grant: &v1::Grant, has_http_rules: bool) -> Result<(), String> {
+    if grant.tool_calls.is_empty() && grant.scopes.is_empty() {
+        Err(
+            "a grant for a connection needs at least one rule: `connection:NAME GET /PATH/`, or \
+             `connection:NAME tool=TOOL` for an MCP server"
+                .to_owned(),
+        )
+    } else if grant.audience.contains('*') && (has_http_rules || grant.scopes.is_empty()) {
+        Err("no wildcard matches a connection: write a grant for each one".to_owned())
+    } else if grant.tool_calls.len() > MAX_TOOL_CALLS {
+        Err(format!(
+            "a grant has at most {MAX_TOOL_CALLS} rules: put the others in another grant"
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+fn without_conditions(grant: &v1::Grant) -> v1::Grant {
+    v1::Grant {
+        audience: grant.audience.clone(),
+        scopes: grant.scopes.clone(),
+        max_ttl_seconds: grant.max_ttl_seconds,
+        bearer: grant.bearer,
+        ..v1::Grant::default()
+    }
+}
+
+/// The audience of a grant, with or without conditions.
+pub fn audience(grant: &v1::Grant) -> &str {
+    match grant.audience.as_str() {
+        "" => &grant.limited_audience,
+        audience => audience,
+    }
+}
+
+/// Seconds since the Unix epoch.
+fn moment(text: &str) -> Result<u64, String> {
+    Ok(text.parse::<Expiry>()?.seconds(SystemTime::now()))
+}
+
+fn is_misspelt_bearer(word: &str) -> bool {
+    word.bytes().all(|byte| byte.is_ascii_alphabetic())
+        && strsim::osa_distance(&word.to_ascii_lowercase(), "bearer") <= MAX_TYPOS
+}
+
+/// The error for a misspelt option, which would otherwise become a scope.
+fn unknown_option(word: &str) -> String {
+    format!(
+        "`{word}` is not a grant option. The options are `ttl=DURATION`, `bearer`, \
+         `from=TIME`, `until=TIME`, `depth=N` and `tool=CALLS`. If you meant a scope, write \
+         `scope={word}`"
+    )
+}
+
+/// A grant as it is shown.
+#[derive(Debug, Serialize)]
+pub struct GrantView {
+    audience: String,
+    scopes: Vec<String>,
+    max_ttl_seconds: u32,
+    bearer: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    from: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    until: Option<String>,
+    /// How many agents may act one after the other by a token of the grant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    depth: Option<String>,
+    /// The only calls of tools that its tokens allow, as they are typed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tools: Vec<String>,
+    /// In place of `tools`, if they all are HTTP rules for a connection.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    rules: Vec<String>,
+}
+
+impl fmt::Display for GrantView {
+    /// As it is typed.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Every field is named, so that a new one does not compile unless it is shown.
+        let Self {
+            audience,
+            scopes,
+            max_ttl_seconds,
+            bearer,
+            from,
+            until,
+            depth,
+            tools,
+            rules,
+        } = self;
+        f.write_str(audience)?;
+        for scope in scopes {
+            // Without the prefix it would read as an option or a rule.
+            let is_ambiguous = scope.contains('=')
+                || is_misspelt_bearer(scope)
+                || !rules.is_empty()
+                || audience.starts_with(AUDIENCE_PREFIX) && http_rule::is_methods(scope);
+            write!(f, " {}{scope}", if is_ambiguous { "scope=" } else { "" })?;
+        }
+        rules.iter().try_for_each(|rule| write!(f, " {rule}"))?;
+        if *max_ttl_seconds > 0 {
+            write!(f, " ttl={max_ttl_seconds}s")?;
+        }
+        if *bearer {
+            f.write_str(" bearer")?;
+        }
+        for (name, value) in [("from", from), ("until", until), ("depth", depth)] {
+            if let Some(value) = value {
+                write!(f, " {name}={value}")?;
+            }
+        }
+        tools.iter().try_for_each(|tool| write!(f, " tool={tool}"))
+    }
+}
+
+impl From<v1::Grant> for GrantView {
+    fn from(grant: v1::Grant) -> Self {
+        let rules = grant.tool_calls.iter().map(http_rule::text);
+        let rules = rules.collect::<Option<Vec<_>>>();
+        let rules = rules.filter(|_| audience(&grant).starts_with(AUDIENCE_PREFIX));
+        let tools = grant.tool_calls.iter().filter(|_| rules.is_none());
+        Self {
+            audience: audience(&grant).to_owned(),
+            scopes: grant.scopes,
+            max_ttl_seconds: grant.max_ttl_seconds,
+            bearer: grant.bearer,
+            from: instant(grant.from),
+            until: instant(grant.until),
+            // A text, since tables leave numbers out that are 0.
+            depth: grant.depth.map(|depth| depth.to_string()),
+            tools: tools.map(tool_calls::text).collect(),
+            rules: rules.unwrap_or_default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_is_one_argument() {
+        let grant: Grant = "https://ledger.example/* ledger:read ledger:write ttl=2m bearer"
+            .parse()
+            .unwrap();
+        assert_eq!(grant.0.audience, "https://ledger.example/*");
+        assert_eq!(grant.0.scopes, ["ledger:read", "ledger:write"]);
+        assert_eq!((grant.0.max_ttl_seconds, grant.0.bearer), (120, true));
+
+        let odd: Grant = "mail scope=bearer scope=tll=5m bear:er reader"
+            .parse()
+            .unwrap();
+        assert_eq!(odd.0.scopes, ["bearer", "tll=5m", "bear:er", "reader"]);
+        assert!(!odd.0.bearer);
+
+        let limited = "pay pay:send until=2030-01-31T00:00:00Z depth=1 tool=pay.send(amount<=100)";
+        let limited = limited.parse::<Grant>().unwrap().0;
+        assert_eq!((limited.until, limited.depth), (1_896_048_000, Some(1)));
+        assert_eq!(limited.tool_calls[0].arguments[0].maximum, 100);
+
+        let plain: Grant = "mail send".parse().unwrap();
+        assert_eq!((plain.0.max_ttl_seconds, plain.0.bearer), (0, false));
+        for bad in [
+            "",
+            "mail",
+            "mail ttl=2m",
+            "mail send ttl=0s",
+            "mail send ttl=2",
+            "mail send tll=5m",
+            "mail send TTL=5m",
+            "mail send bearerr",
+            "mail send Bearer",
+            "mail send until=later",
+            "mail send depth=-1",
+            "mail send tool=(a=1)",
+        ] {
+            assert!(bad.parse::<Grant>().is_err(), "{bad}");
+        }
+    }
+}

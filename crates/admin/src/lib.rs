@@ -1,0 +1,32 @@
+//! Client-side building blocks for the tools that administer a cluster: profiles, idempotent write
+//! requests, the syntax of grants, budgets and connections, and errors that carry a remedy.
+//!
+//! Nothing here parses a command line or prints. Messages for the user go to a [`Reporter`].
+
+#![forbid(unsafe_code)]
+
+pub mod agent;
+pub mod budget;
+pub mod caller;
+mod cluster;
+pub mod connection;
+pub mod credential_file;
+mod failure;
+pub mod grant;
+pub mod http_rule;
+pub mod key_file;
+pub mod new_file;
+mod notes;
+pub mod pages;
+pub mod plain;
+pub mod profile;
+pub mod redaction;
+pub mod time;
+pub mod tool_calls;
+pub mod write;
+
+pub use self::{
+    cluster::ClusterAccess,
+    failure::{Failure, Kind, is_unsupported},
+    notes::{Notes, Reporter, Silent},
+};

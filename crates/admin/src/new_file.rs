@@ -1,0 +1,24 @@
+//! Checks that an output file can be created, before a secret is generated for it.
+
+use std::path::Path;
+
+use crate::Failure;
+
+/// Checks a new file before the secret for it is made: a secret that cannot be written would count,
+/// and nobody would have it.
+pub fn check_is_new(out: &Path) -> Result<(), Failure> {
+    let parent = out.parent().filter(|parent| *parent != Path::new(""));
+    if parent.is_some_and(|parent| !parent.is_dir()) {
+        let message = format_args!("the parent directory of `{}` does not exist", out.display());
+        return Err(Failure::local(message).next("create the directory first; nothing was changed"));
+    }
+    if out.symlink_metadata().is_ok() {
+        let message = format_args!(
+            "`{}` already exists, and will not be overwritten",
+            out.display()
+        );
+        return Err(Failure::local(message)
+            .next("remove the file or choose another name; nothing was changed"));
+    }
+    Ok(())
+}

@@ -1,0 +1,447 @@
+//! What every write command carries: a reason for the audit log, and a request ID that makes
+//! retries idempotent.
+
+mod gateways;
+
+use std::{
+    str::FromStr,
+    sync::OnceLock,
+    time::{Duration, Instant},
+};
+
+use chancery_client::{Call, Client, Error, Idempotence, draw_request_id, v1};
+use serde::Serialize;
+
+use crate::{Failure, Kind};
+
+pub use self::gateways::{GatewayWait, await_gateways_after_steps, present_state};
+
+/// How long a command waits for its change to take effect.
+#[derive(Debug, Clone, Copy)]
+pub struct WaitOptions {
+    /// The stage to wait for. By default, it depends on the command.
+    pub until: Option<Stage>,
+    /// The timeout in seconds; by default [`WriteRequest::DEFAULT_WAIT`].
+    pub at_most: Option<u16>,
+}
+
+/// The stage of a change that a command waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// The change is durable, but some nodes may not enforce it yet
+    Committed,
+    /// All nodes enforce the change
+    Nodes,
+    /// All nodes and all gateways enforce the change
+    Gateways,
+    /// All nodes and all subscribed verifiers enforce the change
+    Verifiers,
+}
+
+impl Stage {
+    pub const fn wire(self) -> v1::Wait {
+        match self {
+            Self::Committed => v1::Wait::Committed,
+            // Gateways have a call of their own.
+            Self::Nodes | Self::Gateways => v1::Wait::Nodes,
+            Self::Verifiers => v1::Wait::Verifiers,
+        }
+    }
+}
+
+/// A command about to be sent.
+#[derive(Debug, Clone)]
+pub struct WriteRequest {
+    meta: v1::CommandMeta,
+    id: RequestId,
+    idempotence: Idempotence,
+    until: Option<Stage>,
+    within: Duration,
+    begun: Instant,
+    /// Whether it is one of several steps of a command, so that the command as a whole is repeated.
+    is_step: bool,
+    /// Whether it suspends, revokes or removes.
+    pub is_stop: bool,
+    /// The client that sent it.
+    client: OnceLock<Client>,
+}
+
+impl WriteRequest {
+    /// How long a command waits without `--at-most`.
+    pub const DEFAULT_WAIT: Duration = Duration::from_secs(8);
+
+    /// One of several steps of a command.
+    pub fn step(reason: &str) -> Result<Self, Failure> {
+        let waits = WaitOptions {
+            until: None,
+            at_most: None,
+        };
+        let mut order = Self::new(reason, None, waits)?;
+        order.is_step = true;
+        Ok(order)
+    }
+
+    /// Creates a request. `repeated` is the ID of an earlier attempt that this request retries.
+    pub fn new(
+        reason: &str,
+        repeated: Option<&RequestId>,
+        waits: WaitOptions,
+    ) -> Result<Self, Failure> {
+        let within = (waits.at_most).map_or(Self::DEFAULT_WAIT, |seconds| {
+            Duration::from_secs(seconds.into())
+        });
+        // With `--request-id`, an earlier copy of the command may still be on its way.
+        let (id, idempotence) = match repeated {
+            Some(id) => (id.clone(), Idempotence::Repeated),
+            None => (RequestId(draw_request_id()?), Idempotence::Repeatable),
+        };
+        let meta = v1::CommandMeta {
+            request_id: Some(id.0.clone()),
+            reason: reason.to_owned(),
+            wait: waits
+                .until
+                .map_or(v1::Wait::Unspecified, Stage::wire)
+                .into(),
+            wait_at_most: within.try_into().ok(),
+        };
+        Ok(Self {
+            meta,
+            id,
+            idempotence,
+            until: waits.until,
+            within,
+            begun: Instant::now(),
+            is_step: false,
+            is_stop: false,
+            client: OnceLock::new(),
+        })
+    }
+
+    /// Whether `--request-id` is given.
+    pub fn is_repeated(&self) -> bool {
+        self.idempotence == Idempotence::Repeated
+    }
+
+    /// Shortens the reason to at most `most` bytes for the message. The history keeps fewer.
+    pub fn shorten_reason(&mut self, most: usize) {
+        let reason = &mut self.meta.reason;
+        let mut ends = (0..=most.min(reason.len())).rev();
+        let end = ends.find(|at| reason.is_char_boundary(*at));
+        reason.truncate(end.unwrap_or(0));
+    }
+
+    /// The call with the idempotence of this command. [`Self::committed`] uses the same client.
+    pub fn prepare<T: Default + Send>(&self, call: Call<T>) -> Call<T> {
+        self.client.get_or_init(|| call.client().clone());
+        call.idempotence(self.idempotence)
+    }
+
+    /// The metadata for the request message.
+    pub fn meta(&self) -> Option<v1::CommandMeta> {
+        Some(self.meta.clone())
+    }
+
+    /// Sends the command, to any node, until it is answered or the timeout is over.
+    pub async fn send<T: Default + Send + 'static>(
+        &self,
+        call: impl Into<Call<T>>,
+    ) -> Result<T, Failure> {
+        let answer = self.prepare(call.into()).await;
+        answer.map_err(|error| self.failure(error))
+    }
+
+    /// Waits further when an answer came before the requested stage was reached, until it is
+    /// reached or the time is over. Fails if a gateway may not enforce the change by then.
+    pub async fn committed(
+        &self,
+        committed: Option<v1::Committed>,
+    ) -> Result<CommittedView, Failure> {
+        let committed = committed.ok_or_else(|| Failure::unexpected("commitment"))?;
+        let mut gateways = self.gateway_wait(&committed).may_remove_caller();
+        gateways.within(self.time_left()).await?;
+        self.stage_reached(committed, &gateways).await
+    }
+
+    /// The wait for gateways, which is over at once if this command does not wait for them.
+    pub fn gateway_wait(&self, committed: &v1::Committed) -> GatewayWait<'_> {
+        let reported = committed.enforcement.clone().unwrap_or_default();
+        let is_wanted = match self.until {
+            Some(stage) => matches!(stage, Stage::Gateways | Stage::Verifiers),
+            // The cluster waits for the nodes if the command changes something that exists.
+            None => {
+                self.is_stop
+                    || reported.state() == v1::EnforcementState::Enforced
+                    || !reported.waiting_for.is_empty()
+            }
+        };
+        let client = (self.client.get()).filter(|_| is_wanted && reported.may_have_gateways);
+        GatewayWait::new(client, &committed.consistency_token)
+    }
+
+    /// What remains of `--at-most`.
+    pub fn time_left(&self) -> Duration {
+        self.within.saturating_sub(self.begun.elapsed())
+    }
+
+    /// The part of [`Self::committed`] that follows the wait for gateways.
+    pub async fn stage_reached(
+        &self,
+        mut committed: v1::Committed,
+        gateways: &GatewayWait<'_>,
+    ) -> Result<CommittedView, Failure> {
+        let reported = committed.enforcement.clone().unwrap_or_default();
+        let wait = match self.meta.wait() {
+            // Without `--until` the cluster chooses. It waits for the nodes when it lists any.
+            v1::Wait::Unspecified if !reported.waiting_for.is_empty() => v1::Wait::Nodes,
+            wait => wait,
+        };
+        let is_settled = match wait {
+            v1::Wait::Unspecified | v1::Wait::Committed => true,
+            v1::Wait::Nodes => reported.state() == v1::EnforcementState::Enforced,
+            v1::Wait::Verifiers => reported.verifiers,
+        };
+        let left = self.time_left();
+        if let (false, false, Some(client)) = (is_settled, left.is_zero(), self.client.get()) {
+            let token = &committed.consistency_token;
+            match client.await_enforced(token, wait, left).await {
+                Ok(enforcement) => committed.enforcement = Some(enforcement),
+                // The change is committed, although its present stage is unknown.
+                Err(Error::Unavailable { .. } | Error::Unknown { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let view = CommittedView::of(Some(committed))?.with_gateways(gateways);
+        Ok(match wait {
+            v1::Wait::Verifiers => view.with_verifiers(),
+            v1::Wait::Nodes => view.with_nodes(),
+            v1::Wait::Unspecified | v1::Wait::Committed => view,
+        })
+    }
+
+    /// What to do when the outcome of the command is unknown.
+    pub fn how_to_repeat(&self) -> String {
+        if self.is_step {
+            return "run the command again; steps that are already complete are not affected"
+                .to_owned();
+        }
+        format!(
+            "retry the command with `--request-id {}` within a minute; it will not be applied \
+             twice",
+            self.id.text()
+        )
+    }
+
+    /// The failure of this command. An unknown outcome is not an outage: the command may have been
+    /// carried out.
+    pub fn failure(&self, error: Error) -> Failure {
+        match error {
+            Error::Unknown { last } => Failure {
+                kind: Kind::Unknown,
+                reason: String::new(),
+                message: format!(
+                    "the command may or may not have been applied. Last error: {last}"
+                ),
+                next: self.how_to_repeat(),
+            },
+            error => error.into(),
+        }
+    }
+}
+
+/// A request id: `<milliseconds since 1970>-<32 hex digits>`.
+#[derive(Debug, Clone)]
+pub struct RequestId(v1::RequestId);
+
+impl RequestId {
+    pub fn text(&self) -> String {
+        format!("{}-{}", self.0.time_ms, hex::encode(&self.0.random))
+    }
+}
+
+impl FromStr for RequestId {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let form = || {
+            "expected the request ID that the earlier command printed, in the form \
+                 `<milliseconds>-<32 hex digits>`"
+        };
+        let (time_ms, random) = text.split_once('-').ok_or_else(form)?;
+        let time_ms = time_ms.parse().map_err(|_| form())?;
+        let random = hex::decode(random).ok().filter(|random| random.len() == 16);
+        Ok(Self(v1::RequestId {
+            time_ms,
+            random: random.ok_or_else(form)?,
+        }))
+    }
+}
+
+/// The part that the answers of all committed commands have in common.
+#[derive(Debug, Serialize)]
+pub struct CommittedView {
+    /// `enforced` once all nodes enforce the change, before that `committed`; or `unknown`.
+    pub state: &'static str,
+    /// The same for people. It also says how far the nodes or verifiers are that the command waited for.
+    pub reached: String,
+    /// Nodes whose proofs of freshness expired before they reported the change as applied.
+    pub waited_out: Vec<u64>,
+    /// Nodes that enforcement still waits for.
+    pub waiting_for: Vec<u64>,
+    /// The longest time that enforcement on the nodes can still take, milliseconds; absent when
+    /// unknown.
+    pub at_most_ms: Option<u64>,
+    /// True once no gateway forwards anything that the change forbids. Absent if the cluster has no
+    /// gateways, or the command did not wait for them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub gateways: bool,
+    /// Whether every subscribed verifier has applied the change, or rejects every token.
+    pub verifiers: bool,
+    /// The longest time that enforcement at the verifiers can still take, milliseconds; absent when
+    /// unknown.
+    pub verifiers_at_most_ms: Option<u64>,
+    /// The token for `--at-least-as-fresh`.
+    pub consistency_token: String,
+}
+
+impl CommittedView {
+    pub fn of(committed: Option<v1::Committed>) -> Result<Self, Failure> {
+        let committed = committed.ok_or_else(|| Failure::unexpected("commitment"))?;
+        let enforcement = committed.enforcement.unwrap_or_default();
+        let state = match enforcement.state() {
+            v1::EnforcementState::Enforced => "enforced",
+            v1::EnforcementState::Committed => "committed",
+            v1::EnforcementState::Unknown => "unknown",
+        };
+        Ok(Self {
+            state,
+            reached: state.to_owned(),
+            at_most_ms: milliseconds(enforcement.at_most),
+            gateways: false,
+            verifiers: enforcement.verifiers,
+            verifiers_at_most_ms: milliseconds(enforcement.verifiers_at_most),
+            waited_out: enforcement.waited_out,
+            waiting_for: enforcement.waiting_for,
+            consistency_token: committed.consistency_token,
+        })
+    }
+
+    /// Says in `reached` that the gateways enforce the change, if there are any. The nodes enforce
+    /// it before they do.
+    pub fn with_gateways(mut self, gateways: &GatewayWait<'_>) -> Self {
+        if gateways.is_enforced() {
+            (self.state, self.gateways) = ("enforced", true);
+            "enforced, at all gateways too".clone_into(&mut self.reached);
+            self.waiting_for.clear();
+            self.at_most_ms = Some(0);
+        }
+        self
+    }
+
+    /// Says in `reached` if the time was over before every node enforced the change.
+    fn with_nodes(mut self) -> Self {
+        if self.state != "enforced" {
+            let more = self.at_most_ms.map_or_else(String::new, at_most);
+            self.reached = format!("{}, not yet enforced by every node{more}", self.state);
+        }
+        self
+    }
+
+    /// Says in `reached` whether the verifiers have come as far as the nodes.
+    fn with_verifiers(mut self) -> Self {
+        self.reached = match (self.verifiers, self.verifiers_at_most_ms) {
+            (true, _) => format!("{}, by all verifiers too", self.state),
+            (false, Some(ms)) => {
+                format!("{}, not yet by every verifier{}", self.state, at_most(ms))
+            }
+            (false, None) => format!("{}, not yet by every verifier", self.state),
+        };
+        self
+    }
+}
+
+fn at_most(ms: u64) -> String {
+    format!(": at most {}.{} s more", ms / 1_000, ms % 1_000 / 100)
+}
+
+fn milliseconds(span: Option<impl TryInto<Duration>>) -> Option<u64> {
+    let span: Duration = span?.try_into().ok()?;
+    u64::try_from(span.as_millis()).ok()
+}
+
+/// The cluster's reason when a command waits for a second operator.
+pub const SECOND_PERSON_NEEDED: &str = "SECOND_PERSON_NEEDED";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WAITS: WaitOptions = WaitOptions {
+        until: None,
+        at_most: None,
+    };
+
+    #[tokio::test]
+    async fn a_change_that_a_node_may_not_enforce_yet_says_so() {
+        let committed = v1::Committed {
+            enforcement: Some(v1::Enforcement {
+                state: v1::EnforcementState::Committed.into(),
+                waiting_for: vec![3],
+                at_most: Duration::from_millis(1_250).try_into().ok(),
+                ..v1::Enforcement::default()
+            }),
+            ..v1::Committed::default()
+        };
+        let order = WriteRequest::new("", None, WAITS).unwrap();
+        let view = order.committed(Some(committed)).await.unwrap();
+        assert_eq!(view.state, "committed");
+        assert_eq!(
+            view.reached,
+            "committed, not yet enforced by every node: at most 1.2 s more"
+        );
+    }
+
+    #[tokio::test]
+    async fn no_further_call_is_needed_unless_the_answer_says_that_there_may_be_gateways() {
+        let order = WriteRequest::new("", None, WAITS).unwrap();
+        let unused = Client::new(chancery_client::Config {
+            endpoints: vec!["127.0.0.1:1".to_owned()],
+            root: chancery_client::Identity::generate()
+                .unwrap()
+                .certificate_pem(),
+            identity: None,
+            retry: chancery_client::RetryPolicy::default(),
+        });
+        order.client.set(unused.unwrap()).unwrap();
+        for may_have_gateways in [false, true] {
+            let committed = v1::Committed {
+                enforcement: Some(v1::Enforcement {
+                    state: v1::EnforcementState::Enforced.into(),
+                    may_have_gateways,
+                    ..v1::Enforcement::default()
+                }),
+                ..v1::Committed::default()
+            };
+            assert_eq!(order.gateway_wait(&committed).is_over(), !may_have_gateways);
+        }
+    }
+
+    #[test]
+    fn an_unknown_outcome_tells_how_to_ask_again() {
+        let order = WriteRequest::new("test", None, WAITS).unwrap();
+        let failure = order.failure(Error::Unknown {
+            last: "n1: reset".to_owned(),
+        });
+        assert_eq!(failure.kind, Kind::Unknown);
+        let id = failure.next.split("--request-id ").nth(1).unwrap();
+        let id: RequestId = id.split('`').next().unwrap().parse().unwrap();
+        let again = WriteRequest::new("test", Some(&id), WAITS).unwrap();
+        assert_eq!(again.meta.request_id, order.meta.request_id);
+    }
+
+    #[test]
+    fn a_request_id_has_one_form() {
+        for bad in ["", "1", "1-ab", "x-00000000000000000000000000000000"] {
+            assert!(bad.parse::<RequestId>().is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! `agent run`: runs a program as an instance of an agent.
+
+use std::{ffi::OsString, path::PathBuf};
+
+use chancery_admin::{ClusterAccess, Failure, time::DurationArg};
+use chancery_supervisor::{EnrolmentOptions, RunOptions, describe, program::exit_like};
+use clap::Args;
+
+use crate::{cluster_args::ClusterArgs, output::Output, write_args::ReasonArgs};
+
+/// Arguments of `agent run`.
+#[derive(Debug, Clone, Args)]
+pub struct RunArgs {
+    /// Agent name, such as `billing`, or its full SPIFFE ID. Optional with --platform, because the
+    /// identity provider's token determines the agent
+    #[arg(required_unless_present = "platform")]
+    agent: Option<String>,
+    /// Enrolment secret file, created by `chancery agent secret` [default: create a secret
+    /// automatically, which requires the registrar role]
+    #[arg(long, value_name = "FILE", env = "CHANCERY_ENROLMENT")]
+    secret: Option<PathBuf>,
+    /// Access file created by `chancery platform access`, to enrol with an identity provider's
+    /// token instead of a secret
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "CHANCERY_PLATFORM",
+        conflicts_with = "secret"
+    )]
+    platform: Option<PathBuf>,
+    /// DNS name to include in the agent's certificate; repeat for more. The agent needs the grant
+    /// `dns:NAME certificate` for each name
+    #[arg(long = "dns", value_name = "NAME")]
+    dns_names: Vec<String>,
+    /// Directory in which to save the instance's key, so that the next run reuses the instance
+    /// [default: a temporary directory; the instance is removed when the program exits]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Treat any other use of the instance's key as theft, and suspend the instance
+    ///
+    /// Only the program and its child processes may use the key. The first call from any other
+    /// process suspends the instance. That includes child processes that do not inherit the
+    /// environment (`sudo`, `env -i`). With --dir, it also includes any other command that uses the
+    /// directory, even after the program has exited.
+    ///
+    /// Third-party clients and older Chancery clients must send the header `user-agent:
+    /// chancery-run/SECRET`, where SECRET is the value of `CHANCERY_RUN`. Otherwise their first
+    /// call to a node suspends the instance.
+    #[arg(long)]
+    exclusive: bool,
+    /// Write no token files; the program gets its tokens from `CHANCERY_SOCKET`
+    ///
+    /// By default, a token is minted for every grant before the program starts, so every grant
+    /// counts as used. With this option, only the tokens that the program requests are minted.
+    #[arg(long)]
+    no_token_files: bool,
+    /// Start no proxy, even if the agent has grants for connections
+    ///
+    /// By default, the program of an agent with a grant for a connection gets `HTTPS_PROXY`, CA
+    /// variables and placeholder keys, and its calls to the connection's hosts go to a gateway.
+    /// With this option, those variables stay as they are, including any real keys in them.
+    #[arg(long)]
+    no_proxy: bool,
+    /// Terminate the program when the agent is suspended, and exit with code 3
+    ///
+    /// The program and its descendants get SIGTERM within about ten seconds, and SIGKILL after the
+    /// grace period. This also happens when the instance, an owner or everything is suspended, when
+    /// the agent is removed or expires, and when the instance is removed and cannot enrol again.
+    ///
+    /// The program keeps running after a revocation, after the suspension of a grant set, and while
+    /// the cluster is unreachable.
+    #[arg(long)]
+    terminate_on_suspension: bool,
+    /// Time between SIGTERM and SIGKILL when the program is terminated
+    ///
+    /// That happens with --terminate-on-suspension, and whenever the instance has ended and cannot
+    /// enrol again without a new secret.
+    #[arg(long, value_name = "DURATION", default_value = "10s")]
+    grace_period: DurationArg,
+    /// Text that tells operators where the instance runs [default: the host name, program name and
+    /// process ID]
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    /// Program to run, and its arguments, after `--`
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+    #[command(flatten)]
+    order: ReasonArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl RunArgs {
+    fn instance_of(&self) -> EnrolmentOptions {
+        EnrolmentOptions {
+            agent: self.agent.clone(),
+            secret: self.secret.clone(),
+            platform: self.platform.clone(),
+            description: describe(self.description.as_ref(), self.command.first()),
+            shares_key: true,
+            reason: self.order.reason().to_owned(),
+            cluster: ClusterAccess::clone(&self.cluster),
+        }
+    }
+}
+
+pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
+    let options = RunOptions {
+        enrolment: args.instance_of(),
+        command: args.command.clone(),
+        dir: args.dir.clone(),
+        dns_names: args.dns_names.clone(),
+        exclusive: args.exclusive,
+        token_files: !args.no_token_files,
+        proxy: !args.no_proxy,
+        terminate_on_suspension: args.terminate_on_suspension,
+        grace_period: args.grace_period.0,
+        json_errors: output.is_json(),
+    };
+    exit_like(chancery_supervisor::run(&options, output.notes()).await?)
+}

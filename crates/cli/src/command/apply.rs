@@ -1,0 +1,154 @@
+//! `chancery apply` and `chancery diff`: manage the registry declaratively, from TOML files.
+
+use std::path::PathBuf;
+
+use chancery_admin::Failure;
+use chancery_reconciler::{Plan, Unconfirmed};
+use clap::Args;
+
+use super::connection::confirmed;
+use crate::{
+    cluster_args::ClusterArgs,
+    output::{Column, Output},
+    write_args::ReasonArgs,
+};
+
+const HELP: &str = r#"File format (TOML; you can split the definitions across any number of files):
+
+  [owner.payments]
+  description = "the payments team"
+  budgets = ["openai 5M tokens/month"]
+
+  [grant-set.reader]
+  grants = ["https://ledger.example/* ledger:read"]
+
+  [service.ledger]
+  audiences = ["https://ledger.example/v1"]
+  public-keys = ["ledger.pub"]     # relative to this file; omit to keep the current keys
+
+  [agent.billing]                  # or a full SPIFFE ID, in quotes
+  owners = ["payments"]
+  grants = ["https://ledger.example/v1 ledger:write ttl=2m"]   # as for `agent register`
+  grant-sets = ["reader"]
+  budgets = ["openai 10k calls/day"]   # all of its budgets; omit to keep the current ones
+  rate = 100                       # other keys: expires, description, public-keys
+
+  [gateway.east]
+  public-keys = ["east.pub"]
+  addresses = ["gateway.example:7443"]
+
+  [connection.github]              # the output of `chancery connection seal`, unedited
+
+  [connection.aws]                 # `connection seal` also prints entries that have no secret
+  provider = "aws"
+  settings = { region = "us-east-1", role-arn = "arn:aws:iam::123456789012:role/agents" }
+  upstreams = [{ host = "s3.us-east-1.amazonaws.com", header = "Authorization: {}" }]
+  error-format = "aws"
+
+  [complete]                       # remove anything that matches and is not in the files
+  agents-of = ["payments"]         # agents that have no owners other than these
+  grant-sets = ["payments-*"]
+  services = ["payments-*"]
+  connections = ["payments-*"]
+  gateways = ["*"]
+
+Without a [complete] section, `apply` removes nothing, except a budget that is missing from a `budgets` list. It never suspends or resumes anything, and never changes the description of an existing owner.
+
+A key that was removed from an agent during a suspension may be stolen. Registering that key again requires --allow-key."#;
+
+/// Arguments of `diff`.
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+pub struct DiffArgs {
+    /// TOML file, or a directory that is searched recursively for `.toml` files
+    #[arg(short = 'f', long = "file", value_name = "PATH")]
+    path: PathBuf,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Arguments of `apply`.
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+pub struct ApplyArgs {
+    #[command(flatten)]
+    diff: DiffArgs,
+    /// Confirm the total number of objects to remove
+    ///
+    /// Required if the command would remove more than 3 of them, all agents of an owner, a connection,
+    /// a gateway, or anything that is defined in a file next to PATH.
+    #[arg(long, value_name = "COUNT")]
+    remove: Option<usize>,
+    /// Thumbprint of a key to register even though it may have been removed during a suspension;
+    /// repeat for more
+    #[arg(long = "allow-key", value_name = "THUMBPRINT")]
+    allowed_keys: Vec<String>,
+    #[command(flatten)]
+    reason: ReasonArgs,
+}
+
+const COLUMNS: [Column; 4] = [
+    ("action", "/action"),
+    ("kind", "/kind"),
+    ("name", "/name"),
+    ("difference", "/difference"),
+];
+
+pub async fn diff(args: &DiffArgs, output: Output) -> Result<(), Failure> {
+    let client = args.cluster.client()?;
+    let plan = Plan::compute(&client, &args.path, output.notes()).await?;
+    show(&plan, output)?;
+    plan.check_safe(&client).await?;
+    plan.dry_run(&client, output.notes()).await?;
+    if let Err(unconfirmed) = plan.check_confirmed(None, &[]) {
+        output.note(&format!(
+            "\n`chancery apply` will need confirmation: {}",
+            needs_confirmation(unconfirmed).next
+        ));
+    }
+    Ok(())
+}
+
+pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
+    let client = args.diff.cluster.client()?;
+    let plan = Plan::compute(&client, &args.diff.path, output.notes()).await?;
+    show(&plan, output)?;
+    plan.check_confirmed(args.remove, &args.allowed_keys)
+        .map_err(needs_confirmation)?;
+    plan.check_safe(&client).await?;
+    for spec in plan.connections() {
+        confirmed::remember(&args.diff.cluster, spec, output);
+    }
+    plan.apply(&client, args.reason.reason(), output.notes())
+        .await
+}
+
+/// Tells the user which option confirms a risky change.
+fn needs_confirmation(change: Unconfirmed) -> Failure {
+    let message = format!("applying these files would {change}; nothing was changed");
+    match change {
+        Unconfirmed::OmittedFile { removals, .. } => Failure::usage(message).next(format_args!(
+            "to keep what the other files define, run `chancery apply` on the whole directory; to \
+             confirm the removal instead, add --remove {removals}"
+        )),
+        Unconfirmed::RemovedKeys { thumbprints } => Failure::refused(message).next(format_args!(
+            "put the agent's current public key in the files; or, if the key is safe, add \
+             --allow-key {}",
+            thumbprints.join(" --allow-key ")
+        )),
+        Unconfirmed::ManyRemovals { removals }
+        | Unconfirmed::Connection { removals, .. }
+        | Unconfirmed::Gateway { removals, .. } => Failure::usage(message).next(format_args!(
+            "to confirm the removals, add --remove {removals}"
+        )),
+    }
+}
+
+fn show(plan: &Plan, output: Output) -> Result<(), Failure> {
+    let views: Vec<_> = plan.changes().collect();
+    if views.is_empty() && !output.is_json() {
+        output.note("no changes: the cluster matches the files");
+        return Ok(());
+    }
+    output.list(&views, &COLUMNS)
+}

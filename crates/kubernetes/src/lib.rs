@@ -1,0 +1,80 @@
+//! The controller behind `chancery kubernetes`, for the StatefulSet of `deploy/helm/chancery`.
+//!
+//! ```text
+//!  pod, init container `request` ── termination message ──► pod status ──► `init` or `admit`
+//!  pod, init container `join`    ◄──────── ConfigMap `chancery-join` ◄──────────┘
+//! ```
+//!
+//! The nodes' service account can write no Kubernetes object. The kubelet copies each join request
+//! into the status of the pod that made it, so a pod can request admission only for itself.
+
+#![forbid(unsafe_code)]
+
+pub mod admit;
+mod api;
+pub mod bundles;
+pub mod init;
+mod kubectl;
+mod nodes;
+mod plan;
+pub mod pod;
+pub mod secrets;
+pub mod stateful_set;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use chancery_admin::{Failure, Notes};
+use chancery_admission::SubjectName;
+
+use crate::stateful_set::PodName;
+
+pub use self::api::Api;
+
+/// The pause between two requests for the same Kubernetes object.
+const POLL: Duration = Duration::from_secs(1);
+
+/// Prints the problems of a loop, each only when it first appears.
+struct Problems {
+    notes: Notes,
+    current: Vec<String>,
+}
+
+impl Problems {
+    const fn new(notes: Notes) -> Self {
+        Self {
+            notes,
+            current: Vec::new(),
+        }
+    }
+
+    fn set(&mut self, problems: Vec<String>) {
+        for problem in problems.iter().filter(|it| !self.current.contains(it)) {
+            self.notes.note_always(problem);
+        }
+        self.current = problems;
+    }
+}
+
+/// A failure on one line.
+fn one_line(failure: &Failure) -> String {
+    let text = failure.to_text();
+    text.trim_start_matches("chancery: ").replace("\n  ", "; ")
+}
+
+/// A node answers to its own name, to the Service's name, and through a forwarded port.
+fn certificate_names(
+    extra: &[String],
+    pod: PodName,
+    namespace: &str,
+) -> Result<Vec<SubjectName>, Failure> {
+    let own = [
+        pod.host(namespace),
+        format!("chancery.{namespace}.svc"),
+        "localhost".to_owned(),
+    ];
+    let names = own.iter().chain(extra);
+    let names = names.flat_map(|names| names.split_whitespace());
+    names.map(|name| Ok(name.parse()?)).collect()
+}

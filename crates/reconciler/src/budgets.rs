@@ -1,0 +1,155 @@
+//! The budgets in the files. A `budgets` list has all budgets of its agent or owner.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chancery_admin::{
+    Failure, Notes,
+    budget::{
+        list_budgets,
+        syntax::{Measure, amount, describe, subject_of},
+    },
+    connection::{Registry, delivery},
+};
+use chancery_client::{
+    Client,
+    v1::{self, budget_key::Subject},
+};
+
+use crate::{
+    files::DesiredState,
+    plan::{Change, Planned},
+};
+
+/// A budget in a file.
+#[derive(Debug)]
+pub struct DesiredBudget {
+    connection: String,
+    limit: u64,
+    measure: Measure,
+}
+
+/// Reads lines such as `openai 10k calls/day`.
+pub fn parse(lines: &[String]) -> Result<Vec<DesiredBudget>, String> {
+    let mut budgets: Vec<DesiredBudget> = Vec::new();
+    for line in lines {
+        let [connection, limit, measure] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+            return Err(format!(
+                "the budget `{line}` must have the form CONNECTION AMOUNT UNIT/PERIOD, such as \
+                 `openai 10k calls/day`"
+            ));
+        };
+        let connection = connection.trim_start_matches("connection:");
+        let measure: Measure = measure.parse()?;
+        if (budgets.iter()).any(|it| it.connection == connection && it.measure == measure) {
+            return Err(format!(
+                "there are two budgets of {measure} at {connection}"
+            ));
+        }
+        budgets.push(DesiredBudget {
+            connection: connection.to_owned(),
+            limit: amount(limit)?,
+            measure,
+        });
+    }
+    Ok(budgets)
+}
+
+/// Each subject whose budgets the files list.
+fn lists(wanted: &DesiredState) -> impl Iterator<Item = (Subject, &Vec<DesiredBudget>)> {
+    let owners = wanted.owner_budgets.iter();
+    let owners = owners.map(|(name, list)| (Subject::Owner(name.clone()), list));
+    let agents = wanted.agents.iter();
+    owners.chain(
+        agents.filter_map(|(id, it)| Some((Subject::Agent(id.clone()), it.budgets.as_ref()?))),
+    )
+}
+
+/// Adds the changes of budgets to a plan. Files without a `budgets` list cause no call.
+pub async fn extend(
+    client: &Client,
+    wanted: &DesiredState,
+    planned: &mut Vec<Planned>,
+) -> Result<(), Failure> {
+    if lists(wanted).next().is_none() {
+        return Ok(());
+    }
+    let registry = Registry::read(client, String::new()).await?;
+    let added = planned.iter().filter_map(|step| match &step.change {
+        Change::PutConnection(put) => Some(&put.spec.as_ref()?.name),
+        _ => None,
+    });
+    let added: BTreeSet<_> = added.collect();
+    for budget in lists(wanted).flat_map(|(_, list)| list) {
+        if !added.contains(&budget.connection) {
+            registry.get(&budget.connection)?;
+        }
+    }
+    let found = list_budgets(client, v1::ListBudgetsRequest::default()).await?;
+    insert(wanted, &found, planned);
+    Ok(())
+}
+
+/// New and lower budgets come before the agents and grants that they limit. Higher and removed
+/// budgets come after them, so that an interrupted run never allows more than either state.
+pub fn insert(wanted: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Planned>) {
+    let found = found
+        .iter()
+        .filter_map(|it| Some((it.key.as_ref()?, it.limit)));
+    let mut found: BTreeMap<_, _> = found.map(|it| (describe(it.0), it)).collect();
+    let (mut tighter, mut looser, mut listed) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for (subject, list) in lists(wanted) {
+        listed.insert(subject_of(&v1::BudgetKey {
+            subject: Some(subject.clone()),
+            ..v1::BudgetKey::default()
+        }));
+        for budget in list {
+            let key = budget.measure.key(subject.clone(), &budget.connection);
+            let (name, limit) = (describe(&key), budget.limit);
+            let change = Change::Budget {
+                key,
+                limit: Some(limit),
+            };
+            let (steps, action, difference) = match found.remove(&name) {
+                None => (&mut tighter, "add", format!("limit {limit}")),
+                Some((_, old)) if old == limit => continue,
+                Some((_, old)) => {
+                    let steps = if limit < old {
+                        &mut tighter
+                    } else {
+                        &mut looser
+                    };
+                    (steps, "change", format!("limit: {old} → {limit}"))
+                }
+            };
+            steps.push(Planned::new(action, "budget", &name, difference, change));
+        }
+    }
+    for (name, (key, old)) in found {
+        if listed.contains(&subject_of(key)) {
+            let (key, difference) = (key.clone(), format!("limit: {old} → none"));
+            let change = Change::Budget { key, limit: None };
+            looser.push(Planned::new("remove", "budget", &name, difference, change));
+        }
+    }
+    let mut insert_before = |steps: Vec<Planned>, is_later: fn(&Change) -> bool| {
+        let at = planned.iter().position(|step| is_later(&step.change));
+        let at = at.unwrap_or(planned.len());
+        planned.splice(at..at, steps);
+    };
+    insert_before(tighter, |it| {
+        !matches!(
+            it,
+            Change::PutGateway(_) | Change::PutConnection(_) | Change::AddOwner { .. }
+        )
+    });
+    insert_before(looser, |it| matches!(it, Change::RemoveConnection(_)));
+}
+
+/// Waits until the gateways have the change of a budget that has this consistency token.
+pub async fn confirm(client: &Client, last: Option<String>, notes: Notes) -> Result<(), Failure> {
+    let Some(token) = last else {
+        return Ok(());
+    };
+    let gateways = Registry::read(client, String::new()).await?.gateways;
+    delivery::report(&delivery::wait_for_budget(&gateways, &token).await, notes)
+}

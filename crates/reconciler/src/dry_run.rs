@@ -1,0 +1,103 @@
+//! Has a node try a plan, so that `diff` fails where `apply` would.
+
+use chancery_admin::{Failure, Notes, is_unsupported};
+use chancery_client::{
+    Client,
+    v1::{self, registry_change::Kind},
+};
+use prost::Message as _;
+
+use crate::plan::{Change, Planned};
+
+/// What fits into one request.
+const MAX_CHANGES: usize = 10_000;
+const MAX_BYTES: usize = 1_000_000;
+
+/// Fails with the first change that the cluster would refuse.
+pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result<(), Failure> {
+    let mut changes = planned
+        .iter()
+        .map(|it| message(it.change.clone()))
+        .peekable();
+    let size = |change: &v1::RegistryChange| change.encoded_len() + 4;
+    let mut done = 0;
+    while let Some(first) = changes.next() {
+        let mut bytes = size(&first);
+        let mut batch = vec![first];
+        while let Some(next) =
+            changes.next_if(|it| batch.len() < MAX_CHANGES && bytes + size(it) <= MAX_BYTES)
+        {
+            bytes += size(&next);
+            batch.push(next);
+        }
+        let count = batch.len();
+        let request = v1::DryRunRequest {
+            changes: batch,
+            arguments_only: done > 0,
+        };
+        let answer = match client.dry_run(request).await {
+            Ok(answer) => answer,
+            Err(error) if is_unsupported(&error) => {
+                notes
+                    .note("the changes were not validated, because the node runs an older release");
+                return Ok(());
+            }
+            Err(error) => return Err(error.into()),
+        };
+        if let Some(refusal) = answer.refusal {
+            let step = planned.get(done + answer.index as usize);
+            let view = &step
+                .ok_or_else(|| Failure::unexpected("refused change"))?
+                .view;
+            let mut failure = Failure::refused(format_args!(
+                "{} {} {}: {}",
+                view.action, view.kind, view.name, refusal.message
+            ));
+            failure.reason = refusal.reason;
+            return Err(failure.next(refusal.remedy));
+        }
+        if done == 0 && count < planned.len() {
+            notes.note(&format!(
+                "changes after the first {count} are checked only for invalid values"
+            ));
+        }
+        done += count;
+    }
+    Ok(())
+}
+
+fn message(change: Change) -> v1::RegistryChange {
+    let kind = match change {
+        Change::AddOwner { name, description } => Kind::AddOwner(v1::AddOwnerRequest {
+            meta: None,
+            name,
+            description,
+        }),
+        Change::PutGrantSet { name, grants } => Kind::PutGrantSet(v1::PutGrantSetRequest {
+            meta: None,
+            name,
+            grants,
+            keep_held: false,
+        }),
+        Change::Register(spec) => Kind::RegisterAgent(spec),
+        Change::Update { spec, .. } => Kind::UpdateAgent(spec),
+        Change::AddService(it) => Kind::AddService(it),
+        Change::UpdateService(it) => Kind::UpdateService(it),
+        Change::RemoveAgent(it) => Kind::RemoveAgent(it),
+        Change::RemoveGrantSet(it) => Kind::RemoveGrantSet(it),
+        Change::RemoveService(it) => Kind::RemoveService(it),
+        Change::PutGateway(it) => Kind::PutGateway(it),
+        Change::PutConnection(it) => Kind::PutConnection(it),
+        Change::RemoveGateway(it) => Kind::RemoveGateway(it),
+        Change::RemoveConnection(it) => Kind::RemoveConnection(it),
+        Change::Budget { key, limit } => match limit {
+            Some(limit) => Kind::PutBudget(v1::PutBudgetRequest {
+                meta: None,
+                key: Some(key),
+                limit,
+            }),
+            None => Kind::RemoveBudget(key),
+        },
+    };
+    v1::RegistryChange { kind: Some(kind) }
+}

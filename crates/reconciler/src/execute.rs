@@ -1,0 +1,213 @@
+//! Applies the planned changes in order. Nothing is rolled back after a failure: running the
+//! command again applies only the remaining differences.
+
+use chancery_admin::{
+    Failure, Notes,
+    agent::{MAX_AGENTS, MAX_BYTES},
+    budget::send_budget,
+    write::WriteRequest,
+};
+use chancery_client::{
+    Client,
+    v1::{self, remove_principal_request::Principal, subject::Subject},
+};
+use prost::Message as _;
+
+use crate::plan::{Change, Planned};
+
+/// After how many changes it is said how far they are.
+const TELL_EVERY: usize = 1_000;
+
+/// Sends a request of one kind, with a request id of its own.
+macro_rules! send {
+    ($client:expr, $reason:expr, $method:ident, $request:expr) => {{
+        let order = WriteRequest::step($reason)?;
+        let mut request = $request;
+        request.meta = order.meta();
+        order.send($client.$method(request)).await.map(drop)
+    }};
+}
+
+/// Returns the consistency token of the last change of a budget, if there was one.
+pub async fn all(
+    client: &Client,
+    planned: &[Planned],
+    reason: &str,
+    notes: Notes,
+) -> Result<Option<String>, Failure> {
+    let mut last_budget = None;
+    let mut done = 0;
+    let mut told = 0;
+    while let Some(next) = planned.get(done) {
+        let new = new_agents(planned.get(done..).unwrap_or_default());
+        let made = if new.is_empty() {
+            let made = one(client, &next.change, reason, &mut last_budget, notes).await;
+            made.map(|()| 1)
+        } else {
+            let request = v1::BatchRegisterRequest {
+                meta: None,
+                agents: new.clone(),
+            };
+            send!(client, reason, batch_register, request).map(|()| new.len())
+        };
+        done += made.map_err(|failure| at(failure, &step(next, new.len()), done))?;
+        if done - told >= TELL_EVERY {
+            told = done;
+            notes.note(&format!("{done} of {} changes applied", planned.len()));
+        }
+    }
+    if done > 0 {
+        notes.note(&progress(done));
+        chancery_admin::write::await_gateways_after_steps(client, notes).await?;
+    }
+    Ok(last_budget)
+}
+
+/// The agents at the beginning that are new, as many as fit into one message.
+fn new_agents(planned: &[Planned]) -> Vec<v1::AgentSpec> {
+    // Room for the rest of the message.
+    let mut room = MAX_BYTES - 2_048;
+    let specs = planned.iter().map_while(|planned| match &planned.change {
+        Change::Register(spec) => Some(spec),
+        _ => None,
+    });
+    let fitting = specs.take(MAX_AGENTS).take_while(|spec| {
+        let size = spec.encoded_len() + 4;
+        let fits = size <= room;
+        room = room.saturating_sub(size);
+        fits
+    });
+    fitting.cloned().collect()
+}
+
+/// The step that begins with `first`. Of several new agents, a refusal names the one that caused it.
+fn step(first: &Planned, new_agents: usize) -> String {
+    let view = &first.view;
+    if new_agents > 1 {
+        format!("{} {new_agents} agents", view.action)
+    } else {
+        format!("{} {} {}", view.action, view.kind, view.name)
+    }
+}
+
+fn progress(done: usize) -> String {
+    match done {
+        1 => "1 change applied".to_owned(),
+        _ => format!("{done} changes applied"),
+    }
+}
+
+fn at(failure: Failure, step: &str, done: usize) -> Failure {
+    let message = format!("{step}: {}", failure.message);
+    let made = progress(done);
+    let next = match failure.next.as_str() {
+        "" => format!("{made}; run the same command again to apply the remaining changes"),
+        next => {
+            format!("{next}; {made}; run the same command again to apply the remaining changes")
+        }
+    };
+    Failure { message, ..failure }.next(next)
+}
+
+async fn update(
+    client: &Client,
+    reason: &str,
+    notes: Notes,
+    spec: v1::AgentSpec,
+    changed_at: u64,
+) -> Result<(), Failure> {
+    let id = spec.id.clone();
+    let order = WriteRequest::step(reason)?;
+    let request = v1::UpdateRequest {
+        meta: order.meta(),
+        agent: Some(spec),
+        keep_held: false,
+        changed_at,
+    };
+    let updated = order.send(client.update_agent(request)).await?;
+    let is_suspended = (updated.agent.iter().flat_map(|agent| &agent.suspensions))
+        .any(|it| matches!(it.subject, Some(Subject::Agent(_))));
+    if !updated.no_longer_suspended_by.is_empty() && !is_suspended {
+        notes.note(&format!(
+            "agent {id} can mint again, because this change removed it from an owner or \
+             grant set that was suspended while the command ran. To suspend the agent, run \
+             `chancery suspend agent {id}`"
+        ));
+    }
+    Ok(())
+}
+
+async fn one(
+    client: &Client,
+    change: &Change,
+    reason: &str,
+    last_budget: &mut Option<String>,
+    notes: Notes,
+) -> Result<(), Failure> {
+    match change.clone() {
+        Change::AddOwner { name, description } => {
+            let request = v1::AddOwnerRequest {
+                meta: None,
+                name,
+                description,
+            };
+            send!(client, reason, add_owner, request)
+        }
+        Change::PutGrantSet { name, grants } => {
+            let request = v1::PutGrantSetRequest {
+                meta: None,
+                name,
+                grants,
+                keep_held: false,
+            };
+            send!(client, reason, put_grant_set, request)
+        }
+        Change::AddService(request) => {
+            send!(client, reason, add_service, request)
+        }
+        Change::UpdateService(request) => {
+            send!(client, reason, update_service, request)
+        }
+        Change::Register(agent) => {
+            let request = v1::RegisterRequest {
+                meta: None,
+                agent: Some(agent),
+            };
+            send!(client, reason, register, request)
+        }
+        Change::Update {
+            spec, changed_at, ..
+        } => update(client, reason, notes, spec, changed_at).await,
+        Change::RemoveAgent(id) => {
+            let request = v1::RemoveRequest { meta: None, id };
+            send!(client, reason, remove_agent, request)
+        }
+        Change::RemoveGrantSet(name) => {
+            let request = v1::RemoveGrantSetRequest { meta: None, name };
+            send!(client, reason, remove_grant_set, request)
+        }
+        Change::PutGateway(request) => send!(client, reason, put_gateway, request),
+        Change::PutConnection(request) => send!(client, reason, put_connection, request),
+        Change::RemoveGateway(name) => {
+            let request = v1::RemoveGatewayRequest { meta: None, name };
+            send!(client, reason, remove_gateway, request)
+        }
+        Change::RemoveConnection(name) => {
+            let request = v1::RemoveConnectionRequest { meta: None, name };
+            send!(client, reason, remove_connection, request)
+        }
+        Change::Budget { key, limit } => {
+            let committed = send_budget(client, &WriteRequest::step(reason)?, key, limit).await?;
+            *last_budget = Some(committed.consistency_token);
+            Ok(())
+        }
+        Change::RemoveService(name) => {
+            let request = v1::RemovePrincipalRequest {
+                meta: None,
+                principal: Some(Principal::Service(name)),
+                leave_no_responder: false,
+            };
+            send!(client, reason, remove_principal, request)
+        }
+    }
+}

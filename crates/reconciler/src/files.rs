@@ -1,0 +1,349 @@
+//! Reads the TOML files that declare the desired state of the registry.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use chancery_admin::{
+    Failure,
+    connection::{check_address, definition::Definition},
+    grant::Grant,
+    key_file::public_key,
+    time::Ending,
+};
+use chancery_client::v1;
+use serde::Deserialize;
+
+use crate::{
+    budgets::{self, DesiredBudget},
+    connections::{DesiredConnection, DesiredGateway},
+};
+
+/// The longest file, bytes: about a million agents.
+pub const MAX_FILE: usize = 256 << 20;
+
+/// What all files together say.
+#[derive(Debug, Default)]
+pub struct DesiredState {
+    pub owners: BTreeMap<String, String>,
+    /// The budgets of each owner whose entry lists them.
+    pub owner_budgets: BTreeMap<String, Vec<DesiredBudget>>,
+    pub grant_sets: BTreeMap<String, Vec<v1::Grant>>,
+    pub services: BTreeMap<String, DesiredService>,
+    /// By SPIFFE ID or its path.
+    pub agents: BTreeMap<String, DesiredAgent>,
+    pub gateways: BTreeMap<String, DesiredGateway>,
+    pub connections: BTreeMap<String, DesiredConnection>,
+    pub complete: Complete,
+    /// Files that were probably meant, and are not read: an editor has added `.txt` to their names.
+    pub unread: Vec<PathBuf>,
+    /// The file of each, by its kind and name.
+    origins: BTreeMap<(&'static str, String), PathBuf>,
+}
+
+#[derive(Debug)]
+pub struct DesiredService {
+    pub audiences: Vec<String>,
+    pub public_keys: Option<Vec<Vec<u8>>>,
+}
+
+#[derive(Debug)]
+pub struct DesiredAgent {
+    /// Without keys if the file names none: an agent then keeps those that it has.
+    pub spec: v1::AgentSpec,
+    pub names_keys: bool,
+    /// `None` if the file does not list them: the agent then keeps those that it has.
+    pub budgets: Option<Vec<DesiredBudget>>,
+}
+
+/// Of what the files have everything, so that the rest is removed.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Complete {
+    /// Owners all of whose agents are in the files.
+    pub agents_of: Vec<String>,
+    /// Names of grant sets; one that ends with `*` stands for all that begin so.
+    pub grant_sets: Vec<String>,
+    /// The same for services.
+    pub services: Vec<String>,
+    /// The same for connections.
+    pub connections: Vec<String>,
+    /// The same for gateways.
+    pub gateways: Vec<String>,
+}
+
+impl Complete {
+    /// Whether one of `patterns` stands for `name`.
+    pub fn covers(patterns: &[String], name: &str) -> bool {
+        let is_covered = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(beginning) => name.starts_with(beginning),
+            None => pattern == name,
+        };
+        patterns.iter().any(is_covered)
+    }
+}
+
+/// One file.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct File {
+    #[serde(default)]
+    owner: BTreeMap<String, Owner>,
+    #[serde(default)]
+    grant_set: BTreeMap<String, GrantSet>,
+    #[serde(default)]
+    service: BTreeMap<String, Service>,
+    #[serde(default)]
+    agent: BTreeMap<String, Agent>,
+    #[serde(default)]
+    gateway: BTreeMap<String, Gateway>,
+    #[serde(default)]
+    connection: BTreeMap<String, Definition>,
+    #[serde(default)]
+    complete: Complete,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct Gateway {
+    public_keys: Vec<String>,
+    addresses: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Owner {
+    #[serde(default)]
+    description: String,
+    budgets: Option<Vec<String>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct GrantSet {
+    grants: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct Service {
+    audiences: Vec<String>,
+    public_keys: Option<Vec<String>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct Agent {
+    owners: Vec<String>,
+    #[serde(default)]
+    grants: Vec<String>,
+    #[serde(default)]
+    grant_sets: Vec<String>,
+    public_keys: Option<Vec<String>>,
+    #[serde(default)]
+    rate: u32,
+    budgets: Option<Vec<String>>,
+    expires: Option<String>,
+    #[serde(default)]
+    description: String,
+}
+
+/// Reads a file, or all files of a directory and below it whose names end in `.toml`.
+pub fn read(path: &Path) -> Result<DesiredState, Failure> {
+    let (mut files, mut unread) = (Vec::new(), Vec::new());
+    collect(path, &mut files, &mut unread)?;
+    files.sort();
+    if files.is_empty() {
+        let message = format_args!("`{}` contains no .toml files", path.display());
+        return Err(
+            Failure::usage(message).next("give the directory that contains your TOML files")
+        );
+    }
+    let mut wanted = DesiredState {
+        unread,
+        ..DesiredState::default()
+    };
+    for file in files {
+        let text = chancery_files::read(&file, MAX_FILE).map_err(Failure::local)?;
+        let parsed: File = toml::from_str(&text).map_err(|error| invalid(&file, &text, &error))?;
+        add(&mut wanted, parsed, &file)
+            .map_err(|why| Failure::usage(format_args!("`{}`: {why}", file.display())))?;
+    }
+    Ok(wanted)
+}
+
+/// The failure for a file that does not parse. In a connection it quotes neither the line nor the
+/// value, which may be a secret.
+fn invalid(file: &Path, text: &str, error: &toml::de::Error) -> Failure {
+    let start = error.span().map_or(text.len(), |span| span.start);
+    let number = text.bytes().take(start).filter(|it| *it == b'\n').count() + 1;
+    let lines = text.lines().take(number).map(str::trim_start);
+    let table = lines.filter(|line| line.starts_with('[')).last();
+    let is_connection = match table {
+        Some(header) => {
+            (header.trim_start_matches(['[', ' ', '"', '\''])).starts_with("connection")
+        }
+        None => text.contains("connection"),
+    };
+    if !is_connection {
+        return Failure::usage(format_args!("`{}`: {error}", file.display()))
+            .next("see `chancery apply --help` for an example file");
+    }
+    let why = match error.message().rsplit_once(", expected ") {
+        Some((found, expected)) if found.starts_with("invalid") => format!("expected {expected}"),
+        _ => error.message().to_owned(),
+    };
+    Failure::usage(format_args!("`{}`, line {number}: {why}", file.display())).next(
+        "use the output of `chancery connection seal` as a connection's entry, and never write a \
+         plain secret in these files",
+    )
+}
+
+fn collect(
+    path: &Path,
+    files: &mut Vec<PathBuf>,
+    unread: &mut Vec<PathBuf>,
+) -> Result<(), Failure> {
+    let unreadable = |error| Failure::local(format_args!("`{}`: {error}", path.display()));
+    if !fs::metadata(path).map_err(unreadable)?.is_dir() {
+        files.push(path.to_owned());
+        return Ok(());
+    }
+    for entry in fs::read_dir(path).map_err(unreadable)? {
+        let child = entry.map_err(unreadable)?.path();
+        let name = child.file_name().unwrap_or_default().to_string_lossy();
+        let name = name.to_lowercase();
+        if name.starts_with('.') {
+            continue;
+        }
+        if child.is_dir() || name.ends_with(".toml") {
+            collect(&child, files, unread)?;
+        } else if name.ends_with(".toml.txt") {
+            unread.push(child);
+        }
+    }
+    Ok(())
+}
+
+fn add(wanted: &mut DesiredState, file: File, path: &Path) -> Result<(), String> {
+    let File {
+        owner,
+        grant_set,
+        service,
+        agent,
+        gateway,
+        connection,
+        complete,
+    } = file;
+    for (name, owner) in owner {
+        once(wanted, "owner", &name, path)?;
+        if let Some(lines) = &owner.budgets {
+            let budgets = budgets::parse(lines).map_err(|why| format!("owner {name}: {why}"))?;
+            wanted.owner_budgets.insert(name.clone(), budgets);
+        }
+        wanted.owners.insert(name, owner.description);
+    }
+    for (name, set) in grant_set {
+        let grants = grants(&set.grants).map_err(|why| format!("grant set {name}: {why}"))?;
+        once(wanted, "grant set", &name, path)?;
+        wanted.grant_sets.insert(name, grants);
+    }
+    for (name, service) in service {
+        let keys = service.public_keys.map(|keys| read_keys(&keys, path));
+        let service = DesiredService {
+            audiences: service.audiences,
+            public_keys: keys
+                .transpose()
+                .map_err(|why| format!("service {name}: {why}"))?,
+        };
+        once(wanted, "service", &name, path)?;
+        wanted.services.insert(name, service);
+    }
+    for (name, agent) in agent {
+        let agent = spec(&name, agent, path).map_err(|why| format!("agent {name}: {why}"))?;
+        once(wanted, "agent", &name, path)?;
+        wanted.agents.insert(name, agent);
+    }
+    for (name, gateway) in gateway {
+        for address in &gateway.addresses {
+            check_address(address).map_err(|why| format!("gateway {name}: {why}"))?;
+        }
+        let keys = read_keys(&gateway.public_keys, path);
+        let gateway = DesiredGateway {
+            public_keys: keys.map_err(|why| format!("gateway {name}: {why}"))?,
+            addresses: gateway.addresses,
+        };
+        once(wanted, "gateway", &name, path)?;
+        wanted.gateways.insert(name, gateway);
+    }
+    for (name, entry) in connection {
+        let spec = entry.spec(&name);
+        let spec = spec.map_err(|why| format!("connection {name}: {why}"))?;
+        once(wanted, "connection", &name, path)?;
+        wanted
+            .connections
+            .insert(name, DesiredConnection { spec, entry });
+    }
+    wanted.complete.connections.extend(complete.connections);
+    wanted.complete.gateways.extend(complete.gateways);
+    wanted.complete.agents_of.extend(complete.agents_of);
+    wanted.complete.grant_sets.extend(complete.grant_sets);
+    wanted.complete.services.extend(complete.services);
+    Ok(())
+}
+
+fn once(
+    wanted: &mut DesiredState,
+    kind: &'static str,
+    name: &str,
+    path: &Path,
+) -> Result<(), String> {
+    match wanted
+        .origins
+        .insert((kind, name.to_owned()), path.to_owned())
+    {
+        Some(other) => Err(format!(
+            "{kind} {name} is also defined in `{}`",
+            other.display()
+        )),
+        None => Ok(()),
+    }
+}
+
+fn grants(texts: &[String]) -> Result<Vec<v1::Grant>, String> {
+    let read = |text: &String| text.parse::<Grant>().map(|grant| grant.0);
+    texts.iter().map(read).collect()
+}
+
+/// Keys are in files beside the one that names them.
+fn read_keys(names: &[String], path: &Path) -> Result<Vec<Vec<u8>>, String> {
+    let read = |name: &String| public_key(&path.with_file_name(name)).map_err(|it| it.message);
+    names.iter().map(read).collect()
+}
+
+fn spec(name: &str, agent: Agent, path: &Path) -> Result<DesiredAgent, String> {
+    let expires_at = match agent.expires {
+        Some(when) => when.parse::<Ending>()?.seconds(SystemTime::now()),
+        None => 0,
+    };
+    let names_keys = agent.public_keys.is_some();
+    let public_keys = read_keys(&agent.public_keys.unwrap_or_default(), path)?;
+    Ok(DesiredAgent {
+        names_keys,
+        budgets: agent.budgets.as_deref().map(budgets::parse).transpose()?,
+        spec: v1::AgentSpec {
+            id: name.to_owned(),
+            owners: agent.owners,
+            public_keys,
+            grants: grants(&agent.grants)?,
+            grant_sets: agent.grant_sets,
+            limits: Some(v1::Limits { rate: agent.rate }),
+            expires_at,
+            description: agent.description,
+            key_thumbprints: Vec::new(),
+        },
+    })
+}

@@ -1,0 +1,165 @@
+//! The reconciler behind `chancery apply` and `chancery diff`.
+//!
+//! [`Plan::compute`] compares TOML files with a cluster's registry. The caller shows the changes,
+//! checks them, and then calls [`Plan::dry_run`] or [`Plan::apply`].
+
+#![forbid(unsafe_code)]
+
+mod budgets;
+mod confirmation;
+mod connections;
+mod dry_run;
+mod execute;
+mod files;
+mod plan;
+mod registered;
+mod removed_keys;
+mod siblings;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, path::Path};
+
+use chancery_admin::{Failure, Notes, caller::agent_id};
+use chancery_client::{Client, v1};
+
+use crate::{
+    files::{DesiredAgent, DesiredState},
+    plan::Planned,
+    registered::Registered,
+    siblings::Siblings,
+};
+
+pub use self::{confirmation::Unconfirmed, plan::ChangeView};
+
+/// The changes that make a registry match the files, in the order in which they are applied.
+pub struct Plan {
+    planned: Vec<Planned>,
+    /// Whether the files list no agent for an owner in `complete.agents-of`. That usually means that
+    /// a file was emptied by mistake.
+    empties_owner: bool,
+}
+
+impl Plan {
+    /// Compares the file or directory at `path` with the registry. Changes nothing.
+    pub async fn compute(client: &Client, path: &Path, notes: Notes) -> Result<Self, Failure> {
+        let wanted = with_whole_ids(files::read(path)?, client).await?;
+        let found = Registered::read(client, &wanted).await?;
+        let has_none = |owner: &String| {
+            let mut agents = wanted.agents.values();
+            !agents.any(|agent| agent.spec.owners.contains(owner))
+        };
+        let empties_owner = wanted.complete.agents_of.iter().any(has_none);
+        let mut planned = plan::plan(&wanted, &found);
+        removed_keys::mark(client, &mut planned).await?;
+        connections::extend(client, &wanted, &mut planned, notes).await?;
+        budgets::extend(client, &wanted, &mut planned).await?;
+        if planned.iter().any(Planned::removes) {
+            let siblings = Siblings::of(path, &wanted);
+            for Planned { view, .. } in planned.iter_mut().filter(|it| it.removes()) {
+                if let Some(file) = siblings.defining(view.kind, &view.name) {
+                    view.difference = format!(
+                        "defined in `{}`, which is not among the applied files",
+                        file.display()
+                    );
+                    view.defined_in = Some(file.to_owned());
+                }
+            }
+        }
+        match wanted.unread.first() {
+            Some(file) if planned.iter().any(Planned::removes) => {
+                Err(Failure::usage(format_args!(
+                    "`{}` is ignored because its name does not end in .toml. Applying the other \
+                     files could remove something that the ignored file defines; nothing was \
+                     changed",
+                    file.display()
+                ))
+                .next("rename the file to end in .toml, or move it to another directory"))
+            }
+            _ => Ok(Self {
+                planned,
+                empties_owner,
+            }),
+        }
+    }
+
+    /// A description of each change.
+    pub fn changes(&self) -> impl Iterator<Item = &ChangeView> {
+        self.planned.iter().map(|step| &step.view)
+    }
+
+    /// The connections that the plan adds or replaces.
+    pub fn connections(&self) -> impl Iterator<Item = &v1::ConnectionSpec> {
+        connections::written(&self.planned).filter_map(|put| put.spec.as_ref())
+    }
+
+    /// Checks that the user has confirmed the risky changes: removals by their total number, and
+    /// possibly stolen keys by their thumbprints.
+    pub fn check_confirmed(
+        &self,
+        removals: Option<usize>,
+        allowed_keys: &[String],
+    ) -> Result<(), Unconfirmed> {
+        confirmation::check(self, removals, allowed_keys)
+    }
+
+    /// Refuses a plan that would lift a suspension, or leave a gateway unable to decrypt a secret.
+    pub async fn check_safe(&self, client: &Client) -> Result<(), Failure> {
+        check_suspensions(&self.planned)?;
+        connections::check_keys(client, &self.planned).await
+    }
+
+    /// Fails with the first change that the cluster would refuse. Changes nothing.
+    pub async fn dry_run(&self, client: &Client, notes: Notes) -> Result<(), Failure> {
+        dry_run::check(client, &self.planned, notes).await
+    }
+
+    /// Applies the changes, and waits until gateways have them. Call both checks first.
+    pub async fn apply(&self, client: &Client, reason: &str, notes: Notes) -> Result<(), Failure> {
+        let last_budget = execute::all(client, &self.planned, reason, notes).await?;
+        connections::confirm(client, &self.planned, notes).await?;
+        budgets::confirm(client, last_budget, notes).await
+    }
+}
+
+fn check_suspensions(planned: &[Planned]) -> Result<(), Failure> {
+    if let Some((id, subject)) = planned.iter().find_map(Planned::leaves_suspension) {
+        return Err(Failure::refused(format_args!(
+            "agent {id} is suspended because {subject} is suspended, and applying these files \
+             would take the agent out of that suspension; nothing was changed"
+        ))
+        .next(format_args!(
+            "to keep the agent suspended, run `chancery suspend agent {id}` first. \
+             Otherwise, run `chancery resume` for {subject} first"
+        )));
+    }
+    Ok(())
+}
+
+/// The same, with each agent under its SPIFFE ID.
+async fn with_whole_ids(
+    mut wanted: DesiredState,
+    client: &Client,
+) -> Result<DesiredState, Failure> {
+    let is_short = |id: &String| !id.starts_with("spiffe://");
+    let Some(short) = wanted.agents.keys().find(|id| is_short(id)) else {
+        return Ok(wanted);
+    };
+    let path = short.trim_start_matches('/');
+    let whole = agent_id(client, short).await?;
+    let domain = whole.strip_suffix(path).unwrap_or(&whole).to_owned();
+    let mut agents: BTreeMap<String, DesiredAgent> = BTreeMap::new();
+    for (name, mut agent) in std::mem::take(&mut wanted.agents) {
+        if is_short(&name) {
+            agent.spec.id = format!("{domain}{}", name.trim_start_matches('/'));
+        }
+        let id = agent.spec.id.clone();
+        if agents.insert(id.clone(), agent).is_some() {
+            return Err(Failure::usage(format_args!(
+                "agent {id} is defined twice in the files"
+            )));
+        }
+    }
+    wanted.agents = agents;
+    Ok(wanted)
+}

@@ -1,0 +1,394 @@
+//! Computes the changes that make the registry match the files.
+
+use std::{collections::BTreeSet, path::PathBuf};
+
+use chancery_admin::{agent::in_order, grant::GrantView};
+use chancery_client::v1::{self, subject::Subject};
+use chancery_credential::KeyThumbprint;
+use serde::Serialize;
+
+use crate::{
+    files::{Complete, DesiredService, DesiredState},
+    registered::Registered,
+};
+
+/// One change.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Change {
+    AddOwner {
+        name: String,
+        description: String,
+    },
+    PutGrantSet {
+        name: String,
+        grants: Vec<v1::Grant>,
+    },
+    AddService(v1::AddServiceRequest),
+    UpdateService(v1::UpdateServiceRequest),
+    Register(v1::AgentSpec),
+    Update {
+        spec: v1::AgentSpec,
+        changed_at: u64,
+        /// The suspended owner or grant set that the agent would not be suspended with any more.
+        leaves: Option<String>,
+    },
+    RemoveAgent(String),
+    RemoveGrantSet(String),
+    RemoveService(String),
+    PutGateway(v1::PutGatewayRequest),
+    PutConnection(v1::PutConnectionRequest),
+    RemoveGateway(String),
+    RemoveConnection(String),
+    /// Sets a budget or, without a limit, removes it.
+    Budget {
+        key: v1::BudgetKey,
+        limit: Option<u64>,
+    },
+}
+
+/// A change, as it is shown before it is made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ChangeView {
+    /// `add`, `change` or `remove`.
+    pub action: &'static str,
+    pub kind: &'static str,
+    pub name: String,
+    /// What differs.
+    pub difference: String,
+    /// The thumbprints of the keys that it adds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub added_keys: Vec<String>,
+    /// The thumbprints of the keys that it removes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removed_keys: Vec<String>,
+    /// The added keys that need `--allow-key`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub keys_to_confirm: Vec<String>,
+    /// For a removal: a file that defines it, and is not applied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub defined_in: Option<PathBuf>,
+}
+
+/// A change and how it is shown.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Planned {
+    pub change: Change,
+    pub view: ChangeView,
+}
+
+impl Planned {
+    /// A change of no keys.
+    pub fn new(
+        action: &'static str,
+        kind: &'static str,
+        name: &str,
+        difference: String,
+        change: Change,
+    ) -> Self {
+        let view = ChangeView {
+            action,
+            kind,
+            name: name.to_owned(),
+            difference,
+            added_keys: Vec::new(),
+            removed_keys: Vec::new(),
+            keys_to_confirm: Vec::new(),
+            defined_in: None,
+        };
+        Self { change, view }
+    }
+
+    /// The grants that the change writes.
+    pub fn grants(&self) -> &[v1::Grant] {
+        match &self.change {
+            Change::PutGrantSet { grants, .. } => grants,
+            Change::Register(spec) | Change::Update { spec, .. } => &spec.grants,
+            _ => &[],
+        }
+    }
+
+    pub fn removes(&self) -> bool {
+        self.view.action == "remove"
+    }
+
+    /// The agent that would leave a suspension, and whose that is.
+    pub fn leaves_suspension(&self) -> Option<(&str, &str)> {
+        match &self.change {
+            Change::Update { spec, leaves, .. } => Some((&spec.id, leaves.as_deref()?)),
+            _ => None,
+        }
+    }
+}
+
+/// The changes, in the order in which each of them is possible.
+pub fn plan(wanted: &DesiredState, found: &Registered) -> Vec<Planned> {
+    let mut plan = Vec::new();
+    let mut add = |action, kind, name: &str, difference: String, change| {
+        let (added_keys, removed_keys) = changed_keys(&change, found);
+        let keys = [("adds", &added_keys), ("removes", &removed_keys)];
+        let keys = (keys.iter())
+            .flat_map(|(verb, keys)| keys.iter().map(move |key| format!("{verb} key {key}")));
+        let parts = Some(difference)
+            .filter(|it| !it.is_empty())
+            .into_iter()
+            .chain(keys);
+        let difference = parts.collect::<Vec<_>>().join("; ");
+        let mut step = Planned::new(action, kind, name, difference, change);
+        (step.view.added_keys, step.view.removed_keys) = (added_keys, removed_keys);
+        plan.push(step);
+    };
+    for (name, description) in &wanted.owners {
+        if !found.owners.contains_key(name) {
+            let change = Change::AddOwner {
+                name: name.clone(),
+                description: description.clone(),
+            };
+            add("add", "owner", name, description.clone(), change);
+        }
+    }
+    for (name, grants) in &wanted.grant_sets {
+        let change = Change::PutGrantSet {
+            name: name.clone(),
+            grants: grants.clone(),
+        };
+        match found.grant_sets.get(name) {
+            None => add("add", "grant set", name, lines(grants), change),
+            Some(known) if sorted(known) == sorted(grants) => {}
+            Some(known) => {
+                let difference = compared("grants", known, grants, |it| lines(it));
+                add("change", "grant set", name, difference, change);
+            }
+        }
+    }
+    for (name, service) in &wanted.services {
+        match found.services.get(name) {
+            None => {
+                let request = v1::AddServiceRequest {
+                    meta: None,
+                    name: name.clone(),
+                    audiences: service.audiences.clone(),
+                    public_keys: service.public_keys.clone().unwrap_or_default(),
+                };
+                let audiences = service.audiences.join(", ");
+                add(
+                    "add",
+                    "service",
+                    name,
+                    audiences,
+                    Change::AddService(request),
+                );
+            }
+            Some((audiences, keys)) => {
+                if let Some((request, difference)) = service_change(name, service, audiences, keys)
+                {
+                    let change = Change::UpdateService(request);
+                    add("change", "service", name, difference, change);
+                }
+            }
+        }
+    }
+    for (id, agent) in &wanted.agents {
+        let Some(known) = found.agents.get(id) else {
+            let difference = describe(&agent.spec);
+            add(
+                "add",
+                "agent",
+                id,
+                difference,
+                Change::Register(agent.spec.clone()),
+            );
+            continue;
+        };
+        let former = v1::AgentSpec {
+            public_keys: Vec::new(),
+            key_thumbprints: known.key_thumbprints.clone(),
+            ..known.spec.clone().unwrap_or_default()
+        };
+        let mut spec = agent.spec.clone();
+        if !agent.names_keys {
+            spec.key_thumbprints.clone_from(&former.key_thumbprints);
+        }
+        if in_order(spec.clone()) != in_order(former.clone()) {
+            let mut difference = match describe(&former) == describe(&spec) {
+                true => String::new(),
+                false => compared("", &former, &spec, describe),
+            };
+            let leaves = left_suspension(known, &spec);
+            if let Some(subject) = &leaves {
+                difference.push_str(&format!(
+                    "; no longer covered by the suspension of {subject}"
+                ));
+            }
+            let changed_at = known.changed_at;
+            add(
+                "change",
+                "agent",
+                id,
+                difference,
+                Change::Update {
+                    spec,
+                    changed_at,
+                    leaves,
+                },
+            );
+        }
+    }
+    // What refers to others goes first.
+    for (id, agent) in &found.agents {
+        let owners = agent.spec.iter().flat_map(|spec| &spec.owners);
+        let is_ours = (owners.clone().count() > 0)
+            && owners
+                .clone()
+                .all(|owner| wanted.complete.agents_of.contains(owner));
+        if is_ours && !wanted.agents.contains_key(id) {
+            add(
+                "remove",
+                "agent",
+                id,
+                String::new(),
+                Change::RemoveAgent(id.clone()),
+            );
+        }
+    }
+    for name in found.grant_sets.keys() {
+        let is_ours = Complete::covers(&wanted.complete.grant_sets, name);
+        if is_ours && !wanted.grant_sets.contains_key(name) {
+            let change = Change::RemoveGrantSet(name.clone());
+            add("remove", "grant set", name, String::new(), change);
+        }
+    }
+    for name in found.services.keys() {
+        let is_ours = Complete::covers(&wanted.complete.services, name);
+        if is_ours && !wanted.services.contains_key(name) {
+            let change = Change::RemoveService(name.clone());
+            add("remove", "service", name, String::new(), change);
+        }
+    }
+    plan
+}
+
+/// The thumbprints of the keys that a change adds, and of those that it removes.
+fn changed_keys(change: &Change, found: &Registered) -> (Vec<String>, Vec<String>) {
+    let thumbprints = |keys: &[Vec<u8>]| {
+        let each = keys
+            .iter()
+            .map(|key| KeyThumbprint::of_spki(key).to_string());
+        each.collect()
+    };
+    match change {
+        Change::Register(spec) | Change::Update { spec, .. } => {
+            let known = found.agents.get(&spec.id);
+            let before = known.map_or(&[][..], |agent| &agent.key_thumbprints);
+            let after = in_order(spec.clone()).key_thumbprints;
+            let only_in = |one: &[String], other: &[String]| {
+                one.iter()
+                    .filter(|key| !other.contains(key))
+                    .cloned()
+                    .collect()
+            };
+            (only_in(&after, before), only_in(before, &after))
+        }
+        Change::AddService(request) => (thumbprints(&request.public_keys), Vec::new()),
+        Change::UpdateService(request) => (
+            thumbprints(&request.added_public_keys),
+            request.removed_key_thumbprints.clone(),
+        ),
+        _ => (Vec::new(), Vec::new()),
+    }
+}
+
+/// The suspended owner or grant set that an update takes away from an agent which is not suspended
+/// itself.
+fn left_suspension(known: &v1::Agent, spec: &v1::AgentSpec) -> Option<String> {
+    let suspensions = || {
+        known
+            .suspensions
+            .iter()
+            .filter_map(|it| it.subject.as_ref())
+    };
+    let is_own = |subject: &Subject| matches!(subject, Subject::Agent(_));
+    if suspensions().any(is_own) {
+        return None;
+    }
+    suspensions().find_map(|subject| match subject {
+        Subject::Owner(name) if !spec.owners.contains(name) => Some(format!("owner {name}")),
+        Subject::GrantSet(name) if !spec.grant_sets.contains(name) => {
+            Some(format!("grant set {name}"))
+        }
+        _ => None,
+    })
+}
+
+fn service_change(
+    name: &str,
+    service: &DesiredService,
+    audiences: &[String],
+    keys: &[String],
+) -> Option<(v1::UpdateServiceRequest, String)> {
+    let set = |words: &[String]| words.iter().cloned().collect::<BTreeSet<_>>();
+    let mut request = v1::UpdateServiceRequest {
+        name: name.to_owned(),
+        ..v1::UpdateServiceRequest::default()
+    };
+    let mut difference = String::new();
+    if set(audiences) != set(&service.audiences) {
+        request.audiences.clone_from(&service.audiences);
+        let (former, new) = (audiences.join(", "), service.audiences.join(", "));
+        difference = format!("audiences: {former} → {new}");
+    }
+    if let Some(wanted) = &service.public_keys {
+        let thumbprint = |key: &Vec<u8>| KeyThumbprint::of_spki(key).to_string();
+        let new = wanted.iter().filter(|key| !keys.contains(&thumbprint(key)));
+        request.added_public_keys = new.cloned().collect();
+        let kept: Vec<String> = wanted.iter().map(thumbprint).collect();
+        let removed = keys.iter().filter(|key| !kept.contains(key));
+        request.removed_key_thumbprints = removed.cloned().collect();
+    }
+    let changes_keys =
+        !request.added_public_keys.is_empty() || !request.removed_key_thumbprints.is_empty();
+    (changes_keys || !difference.is_empty()).then_some((request, difference))
+}
+
+/// Both sides of a difference.
+fn compared<T: ?Sized>(what: &str, former: &T, new: &T, describe: impl Fn(&T) -> String) -> String {
+    let colon = if what.is_empty() { "" } else { ": " };
+    format!("{what}{colon}{} → {}", describe(former), describe(new))
+}
+
+/// The grants in one order.
+fn sorted(grants: &[v1::Grant]) -> Vec<v1::Grant> {
+    let spec = v1::AgentSpec {
+        grants: grants.to_vec(),
+        ..v1::AgentSpec::default()
+    };
+    in_order(spec).grants
+}
+
+fn lines(grants: &[v1::Grant]) -> String {
+    let shown = grants.iter().cloned().map(GrantView::from);
+    let shown: Vec<String> = shown.map(|grant| grant.to_string()).collect();
+    format!("[{}]", shown.join("; "))
+}
+
+/// What an agent may do, without its keys and what is not set.
+fn describe(spec: &v1::AgentSpec) -> String {
+    let mut words = vec![format!("owners {}", spec.owners.join(", "))];
+    if !spec.grants.is_empty() {
+        words.push(format!("grants {}", lines(&spec.grants)));
+    }
+    if !spec.grant_sets.is_empty() {
+        words.push(format!("grant sets {}", spec.grant_sets.join(", ")));
+    }
+    let rate = spec.limits.map_or(0, |limits| limits.rate);
+    if rate > 0 {
+        words.push(format!("{rate} tokens a second"));
+    }
+    if spec.expires_at > 0 {
+        let until = chancery_admin::time::instant(spec.expires_at).unwrap_or_default();
+        words.push(format!("until {until}"));
+    }
+    if !spec.description.is_empty() {
+        words.push(format!("`{}`", spec.description));
+    }
+    words.join(", ")
+}

@@ -1,0 +1,83 @@
+//! Reads the current state of the parts of the registry that the files cover.
+
+use std::collections::BTreeMap;
+
+use chancery_admin::{Failure, agent::get_agent, pages};
+use chancery_client::{
+    Client, reasons,
+    v1::{self, principal::Kind},
+};
+use futures::{StreamExt, TryStreamExt, stream};
+
+use crate::files::DesiredState;
+
+/// How many agents are looked up at once.
+const LOOKUPS: usize = 16;
+const PAGE: u32 = 1_000;
+
+/// What is registered.
+#[derive(Debug, Default)]
+pub struct Registered {
+    pub owners: BTreeMap<String, String>,
+    pub grant_sets: BTreeMap<String, Vec<v1::Grant>>,
+    /// Audiences and thumbprints of keys.
+    pub services: BTreeMap<String, (Vec<String>, Vec<String>)>,
+    /// The agents of the files, and all of the owners that they are complete for.
+    pub agents: BTreeMap<String, v1::Agent>,
+}
+
+impl Registered {
+    pub async fn read(client: &Client, wanted: &DesiredState) -> Result<Self, Failure> {
+        let mut found = Self::default();
+        let request = v1::ListOwnersRequest::default();
+        pages::for_each(client, request, |owner| {
+            found.owners.insert(owner.name, owner.description);
+        })
+        .await?;
+        let request = v1::ListGrantSetsRequest::default();
+        pages::for_each(client, request, |set| {
+            found.grant_sets.insert(set.name, set.grants);
+        })
+        .await?;
+        let request = v1::ListPrincipalsRequest::default();
+        pages::for_each(client, request, |principal| {
+            if let Some(Kind::Service(service)) = principal.kind {
+                let known = (service.audiences, principal.key_thumbprints);
+                found.services.insert(service.name, known);
+            }
+        })
+        .await?;
+        for owner in &wanted.complete.agents_of {
+            let request = v1::ListRequest {
+                owner: owner.clone(),
+                page_size: PAGE,
+                ..v1::ListRequest::default()
+            };
+            pages::for_each(client, request, |agent| {
+                found.add(agent);
+            })
+            .await?;
+        }
+        let missing: Vec<&String> = (wanted.agents.keys())
+            .filter(|id| !found.agents.contains_key(*id))
+            .collect();
+        let looked_up = stream::iter(missing).map(|id| async move {
+            match get_agent(client, id, String::new()).await {
+                Ok(agent) => Ok(Some(agent)),
+                Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(None),
+                Err(failure) => Err(failure),
+            }
+        });
+        let looked_up: Vec<_> = looked_up.buffered(LOOKUPS).try_collect().await?;
+        looked_up
+            .into_iter()
+            .flatten()
+            .for_each(|agent| found.add(agent));
+        Ok(found)
+    }
+
+    fn add(&mut self, agent: v1::Agent) {
+        let id = agent.spec.as_ref().map(|spec| spec.id.clone());
+        self.agents.insert(id.unwrap_or_default(), agent);
+    }
+}

@@ -1,0 +1,41 @@
+//! Finds keys that were removed from an agent while it was suspended. Stolen keys are replaced that
+//! way, and the files may still list them.
+
+use std::collections::BTreeMap;
+
+use chancery_admin::{Failure, is_unsupported};
+use chancery_client::{Client, v1};
+
+use crate::plan::Planned;
+
+/// How many keys one request may name.
+const BATCH: usize = 1_000;
+
+/// Marks each key that the plan gives to an agent and that needs confirmation.
+pub async fn mark(client: &Client, planned: &mut [Planned]) -> Result<(), Failure> {
+    let of_agents = planned.iter().filter(|it| it.view.kind == "agent");
+    let added: Vec<_> = of_agents.flat_map(|it| &it.view.added_keys).collect();
+    let mut removed = BTreeMap::new();
+    for batch in added.chunks(BATCH) {
+        let request = v1::FindRemovedKeysRequest {
+            key_thumbprints: batch.iter().map(|key| (*key).clone()).collect(),
+        };
+        let found = match client.find_removed_keys(request).await {
+            Ok(found) => found.keys,
+            // Nodes of earlier releases remember no keys.
+            Err(error) if is_unsupported(&error) => break,
+            Err(error) => return Err(error.into()),
+        };
+        removed.extend(found.into_iter().map(|it| (it.key_thumbprint, it.agent)));
+    }
+    for Planned { view, .. } in planned {
+        for key in &view.added_keys {
+            if let Some(agent) = removed.get(key) {
+                let why = format!("; key {key} was removed from {agent} during a suspension");
+                view.difference.push_str(&why);
+                view.keys_to_confirm.push(key.clone());
+            }
+        }
+    }
+    Ok(())
+}

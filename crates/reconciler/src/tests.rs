@@ -1,0 +1,198 @@
+use std::fs;
+
+use chancery_admin::budget::syntax::Measure;
+use chancery_client::v1::{self, subject::Subject};
+
+use crate::{
+    budgets,
+    files::read,
+    plan::{Planned, plan},
+    registered::Registered,
+    siblings::Siblings,
+};
+
+const FILE: &str = r#"
+[owner.payments]
+description = "the payments team"
+[grant-set.payments-reader]
+grants = ["https://ledger.example/* ledger:read"]
+[service.ledger]
+audiences = ["https://ledger.example/v1"]
+[agent."spiffe://example.org/billing"]
+owners = ["payments"]
+grants = ["https://ledger.example/v1 ledger:write ttl=2m"]
+grant-sets = ["payments-reader"]
+[complete]
+agents-of = ["payments"]
+grant-sets = ["payments-*"]
+"#;
+
+fn changes(text: &str, found: &Registered) -> Vec<String> {
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("all.toml"), text).unwrap();
+    let wanted = read(home.path()).unwrap();
+    let shown = |planned: Planned| {
+        let view = planned.view;
+        format!("{} {} {}", view.action, view.kind, view.name)
+    };
+    plan(&wanted, found).into_iter().map(shown).collect()
+}
+
+fn agent(id: &str, owners: &[&str]) -> v1::Agent {
+    v1::Agent {
+        spec: Some(v1::AgentSpec {
+            id: id.to_owned(),
+            owners: owners.iter().map(|&owner| owner.to_owned()).collect(),
+            ..v1::AgentSpec::default()
+        }),
+        ..v1::Agent::default()
+    }
+}
+
+#[test]
+fn who_would_leave_a_suspension_is_named() {
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("all.toml"), FILE).unwrap();
+    let wanted = read(home.path()).unwrap();
+    let id = "spiffe://example.org/billing";
+    let left = |owners: &[&str], suspensions: &[Subject]| {
+        let suspensions = suspensions.iter().cloned().map(|subject| v1::Subject {
+            subject: Some(subject),
+        });
+        let mut known = agent(id, owners);
+        known.suspensions = suspensions.collect();
+        let mut found = Registered::default();
+        found.agents.insert(id.to_owned(), known);
+        let planned = plan(&wanted, &found);
+        let left = planned.iter().find_map(Planned::leaves_suspension);
+        left.map(|(id, subject)| format!("{id}: {subject}"))
+    };
+    let (travel, payments) = (
+        Subject::Owner("travel".to_owned()),
+        Subject::Owner("payments".to_owned()),
+    );
+    assert_eq!(
+        left(&["travel"], std::slice::from_ref(&travel)).unwrap(),
+        format!("{id}: owner travel")
+    );
+    // It stays suspended with `payments`, or by itself.
+    assert_eq!(left(&["payments"], &[payments]), None);
+    assert_eq!(
+        left(&["travel"], &[travel, Subject::Agent(id.to_owned())]),
+        None
+    );
+}
+
+#[test]
+fn what_is_missing_is_added_and_what_is_not_ours_stays() {
+    let mut found = Registered::default();
+    assert_eq!(
+        changes(FILE, &found),
+        [
+            "add owner payments",
+            "add grant set payments-reader",
+            "add service ledger",
+            "add agent spiffe://example.org/billing",
+        ]
+    );
+    for (id, owners) in [
+        ("spiffe://example.org/former", &["payments"][..]),
+        ("spiffe://example.org/shared", &["payments", "research"]),
+        ("spiffe://example.org/other", &["research"]),
+    ] {
+        found.agents.insert(id.to_owned(), agent(id, owners));
+    }
+    for set in ["payments-writer", "research-reader"] {
+        found.grant_sets.insert(set.to_owned(), Vec::new());
+    }
+    let removed: Vec<_> = (changes(FILE, &found).into_iter())
+        .filter(|change| change.starts_with("remove"))
+        .collect();
+    assert_eq!(
+        removed,
+        [
+            "remove agent spiffe://example.org/former",
+            "remove grant set payments-writer",
+        ]
+    );
+}
+
+#[test]
+fn a_file_with_a_mistake_is_named_with_the_mistake() {
+    let home = tempfile::tempdir().unwrap();
+    let file = home.path().join("team.toml");
+    for (text, told) in [
+        ("[agent.a]\nowner = 'x'\n", "unknown field `owner`"),
+        (
+            "[agent.a]\nowners = ['x']\ngrants = ['https://a.example']\n",
+            "agent a",
+        ),
+        (
+            "[agent.a]\nowners = ['x']\npublic-keys = ['none.pub']\n",
+            "none.pub",
+        ),
+        ("[owner.a\n", "team.toml"),
+    ] {
+        fs::write(&file, text).unwrap();
+        let failure = read(&file).unwrap_err();
+        assert!(failure.message.contains(told), "{}", failure.message);
+        assert!(failure.message.contains("team.toml"), "{}", failure.message);
+    }
+    fs::remove_file(&file).unwrap();
+    assert!(read(home.path()).unwrap_err().message.contains("no .toml"));
+}
+
+#[test]
+fn siblings_are_the_rest_of_the_registry_and_not_copies_of_it() {
+    let home = tempfile::tempdir().unwrap();
+    let file = |name: &str| home.path().join(name);
+    fs::create_dir(file("team")).unwrap();
+    fs::write(file("all.toml"), FILE).unwrap();
+    fs::write(file("team/b.toml"), "[agent.two]\n[grant-set.writer]\n").unwrap();
+    fs::write(file("staging.toml"), "[agent.billing]\n[agent.trial]\n").unwrap();
+    fs::write(file("other.toml"), "no TOML").unwrap();
+    let siblings = Siblings::of(&file("all.toml"), &read(&file("all.toml")).unwrap());
+    let agent = |path| siblings.defining("agent", &format!("spiffe://example.org/{path}"));
+    assert_eq!(agent("two"), Some(file("team/b.toml").as_path()));
+    assert!(siblings.defining("grant set", "writer").is_some());
+    assert_eq!((agent("trial"), agent("writer")), (None, None));
+}
+
+#[test]
+fn budgets_tighten_before_agents_change_and_only_listed_subjects_lose_any() {
+    let home = tempfile::tempdir().unwrap();
+    let text = "[owner.a]\nbudgets = ['ai 5 calls/day', 'ai 2k tokens/day', 'ai 1k calls/month']\n\
+                [owner.b]\n[agent.x]\nowners = ['a']\nbudgets = ['ai 1 calls/hour']\n";
+    fs::write(home.path().join("all.toml"), text).unwrap();
+    let wanted = read(home.path()).unwrap();
+    let budget = |(owner, measure): (&str, &str)| {
+        let owner = v1::budget_key::Subject::Owner(owner.to_owned());
+        v1::Budget {
+            key: Some(measure.parse::<Measure>().unwrap().key(owner, "ai")),
+            limit: 1_000,
+            ..v1::Budget::default()
+        }
+    };
+    let found = [
+        ("a", "calls/hour"),
+        ("a", "calls/day"),
+        ("a", "calls/month"),
+        ("a", "tokens/day"),
+        ("b", "calls/day"),
+    ];
+    let mut planned = plan(&wanted, &Registered::default());
+    budgets::insert(&wanted, &found.map(budget), &mut planned);
+    let shown = |it: &Planned| format!("{} {}", it.view.action, it.view.name);
+    assert_eq!(
+        planned.iter().map(shown).collect::<Vec<_>>(),
+        [
+            "add a",
+            "add b",
+            "change owner:a ai calls/day",
+            "add agent:x ai calls/hour",
+            "add x",
+            "change owner:a ai tokens/day",
+            "remove owner:a ai calls/hour",
+        ]
+    );
+}

@@ -1,0 +1,110 @@
+//! Creates enrolment secrets, and enrols instances with them.
+
+use std::path::Path;
+
+use chancery_admin::{
+    ClusterAccess, Failure,
+    caller::agent_id,
+    profile::{self, IDENTITY_FILE, read_identity, write_identity},
+    time::DurationArg,
+    write::{SECOND_PERSON_NEEDED, WriteRequest},
+};
+use chancery_admission::write_new_public;
+use chancery_client::{
+    CLIENT_FILE, Client, Config, Enrolment, Error, Identity, Instance, RetryPolicy, v1,
+};
+use chancery_files::read_secret;
+
+/// Makes an enrolment secret for an agent. Where a second operator has to approve it, it counts from then on.
+pub async fn add(
+    client: &Client,
+    cluster: &ClusterAccess,
+    agent: &str,
+    reason: &str,
+    valid: Option<DurationArg>,
+    lasts: Option<DurationArg>,
+) -> Result<(Enrolment, Option<Failure>), Failure> {
+    let (endpoints, root) = cluster.endpoints_and_root()?;
+    let agent = agent_id(client, agent).await?;
+    let enrolment = Enrolment::draw(agent, endpoints, root)?;
+    let order = WriteRequest::step(reason)?;
+    let span = |span: Option<DurationArg>| span.and_then(|span| span.0.try_into().ok());
+    let request = v1::AddEnrolmentRequest {
+        meta: order.meta(),
+        agent: enrolment.agent.clone(),
+        secret_sha256: enrolment.secret_hash(),
+        valid_for: span(valid),
+        instance_lasts: span(lasts),
+    };
+    let added = order.send(client.add_enrolment(request)).await;
+    match added {
+        Err(waits) if waits.reason == SECOND_PERSON_NEEDED => Ok((enrolment, Some(waits))),
+        added => added.map(|_| (enrolment, None)),
+    }
+}
+
+/// Reads the file that `agent secret` made.
+pub fn read(file: &Path) -> Result<Enrolment, Failure> {
+    let text = read_secret(file).map_err(chancery_admission::AdmissionError::from)?;
+    Enrolment::parse(&text).map_err(|error| {
+        // The error would quote the line, which may be the secret.
+        let message = error.message().to_owned();
+        Failure::local(format_args!(
+            "`{}` is not an enrolment secret: {message}",
+            file.display()
+        ))
+        .next("give the file created by `chancery agent secret --out FILE`")
+    })
+}
+
+/// Makes a profile in `directory`, with a new key, and enrols that key. If that failed after the key
+/// was made, the next call goes on with it.
+pub async fn enrol_in(
+    directory: &Path,
+    enrolment: &Enrolment,
+    description: &str,
+) -> Result<Instance, Failure> {
+    let client = client_in(directory, &enrolment.endpoints, &enrolment.root)?;
+    let enrolled = client.enrol(enrolment, description).await;
+    enrolled.map_err(|error| match error {
+        Error::Unknown { .. } => {
+            Failure::local("no node confirmed the enrolment, so it may or may not have succeeded")
+                .next(
+                    "run the command again. If the retry is refused, the enrolment secret has \
+                     already been used: create a new secret with `chancery agent secret`",
+                )
+        }
+        error => error.into(),
+    })
+}
+
+/// Makes a profile in `directory` with a new key, unless it has them, and a client with that key.
+pub fn client_in(directory: &Path, endpoints: &[String], root: &str) -> Result<Client, Failure> {
+    let key = directory.join(IDENTITY_FILE);
+    if !key.exists() {
+        write_identity(directory, &Identity::generate().map_err(Failure::local)?)?;
+    }
+    if !directory.join(CLIENT_FILE).exists() {
+        profile::create(directory, endpoints, root)?;
+    }
+    let identity = read_identity(&key)?;
+    if !identity.has_lasting_certificate() {
+        // An earlier call was interrupted.
+        let certificate = profile::certificate_beside(&key);
+        write_new_public(&certificate, identity.certificate_pem().as_bytes())?;
+    }
+    Client::new(Config {
+        endpoints: endpoints.to_vec(),
+        root: root.to_owned(),
+        identity: Some(identity),
+        retry: RetryPolicy::default(),
+    })
+    .map(|client| client.following_membership(Some(directory)))
+    .map_err(Failure::local)
+}
+
+/// The name of this machine, or nothing.
+pub fn machine_name() -> String {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    name.trim().to_owned()
+}

@@ -1,0 +1,210 @@
+//! The directory in which an instance keeps its identity, its tokens and its certificate.
+
+use std::{
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use chancery_admin::{Failure, profile::IDENTITY_FILE};
+use chancery_admission::create_private_directory;
+use chancery_client::{CLIENT_FILE, Client, Config, Identity, Profile, RetryPolicy};
+use chancery_credential::SecretHash;
+use rustix::{
+    fs::{FlockOperation, flock},
+    io::Errno,
+    process::geteuid,
+};
+use zeroize::Zeroizing;
+
+/// How often a run looks whether another one has enrolled in the same directory.
+const TURN_EVERY: Duration = Duration::from_millis(100);
+
+/// The directory of the instance: its profile and its tokens.
+pub struct InstanceDir {
+    pub path: PathBuf,
+    pub is_temporary: bool,
+}
+
+impl InstanceDir {
+    pub fn of(given: Option<&Path>) -> Result<Self, Failure> {
+        if let Some(given) = given {
+            let path = std::path::absolute(given).map_err(Failure::local)?;
+            create_private_directory(&path)?;
+            return Ok(Self {
+                path,
+                is_temporary: false,
+            });
+        }
+        let mut random = [0; 8];
+        getrandom::fill(&mut random).map_err(Failure::local)?;
+        let name = format!("chancery-agent-{}", hex::encode(random));
+        // Preferred because it is in memory, and the directory holds a private key.
+        let in_memory = own_runtime_directory().map(|parent| parent.join(&name));
+        let path = match in_memory.filter(|path| create_private_directory(path).is_ok()) {
+            Some(path) => path,
+            None => {
+                let path = std::env::temp_dir().join(name);
+                let path = std::path::absolute(path).map_err(Failure::local)?;
+                create_private_directory(&path)?;
+                path
+            }
+        };
+        Ok(Self {
+            path,
+            is_temporary: true,
+        })
+    }
+
+    /// The path, if the directory is removed at exit.
+    pub fn temporary_path(&self) -> Option<&Path> {
+        self.is_temporary.then_some(&self.path)
+    }
+}
+
+/// `XDG_RUNTIME_DIR`, unless it belongs to another user: `su` and `runuser` keep the variable.
+fn own_runtime_directory() -> Option<PathBuf> {
+    let path = PathBuf::from(std::env::var_os("XDG_RUNTIME_DIR")?);
+    let is_own = path.metadata().ok()?.uid() == geteuid().as_raw();
+    (path.is_absolute() && is_own).then_some(path)
+}
+
+impl InstanceDir {
+    /// Keeps the directory for this program until the file is closed: two that each have one key to
+    /// themselves would take each other for thieves.
+    pub fn alone(&self) -> Result<std::fs::File, Failure> {
+        let path = self.path.join(".workload");
+        let failed =
+            |error: std::io::Error| Failure::local(format_args!("`{}`: {error}", path.display()));
+        let file = open_lock_file(&path).map_err(failed)?;
+        flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
+            Failure::local(format_args!(
+                "another process has exclusive use of the key in `{}`",
+                self.path.display()
+            ))
+            .next("stop the other process that uses the key, or use a different directory")
+        })?;
+        Ok(file)
+    }
+
+    /// Refuses the directory of an endpoint that has its key to itself: it would take this program for a thief.
+    pub(crate) fn check_not_owned(&self) -> Result<(), Failure> {
+        if !self.path.join(OWN_FILE).exists() {
+            return Ok(());
+        }
+        Err(Failure::usage(format_args!(
+            "only `chancery workload` may use the key in `{}`",
+            self.path.display()
+        ))
+        .next(
+            "use a different directory, or have the program get its tokens from the workload \
+         agent's socket",
+        ))
+    }
+}
+
+impl Drop for InstanceDir {
+    fn drop(&mut self) {
+        if self.is_temporary {
+            let _ = std::fs::remove_dir_all(&self.path);
+        }
+    }
+}
+
+/// The instance as whose program this process calls.
+#[derive(Clone)]
+pub struct Instance {
+    /// The directory of its profile.
+    pub home: PathBuf,
+    /// The secret of this run, if no other program may use the key.
+    pub(crate) run: Option<Arc<Zeroizing<String>>>,
+}
+
+/// The name of the profile of a program that keeps its key to itself. No command and no SDK finds it, whose
+/// first call would suspend the instance.
+pub(crate) const OWN_FILE: &str = "own.toml";
+
+impl Instance {
+    /// The instance of a program that nobody else calls as, unless other programs have used the directory.
+    pub fn of_its_own(home: &Path) -> Result<Self, Failure> {
+        Self::in_home(home, !home.join(CLIENT_FILE).exists())
+    }
+
+    /// Whether there is a profile from an earlier run.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.home.join(OWN_FILE).exists() || self.home.join(CLIENT_FILE).exists()
+    }
+
+    /// Hides the profile from other programs, if it is that of a program of its own.
+    pub(crate) fn hide(&self) -> Result<(), Failure> {
+        let (from, to) = (self.home.join(CLIENT_FILE), self.home.join(OWN_FILE));
+        chancery_admission::rename_durably(&from, &to)
+            .map_err(|error| Failure::local(format_args!("`{}`: {error}", from.display())))
+    }
+
+    pub(crate) fn in_home(home: &Path, is_exclusive: bool) -> Result<Self, Failure> {
+        let mut random = Zeroizing::new([0; 32]);
+        getrandom::fill(&mut *random).map_err(Failure::local)?;
+        let secret = || Arc::new(Zeroizing::new(hex::encode(*random)));
+        Ok(Self {
+            home: home.to_owned(),
+            run: is_exclusive.then(secret),
+        })
+    }
+
+    /// A client with the key that is in the directory now.
+    pub(crate) fn client(&self) -> Result<Client, Failure> {
+        let run = self.run.as_ref().map(|secret| secret.as_str());
+        let own = self.home.join(OWN_FILE);
+        if !own.exists() {
+            return Client::from_profile_of_run(&self.home, run).map_err(Failure::local);
+        }
+        let text = chancery_admission::read(&own)?;
+        let profile = Profile::parse(&text).map_err(Failure::local)?;
+        let identity =
+            Identity::from_file(&self.home.join(IDENTITY_FILE)).map_err(Failure::local)?;
+        Client::new(Config {
+            endpoints: profile.endpoints,
+            root: chancery_admission::read(&self.home.join(profile.root))?,
+            identity: Some(match run {
+                Some(secret) => identity.of_run(secret),
+                None => identity,
+            }),
+            retry: RetryPolicy::default(),
+        })
+        .map(|client| client.following_membership(Some(&self.home)))
+        .map_err(Failure::local)
+    }
+
+    /// The hash of the secret of this run.
+    pub(crate) fn run_hash(&self) -> Option<SecretHash> {
+        let secret = self.run.as_ref()?;
+        Some(SecretHash::of_secret(secret))
+    }
+}
+
+/// Opens a file that is only locked. It is not truncated, in case it is a file of the user's.
+fn open_lock_file(path: &Path) -> std::io::Result<std::fs::File> {
+    std::fs::File::options()
+        .create(true)
+        .append(true)
+        .open(path)
+}
+
+/// Waits until no other run enrols in the directory. The turn ends when the file is closed.
+pub(crate) async fn turn(home: &Path) -> Result<std::fs::File, Failure> {
+    let path = home.join(".turn");
+    let failed = |error: std::io::Error| {
+        Failure::local(format_args!("`{}`: {error}", path.display()))
+            .next("set --dir to a directory that you can write to")
+    };
+    let file = open_lock_file(&path).map_err(failed)?;
+    while let Err(error) = flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        if error != Errno::WOULDBLOCK {
+            return Err(failed(error.into()));
+        }
+        tokio::time::sleep(TURN_EVERY).await;
+    }
+    Ok(file)
+}

@@ -1,0 +1,28 @@
+//! The process supervisor behind `chancery agent run`.
+//!
+//! [`run()`] enrols an instance of an agent, starts a program, and renews the program's tokens and
+//! certificate until it exits. The supervisor re-executes the current binary as `agent helper …`,
+//! which must dispatch to [`program::exec`], [`program::run_watchdog`] and [`program::raise`].
+
+#![forbid(unsafe_code)]
+
+mod certificate_files;
+pub mod enrolment;
+mod identity;
+mod instance_dir;
+mod last_run;
+pub mod program;
+mod proxy;
+mod renewer;
+mod run;
+mod session;
+mod suspension;
+pub mod svid;
+mod token_files;
+
+pub use self::{
+    identity::{EnrolmentOptions, describe},
+    instance_dir::{Instance, InstanceDir},
+    run::{RunError, RunOptions, as_instance, run},
+    session::InstanceSession,
+};

@@ -1,0 +1,114 @@
+//! The proxy through which the program calls the agent's connections.
+
+use std::{ffi::OsStr, path::Path, process::Command};
+
+use chancery_admin::{Failure, Notes};
+use chancery_client::{Client, Profile, v1};
+use chancery_connection::AUDIENCE_PREFIX;
+use chancery_proxy::{Config, Environment, Proxy, Variables, check_runtime};
+use rustix::process::{Resource, getrlimit, setrlimit};
+
+use crate::instance_dir::Instance;
+
+/// The registered connections that the agent has grants for. The cluster is asked only if a grant
+/// names one.
+pub(crate) async fn list_connections(
+    client: &Client,
+    who: &v1::WhoAmIResponse,
+) -> Result<v1::ListConnectionsResponse, Failure> {
+    let names_connection = |grant: &v1::Grant| grant.audience.starts_with(AUDIENCE_PREFIX);
+    if !who.grants.iter().any(names_connection) {
+        return Ok(v1::ListConnectionsResponse::default());
+    }
+    let request = v1::ListConnectionsRequest::default();
+    match client.list_connections(request).await {
+        // A node of an earlier release, so the cluster has no connections.
+        Err(error) if error.reason() == Some("METHOD_NOT_IN_TABLE") => {
+            Ok(v1::ListConnectionsResponse::default())
+        }
+        listed => Ok(listed?),
+    }
+}
+
+/// A running proxy, and the environment that leads the program to it.
+pub(crate) struct ProgramProxy {
+    proxy: Proxy,
+    environment: Environment,
+    /// The key to which the proxy's tokens are bound.
+    key_thumbprint: String,
+}
+
+impl ProgramProxy {
+    /// The CA bundles are written to `directory`.
+    pub(crate) async fn start(
+        instance: &Instance,
+        client: &Client,
+        who: &v1::WhoAmIResponse,
+        listed: v1::ListConnectionsResponse,
+        directory: &Path,
+        notes: Notes,
+    ) -> Result<Self, Failure> {
+        let profile = Profile::read(&instance.home).map_err(Failure::local)?;
+        let has_gateway = !listed.gateways.is_empty();
+        let inherited = inherited();
+        let started = Proxy::start(Config {
+            caller: client.clone(),
+            who,
+            listed,
+            nodes: &profile.endpoints,
+            inherited: &inherited,
+            directory,
+            notify: Box::new(move |message| notes.note_always(message)),
+        });
+        let (proxy, mut environment) = started.await.map_err(|error| {
+            Failure::local(error)
+                .next("to run the program without its connections, pass --no-proxy")
+        })?;
+        if !has_gateway {
+            environment.notes.push(
+                "warning: no gateway is registered, so calls to connections fail. An admin can \
+                 register one with `chancery gateway add`"
+                    .to_owned(),
+            );
+        }
+        Ok(Self {
+            proxy,
+            environment,
+            key_thumbprint: who.key_thumbprint.clone(),
+        })
+    }
+
+    /// Prints what the user should know before `program` starts.
+    pub(crate) async fn report(&self, program: &OsStr, notes: Notes) {
+        let runtime = check_runtime(program, &inherited()).await;
+        for note in self.environment.notes.iter().chain(&runtime) {
+            notes.note_always(note);
+        }
+    }
+
+    /// Points the program at the proxy. `command` must already have the program's own limit on open
+    /// files, because this process needs up to two for each of the program's sockets.
+    pub(crate) fn attach(&self, command: &mut Command) {
+        for (name, value) in &self.environment.changes {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = limit.maximum;
+        let _ = setrlimit(Resource::Nofile, limit);
+    }
+
+    /// Switches to the instance's new key after it has enrolled again.
+    pub(crate) fn follow(&mut self, client: &Client, who: &v1::WhoAmIResponse) {
+        if self.key_thumbprint != who.key_thumbprint {
+            self.proxy.replace_caller(client.clone());
+            self.key_thumbprint.clone_from(&who.key_thumbprint);
+        }
+    }
+}
+
+fn inherited() -> Variables {
+    std::env::vars_os().collect()
+}

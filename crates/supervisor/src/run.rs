@@ -1,0 +1,182 @@
+//! Runs a program as an instance of an agent.
+
+use std::{
+    ffi::OsString,
+    os::unix::process::ExitStatusExt,
+    path::{Path, PathBuf},
+    process::{Command, ExitStatus},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use chancery_admin::{Failure, Kind, Notes, Silent};
+use chancery_client::{Client, RUN_VARIABLE};
+use tokio::sync::oneshot;
+
+use crate::{
+    EnrolmentOptions, Instance, InstanceDir, identity, last_run,
+    program::{Launcher, Program, Signals, endpoint_url},
+    renewer::CredentialRenewer,
+};
+
+/// How long the end of the instance may take: the program has ended, and its caller waits.
+const FAREWELL: Duration = Duration::from_secs(3);
+
+/// The program to run, and the credentials that it gets.
+pub struct RunOptions {
+    pub enrolment: EnrolmentOptions,
+    /// The program and its arguments.
+    pub command: Vec<OsString>,
+    /// Where the instance's key is saved. Without it, the instance is removed when the program exits.
+    pub dir: Option<PathBuf>,
+    /// DNS names to include in the program's certificate.
+    pub dns_names: Vec<String>,
+    /// Whether the cluster treats any other use of the instance's key as theft.
+    pub exclusive: bool,
+    /// Whether to write a token file for each grant.
+    pub token_files: bool,
+    /// Whether to start a proxy if the agent has grants for connections.
+    pub proxy: bool,
+    pub terminate_on_suspension: bool,
+    /// The time between SIGTERM and SIGKILL.
+    pub grace_period: Duration,
+    /// Whether the helper process reports a failure to execute the program as JSON.
+    pub json_errors: bool,
+}
+
+/// Why a program did not run to completion.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    /// The supervisor terminated the program, because the instance lost its access.
+    #[error("the program was terminated: {0}")]
+    Terminated(Failure),
+    /// Enrolling, or starting or waiting for the program, failed.
+    #[error(transparent)]
+    Failed(#[from] Failure),
+}
+
+impl From<RunError> for Failure {
+    fn from(error: RunError) -> Self {
+        match error {
+            RunError::Terminated(cause) => Self {
+                kind: Kind::Refused,
+                message: format!("the program was terminated: {}", cause.message),
+                ..cause
+            },
+            RunError::Failed(failure) => failure,
+        }
+    }
+}
+
+/// Runs a program as an instance of an agent, and returns its exit status. Call it on the main
+/// thread: it handles this process's signals and reaps all of its children.
+pub async fn run(options: &RunOptions, notes: Notes) -> Result<ExitStatus, RunError> {
+    let signals = Signals::listen()?;
+    let home = InstanceDir::of(options.dir.as_deref())?;
+    home.check_not_owned()?;
+    let _alone = options.exclusive.then(|| home.alone()).transpose()?;
+    let instance = Instance::in_home(&home.path, options.exclusive)?;
+    let number = Arc::new(AtomicU64::new(0));
+    let ended = run_in(options, &home, &instance, &number, signals, notes).await;
+    if home.is_temporary {
+        farewell(&instance, number.load(Ordering::Relaxed)).await;
+    }
+    drop(home);
+    ended
+}
+
+/// Makes the identity and runs the program. Returns how the program ended.
+async fn run_in(
+    options: &RunOptions,
+    home: &InstanceDir,
+    instance: &Instance,
+    number: &Arc<AtomicU64>,
+    mut signals: Signals,
+    notes: Notes,
+) -> Result<ExitStatus, RunError> {
+    let prepared = tokio::select! {
+        prepared = CredentialRenewer::prepare(instance, options, number, notes) => prepared?,
+        // Nothing was started yet.
+        signal = signals.next() => return Ok(ExitStatus::from_raw(signal.as_raw())),
+    };
+    if let (Some(proxy), Some(program)) = (&prepared.proxy, options.command.first()) {
+        proxy.report(program, notes).await;
+    }
+    if options.terminate_on_suspension {
+        Program::adopt_orphans()?;
+    }
+    let command = command(options, instance, &prepared);
+    let temporary = [home, prepared.socket_directory()].map(InstanceDir::temporary_path);
+    let temporary: Vec<_> = temporary.into_iter().flatten().collect();
+    let mut program = Program::start(command, signals, &temporary).await?;
+    let (notify, terminate) = oneshot::channel();
+    let keeping = tokio::spawn(prepared.keep(notify));
+    let ended = tokio::select! {
+        ended = program.wait() => ended.map_err(RunError::Failed),
+        Ok(cause) = terminate => {
+            program.terminate(options.grace_period).await;
+            Err(RunError::Terminated(cause))
+        }
+    };
+    keeping.abort();
+    // Removes the socket's directory.
+    let _ = keeping.await;
+    ended
+}
+
+/// Runs `task` as an instance of an agent. Without a directory, the instance ends afterwards.
+pub async fn as_instance<T>(
+    of: &EnrolmentOptions,
+    directory: Option<&Path>,
+    task: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let home = InstanceDir::of(directory)?;
+    home.check_not_owned()?;
+    let instance = Instance::in_home(&home.path, false)?;
+    // The notes of an enrolment are about the agent's program, and there is none.
+
+    let mut run = last_run::LastRun::of(of, &instance);
+    let who = identity::identity(of, &instance, &mut run, &Silent).await?;
+    let outcome = task(&instance.client()?).await;
+    if home.is_temporary {
+        farewell(&instance, who.instance).await;
+    }
+    outcome
+}
+
+/// Ends the instance, if there is one. If no node answers, it ends by itself.
+async fn farewell(instance: &Instance, number: u64) {
+    if let (1.., Ok(client)) = (number, instance.client()) {
+        let ended = client.end_instance(number, "the program has exited");
+        let _ = tokio::time::timeout(FAREWELL, ended).await;
+    }
+}
+
+/// The program, with the environment variables that lead to its credentials.
+fn command(options: &RunOptions, instance: &Instance, kept: &CredentialRenewer) -> Command {
+    let mut command = Launcher::new(options.json_errors).command(&options.command);
+    command
+        .env("CHANCERY_PROFILE", &instance.home)
+        .env("CHANCERY_TOKENS", kept.tokens.directory())
+        .env("CHANCERY_SOCKET", kept.socket())
+        .env("SPIFFE_ENDPOINT_SOCKET", endpoint_url(kept.socket()))
+        .env_remove("CHANCERY_ENROLMENT")
+        .env_remove("CHANCERY_PLATFORM")
+        .env_remove(RUN_VARIABLE);
+    if let Some(secret) = &instance.run {
+        command.env(RUN_VARIABLE, secret.as_str());
+    }
+    if let Some(first) = kept.tokens.first() {
+        command.env("CHANCERY_TOKEN_FILE", first);
+    }
+    if let Some(certificate) = kept.certificate.directory() {
+        command.env("CHANCERY_CERTIFICATE", certificate);
+    }
+    if let Some(proxy) = &kept.proxy {
+        proxy.attach(&mut command);
+    }
+    command
+}

@@ -1,0 +1,85 @@
+//! Decides when `--terminate-on-suspension` terminates the program.
+
+use chancery_admin::{Failure, Kind};
+use chancery_client::{Client, reasons, v1};
+
+/// The refusals that leave the program without any access. A suspended grant set takes only part.
+const FINAL_REASONS: [&str; 5] = [
+    reasons::AGENT_SUSPENDED,
+    reasons::INSTANCE_SUSPENDED,
+    reasons::OWNER_SUSPENDED,
+    reasons::EVERYTHING_SUSPENDED,
+    "REGISTRATION_EXPIRED",
+];
+
+/// The audience of the token request that detects `suspend everything`.
+const PROBE_AUDIENCE: &str = "urn:chancery:suspension-check";
+
+/// Whether a failure to renew the program's credentials means that the program has lost its
+/// identity. `is_removed`: the cluster no longer knows the instance, and enrolling again failed.
+pub(crate) fn is_final(failure: &Failure, is_removed: bool) -> bool {
+    let is_outage = matches!(failure.kind, Kind::Outage | Kind::Unknown);
+    !is_outage && (is_removed || FINAL_REASONS.contains(&&*failure.reason))
+}
+
+/// Detects `suspend everything` for a program without token files, for which nothing else is minted.
+///
+/// `WhoAmI` reports that suspension only as a revocation, and a node refuses only mints.
+#[derive(Default)]
+pub(crate) struct MintProbe {
+    /// The last revocation that is known not to be a suspension.
+    cleared: u64,
+}
+
+impl MintProbe {
+    /// Requests one token after each revocation. Fails if everything is suspended, or in an outage.
+    pub(crate) async fn check(
+        &mut self,
+        client: &Client,
+        who: &v1::WhoAmIResponse,
+    ) -> Result<(), Failure> {
+        if who.revoked_before == self.cleared {
+            return Ok(());
+        }
+        let request = v1::MintRequest {
+            audience: PROBE_AUDIENCE.to_owned(),
+            ..v1::MintRequest::default()
+        };
+        match client.mint(request).await.map_err(Failure::from) {
+            Err(failure) if failure.reason != "NOT_GRANTED" => return Err(failure),
+            _ => self.cleared = who.revoked_before,
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_loss_of_all_access_terminates_the_program() {
+        for (kind, reason, is_removed, expected) in [
+            (Kind::Refused, "AGENT_SUSPENDED", false, true),
+            (Kind::Refused, "INSTANCE_SUSPENDED", false, true),
+            (Kind::Refused, "OWNER_SUSPENDED", false, true),
+            (Kind::Refused, "EVERYTHING_SUSPENDED", false, true),
+            (Kind::Refused, "REGISTRATION_EXPIRED", false, true),
+            (Kind::Refused, "ENROLMENT_UNKNOWN", true, true),
+            (Kind::Usage, "", true, true),
+            (Kind::Refused, "GRANT_SET_SUSPENDED", false, false),
+            (Kind::Refused, "RATE_LIMITED", false, false),
+            (Kind::Local, "", false, false),
+            (Kind::Outage, "", false, false),
+            (Kind::Outage, "", true, false),
+            (Kind::Unknown, "", true, false),
+        ] {
+            let failure = Failure {
+                kind,
+                reason: reason.to_owned(),
+                ..Failure::local("")
+            };
+            assert_eq!(is_final(&failure, is_removed), expected, "{failure:?}");
+        }
+    }
+}
