@@ -72,6 +72,15 @@ pub struct IssuedSvid {
     pub claims: Claims,
 }
 
+/// Why a new credential cannot be tracked for revocation.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum TrackError {
+    /// The node already tracks the maximum number of credentials.
+    Full,
+    /// The credential was revoked while it was being issued.
+    Revoked,
+}
+
 impl<C: Clock + Clone> Minter<C> {
     /// Certifies the key of a request for `requester`, in the order of [`mint_for`](Self::mint_for). The
     /// certificate may leave the node once its record [is synced](Self::synced): after a crash, the
@@ -119,8 +128,11 @@ impl<C: Clock + Clone> Minter<C> {
             Ok::<_, MintError>((certificate, claims))
         };
         let ((certificate, claims), _) = self.view.answer(&self.clock, read)?;
-        self.enlist(issued, (), &claims)?
-            .ok_or(MintError::TooManyCertificates)?;
+        self.track_for_revocation(issued, (), &claims)
+            .map_err(|error| match error {
+                TrackError::Full => MintError::TooManyCertificates,
+                TrackError::Revoked => MintError::Revoked,
+            })?;
         self.records.record(
             Issued {
                 address: requester.address,
@@ -134,22 +146,23 @@ impl<C: Clock + Clone> Minter<C> {
         })
     }
 
-    /// Adds a credential to those from which a list of revoked ones is made, before anybody has it.
-    /// `None`: there is no room.
+    /// Tracks a credential for its CRL or status list. Call this before returning the credential.
     ///
-    /// A list that was made before knows nothing of it, and counts until something else is revoked. So what
-    /// was revoked until now must not leave.
-    pub(super) fn enlist<L: Ord + Copy>(
+    /// A list that was built earlier omits the credential, and stays cached until the next
+    /// revocation. So a credential that is already revoked must not be returned.
+    pub(super) fn track_for_revocation<L: Ord + Copy>(
         &self,
         issued: &IssuedCredentials<L>,
         list: L,
         claims: &Claims,
-    ) -> Result<Option<()>, MintError> {
-        match issued.add(list, claims, self.clock.now().boot) {
-            None => Ok(None),
-            Some(added) if added.is_revoked(&self.view, &self.clock) => Err(MintError::Revoked),
-            Some(_) => Ok(Some(())),
+    ) -> Result<(), TrackError> {
+        let added = issued
+            .add(list, claims, self.clock.now().boot)
+            .ok_or(TrackError::Full)?;
+        if added.is_revoked(&self.view, &self.clock) {
+            return Err(TrackError::Revoked);
         }
+        Ok(())
     }
 
     /// Waits until the records of all that was issued before are on the disk.

@@ -21,6 +21,7 @@ use thiserror::Error;
 
 use super::{
     authorize::{MintRefusal, TokenRequest, authorize},
+    certify::TrackError,
     chain::{NotDelegated, add_missing, check_length},
     delegate::Delegator,
     single_use::SingleUse,
@@ -280,8 +281,11 @@ impl<C: Clock + Clone> Minter<C> {
             }
         }
         if let Some(place) = place {
-            self.enlist(&self.status_lists.issued, place.list, &claims)?
-                .ok_or(MintError::TooManyListed)?;
+            self.track_for_revocation(&self.status_lists.issued, place.list, &claims)
+                .map_err(|error| match error {
+                    TrackError::Full => MintError::TooManyListed,
+                    TrackError::Revoked => MintError::Revoked,
+                })?;
         }
         let issued = Issued {
             listed: minted.is_listed,

@@ -78,11 +78,11 @@ fn what_is_revoked_while_it_is_minted_for_a_list_never_leaves() {
     let token = node.mint(&wanted(LEDGER, "ledger:read")).unwrap();
     let claims = UnverifiedToken::parse(&token).unwrap().claims().clone();
     let (minter, list) = (&node.minter, StatusPlace::of(&claims.jti).list);
-    let enlist = || minter.enlist(&minter.status_lists.issued, list, &claims);
-    assert!(matches!(enlist(), Ok(Some(()))));
+    let track = || minter.track_for_revocation(&minter.status_lists.issued, list, &claims);
+    assert_eq!(track(), Ok(()));
     let subject = Subject::Agent(node.agent.clone());
     node.fixture.order(Command::Suspend(subject));
-    assert!(matches!(enlist(), Err(MintError::Revoked)));
+    assert_eq!(track(), Err(super::certify::TrackError::Revoked));
 }
 
 #[test]
