@@ -8,9 +8,9 @@ use prost::Message;
 
 use crate::error::BackupError;
 
-/// The form that this build writes and reads.
+/// The backup format version that this build writes and reads.
 const FORMAT: u32 = 1;
-/// The longest part: about a mebibyte of rows, of which the last may have twelve.
+/// The maximum size of a part. A part has about 1 MiB of rows, but its last row can have 12 MiB.
 const LONGEST_PART: u64 = 32 << 20;
 
 /// Writes the parts of a backup.
@@ -33,7 +33,7 @@ impl<W: Write> ArchiveWriter<W> {
     /// Writes the next part.
     ///
     /// # Errors
-    /// The output's.
+    /// Writing to the output fails.
     pub fn write(&mut self, part: &BackupPart) -> io::Result<()> {
         let bytes = part.encode_length_delimited_to_vec();
         self.output.write_all(&bytes)?;
@@ -60,7 +60,7 @@ impl<W: Write> ArchiveWriter<W> {
     }
 }
 
-/// Reads a backup, and compares its rows with what its end says of them.
+/// Reads a backup, and checks its rows against its trailer.
 pub struct Archive<R> {
     input: R,
     head: BackupHead,
@@ -68,7 +68,7 @@ pub struct Archive<R> {
 }
 
 impl<R: Read> Archive<R> {
-    /// Reads the head of a backup that is not encrypted, or not any more.
+    /// Reads the header of an unencrypted or already decrypted backup.
     ///
     /// # Errors
     /// [`BackupError`].
@@ -90,7 +90,7 @@ impl<R: Read> Archive<R> {
         })
     }
 
-    /// What the backup is of.
+    /// The header, which identifies the cluster and revision.
     pub const fn head(&self) -> &BackupHead {
         &self.head
     }
@@ -98,7 +98,7 @@ impl<R: Read> Archive<R> {
     /// The next rows; `None` at the end of a whole backup.
     ///
     /// # Errors
-    /// [`BackupError::CutOff`], [`BackupError::Damaged`], or the input's.
+    /// [`BackupError::CutOff`], [`BackupError::Damaged`], or a read error.
     pub fn next_rows(&mut self) -> Result<Option<Vec<Row>>, BackupError> {
         let part = read_part(&mut self.input)?.ok_or(BackupError::CutOff)?;
         match part.part {

@@ -28,7 +28,7 @@ pub struct KeyPair {
 }
 
 impl KeyPair {
-    /// Makes one. It also withstands computers that break elliptic curves.
+    /// Generates a post-quantum key pair.
     #[must_use]
     pub fn generate() -> Self {
         let identity = pq::Identity::generate();
@@ -81,7 +81,7 @@ impl Recipients {
     /// Encrypts what is written to the result.
     ///
     /// # Errors
-    /// Keys of kinds that do not go together, or the output's.
+    /// The recipients' key types cannot be combined, or writing fails.
     pub fn encrypt<W: Write>(&self, output: W) -> Result<StreamWriter<W>, BackupError> {
         let recipients = self.0.iter().map(|key| &**key as &dyn age::Recipient);
         let encryptor = Encryptor::with_recipients(recipients)
@@ -120,7 +120,7 @@ impl Keys {
     /// The file cannot be read, others may read it too, or it has no key.
     pub fn read(path: &Path) -> Result<Self, BackupError> {
         let text = chancery_files::read_secret(path).map_err(|error| {
-            // Which anybody may read.
+            // The user may have passed the public key's file, which is world-readable.
             let text = chancery_files::read(path, chancery_files::MAX_KEY_FILE);
             let is_public = text.is_ok_and(|text| Recipients::parse(&text).is_ok());
             BackupError::Keys(if is_public {
@@ -161,10 +161,10 @@ fn unreadable(error: DecryptError) -> BackupError {
     }
 }
 
-/// What is in a backup, and whether it was encrypted. It may be decrypted already.
+/// Returns a reader of the plaintext, and whether the backup was encrypted.
 ///
 /// # Errors
-/// [`BackupError::KeyMissing`], [`BackupError::WrongKey`], or the input's.
+/// [`BackupError::KeyMissing`], [`BackupError::WrongKey`], or a read error.
 pub(crate) fn open<'a, R: BufRead + 'a>(
     mut input: R,
     keys: Option<&Keys>,

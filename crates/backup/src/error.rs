@@ -10,10 +10,10 @@ pub enum BackupError {
     /// The backup was cut off.
     #[error("the backup is truncated: it was not written completely, or a part of it is missing")]
     CutOff,
-    /// The backup is not as it was written.
+    /// The backup is corrupt or was modified.
     #[error("the backup is damaged: {0}")]
     Damaged(String),
-    /// It is something else.
+    /// The input is not a backup.
     #[error("the file is not a Chancery backup")]
     NotABackup,
     /// A later build wrote it.
@@ -25,24 +25,24 @@ pub enum BackupError {
     /// It is encrypted, and no key was given.
     #[error("the backup is encrypted: pass the file with the private key that decrypts it")]
     KeyMissing,
-    /// No key fits.
+    /// None of the keys decrypts the backup.
     #[error("none of the given private keys decrypts the backup: it was encrypted for another key")]
     WrongKey,
-    /// A key, or a file with keys.
+    /// A key or key file is invalid.
     #[error("{0}")]
     Keys(String),
-    /// Where the backup lies.
+    /// The backup's location cannot be used.
     #[error("`{place}`: {why}")]
     BackupLocation {
-        /// The place.
+        /// The path or URL.
         place: String,
         /// What is wrong with it.
         why: String,
     },
-    /// The disk, or the network.
+    /// A disk or network error.
     #[error(transparent)]
     Io(io::Error),
-    /// The data directory of the new node.
+    /// The new node's data directory cannot be created.
     #[error(transparent)]
     Directory(#[from] StartError),
     /// The new data directory could not be put in its place.
@@ -58,7 +58,7 @@ pub enum BackupError {
 impl From<io::Error> for BackupError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            // Decryption says so of every byte that was changed, and of an end that is missing.
+            // Decryption reports both modification and truncation as `InvalidData`.
             io::ErrorKind::InvalidData => Self::Damaged(format!(
                 "part of the file was changed or is missing ({error})"
             )),

@@ -2,7 +2,7 @@
 
 use crate::{Archive, BackupLocation};
 
-/// A backup that is not encrypted: whole, or refused.
+/// An unencrypted backup: it is read completely or rejected.
 pub fn backup(input: &[u8]) -> bool {
     let Ok(mut archive) = Archive::open(input) else {
         return false;
@@ -19,7 +19,7 @@ pub fn backup(input: &[u8]) -> bool {
     true
 }
 
-/// Where a backup lies.
+/// A backup's path or URL.
 pub fn backup_place(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -37,7 +37,7 @@ mod tests {
     chancery_fuzzing::exercise! { backup, backup_place }
 
     #[test]
-    fn the_corpus_has_a_backup_and_places() {
+    fn the_fuzz_corpus_has_a_backup_and_locations() {
         use chancery_wire::v1::backup_part::Part;
         let row = Row {
             table: 6,

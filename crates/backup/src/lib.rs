@@ -1,5 +1,5 @@
 //! Cluster backups, handled on the operator's machine: their format, encryption and storage
-//! locations, and restoring one as the first node of a cluster with a new ID (lineage).
+//! locations, and restoring one as the first node of a cluster with a new cluster ID.
 //!
 //! ```text
 //! a node ─ BackupPart ─► ArchiveWriter ─► encryption (age) ─► a file, standard output, S3

@@ -17,7 +17,7 @@ use crate::{
     s3::{Object, Reader, Uploader},
 };
 
-/// Where a backup lies.
+/// Where a backup is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupLocation {
     /// `-`: standard input or output.
@@ -49,11 +49,11 @@ impl FromStr for BackupLocation {
 }
 
 impl BackupLocation {
-    /// Begins to write a backup there, which was made at `time_ms`. Call it on a thread that may block,
-    /// with the runtime that sends what goes over the network.
+    /// Starts writing a backup that was taken at `time_ms`. Call it on a thread that may block;
+    /// `runtime` does the network I/O.
     ///
     /// # Errors
-    /// The place is taken or cannot be written.
+    /// The destination already exists or cannot be written.
     pub fn create(&self, time_ms: u64, runtime: &Handle) -> Result<Sink, BackupError> {
         match self {
             Self::Standard => Ok(Sink::Standard(io::stdout())),
@@ -72,7 +72,7 @@ impl BackupLocation {
         }
     }
 
-    /// Opens the backup that lies there, as [`create`](Self::create).
+    /// Opens the backup at this location. It blocks, like [`create`](Self::create).
     ///
     /// # Errors
     /// It cannot be read.
@@ -96,7 +96,7 @@ impl BackupLocation {
     }
 }
 
-/// The name of a backup among others, which sort by their time.
+/// A timestamped file name, so that backups sort by time.
 fn name(time_ms: u64) -> String {
     let time = i64::try_from(time_ms).ok();
     let time = time.and_then(|ms| Timestamp::from_millisecond(ms).ok());
@@ -111,7 +111,7 @@ fn at(path: &Path, error: &io::Error) -> BackupError {
     }
 }
 
-/// A backup that is being written. Unless it is finished, nothing is left of it.
+/// A backup that is being written. It is deleted if it is dropped unfinished.
 pub enum Sink {
     /// Standard output.
     Standard(io::Stdout),
@@ -122,10 +122,10 @@ pub enum Sink {
 }
 
 impl Sink {
-    /// Makes the backup durable, and returns its place.
+    /// Makes the backup durable, and returns its location.
     ///
     /// # Errors
-    /// The disk's, or the bucket's.
+    /// An error from the disk or the bucket.
     pub fn finish(self) -> Result<String, BackupError> {
         match self {
             Self::Standard(mut output) => {
@@ -156,7 +156,7 @@ impl Write for Sink {
     }
 }
 
-/// A file that gets its name once it is whole.
+/// A temporary file that gets its final name once it is complete.
 pub struct NewFile {
     path: PathBuf,
     unfinished: PathBuf,
@@ -216,7 +216,7 @@ impl NewFile {
 
 impl Drop for NewFile {
     fn drop(&mut self) {
-        // What is left has a name that says so, and is overwritten by no other backup.
+        // Ignore failure: a leftover file has a unique name that ends in `.part`.
         let _ = fs::remove_file(&self.unfinished);
     }
 }

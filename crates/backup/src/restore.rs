@@ -19,9 +19,9 @@ use crate::{
     error::BackupError,
 };
 
-/// The ending of a data directory that is being made.
+/// The suffix of a data directory that is being built.
 const UNFINISHED: &str = "unfinished";
-/// The beginning of the ending of a former one.
+/// The start of the suffix of a data directory that recovery has replaced.
 const FORMER: &str = "lineage-";
 
 /// How far a backup is read.
@@ -29,14 +29,14 @@ const FORMER: &str = "lineage-";
 pub struct Progress {
     /// Rows so far.
     pub rows: u64,
-    /// About as many rows as there are.
+    /// The approximate total number of rows.
     pub of: u64,
 }
 
 /// What is in a backup that was read whole.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
-    /// What it is of.
+    /// The header, which identifies the cluster and revision.
     pub head: BackupHead,
     /// How many rows it has.
     pub rows: u64,
@@ -61,7 +61,7 @@ impl<'a> Archive<Box<dyn Read + 'a>> {
     }
 }
 
-/// Reads a backup whole, and checks that a cluster can begin with it.
+/// Reads a whole backup, and checks that a cluster can be restored from it.
 ///
 /// # Errors
 /// [`BackupError`].
@@ -101,8 +101,8 @@ fn not_a_state(error: io::Error) -> BackupError {
     }
 }
 
-/// Makes the data directory `data` of the first node of a new lineage from a backup. If that fails,
-/// nothing is left of it. For `restorer`, see [`Restoration::finish`].
+/// Restores a backup into `data`, the data directory of a new cluster's first node. On failure, the
+/// directory is deleted. For `restorer`, see [`Restoration::finish`].
 ///
 /// # Errors
 /// [`BackupError`].
@@ -132,8 +132,8 @@ pub fn restore<R: Read>(
     Ok(made.restored)
 }
 
-/// Goes on with the data directory of the only node that is left, in a new lineage. The former data
-/// stays beside it, under the name that is returned.
+/// Recovers a cluster from its only surviving node's data directory, under a new cluster ID. The
+/// old data is kept at the returned path.
 ///
 /// # Errors
 /// [`BackupError`]. The data directory is as it was then.
@@ -154,7 +154,7 @@ pub fn recover(
         restorer,
         |restoration| survivor.hand_over(restoration).map_err(not_a_state),
     )?;
-    // The former directory is closed before it is moved.
+    // The previous directory is closed before it is moved.
     drop(survivor);
     let aside = beside(data, &format!("{FORMER}{}", former.lineage.generation));
     put_in_place(data, &aside)?;
@@ -162,10 +162,10 @@ pub fn recover(
     Ok((made.restored, aside))
 }
 
-/// Completes a [`recover`] that was interrupted after it had moved the former data away.
+/// Completes a [`recover`] that was interrupted after it had moved the previous data away.
 ///
 /// # Errors
-/// The disk's.
+/// An I/O error.
 pub fn complete_recovery(data: &Path) -> Result<(), BackupError> {
     let made = beside(data, UNFINISHED);
     if data.exists() || !made.exists() || !has_former(data)? {
@@ -174,7 +174,7 @@ pub fn complete_recovery(data: &Path) -> Result<(), BackupError> {
     put_in_place(&made, data)
 }
 
-/// Whether a [`recover`] has moved a former directory away from `data`.
+/// Whether a [`recover`] has moved a previous directory away from `data`.
 fn has_former(data: &Path) -> Result<bool, BackupError> {
     let (Some(parent), Some(name)) = (data.parent(), data.file_name()) else {
         return Ok(false);
@@ -193,7 +193,7 @@ struct StagedDirectory {
     restored: Restored,
 }
 
-/// Makes a data directory beside the place where it will lie.
+/// Builds a data directory under a temporary name next to `data`.
 fn make(
     data: &Path,
     identity: DirectoryIdentity,
@@ -214,7 +214,7 @@ fn make(
     match restored {
         Ok(restored) => Ok(StagedDirectory { path, restored }),
         Err(error) => {
-            // The first error says what is wrong.
+            // Ignore a cleanup failure, and report the original error.
             let _ = remove(&path);
             Err(error)
         }

@@ -42,7 +42,7 @@ impl LogCopy {
     /// Deletes a segment.
     ///
     /// # Errors
-    /// The system's error.
+    /// An I/O error.
     pub fn remove(&self, segment: u64) -> io::Result<()> {
         self.catalog.write().closed.remove(&segment);
         files::remove(&self.directory, segment)

@@ -31,7 +31,7 @@ pub enum AppendError {
     /// The remaining space is left to the issuance log and the Raft log.
     #[error("the disk is nearly full")]
     DiskFull,
-    /// The node's log has the system's error.
+    /// An I/O error occurred. The node logs the details.
     #[error("the call log cannot be written")]
     Failed,
     /// The bytes are not an encoded [`Batch`](crate::Batch).

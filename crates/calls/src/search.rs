@@ -28,7 +28,7 @@ use crate::{
 
 /// After reading this many bytes, a page ends as soon as its token would make progress.
 const PAGE_WORK: usize = if cfg!(test) { 64 << 10 } else { 48 << 20 };
-/// After this many, the search fails.
+/// The search fails after reading this many bytes.
 const MAX_WORK: usize = 512 << 20;
 /// The cost of a read, in addition to its bytes.
 const READ_WORK: usize = 2 << 10;

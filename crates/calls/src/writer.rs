@@ -347,7 +347,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_stop_before_the_disk_is_scarce_and_take_a_quarter_at_most() {
+    fn the_call_log_leaves_spare_space_and_uses_at_most_a_quarter_of_the_disk() {
         for total in [64 << 20, 1 << 30, 4 << 30, 1 << 40] {
             for free in (0..40).map(|shift| total >> shift) {
                 let disk = Disk { free, total };

@@ -25,20 +25,23 @@ use crate::{
 
 /// The path of the link that lets a browser in.
 pub(crate) const OPEN: &str = "/open";
-/// So many browsers may be in at a time; the first of more has to open another link.
+/// The maximum number of browser sessions. At the limit, the oldest is signed out.
 const MOST_SESSIONS: usize = 16;
-/// Pages load what this server has, run no script of anybody else, send forms nowhere else and are shown in no frame.
+/// The Content Security Policy: only same-origin resources, scripts and form targets, and no
+/// framing.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
 
-/// What proves that somebody may come in. Only hashes are kept, so that comparing them says nothing of the secrets.
+/// The hash of a link's or session's secret. Comparing hashes leaks no timing information about the
+/// secrets.
 type Hash = [u8; 32];
 
 /// The links and sessions of a console.
 pub(crate) struct Access {
-    /// As browsers name the server, in the order of preference.
+    /// The accepted `Host` header values, in order of preference.
     hosts: Vec<String>,
-    /// Browsers send cookies to all ports of an address, so each console has a name of its own for them.
+    /// The session cookie's name. It is unique to this console, because browsers send cookies to
+    /// all ports of a host.
     cookie: String,
     link: Mutex<Option<Hash>>,
     sessions: Mutex<VecDeque<Hash>>,
@@ -52,7 +55,7 @@ impl Access {
             hosts.push(format!("localhost:{}", address.port()));
         }
         if address.port() == 80 {
-            // Browsers leave out the port of HTTP.
+            // Browsers omit the default port 80.
             for host in &mut hosts {
                 host.truncate(host.len() - ":80".len());
             }
@@ -99,7 +102,7 @@ impl Access {
                 .and_then(|it: &HeaderValue| it.to_str().ok())
         };
         let host = text(HOST).unwrap_or_default();
-        // Another name that leads here is somebody's attempt to read the pages as if they were his (DNS rebinding).
+        // Reject unknown host names to prevent DNS rebinding.
         if !self.hosts.iter().any(|known| known == host) {
             let known = self.hosts.join("` or `");
             return Some((
@@ -145,7 +148,7 @@ fn hash(secret: &str) -> Hash {
     Sha256::digest(secret).into()
 }
 
-/// Answers whoever may ask, and tells browsers what pages may do.
+/// Middleware that checks access, and adds security headers to responses.
 pub(crate) async fn guard(
     State(context): State<Arc<Context>>,
     request: Request,
@@ -165,7 +168,7 @@ pub(crate) async fn guard(
     for (name, value) in [
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        // With `no-referrer` browsers would not say from where a form comes.
+        // With `no-referrer`, browsers would not send a form's origin.
         (REFERRER_POLICY, "same-origin"),
         (CACHE_CONTROL, "no-store"),
     ] {
@@ -174,11 +177,11 @@ pub(crate) async fn guard(
     answer
 }
 
-/// Lets the browser in that has the link.
+/// Exchanges the one-time link for a session cookie.
 pub(crate) async fn open(State(context): State<Arc<Context>>, fields: Fields) -> Response {
     match context.access.open(fields.get("key")) {
-        // The page goes on by itself: a redirection would still count as coming from where the link was, and browsers
-        // then keep the cookie back.
+        // Let the page navigate by itself. A redirect would count as cross-site, and browsers would
+        // withhold the cookie.
         Ok(Some(cookie)) => ([(SET_COOKIE, cookie)], pages::Message::welcome()).into_response(),
         Ok(None) if fields.get("key").is_empty() => Redirect::to("/").into_response(),
         Ok(None) => (StatusCode::UNAUTHORIZED, pages::Message::closed()).into_response(),

@@ -11,28 +11,28 @@ use crate::{
 /// The size of the picture, in its own units.
 const WIDTH: f64 = 720.0;
 const HEIGHT: f64 = 150.0;
-/// The points of a line: more cannot be told apart.
+/// The number of points on a line. More would be indistinguishable.
 const POINTS: u64 = 240;
-/// The times that a chart shows, seconds: the shortest that has all samples.
+/// The chart's possible time windows, in seconds. The shortest that covers all samples is used.
 const WINDOWS: [u64; 3] = [900, 3_600, REACH_S];
 /// Samples further apart have a gap between them: the console was asleep, or no node answered.
 const GAP_S: u64 = 30;
 
-/// A line, and what is written beside it.
+/// A line chart with its labels.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Chart {
     /// How far it reaches back: `15 min`.
     pub(crate) reach: String,
     /// The load at its upper edge.
     pub(crate) top: String,
-    /// The whole in words, for whoever does not see it.
+    /// The chart in words, for screen readers.
     pub(crate) summary: String,
     pub(crate) minted: String,
     pub(crate) refused: String,
     pub(crate) marks: Vec<Mark>,
 }
 
-/// Something that somebody changed.
+/// A marker for an operator's change.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Mark {
     pub(crate) x: String,
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn six_hours_are_no_more_points_than_fifteen_minutes() {
+    fn a_long_window_is_downsampled_to_the_same_number_of_points() {
         let now = 1_000_000;
         let samples: Vec<_> = (0..4_320)
             .map(|step| sample(now - 21_595 + step * 5, 2_200.0))

@@ -6,7 +6,8 @@ use chancery_client::{Client, Error, RetryPolicy, reasons, v1};
 
 use crate::{problem::Problem, text::grouped};
 
-/// A page without an answer says so rather than keep somebody waiting.
+/// The timeout for a page's API calls. It is short, so that a page shows an error instead of
+/// hanging.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// The timeout for one attempt to read the call log, for which a node waits for its peers.
 const CALL_LOG_TIMEOUT: Duration = Duration::from_secs(4);

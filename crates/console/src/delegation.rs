@@ -8,12 +8,13 @@ use futures::future::join_all;
 
 use crate::text::{AgentLink, When};
 
-/// A token names so many agents at most that act one after the other.
+/// The maximum length of a token's delegation chain.
 const DEEPEST: usize = 8;
-/// So many agents are asked for at most.
+/// The maximum number of agents that are looked up for one tree.
 const MOST: usize = 64;
 
-/// One for whom somebody acts, with those for whom it acts itself.
+/// A node of the delegation tree: a party that an agent acts for, with the parties that it acts for
+/// in turn.
 #[derive(Debug, Template, PartialEq, Eq)]
 #[template(path = "delegator.html")]
 pub(crate) struct Delegator {
@@ -30,7 +31,7 @@ pub(crate) struct Delegator {
 // Its template escapes what it shows.
 impl HtmlSafe for Delegator {}
 
-/// Those that the uses of an agent name.
+/// The delegators in an agent's activity.
 fn named(uses: &[v1::AgentUse], now: u64) -> Vec<Delegator> {
     let uses = uses.iter().filter(|used| used.kind == "delegator");
     let delegator = |used: &v1::AgentUse| Delegator {
@@ -44,8 +45,8 @@ fn named(uses: &[v1::AgentUse], now: u64) -> Vec<Delegator> {
     uses.map(delegator).collect()
 }
 
-/// The tree that begins with what `agent` used. `uses_of` asks what another one used; all of one depth are asked for
-/// together.
+/// Builds the delegation tree from `agent`'s activity. `uses_of` fetches another agent's activity;
+/// each level is fetched concurrently.
 pub(crate) async fn tree<F, Fut>(
     agent: &str,
     uses: &[v1::AgentUse],
@@ -64,7 +65,7 @@ where
         for delegator in &mut level {
             delegator.is_repeated = !shown.insert(delegator.id.clone());
         }
-        // People are no agents, and act for themselves.
+        // People are leaves, because they act for nobody else.
         level.retain(|it| !it.is_repeated && it.agent.is_some());
         if level.is_empty() || shown.len() > MOST {
             break;
@@ -104,7 +105,7 @@ mod tests {
 
     /// `tool` acts for `researcher`, which acts for `planner` and for `tool` itself.
     #[tokio::test]
-    async fn a_circle_ends_where_it_began() {
+    async fn a_delegation_cycle_stops_at_the_repeated_agent() {
         let uses_of = |id: String| {
             ready(acts_for(match id.as_str() {
                 "spiffe://a/researcher" => &["spiffe://a/planner", "spiffe://a/tool"],

@@ -10,7 +10,7 @@ use http::request::Parts;
 pub(crate) struct Fields(BTreeMap<String, String>);
 
 impl Fields {
-    /// Of a field that comes twice the last one counts.
+    /// Parses URL-encoded fields. If a field is repeated, the last value wins.
     pub(crate) fn of(encoded: &[u8]) -> Self {
         Self(form_urlencoded::parse(encoded).into_owned().collect())
     }

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_counts_once_and_only_with_a_rule() {
+    fn an_agent_is_counted_once_and_only_if_its_grant_has_a_rule() {
         let grant = |audience: &str, rules| v1::Grant {
             limited_audience: audience.to_owned(),
             tool_calls: vec![v1::ToolCalls::default(); rules],

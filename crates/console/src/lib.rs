@@ -50,8 +50,8 @@ use self::{
 pub struct Console(Arc<Context>);
 
 impl Console {
-    /// A console at an address that a listener has. `client` calls the cluster, and `nodes` are a client for each
-    /// node, with its address.
+    /// Creates a console for the listener's address `at`. `client` calls the cluster; `nodes` has
+    /// each node's address and a client for it.
     #[must_use]
     pub fn new(client: Client, nodes: Vec<(String, Client)>, at: SocketAddr) -> Self {
         let cluster = Cluster::new(client);
@@ -70,7 +70,7 @@ impl Console {
         }))
     }
 
-    /// A link that lets one browser in, once. It ends the one before, unless that was used.
+    /// Creates a one-time sign-in link, which replaces any unused previous link.
     ///
     /// # Errors
     /// When the operating system gives no random bytes.
@@ -106,7 +106,7 @@ pub fn own_address() -> io::Result<SocketAddr> {
     let mut random = [0; 3];
     getrandom::fill(&mut random).map_err(io::Error::other)?;
     let [a, b, c] = random;
-    // The first and the last of the network are no addresses of a machine.
+    // Avoid the network and broadcast addresses.
     let address = Ipv4Addr::new(127, a, b, c.clamp(1, 254));
     Ok(SocketAddr::new(IpAddr::V4(address), 0))
 }

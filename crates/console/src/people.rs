@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_stands_for_a_part_of_one_segment() {
+    fn a_claim_placeholder_matches_within_one_path_segment() {
         let pattern = "spiffe://a/staff/{/org/id}/u-{sub}";
         assert!(fits(pattern, "spiffe://a/staff/t1/u-ann"));
         for other in ["staff/t1/ann", "staff/t1/u-", "staff/t1/u-a/b", "ci/t1/u-a"] {

@@ -14,7 +14,7 @@ use crate::text::sentence;
 pub(crate) struct Problem {
     pub(crate) what: String,
     pub(crate) next: String,
-    /// The cluster's own name of the reason; empty when it gave none.
+    /// The cluster's reason code; empty if it gave none.
     pub(crate) reason: String,
 }
 

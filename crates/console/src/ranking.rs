@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_agents_are_found_wherever_they_are_listed() {
+    fn the_top_ranked_agents_are_kept_regardless_of_listing_order() {
         let busiest = ranked(Column::Calls, true, "");
         assert_eq!(busiest.ids()[..3], ["a2500", "a0000", "a0001"]);
         assert_eq!((busiest.ids().len(), busiest.compared), (RANKED, 3_000));

@@ -9,9 +9,9 @@ use crate::{cluster::Cluster, problem::Problem};
 
 /// How many agents a page shows.
 pub(crate) const SHOWN: usize = 50;
-/// How many are looked at in one call.
+/// The number of agents that one API call fetches.
 const CALL: u32 = 1_000;
-/// How long somebody waits for a page.
+/// The time limit for one page of a search.
 const PATIENCE: Duration = Duration::from_millis(1_500);
 
 /// Agents in the order of their ids.
@@ -42,7 +42,8 @@ pub(crate) async fn agents(
         let page = cluster
             .activity(v1::ListActivityRequest {
                 owner: owner.to_owned(),
-                // Where each one counts, no more are asked for than there is room.
+                // Without a text filter every agent matches, so fetch only as many as the page
+                // needs.
                 page_size: if text.is_empty() { left as u32 } else { CALL },
                 page_token: found.next,
                 ..v1::ListActivityRequest::default()

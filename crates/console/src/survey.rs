@@ -17,13 +17,13 @@ use crate::{
 };
 
 const DAY_S: u64 = 86_400;
-/// An agent that got no token for so long may not be needed any more.
+/// An agent that got no token for this long may not be needed any more.
 const IDLE_S: u64 = 60 * DAY_S;
 /// How many agents are listed. All are counted.
 const LISTED: usize = 100;
 const CALL: u32 = 1_000;
 
-/// An agent, and why it needs somebody.
+/// An agent, and why it needs attention.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FlaggedAgent {
     pub(crate) agent: AgentLink,
@@ -35,7 +35,7 @@ pub(crate) struct FlaggedAgent {
 pub(crate) struct Survey {
     pub(crate) agents: usize,
     pub(crate) needing: usize,
-    /// The most urgent of them.
+    /// The flagged agents with the highest urgency.
     pub(crate) listed: BTreeMap<(Urgency, String), FlaggedAgent>,
 }
 
@@ -112,7 +112,7 @@ async fn idle(
     }
 }
 
-/// What somebody has to look at first comes first.
+/// Why an agent needs attention, most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Urgency {
     Finding,
@@ -121,7 +121,8 @@ pub(crate) enum Urgency {
     Unused,
 }
 
-/// Why an agent needs somebody, the most urgent first. `last` is when it got its last token, if that was long ago.
+/// Why an agent needs attention, most urgent first. `last` is the time of its last token, if that
+/// was long ago.
 fn needs(
     agent: &v1::Agent,
     is_found: bool,
@@ -168,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_needs_somebody_for_what_a_person_has_to_decide() {
+    fn an_agent_is_flagged_only_for_conditions_that_need_an_operator() {
         let now = 1_000 * DAY_S;
         let agent = |suspended, expires_at| v1::Agent {
             spec: Some(v1::AgentSpec {
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sentence_says_how_much_is_known() {
+    fn the_summary_sentence_reflects_the_scans_progress() {
         let survey = |agents, needing, is_complete| Scanned {
             value: Survey {
                 agents,

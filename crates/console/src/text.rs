@@ -40,7 +40,7 @@ pub(crate) fn now() -> u64 {
 }
 
 impl When {
-    /// Of seconds since the Unix epoch.
+    /// From a time in seconds since the Unix epoch.
     pub(crate) fn at(seconds: u64, now: u64) -> Self {
         let exact = UNIX_EPOCH + Duration::from_secs(seconds.min(LAST_S));
         let about = match now.checked_sub(seconds) {
@@ -55,7 +55,7 @@ impl When {
     }
 }
 
-/// A time in the unit in which people think of it.
+/// Formats a duration in a convenient unit.
 pub(crate) fn span(seconds: impl Borrow<u64>) -> String {
     match *seconds.borrow() {
         seconds @ 0..120 => format!("{seconds} s"),
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_numbers_and_names_are_short() {
+    fn times_numbers_and_names_are_formatted_compactly() {
         let about = |at| When::at(at, 1_000_000).about;
         assert_eq!(about(1_000_000), "now");
         assert_eq!(about(999_970), "30 s ago");

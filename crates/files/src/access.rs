@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_reads_a_key_only_where_its_holder_has_no_other_way() {
+    fn a_group_readable_key_is_accepted_only_when_the_process_needs_group_access() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let owner = file.as_file().metadata().unwrap().uid();
         let [root, itself, other] = [0, owner, owner + 1000];

@@ -35,7 +35,7 @@ pub enum InvalidKey {
          openssl pkey -in KEY -out PLAIN`, and use that copy"
     )]
     Encrypted,
-    /// The passphrase opens no key.
+    /// The passphrase is wrong.
     #[error("the passphrase is wrong, or the file is damaged")]
     Passphrase,
     /// The key is encrypted in a way that this build does not read.
@@ -118,7 +118,7 @@ impl PrivateKey {
     /// genpkey -aes256` and [`Self::encrypt`] write it.
     ///
     /// # Errors
-    /// [`InvalidKey::Passphrase`], or the error says how to encrypt the key anew.
+    /// [`InvalidKey::Passphrase`], or the error says how to encrypt the key again.
     pub fn decrypt(text: &str, passphrase: &str) -> Result<Self, InvalidKey> {
         let blocks = pem::parse_many(pem_lines(text).as_bytes());
         let blocks = blocks.map_err(|_| InvalidKey::Damaged)?;

@@ -49,7 +49,7 @@ pub enum KeyError {
         /// What is wrong with it.
         why: String,
     },
-    /// The module, the token or the key is not as the URI says.
+    /// The module, token or key that the URI names is missing or unusable.
     #[error("the key `{uri}` cannot be used: {why}")]
     Token {
         /// The URI.
@@ -62,7 +62,7 @@ pub enum KeyError {
     Crypto(String),
 }
 
-/// What the error of a token means for whoever operates it.
+/// Explains a PKCS #11 error for the operator.
 pub(crate) fn explain(error: &Pkcs11Error) -> String {
     let Pkcs11Error::Pkcs11(code, _) = error else {
         return error.to_string();

@@ -2,7 +2,7 @@
 
 use crate::TokenUri;
 
-/// A URI that is accepted is written as one that names the same key.
+/// A PKCS #11 URI. An accepted URI must round-trip.
 pub fn token_uri(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;

@@ -38,7 +38,7 @@ pub struct KeptKey {
 }
 
 impl KeyStorage {
-    /// How the key of a file is kept: for another one beside it.
+    /// How the key in `path` is stored, so that a related key can be stored in the same way.
     ///
     /// # Errors
     /// The file cannot be read, or its passphrase is wrong.
@@ -53,8 +53,8 @@ impl KeyStorage {
         })
     }
 
-    /// For one key of several: in a token its name is `OBJECT-ROLE`, with the `object=` of the URI or
-    /// `chancery`.
+    /// The storage for the key with this role. In a PKCS #11 token its label is `OBJECT-ROLE`,
+    /// where `OBJECT` is the URI's `object=` or `chancery`.
     #[must_use]
     pub fn role(&self, role: &str) -> Self {
         match self {
@@ -81,7 +81,7 @@ impl KeyStorage {
         self.keep(key.map_err(|error| KeyError::Crypto(error.to_string()))?)
     }
 
-    /// Takes a key that exists.
+    /// Stores an existing key.
     ///
     /// # Errors
     /// As [`Self::generate`]; some tokens take no keys from outside.

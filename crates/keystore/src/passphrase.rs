@@ -42,7 +42,7 @@ impl Passphrase {
         if prompt("Repeat the passphrase: ", what)? != typed {
             return Err(KeyError::Differ);
         }
-        // The new key may be read again.
+        // Remember the passphrase, because the same command may read the new key again.
         *TYPED.lock() = Some(typed.clone());
         Ok(typed)
     }
@@ -94,8 +94,8 @@ pub(crate) fn pin(
     }
 }
 
-/// Asks nobody any more: whoever started the process may have gone, and a question in the background would
-/// stop it.
+/// Disables terminal prompts. The user may have left, and a prompt would suspend a background
+/// process.
 pub fn ask_nobody() {
     ASKS_NOBODY.store(true, Ordering::Release);
 }

@@ -145,8 +145,8 @@ impl rcgen::SigningKey for CertificateKey {
     }
 }
 
-/// Does what may take long, as a token does that is busy or away, without keeping other tasks of the same
-/// thread waiting.
+/// Runs work that may block, such as a call to a busy or unreachable PKCS #11 token, without
+/// stalling the thread's other tasks.
 fn blocking<T>(work: impl FnOnce() -> T) -> T {
     let runtime = Handle::try_current().map(|handle| handle.runtime_flavor());
     match runtime {

@@ -53,7 +53,7 @@ pub struct TokenKey {
     spki: Vec<u8>,
 }
 
-/// A session in which the key can be used. The PIN is kept to log in again after the token was away.
+/// A logged-in session for the key. The PIN is kept to log in again after the token reconnects.
 struct LoggedIn {
     session: Session,
     pin: Option<Passphrase>,
@@ -64,7 +64,7 @@ impl TokenKey {
     /// Finds the key.
     ///
     /// # Errors
-    /// [`KeyError::Token`] names what is not as the URI says.
+    /// [`KeyError::Token`] says which part of the URI did not match.
     pub fn open(uri: &TokenUri) -> Result<Self, KeyError> {
         let (session, pin) = log_in(uri, None)?;
         Self::find(uri, session, pin)
@@ -191,7 +191,7 @@ impl TokenKey {
         &self.spki
     }
 
-    /// Signs: ECDSA with SHA-256, in DER. A token that was away in between is logged in to again.
+    /// Signs with ECDSA and SHA-256, in DER. Logs in again if the token has lost the session.
     ///
     /// # Errors
     /// The token does not sign.
@@ -363,7 +363,7 @@ fn log_in(
     let pin = if about.protected_authentication_path() {
         None
     } else {
-        // Its file may have another one by now.
+        // Read the PIN file again, because the PIN may have changed.
         let given = passphrase::pin(about.label(), uri.pin_source.as_deref(), pin.is_none());
         match (given, pin) {
             (Ok(given), _) => Some(given),

@@ -7,7 +7,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use crate::error::KeyError;
 
 const SCHEME: &str = "pkcs11:";
-/// What every part of the URI may hold as it is (RFC 7512 §2.3, `pk11-res-avail` and unreserved).
+/// The characters to percent-encode: all but those that are valid in every part of the URI (RFC
+/// 7512 §2.3, `pk11-res-avail` and unreserved).
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -36,7 +37,7 @@ pub struct TokenUri {
 }
 
 impl TokenUri {
-    /// Whether a text is meant as such a URI.
+    /// Whether the text looks like a PKCS #11 URI, valid or not.
     #[must_use]
     pub fn is_meant(text: &str) -> bool {
         let scheme = text.trim_start().get(..SCHEME.len());
@@ -154,7 +155,7 @@ impl FromStr for TokenUri {
     }
 }
 
-/// The text up to where somebody may have written a PIN.
+/// Truncates the text before any PIN, for error messages.
 fn without_pin(text: &str) -> &str {
     let lower = text.to_ascii_lowercase();
     let ends = ["?", ";pin", "&pin", ":pin"].iter();
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_uri_names_a_key_and_comes_back_the_same() {
+    fn a_pkcs11_uri_round_trips() {
         let text = "pkcs11:token=The%20Software%20PKCS%2311%20softtoken;object=root;type=private;\
                     id=%01%AF?module-path=/usr/lib/softhsm/libsofthsm2.so&pin-source=file:/run/pin";
         let uri = parse(text).unwrap();
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_named() {
+    fn the_error_names_the_invalid_part_of_a_uri() {
         for (text, said) in [
             ("pkcs11:object=root", "must identify a PKCS #11 token"),
             ("pkcs11:token=a;token=b", "`token` appears twice"),

@@ -18,25 +18,26 @@ use super::{
     walk::{NO_SEGMENTS, await_segment, segments},
 };
 
-/// What was copied.
+/// A summary of one archive run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Archived {
-    /// How many segments, the one that is being written included.
+    /// The number of segments copied, including the open segment.
     pub segments: u64,
-    /// How many bytes.
+    /// The number of bytes copied.
     pub bytes: u64,
-    /// The segments that the node deleted before they were copied: after the first, whose end may be missing, too, up to the
-    /// second. Equal numbers mean that only the end of that segment is missing. Of several such ranges, this is the first.
+    /// The first range `(after, through)` of segments that the node deleted before they were
+    /// archived. The end of segment `after` may be missing too. Equal numbers mean that only that
+    /// end is missing.
     pub missed: Option<(u64, u64)>,
 }
 
-/// Copies what `to` does not have: closed segments, the present one as it is now, and the hourly sums. A copy survives a
-/// power loss before the next one is made. The node may be running, and `to` is never shortened. Inherited logs are
-/// copied in the same way.
+/// Copies the files that `to` lacks: closed segments, the open segment's current content, and the
+/// hourly rollups. Each file is synced before the next is copied. The node may be running, and
+/// nothing in `to` is truncated. Inherited logs are copied in the same way.
 ///
 /// # Errors
-/// When a directory or a file cannot be read or written; [`io::ErrorKind::AlreadyExists`] when `to` has records that do not
-/// belong to these.
+/// A directory or file cannot be read or written; [`io::ErrorKind::AlreadyExists`] if `to` contains
+/// a different issuance log.
 pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
     // The copy is complete only up to the time at which it begins.
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
@@ -52,7 +53,7 @@ pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
     let mut archived = Archived::default();
     let had = segments(to)?.last().copied().unwrap_or(0);
     check_same(from, to, had, present.last().copied().unwrap_or(0))?;
-    // The last one that was copied may have been open then.
+    // Copy the last archived segment again, because it may have been open at the time.
     present.retain(|segment| *segment >= had);
     let mut copied = None;
     while let Some(segment) = present.pop_first() {
@@ -125,7 +126,8 @@ fn rotated_at(directory: &Path, segment: u64) -> io::Result<Option<u64>> {
     Ok(close.map(|it| it.at_ms))
 }
 
-/// When a directory was last copied to, if it is an archive: what its node did later is not there.
+/// The time of the last archive run into `directory`; `None` if it is not an archive. Later records
+/// are not in the archive.
 #[must_use]
 pub fn copied_at(directory: &Path) -> Option<SystemTime> {
     let text = fs::read_to_string(directory.join(COPIED)).ok()?;
@@ -135,7 +137,8 @@ pub fn copied_at(directory: &Path) -> Option<SystemTime> {
 /// The file that says when records were copied.
 const COPIED: &str = "copied-at";
 
-/// A node begins its records anew after `chancery recover`, or when somebody moved them: those must not replace others.
+/// Checks that `to` is an archive of the log in `from`. A node starts a new log after
+/// `chancery recover` or if its files were moved, and that log must not overwrite the archive.
 fn check_same(from: &Path, to: &Path, had: u64, last: u64) -> io::Result<()> {
     let began = |directory| Opening::read(directory, had).ok().map(|it| it.header);
     let (before, now) = (began(to), began(from));
@@ -155,7 +158,7 @@ fn check_same(from: &Path, to: &Path, had: u64, last: u64) -> io::Result<()> {
     }
 }
 
-/// Whether a segment begins with what was copied of it.
+/// Whether the archived copy of a segment is a prefix of the node's segment.
 fn is_continued(from: &Path, to: &Path, segment: u64) -> io::Result<bool> {
     // If retention has just deleted it, the copying reports what was missed.
     let Some((mut now, _)) = durable::if_present(files::open(from, segment))? else {
@@ -183,9 +186,9 @@ fn is_continued(from: &Path, to: &Path, segment: u64) -> io::Result<bool> {
 
 const CHUNK: usize = 1 << 16;
 
-/// Copies a segment in the form that it has; `None` when it has just been deleted.
+/// Copies a segment's file, compressed or not. Returns its size, or `None` if it was just deleted.
 fn copy_segment(from: &Path, to: &Path, segment: u64) -> io::Result<Option<u64>> {
-    // It may be compressed between the two.
+    // The node may compress the segment between two attempts.
     for path in [segment_path, sealed_path, segment_path] {
         let target = path(to, segment);
         match copy(&path(from, segment), &target) {
@@ -203,7 +206,7 @@ fn copy_segment(from: &Path, to: &Path, segment: u64) -> io::Result<Option<u64>>
     Ok(None)
 }
 
-/// Copies a file, whole or not at all.
+/// Copies a file atomically. Returns its size.
 pub(super) fn copy(from: &Path, to: &Path) -> io::Result<u64> {
     let mut input = File::open(from)?;
     let staged = to.with_extension("tmp");

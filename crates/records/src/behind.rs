@@ -13,7 +13,7 @@ const CHUNK: usize = 1 << 16;
 
 /// A disk writes blocks of this many bytes, or of a multiple, completely or not at all.
 const SECTOR: u64 = 512;
-/// This many zeros at the end of a sector or of the file are no coincidence.
+/// The number of zero bytes at the end of a sector or file that indicates an unfinished write.
 const TELLING_ZEROS: usize = 4;
 
 /// Whether a sector after `from` has only zeros, or the rest of the sector that `from` is in. A
@@ -39,8 +39,8 @@ pub(super) fn empty_sector_behind(directory: &Path, segment: u64, from: u64) -> 
     }
 }
 
-/// Up to which offset a segment was synced, by the marks of `process` after `from`. The frames
-/// there are not part of the chain any more, but a mark carries its own checksum.
+/// The offset up to which a segment was synced, according to the marks that `process` wrote after
+/// `from`. The hash chain is broken there, but each mark has its own checksum.
 ///
 /// # Errors
 /// When the file cannot be read.

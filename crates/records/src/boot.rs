@@ -34,7 +34,7 @@ mod tests {
 
     /// Without the boot id every crash would look like a power loss.
     #[test]
-    fn the_systemd_unit_lets_the_node_read_it() {
+    fn the_systemd_unit_lets_the_node_read_the_boot_id() {
         let unit = include_str!("../../../deploy/systemd/chancery.service");
         let hides =
             |line: &str| line.starts_with("ProcSubset=") || line.contains("InaccessiblePaths");
@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn the_machine_says_which_start_it_is_and_what_it_does_not_say_is_never_the_same() {
+    fn the_boot_id_is_stable_and_an_unknown_id_matches_nothing() {
         let now = BootId::current();
         assert!(now.is_same_boot(BootId::current()), "{now:?}");
         let id = BootId::parse("01020304-0506-0708-090a-0b0c0d0e0f10\n").unwrap_or_default();

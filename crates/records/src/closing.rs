@@ -20,10 +20,10 @@ use tracing::{info, warn};
 
 use super::{files, format::Version, sums::Summing, walk::segments};
 
-/// What cannot be done is tried again after so long.
+/// The delay before a failed job is retried.
 const TRY_AGAIN: Duration = Duration::from_secs(30);
 
-/// What was done with a closed segment.
+/// The result of processing a closed segment.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Closed {
     pub(super) segment: u64,
@@ -32,16 +32,16 @@ pub(super) struct Closed {
     pub(super) sums: Option<SumsHead>,
 }
 
-/// What there is to do, in this order.
+/// A job for the closer thread. Jobs run in order.
 #[derive(Debug, Clone, Copy)]
 enum Job {
-    /// Another segment, of this format, follows this one.
+    /// Roll up and compress this segment. The version is the format of the next segment.
     Close(u64, Version),
     /// All segments up to this one are deleted.
     Delete(u64),
 }
 
-/// A thread that deals with one segment after the other.
+/// A thread that rolls up, compresses and deletes closed segments, one at a time.
 pub(super) struct Closer {
     jobs: Sender<Job>,
     closed: Receiver<Closed>,
@@ -71,24 +71,24 @@ impl Closer {
         })
     }
 
-    /// Takes a segment that is closed, and that another one follows. `format` is the one that the
-    /// node writes.
+    /// Queues a closed segment that has a successor. `format` is the format that the node writes
+    /// now.
     pub(super) fn take(&self, segment: u64, format: Version) {
-        // The thread ends with this side only.
+        // Sending cannot fail: the thread runs until this sender is dropped.
         let _ = self.jobs.send(Job::Close(segment, format));
     }
 
-    /// Deletes all segments up to one, after they were summed up.
+    /// Queues the deletion of all segments up to `through`. They are rolled up first.
     pub(super) fn delete(&self, through: u64) {
         let _ = self.jobs.send(Job::Delete(through));
     }
 
-    /// What was done since the last call.
+    /// The segments that were processed since the last call.
     pub(super) fn closed(&self) -> impl Iterator<Item = Closed> + '_ {
         self.closed.try_iter()
     }
 
-    /// Ends the segment that is in work. The next process does the rest.
+    /// Stops the thread after its current segment. The next process handles the remaining segments.
     pub(super) fn finish(self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         drop(self.jobs);
@@ -128,7 +128,7 @@ fn work(
         let error = match closing.close(segment, format) {
             Ok(closed) => {
                 waiting.pop_front();
-                // Nobody asks after the writer has ended.
+                // The receiver is gone once the writer has stopped.
                 let _ = done.send(closed);
                 continue;
             }
@@ -141,7 +141,7 @@ fn work(
                  compress it; the node will retry"
             );
         }
-        // What is to be deleted makes room.
+        // Run the queued deletions now, because they free disk space.
         let deletions = waiting.iter().filter_map(|job| match job {
             Job::Delete(through) => Some(*through),
             Job::Close(..) => None,
@@ -191,7 +191,8 @@ impl Closing {
         })
     }
 
-    /// Sums a segment up, and compresses it unless it is, or is not to be.
+    /// Rolls up a segment, and compresses it if compression is enabled and it is still
+    /// uncompressed.
     fn close(&mut self, segment: u64, format: Version) -> io::Result<Closed> {
         (self.check_room)()?;
         let summing = self.summing()?;
@@ -210,8 +211,9 @@ impl Closing {
         })
     }
 
-    /// Deletes the segments up to `through`, the oldest first. The chain already says so, which explains their absence to
-    /// auditors. Their sums are written first, if there is room.
+    /// Deletes the segments up to `through`, oldest first. The hash chain already records the
+    /// deletion, so auditors do not see it as damage. Their rollups are written first, if there is
+    /// disk space.
     fn delete(&mut self, through: u64) {
         if let Err(error) = self.summing().and_then(|summing| summing.secure(through)) {
             warn!(%error, "cannot write the hourly rollups of old issuance log segments");

@@ -24,13 +24,13 @@ pub(super) trait SegmentFile: Send + Sync {
     /// harmless.
     ///
     /// # Errors
-    /// The system's error.
+    /// An I/O error.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize>;
 
     /// Makes everything written so far survive a power loss.
     ///
     /// # Errors
-    /// The system's error. It is then unknown which of the written bytes are on the disk.
+    /// An I/O error. It is then unknown which of the written bytes are on the disk.
     fn sync(&self) -> io::Result<()>;
 }
 
@@ -40,21 +40,21 @@ pub(super) trait Disk: Send {
     /// all. A file that an earlier attempt left is replaced.
     ///
     /// # Errors
-    /// The system's error.
+    /// An I/O error.
     fn create(&self, segment: u64, beginning: &[u8]) -> io::Result<Arc<dyn SegmentFile>>;
 
     /// Deletes a segment. A missing file is not an error.
     ///
     /// # Errors
-    /// The system's error.
+    /// An I/O error.
     fn remove(&self, segment: u64) -> io::Result<()>;
 
-    /// Whether a segment's file still has its name. Somebody may have removed it while it is written.
+    /// Whether a segment's file still exists. Somebody may delete it while it is open for writing.
     fn has(&self, _segment: u64) -> bool {
         true
     }
 
-    /// What deals with the closed segments of a node; `None` where they stay as they are.
+    /// The processor for the node's closed segments; `None` if this disk leaves them unchanged.
     fn closing(&self, _node: NodeNumber, _compress: bool) -> Option<Closing> {
         None
     }
@@ -65,7 +65,7 @@ pub(super) trait Disk: Send {
 pub(super) struct EndedSegment {
     pub(super) segment: u64,
     pub(super) bytes: u64,
-    /// How long the node had kept records when it ended, milliseconds; see the header.
+    /// The node's cumulative uptime when the segment ended, in milliseconds.
     pub(super) kept_ms: u64,
     pub(super) is_sealed: bool,
 }
@@ -77,7 +77,7 @@ pub(super) struct Directory(PathBuf);
 
 impl Directory {
     /// # Errors
-    /// The system's error.
+    /// An I/O error.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         durable::create_private_directory(path)?;
         // The directory's own entry has to survive a power loss, too.
@@ -93,7 +93,7 @@ impl Directory {
     /// they ended.
     ///
     /// # Errors
-    /// The system's error.
+    /// An I/O error.
     pub(super) fn segments(&self) -> io::Result<Vec<EndedSegment>> {
         let mut ended = Vec::new();
         for entry in fs::read_dir(&self.0)? {

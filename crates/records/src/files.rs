@@ -14,13 +14,13 @@ use zstd::{Decoder, Encoder, zstd_safe};
 use super::format::{sealed_path, segment_path};
 
 const LEVEL: i32 = 3;
-/// The size of the file that is being made.
+/// The name of the temporary file during compression.
 const STAGED: &str = "sealing.tmp";
 const BUFFER: usize = 1 << 18;
-/// The longest header of a frame of zstd, bytes.
+/// The maximum size of a zstd frame header, in bytes.
 const FRAME_HEADER: usize = 18;
 
-/// The bytes of a segment, whichever file has them.
+/// A reader of a segment's bytes, from its uncompressed or its compressed file.
 pub(super) enum Contents {
     Plain(BufReader<File>),
     Sealed(Box<Decoder<'static, BufReader<File>>>),
@@ -36,7 +36,8 @@ impl fmt::Debug for Contents {
 }
 
 impl Read for Contents {
-    /// What cannot be decompressed ends the segment there, which its reader reports as damage.
+    /// Treats a decompression error as the end of the file, which the segment reader reports as
+    /// damage.
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Plain(file) => file.read(out),
@@ -48,10 +49,10 @@ impl Read for Contents {
     }
 }
 
-/// Opens a segment. Returns its contents and how many bytes these are.
+/// Opens a segment. Returns a reader and the uncompressed size.
 ///
 /// # Errors
-/// The system's error.
+/// An I/O error.
 pub(super) fn open(directory: &Path, segment: u64) -> io::Result<(Contents, u64)> {
     match File::open(segment_path(directory, segment)) {
         Ok(file) => {
@@ -76,7 +77,7 @@ pub(super) fn exists(directory: &Path, segment: u64) -> bool {
     segment_path(directory, segment).exists() || sealed_path(directory, segment).exists()
 }
 
-/// Whether a segment is there as it was written.
+/// Whether the segment's uncompressed file exists.
 pub(super) fn is_plain(directory: &Path, segment: u64) -> bool {
     segment_path(directory, segment).exists()
 }
@@ -84,7 +85,7 @@ pub(super) fn is_plain(directory: &Path, segment: u64) -> bool {
 /// Compresses a closed segment. Returns the size of its file then; 0 when it has been deleted in the meantime.
 ///
 /// # Errors
-/// The system's error. The segment is still there.
+/// An I/O error. The segment is still there.
 pub(super) fn seal(directory: &Path, segment: u64) -> io::Result<u64> {
     let (plain, sealed) = (
         segment_path(directory, segment),
@@ -99,7 +100,7 @@ pub(super) fn seal(directory: &Path, segment: u64) -> io::Result<u64> {
     let length = input.metadata()?.len();
     let bytes = compress(&mut input, length, &sealed, &staged)?;
     match fs::remove_file(&plain) {
-        // Deleted for its age, or for the size of all.
+        // Retention deleted the segment meanwhile, so delete the compressed copy too.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             remove_if_present(&sealed)?;
             Ok(0)
@@ -111,7 +112,7 @@ pub(super) fn seal(directory: &Path, segment: u64) -> io::Result<u64> {
 /// Compresses `length` bytes into the file `to`, atomically and durably. Returns the file's size.
 ///
 /// # Errors
-/// The system's error.
+/// An I/O error.
 pub(super) fn compress(
     input: &mut impl Read,
     length: u64,
@@ -139,7 +140,7 @@ pub(super) fn create_marker(path: &Path) -> io::Result<()> {
 /// Deletes a segment. A missing file is not an error.
 ///
 /// # Errors
-/// The system's error.
+/// An I/O error.
 pub(super) fn remove(directory: &Path, segment: u64) -> io::Result<()> {
     remove_if_present(&segment_path(directory, segment))?;
     remove_if_present(&sealed_path(directory, segment))

@@ -20,15 +20,15 @@ pub struct Filter {
     pub owner: Option<String>,
     /// Its audience.
     pub audience: Option<String>,
-    /// Issued at or after this, seconds since the Unix epoch.
+    /// Issued at or after this, in seconds since the Unix epoch.
     pub since: Option<u64>,
-    /// Issued at or before this, seconds since the Unix epoch.
+    /// Issued at or before this, in seconds since the Unix epoch.
     pub until: Option<u64>,
     /// The token's id.
     pub token: Option<TokenId>,
     /// This token, or one that was derived from it.
     pub derived_from: Option<TokenId>,
-    /// In a status list.
+    /// Matches only tokens that are in a status list.
     pub listed: bool,
 }
 
@@ -41,7 +41,7 @@ pub struct Found {
     pub node: NodeNumber,
     /// The segment that has the record.
     pub segment: u64,
-    /// The agent that the token speaks for.
+    /// The token's subject.
     pub subject: String,
     /// The agents that act for the subject, the outermost first.
     pub actors: Vec<String>,
@@ -59,9 +59,10 @@ pub struct Found {
     pub scope: Option<String>,
     /// SHA-256 of its `scope` claim.
     pub scope_sha256: [u8; 32],
-    /// The audience of the grant that allowed it; `None` for what needs no grant, and in records of format 1.
+    /// The audience of the grant that allowed the token; `None` if no grant was needed, or the
+    /// record has format 1.
     pub grant: Option<String>,
-    /// From where it was requested.
+    /// The network that the request came from.
     pub network: Option<Network>,
     /// Its `rev`.
     pub revision: Revision,
@@ -69,9 +70,10 @@ pub struct Found {
     pub issued_at: u64,
     /// Seconds since the Unix epoch.
     pub expires_at: u64,
-    /// Whether the token is bound to a certificate or a key, which has to be proved with it.
+    /// Whether the token is bound to a certificate or key, so that using it requires proof of
+    /// possession.
     pub bound: bool,
-    /// Whether it is in a status list, in the place that its id has.
+    /// Whether the token is in a status list. Its id encodes the index.
     pub listed: bool,
 }
 
@@ -150,8 +152,7 @@ impl Filter {
     }
 }
 
-/// Whether an agent is the one that is sought: by its SPIFFE ID, or by the path of that with its leading
-/// slash.
+/// Whether `sought` is the agent's SPIFFE ID, or the ID's path with its leading slash.
 #[must_use]
 pub fn is_agent(agent: &str, sought: &str) -> bool {
     let in_domain = || agent.strip_prefix("spiffe://")?.split_once('/');

@@ -71,7 +71,7 @@ pub fn segment_record(input: &[u8]) -> bool {
     true
 }
 
-/// The sum of requests that were refused.
+/// A row that counts refused requests.
 pub fn segment_refusal(input: &[u8]) -> bool {
     let Some(row) = RefusalRow::decode(input) else {
         return false;
@@ -163,12 +163,12 @@ fn is_whole(bytes: &[u8]) -> bool {
     true
 }
 
-/// The first frame's payload in a file of hourly sums.
+/// The first frame's payload in a file of hourly rollups.
 pub fn sums_header(input: &[u8]) -> bool {
     round_trips(input, SumsHeader::decode(input).ok(), SumsHeader::encode)
 }
 
-/// The frames of a file of hourly sums.
+/// The frames of a file of hourly rollups.
 pub fn sums(input: &[u8]) -> bool {
     is_understood(input)
 }
@@ -345,7 +345,7 @@ mod corpus {
     #[test]
     fn every_frame_is_in_the_corpus() {
         let whole = whole();
-        // Those without a version in their names are of version 1.
+        // Corpus files without a version in their names have format 1.
         keep("segment", "ok-version-2", &whole);
         keep("segment", "bad-torn", &whole[..whole.len() - 1]);
         let mut flipped = whole.clone();
@@ -403,7 +403,7 @@ mod corpus {
     }
 
     #[test]
-    fn sums_are_in_the_corpus() {
+    fn rollups_are_in_the_fuzz_corpus() {
         let header = SumsHeader {
             file: 2,
             node: NodeNumber(3),

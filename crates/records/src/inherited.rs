@@ -57,7 +57,8 @@ impl LogFile {
             true => Self::Segment(number),
             false => Self::Compressed(number),
         };
-        // A segment is deleted only after the other two kinds account for it.
+        // List segments first: a segment is deleted only after the rollups and the expiry marker
+        // cover it.
         let mut all = Vec::from_iter(segments(directory)?.into_iter().map(segment));
         all.extend(sums::numbers(directory)?.into_iter().map(Self::Rollup));
         all.extend(expired_through(directory)?.map(Self::Expired));
@@ -125,7 +126,7 @@ impl InheritedLog {
     /// Writes the receipt, atomically and durably.
     ///
     /// # Errors
-    /// The system's error.
+    /// An I/O error.
     pub fn write_receipt(&self, receipt: &Receipt) -> io::Result<()> {
         durable::create_private_directory(&self.directory)?;
         let staged = self.directory.join("handover.tmp");
@@ -155,7 +156,7 @@ impl InheritedLog {
     /// Deletes the segments up to `through`, and keeps their hourly rollups.
     ///
     /// # Errors
-    /// The system's error.
+    /// An I/O error.
     pub fn expire(&self, through: u64) -> io::Result<()> {
         let directory = &self.directory;
         let present = segments(directory)?;

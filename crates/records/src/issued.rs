@@ -21,9 +21,9 @@ pub struct Issued {
     pub grant_sets: Vec<GrantSetName>,
     pub ancestors: Vec<TokenId>,
     pub scopes: Scopes,
-    /// The grant that allowed it; `None` for what needs no grant.
+    /// The grant that allowed the token; `None` if no grant was needed.
     pub grant: Option<GrantUsed>,
-    /// From where it was requested. Records keep the network alone.
+    /// The requester's address. Only its network prefix is stored.
     pub address: Option<IpAddr>,
     pub rev: Revision,
     /// Seconds since the Unix epoch.
@@ -32,14 +32,14 @@ pub struct Issued {
     pub expires_at: u64,
     /// Whether the token is bound to a certificate or a key.
     pub bound: bool,
-    /// Whether it is in a status list, in the place that its id has.
+    /// Whether the token is in a status list. Its id encodes the index.
     pub listed: bool,
 }
 
 /// The grant that allowed a token.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct GrantUsed {
-    /// The grant set that has it; `None` if the agent itself does.
+    /// The grant set that contains the grant; `None` for an inline grant.
     pub set: Option<GrantSetName>,
     /// Its audience.
     pub audience: AudiencePattern,
@@ -65,7 +65,7 @@ impl Issued {
             iss: _,
             sub,
             aud,
-            // The first of `act`, or `sub`.
+            // Not recorded, because it equals the first entry of `act`, or else `sub`.
             client_id: _,
             iat,
             exp,

@@ -9,11 +9,11 @@ use super::{
     disk::{Disk, EndedSegment},
 };
 
-/// The time by whose rate the reach of the records is foretold.
+/// The window whose write rate is used to estimate the retention period.
 const JUDGED_MS: u64 = 3_600_000;
-/// Less time than that says nothing.
+/// The shortest window that gives a meaningful estimate.
 const LEAST_JUDGED_MS: u64 = 60_000;
-/// A compressed segment has about this part of its bytes.
+/// The assumed compression ratio of a segment.
 const COMPRESSED: u64 = 4;
 
 /// Segments that have ended, the oldest first.
@@ -28,7 +28,7 @@ impl EndedSegments {
         self.0.push_back(ended);
     }
 
-    /// A segment has another size now, since it was compressed.
+    /// Updates a segment's size after compression.
     pub(super) fn resize(&mut self, segment: u64, bytes: u64) {
         let is_it = |ended: &&mut EndedSegment| ended.segment == segment;
         if let Some(ended) = self.0.iter_mut().find(is_it) {
@@ -36,14 +36,14 @@ impl EndedSegments {
         }
     }
 
-    /// Those after a segment.
+    /// The numbers of the segments after `segment`.
     pub(super) fn after(&self, segment: u64) -> Vec<u64> {
         let all = self.0.iter().map(|ended| ended.segment);
         all.filter(|ended| *ended > segment).collect()
     }
 
-    /// For how long records are kept at the rate of the last hour, milliseconds. `present`: the bytes of the present
-    /// segment, and for how long it has been written. `None` before there is a minute to judge by.
+    /// Estimates the retention period at the last hour's write rate, in milliseconds. `present` is
+    /// the open segment's size and age. `None` with less than a minute of data.
     pub(super) fn reach_ms(&self, limits: &RecordLimits, present: (u64, u64)) -> Option<u64> {
         let (mut bytes, mut spent_ms) = (0_u64, 0_u64);
         let newest = self.0.iter().rev();
@@ -91,8 +91,8 @@ impl EndedSegments {
         self.0.retain(|ended| ended.segment > through);
     }
 
-    /// Deletes the segments up to `through`, the oldest first. The chain already says so, which
-    /// explains their absence to auditors.
+    /// Deletes the segments up to `through`, oldest first. The hash chain already records the
+    /// deletion, so auditors do not see it as damage.
     pub(super) fn delete_through(&mut self, through: u64, disk: &impl Disk) {
         while let Some(ended) = self.0.front().filter(|ended| ended.segment <= through) {
             let segment = ended.segment;

@@ -1,4 +1,4 @@
-//! Lanes: queues of records that wait to be written, one for each minting thread.
+//! Queues of records that wait to be written, one for each minting thread.
 
 use std::{
     cell::Cell,
@@ -10,21 +10,21 @@ use crossbeam_queue::ArrayQueue;
 
 use super::Issued;
 
-/// One lane. Its alignment keeps it off the cache lines of its neighbours, and off those that the
+/// One queue. Its alignment keeps it off the cache lines of its neighbours, and off those that the
 /// processor prefetches with them, so that minting threads do not disturb each other.
 #[derive(Debug)]
 #[repr(align(128))]
 pub(super) struct Lane {
     waiting: ArrayQueue<Issued>,
-    /// The number of mints that are handing over a record now.
+    /// The number of mints that are enqueueing a record now.
     handing_over: AtomicUsize,
     dropped: AtomicU64,
-    /// The lowest and the highest issuer of the dropped records.
+    /// The lowest and the highest signing key of the dropped records.
     lowest: AtomicU32,
     highest: AtomicU32,
 }
 
-/// Records that were dropped because all lanes were full.
+/// Records that were dropped because all queues were full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Dropped {
     pub(super) records: u64,
@@ -43,8 +43,9 @@ impl Lane {
         }
     }
 
-    /// Registers a hand-over. Sequentially consistent with the check whether the recorder is
-    /// closed, so that either the mint sees that it is closed, or the writer sees the hand-over.
+    /// Registers an enqueue in progress. This is sequentially consistent with the check whether the
+    /// recorder is closed, so either the mint sees the closed recorder or the writer sees the
+    /// enqueue.
     pub(super) fn enter(&self) -> HandOver<'_> {
         self.handing_over.fetch_add(1, Ordering::SeqCst);
         HandOver(self)
@@ -55,7 +56,7 @@ impl Lane {
     }
 
     /// # Errors
-    /// The record, when the lane is full.
+    /// The record, when the queue is full.
     #[expect(
         clippy::result_large_err,
         reason = "it is given back without an allocation"
@@ -88,7 +89,7 @@ impl Lane {
     }
 
     /// What was dropped since the last call. A drop that happens at the same time is counted in
-    /// this call or the next; its issuer may be in both.
+    /// this call or the next; its signing key may be in both.
     pub(super) fn take_dropped(&self) -> Option<Dropped> {
         let records = self.dropped.swap(0, Ordering::AcqRel);
         (records > 0).then(|| Dropped {
@@ -99,7 +100,7 @@ impl Lane {
     }
 }
 
-/// A hand-over in progress.
+/// A guard that marks an enqueue as in progress.
 pub(super) struct HandOver<'a>(&'a Lane);
 
 impl Drop for HandOver<'_> {

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! - `format`: the contents of the files, written and read in one place;
-//! - `Recorder`: takes the records from the minting threads; a token leaves only after its record;
+//! - `Recorder`: accepts records from the minting threads; a token is returned only after its
+//!   record is enqueued;
 //! - `writer`, `recover`: write the files, and determine at startup where they end and what is
 //!   missing;
 //! - [`verify()`], [`find()`]: for auditors, from the files alone; [`verify_noted()`] also checks

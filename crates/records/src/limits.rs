@@ -10,20 +10,20 @@ pub struct RecordLimits {
     pub segment_bytes: u64,
     /// A segment also ends after this many seconds, a minute to a week.
     pub segment_seconds: u64,
-    /// The most bytes of all segments together, at least four segments and at most 16 TiB. Beyond
-    /// it the oldest segment is deleted.
+    /// The maximum number of bytes of all segments together, at least four segments and at most 16
+    /// TiB. Beyond it the oldest segment is deleted.
     pub keep_bytes: u64,
     /// A segment is deleted this many seconds after it ended, an hour to ten years. Only the time
     /// counts in which the node ran, so that neither a wrong wall clock nor a pause makes records
     /// old.
     pub keep_seconds: u64,
-    /// The most records that can wait to be written, 1024 to a million. Beyond them the cluster's
-    /// `records_when_behind` decides. A record takes up to 3 KiB of memory, depending on the length
-    /// of its names.
+    /// The maximum number of records that can wait to be written, 1024 to a million. Beyond them
+    /// the cluster's `records_when_behind` decides. A record takes up to 3 KiB of memory, depending
+    /// on the length of its names.
     pub waiting: u64,
-    /// The most records that can be dropped before the file counts them, 1024 to a trillion, where
-    /// the cluster's `records_when_behind` is `drop`. Once a full disk has cost that many, mints
-    /// are refused there too. After a crash that many more may be missing.
+    /// The maximum number of records that can be dropped before the file counts them, 1024 to a
+    /// trillion, where the cluster's `records_when_behind` is `drop`. Once a full disk has cost
+    /// that many, mints are refused there too. After a crash that many more may be missing.
     pub uncounted: u64,
     /// Whether closed segments are compressed, to a fifth or so. Of no use on a disk that does it itself.
     pub compress: bool,

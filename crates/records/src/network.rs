@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_is_written_as_people_write_it() {
+    fn a_network_is_displayed_in_cidr_notation() {
         for (address, network) in [
             ("10.1.2.3", "10.1.2.0/24"),
             ("::ffff:10.1.2.3", "10.1.2.0/24"),

@@ -10,23 +10,23 @@ use chancery_authority::RecordsHead;
 
 use super::{Damage, read::SegmentReader};
 
-/// A head, and when it was noted.
+/// A head of the issuance log, and when it was committed to the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotedHead {
-    /// How far the records reached.
+    /// The end of the issuance log at that time.
     pub head: RecordsHead,
-    /// Milliseconds since the Unix epoch, by the cluster's calendar.
+    /// Milliseconds since the Unix epoch, by the cluster wall clock.
     pub at_ms: u64,
 }
 
-/// The heads that were not found yet.
+/// Compares the segments with the committed heads during verification.
 #[derive(Debug, Default)]
 pub(super) struct Noted<'a> {
-    /// By segment and length.
+    /// The heads that have not been reached yet, keyed by segment and length.
     left: BTreeMap<(u64, u64), &'a NotedHead>,
-    /// How many were found as they were noted.
+    /// The number of heads that matched the files.
     pub(super) found: u64,
-    /// The segments that are not as they were noted. One damage says enough of each.
+    /// The segments that differ from their committed heads. Each is reported only once.
     changed: BTreeSet<u64>,
     damage: Vec<Damage>,
     last_segment: u64,
@@ -41,7 +41,7 @@ impl<'a> Noted<'a> {
         }
     }
 
-    /// Compares the end of the frame that was read last.
+    /// Checks the committed head, if any, at the end of the frame that was just read.
     pub(super) fn passed(&mut self, reader: &SegmentReader) {
         let (header, end) = (reader.header(), reader.end());
         let Some(noted) = self.left.remove(&(header.segment, end.length)) else {
@@ -61,7 +61,8 @@ impl<'a> Noted<'a> {
         }
     }
 
-    /// A segment was read to its end: the rest of its heads are in no place where a frame ends.
+    /// Called at the end of a segment. Its remaining heads match no frame boundary, which is
+    /// damage.
     pub(super) fn ended(&mut self, reader: &SegmentReader) {
         let segment = reader.header().segment;
         self.last_segment = self.last_segment.max(segment);
@@ -78,7 +79,8 @@ impl<'a> Noted<'a> {
         }
     }
 
-    /// What is wrong, also with segments that are not there. Those in between are reported by the chain.
+    /// All damage found, including heads of missing segments. The chain walk reports segments that
+    /// are missing between others.
     pub(super) fn into_damage(mut self) -> Vec<Damage> {
         let after = (self.last_segment.saturating_add(1), 0);
         if let Some((_, noted)) = self.left.range(after..).next_back() {
@@ -113,7 +115,7 @@ impl<'a> Noted<'a> {
 }
 
 fn shown(at_ms: u64) -> impl std::fmt::Display {
-    // The last moment that can be written so.
+    // Clamp to the end of year 9999, the last time that RFC 3339 can express.
     let at_s = (at_ms / 1_000).min(253_402_300_799);
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(at_s))
 }

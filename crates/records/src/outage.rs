@@ -13,9 +13,9 @@ const REPORT_DROPS_EVERY: Duration = Duration::from_secs(60);
 /// What was logged so far.
 #[derive(Debug, Default)]
 pub(super) struct Outage {
-    /// That nothing can be written.
+    /// Whether the write failure has been logged.
     reported: bool,
-    /// That no more records may be dropped, in this outage.
+    /// Whether reaching the limit on dropped records has been logged during this outage.
     exhausted: bool,
     /// When dropped records were last logged.
     drops: Option<BootTime>,

@@ -18,13 +18,14 @@ use super::{
     walk::segments,
 };
 
-/// The next head to note: of the first segment with records after the head that was noted last, whose segment and number
-/// of records is `noted`. `present` is the end of the synced records, and the last one to note. `None` when it was noted.
+/// Computes the next head to commit: that of the first segment with records after `noted`, the
+/// segment and record count of the last committed head. `present` is the end of the synced records.
+/// Returns `None` if everything up to `present` is committed.
 ///
-/// `is_wanted` is asked every now and then: once it returns false, the reading ends with an error.
+/// `is_wanted` is polled periodically. Once it returns false, the read is cancelled with an error.
 ///
 /// # Errors
-/// The disk's. Records that are damaged are no error: their head has no tree.
+/// An I/O error. Damaged records are not an error: their head has no Merkle root.
 pub fn next_head(
     directory: &Path,
     noted: Option<(u64, u64)>,
@@ -35,7 +36,7 @@ pub fn next_head(
     if from > present.segment {
         return Ok(None);
     }
-    // What the node has written is noted also when somebody has removed it since.
+    // Commit a head for what the node wrote even if somebody has deleted the files since.
     let mut there = segments(directory).or_else(|error| match error.kind() {
         io::ErrorKind::NotFound => Ok(BTreeSet::new()),
         _ => Err(error),
@@ -67,7 +68,7 @@ pub fn next_head(
     Ok(None)
 }
 
-/// Where a segment ends, as the chain says after it, or as the node that writes it knows; `None` when nothing does.
+/// The end of a segment, from the next segment's header or from `present`; `None` if it is unknown.
 fn end_of(
     directory: &Path,
     segment: u64,
@@ -112,7 +113,7 @@ fn end_by_reading(
     }))
 }
 
-/// A tree while its records are read.
+/// Builds a Merkle tree from records as they are read.
 #[derive(Default)]
 struct TreeBuilder {
     leaves: Leaves,
@@ -143,11 +144,11 @@ impl TreeBuilder {
 /// How the reading of a part of a segment ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Read {
-    /// It is as it was when its end was noted.
+    /// The segment matches its committed head.
     Whole,
-    /// Whoever reads it has what he wanted.
+    /// The callback stopped the read early.
     Stopped,
-    /// It is not, and nobody can say what it was.
+    /// The segment differs from its committed head.
     Changed,
     /// There is no such segment any more.
     Gone,
@@ -189,11 +190,12 @@ fn read(
     }
 }
 
-/// Proves that one of a node's heads has the mint of a token. `heads` are those that can have it, and `text` returns one as
-/// the log has it, by its place in `heads`. Returns that place with the proof; `None` when the records have no such token.
+/// Builds the inclusion proof for a token. `heads` are the candidate heads, and `text` returns the
+/// transparency log's entry for an index into `heads`. Returns that index and the proof; `None` if
+/// the token has no record.
 ///
 /// # Errors
-/// The disk's, or records that are not as they were when the head was noted.
+/// An I/O error, or the records differ from their committed head.
 pub fn prove(
     directory: &Path,
     heads: &[Head],
@@ -202,7 +204,7 @@ pub fn prove(
     is_wanted: &dyn Fn() -> bool,
 ) -> io::Result<Option<(usize, MintProof)>> {
     let (mut searched, mut changed) = (None, None);
-    // The last head of a segment reaches furthest.
+    // The last head of a segment covers all of its earlier heads.
     let mut ends: Vec<&Head> = heads.iter().collect();
     ends.sort_by_key(|head| std::cmp::Reverse((head.segment, head.length)));
     for last in ends {

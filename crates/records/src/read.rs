@@ -157,19 +157,20 @@ impl<R: Read> SegmentReader<R> {
         self.records
     }
 
-    /// The frames that were read have every record that was handed over before this, milliseconds
-    /// since the Unix epoch. Taken from the last frame that says so: it goes back when the clock
-    /// was set back.
+    /// The frames read so far contain every record enqueued before this time, in milliseconds since
+    /// the Unix epoch. It comes from the last frame with a time, so it decreases if the clock was
+    /// set back.
     pub(super) const fn as_of_ms(&self) -> u64 {
         self.as_of_ms
     }
 
-    /// How long the node had kept records, milliseconds; see the header.
+    /// The node's cumulative uptime at the current position, in milliseconds.
     pub(super) const fn kept_ms(&self) -> u64 {
         self.kept_ms
     }
 
-    /// The most records that may have been dropped without being counted in what was read.
+    /// The maximum number of records that may have been dropped without being counted in what was
+    /// read.
     pub(super) const fn uncounted_at_most(&self) -> u64 {
         self.uncounted_at_most
     }
@@ -288,13 +289,13 @@ impl<R: Read> SegmentReader<R> {
             .filter_map(move |record| Record::decode(record, version))
     }
 
-    /// The sums of the last frame, after [`Step::Refusals`].
+    /// The refusal counts in the last frame, after [`Step::Refusals`].
     pub(super) fn refusals(&self) -> impl Iterator<Item = RefusalRow> + '_ {
         let rows = self.payload.chunks_exact(RefusalRow::BYTES);
         rows.filter_map(RefusalRow::decode)
     }
 
-    /// The issuers of these records.
+    /// The signing keys of these records.
     pub(super) fn issuers(&self) -> impl Iterator<Item = IssuerNumber> + '_ {
         self.records().map(|record| record.id.issuer())
     }
@@ -304,7 +305,7 @@ impl<R: Read> SegmentReader<R> {
 #[derive(Debug)]
 pub(super) struct Opening {
     pub(super) header: SegmentHeader,
-    /// What was missing when the process started that wrote the segment.
+    /// The gap that the segment's writer found at startup.
     pub(super) gap: Option<Gap>,
     /// All segments up to this one were deleted when this one began.
     pub(super) deleted: Option<u64>,

@@ -23,23 +23,23 @@ use super::{
     lanes::{Lane, thread_number},
 };
 
-/// Records are behind when the file lacks one that was handed over this long ago. A record is
-/// normally in the file after a tenth of this, so that a machine that is busy for a moment does not
-/// count as behind.
+/// Records are behind when the file lacks one that was enqueued this long ago. A record is normally
+/// in the file after a tenth of this, so that a machine that is busy for a moment does not count as
+/// behind.
 const BEHIND_AFTER: Duration = Duration::from_secs(1);
 /// How long a credential waits at most for its record to be synced. A client then asks another node.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How many refused requests can wait to be summed up.
+/// The capacity of the queue of refused requests.
 const REFUSED_AT_ONCE: usize = 4_096;
 
-/// How many uses wait at most to be taken.
+/// The maximum number of activity counts that can wait to be collected.
 const USES_AT_ONCE: usize = 200_000;
 
 /// Why a token must not be issued: it would have no record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Unrecorded {
-    /// All lanes are full, and the cluster's setting is `refuse`.
+    /// All queues are full, and the cluster's setting is `refuse`.
     #[error("this node cannot write its issuance log fast enough, or cannot write it at all")]
     Full,
     /// The node is stopping.
@@ -50,7 +50,7 @@ pub enum Unrecorded {
     Unsynced,
 }
 
-/// Takes the records of mints. Its memory is bounded, and a hand-over needs no lock and no system
+/// Accepts the records of mints. Its memory is bounded, and enqueueing needs no lock or system
 /// call.
 #[derive(Debug)]
 pub struct Recorder {
@@ -58,12 +58,12 @@ pub struct Recorder {
     /// This process has a segment, so the next start can record a gap for what it could not write.
     begun: AtomicBool,
     closed: AtomicBool,
-    /// A mint under the setting `drop` came, or is expected.
+    /// Whether a mint with the setting `drop` has happened or is expected.
     drops: AtomicBool,
-    /// How many more records may be dropped: the file already says that so many may be missing.
+    /// How many more records may be dropped: the file already says that this many may be missing.
     /// Dropped records are added again once the file counts them.
     uncounted: AtomicU64,
-    /// The file has every record that was handed over before this time of CLOCK_BOOTTIME,
+    /// The file has every record that was enqueued before this time of CLOCK_BOOTTIME, in
     /// nanoseconds.
     written_up_to: AtomicU64,
     /// Requests that were refused. When there are too many at once, some are not counted.
@@ -71,20 +71,20 @@ pub struct Recorder {
     uses: Mutex<Vec<Uses>>,
     /// How many callers have waited for a sync until now.
     syncs_wanted: AtomicU64,
-    /// The first so many of them have their records on the disk.
+    /// The number of sync requests that have completed. They complete in order.
     syncs_done: watch::Sender<u64>,
-    /// The end of what is synced.
+    /// The head of the synced part of the log.
     head: Mutex<Option<RecordsHead>>,
-    /// The end of the hourly sums.
+    /// The head of the chain of hourly rollups.
     sums: Mutex<Option<SumsHead>>,
-    /// 0: not known yet.
+    /// The estimated retention period in milliseconds; 0 if not known yet.
     reach_ms: AtomicU64,
     cluster_version: AtomicU32,
     writer: OnceLock<Thread>,
 }
 
 impl Recorder {
-    /// Makes a lane for each minting thread, with room for `waiting` records in all.
+    /// Makes a queue for each minting thread, with room for `waiting` records in all.
     pub fn new(threads: usize, waiting: usize, now: BootTime) -> Self {
         let threads = threads.clamp(1, 256);
         let each = waiting.div_ceil(threads);
@@ -126,7 +126,7 @@ impl Recorder {
         if when_behind == WhenBehind::Drop {
             self.expect_drops();
         }
-        // The other lanes are tried only when this thread's own is full, and the record is refused
+        // The other queues are tried only when this thread's own is full, and the record is refused
         // only when all are.
         let mut unplaced = match own.push(issued) {
             Ok(()) => return Ok(()),
@@ -147,7 +147,7 @@ impl Recorder {
         }
     }
 
-    /// Waits until every record that was handed over before the call is on the disk, where the next
+    /// Waits until every record that was enqueued before the call is on the disk, where the next
     /// process of this node finds it whatever happens to this one. One sync serves all that wait.
     ///
     /// # Errors
@@ -165,13 +165,12 @@ impl Recorder {
         }
     }
 
-    /// How many callers have waited for a sync until now. What they recorded is in the lanes, or
-    /// further.
+    /// The number of sync requests so far. The requesters' records are already queued or written.
     pub(super) fn syncs_wanted(&self) -> u64 {
         self.syncs_wanted.load(Ordering::SeqCst)
     }
 
-    /// Ends the wait of the first `callers`.
+    /// Completes the first `callers` sync requests.
     pub(super) fn set_syncs_done(&self, callers: u64) {
         self.syncs_done.send_if_modified(|done| {
             let more = *done < callers;
@@ -180,7 +179,7 @@ impl Recorder {
         });
     }
 
-    /// Takes a request that was refused, to be summed up with others. Never waits.
+    /// Queues a refused request for aggregation. Never blocks.
     pub fn refused(&self, refused: Refused) {
         let _ = self.refused.push(refused);
     }
@@ -189,7 +188,7 @@ impl Recorder {
         self.refused.pop()
     }
 
-    /// What agents did since the last call.
+    /// Takes the agents' activity counts since the last call.
     pub fn take_uses(&self) -> Vec<Uses> {
         std::mem::take(&mut self.uses.lock())
     }
@@ -201,7 +200,7 @@ impl Recorder {
         }
     }
 
-    /// How far the synced records reach; `None` before this process has synced any.
+    /// The head of the synced records; `None` before this process's first sync.
     pub fn head(&self) -> Option<RecordsHead> {
         let sums = *self.sums.lock();
         let head = *self.head.lock();
@@ -212,7 +211,8 @@ impl Recorder {
         *self.sums.lock() = Some(sums);
     }
 
-    /// For how long the records are kept at the present rate, milliseconds; `None` while that is not known.
+    /// For how long the records are kept at the present rate, in milliseconds; `None` while that is
+    /// not known.
     pub fn reach_ms(&self) -> Option<u64> {
         let reach = self.reach_ms.load(Ordering::Relaxed);
         (reach != 0).then_some(reach)
@@ -247,12 +247,13 @@ impl Recorder {
         !may_drop && self.is_full()
     }
 
-    /// Whether a record may be dropped when all lanes are full.
+    /// Whether a record may be dropped when all queues are full.
     pub fn may_drop(&self) -> bool {
         self.uncounted.load(Ordering::Acquire) > 0
     }
 
-    /// Has the file say that records may be missing, before any is dropped.
+    /// Asks the writer to record in the file that drops are possible, which must precede the first
+    /// drop.
     pub fn expect_drops(&self) {
         // Read first: a cache line that is not written stays shared by all threads.
         if !self.drops.load(Ordering::Relaxed) {
@@ -264,8 +265,8 @@ impl Recorder {
         self.drops.load(Ordering::Relaxed)
     }
 
-    /// Allows `records` more drops: the file says that they may be missing, or counts as many that
-    /// were dropped.
+    /// Allows `records` more drops, because the file has reserved that many or has counted as many
+    /// earlier drops.
     pub fn allow_drops(&self, records: u64) {
         self.uncounted.fetch_add(records, Ordering::AcqRel);
     }
@@ -277,7 +278,7 @@ impl Recorder {
             .is_ok()
     }
 
-    /// Whether all lanes are full. The others are checked only when this thread's own is.
+    /// Whether all queues are full. The others are checked only when this thread's own is.
     pub fn is_full(&self) -> bool {
         !self.has_begun()
             || (self.own_lane().is_none_or(Lane::is_full) && self.lanes.iter().all(Lane::is_full))
@@ -293,12 +294,12 @@ impl Recorder {
         self.begun.load(Ordering::Acquire)
     }
 
-    /// The lane of this thread.
+    /// The queue of this thread.
     fn own_lane(&self) -> Option<&Lane> {
         self.lanes.get(thread_number() % self.lanes.len().max(1))
     }
 
-    /// Whether the file lacks a record that was handed over more than a second ago.
+    /// Whether the file lacks a record that was enqueued more than a second ago.
     pub fn is_behind(&self, now: BootTime) -> bool {
         let written = BootTime(self.written_up_to.load(Ordering::Acquire));
         now.since(written).is_some_and(|age| age > BEHIND_AFTER)
@@ -326,8 +327,8 @@ impl Recorder {
         self.closed.load(Ordering::SeqCst)
     }
 
-    /// Whether the recorder is closed and no thread is handing over a record any more. Every record
-    /// taken is then in a lane or already written.
+    /// Whether the recorder is closed and no thread is enqueueing a record any more. Every record
+    /// taken is then in a queue or already written.
     pub(super) fn is_quiet(&self) -> bool {
         self.is_closed() && self.lanes.iter().all(Lane::is_quiet)
     }

@@ -21,7 +21,7 @@ pub(super) struct NextSegment {
     pub(super) number: u64,
     pub(super) former: SegmentEnd,
     pub(super) records_before: u64,
-    /// How long the node had kept records by then, milliseconds; see the header.
+    /// The node's cumulative uptime so far, in milliseconds.
     pub(super) kept_ms: u64,
     /// What the previous process may have lost.
     pub(super) gap: Option<Gap>,
@@ -33,9 +33,9 @@ pub(super) struct NextSegment {
 /// `boot` is the present boot of the machine. If the previous process ran in another one, any part
 /// of its last second may be missing.
 ///
-/// `issuers_of` returns the issuers that a process of this node opened, or those of all its earlier
-/// processes, from the replicated state. The process may have signed with an issuer of which no
-/// record reached the file.
+/// `issuers_of` returns the signing keys that a process of this node registered, or those of all
+/// its earlier processes, from the replicated state. The process may have signed with a signing key
+/// of which no record reached the file.
 ///
 /// # Errors
 /// When the directory or the file cannot be read.
@@ -60,8 +60,7 @@ pub(super) fn recover(
     let mut issuers = BTreeSet::new();
     let mut from_ms = 0;
     let cause = loop {
-        // A time ahead of the present clock was written before the clock was set back, and limits
-        // nothing.
+        // A future timestamp was written before the clock was set back, so it is no lower bound.
         if reader.as_of_ms() <= now_ms {
             from_ms = reader.as_of_ms();
         }
@@ -136,10 +135,10 @@ fn cause_of(directory: &Directory, reader: &SegmentReader, boot: BootId) -> io::
     })
 }
 
-/// The most records that may have been handed over and are not in the file: those that waited,
-/// those that were dropped without being counted, and those that were not synced. The last are
-/// included for every cause: the volume may have been lost although the machine ran on, and a file
-/// that ends early does not show it.
+/// The maximum number of records that may have been enqueued and are not in the file: those that
+/// waited, those that were dropped without being counted, and those that were not synced. The last
+/// are included for every cause: the volume may have been lost although the machine ran on, and a
+/// file that ends early does not show it.
 fn missing_at_most(reader: &SegmentReader) -> u64 {
     let header = reader.header();
     header
@@ -148,8 +147,8 @@ fn missing_at_most(reader: &SegmentReader) -> u64 {
         .saturating_add(header.unsynced_at_most)
 }
 
-/// The first segment of a directory. If earlier processes of this node opened issuers, their
-/// records may have been there.
+/// The first segment of a directory. If earlier processes of this node registered signing keys,
+/// their records may have been there.
 fn first_segment(issuers: Vec<IssuerNumber>, now_ms: u64) -> NextSegment {
     NextSegment {
         number: 1,
@@ -172,7 +171,7 @@ fn gap_of_unknown_size(cause: Cause, mut issuers: Vec<IssuerNumber>, now_ms: u64
 }
 
 /// What follows a segment whose header is unreadable. Every segment is created with a whole header,
-/// so this one was damaged. The chain begins anew after it, and records that.
+/// so this one was damaged. The chain begins afresh after it, and records that.
 fn after_unreadable(
     directory: &Directory,
     kept: &[EndedSegment],

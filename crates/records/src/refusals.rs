@@ -11,9 +11,10 @@ use super::{
     format::{NameKind, NameTable, RefusalRow},
 };
 
-/// The most rows that are summed up at a time.
+/// The maximum number of rows between two writes.
 const MAX_ROWS: usize = 4_096;
-/// The most audiences that are told apart of one agent at a time: it may invent as many as it likes.
+/// The maximum number of distinct audiences for one agent between two writes. An agent can make up
+/// any number of them.
 const MAX_AUDIENCES: u32 = 16;
 
 /// A request that was refused.
@@ -23,9 +24,9 @@ pub struct Refused {
     pub agent: SpiffeId,
     /// What it asked for.
     pub audience: Option<Audience>,
-    /// From where.
+    /// The network that the request came from.
     pub network: Option<Network>,
-    /// Why not: `UPPER_SNAKE`, stable.
+    /// The stable reason code, in `UPPER_SNAKE` case.
     pub refusal: &'static str,
     /// Seconds since the Unix epoch.
     pub at: u64,
@@ -46,7 +47,7 @@ struct Sum {
     requests: u32,
 }
 
-/// The sums since they were last written.
+/// The counts of refused requests since the last write.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     sums: HashMap<Key, Sum, RandomState>,
@@ -92,7 +93,7 @@ impl Refusals {
         sum.requests = sum.requests.saturating_add(1);
     }
 
-    /// Takes the sums as rows, in the order of their agents.
+    /// Takes the counts as rows, sorted by agent.
     pub(super) fn take(&mut self, names: &mut NameTable) -> Vec<RefusalRow> {
         self.audiences.clear();
         let mut sums: Vec<_> = self.sums.drain().collect();

@@ -16,7 +16,7 @@ use super::{
     tail::Tail,
 };
 
-/// The first frames of a segment, which its file is created with: all of them, or no file.
+/// The first frames of a segment. Its file is created atomically with them.
 pub(super) struct Beginning {
     pub(super) header: SegmentHeader,
     pub(super) gap: Option<Gap>,
@@ -87,7 +87,7 @@ impl Segment {
         }
     }
 
-    /// Encodes a record. Returns the size of the batch with it, bytes.
+    /// Encodes a record. Returns the size of the batch with it, in bytes.
     pub(super) fn add(&mut self, issued: &Issued) -> usize {
         Record::new(issued, &mut self.names, self.header.version).encode(&mut self.batch.bytes);
         self.batch.records += 1;
@@ -95,7 +95,7 @@ impl Segment {
         self.batch.bytes.len() + self.names.fresh_bytes()
     }
 
-    /// Ends the batch: with it the segment has every record that was handed over before `as_of_ms`.
+    /// Ends the batch: with it the segment has every record that was enqueued before `as_of_ms`.
     /// Returns how many records the batch had.
     pub(super) fn end_batch(&mut self, as_of_ms: u64) -> u64 {
         let fresh = self.names.take_fresh();
@@ -115,7 +115,7 @@ impl Segment {
         records
     }
 
-    /// Appends a mark: how far the writer has come, and how much of the segment is synced.
+    /// Appends a progress mark, which includes the synced length of the segment.
     pub(super) fn mark(&mut self, as_of_ms: u64, kept_ms: u64, uncounted_at_most: u64) {
         let mark = Mark {
             segment: self.header.segment,
@@ -151,7 +151,7 @@ impl Segment {
         allowed
     }
 
-    /// Appends sums of refused requests.
+    /// Appends the counts of refused requests.
     pub(super) fn refusals(&mut self, refusals: &mut Refusals) {
         let rows = refusals.take(&mut self.names);
         let fresh = self.names.take_fresh();
@@ -174,7 +174,7 @@ impl Segment {
         self.tail.length() >= bytes || self.names.is_full()
     }
 
-    /// The segment's age, by `kept_ms`: how long the node has kept records until now.
+    /// The segment's age, given the node's current cumulative uptime `kept_ms`.
     pub(super) const fn age_ms(&self, kept_ms: u64) -> u64 {
         kept_ms.saturating_sub(self.header.kept_ms)
     }
@@ -198,10 +198,10 @@ impl Segment {
         self.ending = Some(ending);
     }
 
-    /// Writes to the file what it does not have yet.
+    /// Writes the buffered frames to the file.
     ///
     /// # Errors
-    /// The system's error.
+    /// An I/O error.
     pub(super) fn write(&mut self) -> io::Result<()> {
         self.tail.write(&*self.file)
     }

@@ -21,7 +21,7 @@ use super::{
     writer::{WallClock, Writer},
 };
 
-/// Why records cannot be kept, without which the node does not start.
+/// Why the issuance log cannot be opened. The node does not start without it.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum RecordsError {
@@ -33,7 +33,7 @@ pub enum RecordsError {
     Directory {
         /// Their directory.
         path: PathBuf,
-        /// The system's error.
+        /// An I/O error.
         source: io::Error,
     },
     /// The system could not create a thread.
@@ -81,9 +81,9 @@ impl Drop for Records {
 }
 
 /// Continues the chain of a directory, on a thread of its own. `threads` is the number of minting
-/// threads, each of which gets a lane. `issuers_of` returns the issuers that an earlier process of
-/// this node opened, or those of all its processes. `guard` is dropped when the writing thread
-/// ends, for whatever reason.
+/// threads, each of which gets a queue. `issuers_of` returns the signing keys that an earlier
+/// process of this node registered, or those of all its processes. `guard` is dropped when the
+/// writing thread ends, for whatever reason.
 ///
 /// # Errors
 /// [`RecordsError`]. A disk that cannot be *written* is no error: the node then reports that its
@@ -132,7 +132,7 @@ pub(super) fn start_with_clock(
     .map_err(RecordsError::Threads)
 }
 
-/// Like [`start`], on any disk, after what was found on it.
+/// Like [`start`], for any [`Disk`]. `found` is the result of recovery.
 pub(super) fn start_on_disk<D: Disk + 'static>(
     disk: D,
     limits: &RecordLimits,

@@ -7,7 +7,7 @@ use chancery_transparency::Mint;
 
 use super::format::{NameKind, Names, Record, Scope};
 
-/// What a record says, with the names of its segment; `None` if these lack one.
+/// Resolves a record's names to build its [`Mint`]; `None` if a name is missing.
 pub(super) fn mint<'a>(record: &Record, names: &'a Names) -> Option<Mint<'a>> {
     let texts = |kind, list| {
         let texts = names.texts(kind, list)?;
@@ -44,18 +44,18 @@ pub(super) fn mint<'a>(record: &Record, names: &'a Names) -> Option<Mint<'a>> {
     })
 }
 
-/// Makes the leaves of a segment. Most of its records differ from others in their ids and times alone, so the rest is
-/// written once.
+/// Encodes a segment's records as Merkle leaves. Most records differ only in ids and times, so the
+/// JSON of the other fields is cached.
 #[derive(Default)]
 pub(super) struct Leaves {
     common: HashMap<Common, String>,
     leaf: String,
 }
 
-/// What a leaf has besides the id of the token and numbers.
+/// The cache key: a leaf's fields other than the token id and the numeric fields.
 type Common = ([u32; 9], Scope);
 
-/// As many are remembered: tokens that were derived from others have ancestors of their own.
+/// The cache's capacity. It needs a limit because each derived token has different ancestors.
 const MOST_COMMON: usize = 1 << 14;
 
 impl Leaves {
@@ -88,7 +88,7 @@ impl Leaves {
         } = record;
         let expires_at = issued_at.saturating_add(u64::from(*lifetime));
         self.leaf.clear();
-        // A string takes everything.
+        // Writing to a `String` cannot fail.
         let _ = write!(
             self.leaf,
             "{BEGIN}{id}\"{common}{NUMBERS}{},\"issued_at\":{issued_at},\"expires_at\":{expires_at},\
@@ -102,7 +102,8 @@ impl Leaves {
 const BEGIN: &str = "{\"token_id\":\"";
 const NUMBERS: &str = ",\"revision\":";
 
-/// The part between the id and the numbers. No text in it can have `NUMBERS`, since its quotes are escaped there.
+/// The JSON between the token id and the numeric fields. No string value can contain `NUMBERS`,
+/// because quotes in values are escaped.
 fn rest_of(record: &Record, names: &Names) -> Option<String> {
     let nameless = Mint {
         token_id: Cow::Borrowed(""),

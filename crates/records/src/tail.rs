@@ -4,8 +4,8 @@ use std::io;
 
 use super::disk::SegmentFile;
 
-/// The most bytes that are kept to be written again. At this limit nothing is taken from the lanes
-/// until a sync has succeeded.
+/// The maximum number of bytes that are kept to be written again. At this limit nothing is taken
+/// from the queues until a sync has succeeded.
 pub(super) const MAX_UNSYNCED: usize = 16 << 20;
 
 /// The bytes since the last sync. After a failed sync it is unknown what the disk has of the bytes
@@ -62,7 +62,7 @@ impl Tail {
     /// rest, at the right offset.
     ///
     /// # Errors
-    /// The system's error.
+    /// An I/O error.
     pub(super) fn write(&mut self, file: &dyn SegmentFile) -> io::Result<()> {
         while let Some(rest) = self
             .bytes
@@ -88,7 +88,7 @@ impl Tail {
         self.written -= count;
     }
 
-    /// Has everything written again.
+    /// Marks all unsynced bytes as unwritten, so that the next write repeats them.
     pub(super) const fn rewrite(&mut self) {
         self.written = 0;
     }

@@ -11,12 +11,13 @@ use foldhash::quality::RandomState;
 
 use super::{GrantUsed, Issued, Network, Refused};
 
-/// The most ways of asking that are told apart at a time. A node signs for fewer agents than that in a few seconds.
+/// The maximum number of distinct usage keys between two collections. A node mints for fewer agents
+/// than this in a few seconds.
 const MAX_ROWS: usize = 100_000;
-/// The most of them of one agent. The others are counted together.
+/// The maximum number of distinct usage keys for one agent. Further keys are counted together.
 const MAX_OF_AGENT: u32 = 64;
 
-/// An instance that stays where it is is told of so often.
+/// How often an instance is reported while its address stays the same.
 const TOLD_EVERY_S: u64 = 5;
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -30,15 +31,15 @@ struct UsageKey {
     refusal: Option<&'static str>,
 }
 
-/// The requests since they were last taken.
+/// Request counts since the last collection.
 #[derive(Debug, Default)]
 pub(super) struct Counting {
     ways: HashMap<UsageKey, (u32, u64), RandomState>,
-    /// How many ways each agent has tried.
+    /// The number of distinct usage keys of each agent.
     of_agent: HashMap<SpiffeId, u32, RandomState>,
-    /// The address of each instance, and when it was last told, seconds since the Unix epoch.
+    /// Each instance's address, and when it was last reported, in seconds since the Unix epoch.
     instances: HashMap<InstanceNumber, (IpAddr, u64), RandomState>,
-    /// What is to be told of instances.
+    /// Instance sightings that are not reported yet.
     seen: Vec<Uses>,
 }
 
@@ -49,7 +50,7 @@ impl Counting {
             return;
         }
         let instance = (issued.grant_sets.iter()).find_map(InstanceNumber::from_set_name);
-        // Whoever acts has asked, and not whoever it acts for.
+        // Attribute a delegated token to the actor that requested it, not to its subject.
         let (agent, delegator) = match issued.actors.into_iter().next() {
             Some(actor) => (actor, Some(issued.subject)),
             None => (issued.subject, None),
@@ -58,7 +59,7 @@ impl Counting {
             agent,
             audience: Some(issued.audience),
             grant: issued.grant,
-            // The keys of instances come and go.
+            // Instance keys change all the time, so they are not tracked.
             key: instance.is_none().then_some(issued.key),
             network: issued.address.map(Network::of),
             delegator,
@@ -71,7 +72,7 @@ impl Counting {
     }
 
     fn see(&mut self, agent: &SpiffeId, instance: InstanceNumber, address: IpAddr, at: u64) {
-        // A program beside this node calls others from another address.
+        // Ignore loopback: a program on this machine reaches other nodes from a different address.
         if [
             IpAddr::from(Ipv4Addr::LOCALHOST),
             Ipv6Addr::LOCALHOST.into(),
@@ -106,7 +107,7 @@ impl Counting {
 
     fn count(&mut self, mut way: UsageKey, at: u64) {
         if !self.ways.contains_key(&way) {
-            // An agent may invent as many names as it likes.
+            // Limit the keys per agent, because an agent can make up any number of audiences.
             let ways = self.of_agent.entry(way.agent.clone()).or_default();
             *ways = ways.saturating_add(1);
             if *ways > MAX_OF_AGENT {

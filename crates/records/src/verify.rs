@@ -15,22 +15,22 @@ use super::{
 /// What was found in one segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentReport {
-    /// Counts from 1.
+    /// The segment's number, starting at 1.
     pub segment: u64,
     /// The node that wrote it.
     pub node: NodeNumber,
-    /// The cluster's lineage when the process started.
+    /// The cluster ID when the process started.
     pub lineage: Lineage,
     /// Distinguishes the processes of the node.
     pub process: u64,
-    /// When the segment began, milliseconds since the Unix epoch.
+    /// When the segment began, in milliseconds since the Unix epoch.
     pub begun_ms: u64,
-    /// This segment and the ones before have every record that was handed over before this,
+    /// This segment and the ones before have every record that was enqueued before this, in
     /// milliseconds since the Unix epoch.
     pub as_of_ms: u64,
     /// The number of valid records in it.
     pub records: u64,
-    /// The size of the file, bytes.
+    /// The size of the file, in bytes.
     pub bytes: u64,
     /// How it ends.
     pub standing: Standing,
@@ -50,7 +50,7 @@ pub struct Report {
     pub records_before: u64,
     /// How many records the present segments have.
     pub records: u64,
-    /// How many heads from the cluster's log the files have as they were noted.
+    /// The number of heads from the Raft log that match the files.
     pub heads_found: u64,
     /// Empty when the chain is intact.
     pub damage: Vec<Damage>,
@@ -66,13 +66,13 @@ pub fn verify(directory: &Path) -> io::Result<Report> {
     verify_noted(directory, &[])
 }
 
-/// Like [`verify`], and holds the segments against the heads that the node noted in the cluster's log. These have to
-/// be read from there before the files are.
+/// Like [`verify`], and also checks the segments against the heads that the node committed to the
+/// Raft log. Fetch the heads before reading the files.
 ///
 /// # Errors
 /// Those of [`verify`].
 pub fn verify_noted(directory: &Path, heads: &[NotedHead]) -> io::Result<Report> {
-    // After `chancery recover` a node begins its records anew, and the former ones are elsewhere.
+    // After `chancery recover` a node starts a new log, so ignore heads with another cluster ID.
     let lineage = newest(directory)?.map(|opening| opening.header.lineage);
     let own = heads.iter().filter(|it| Some(it.head.lineage) == lineage);
     let own: Vec<NotedHead> = own.copied().collect();

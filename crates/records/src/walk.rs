@@ -13,7 +13,7 @@ use super::{
     read::{Opening, SegmentReader, Step, Unopened},
 };
 
-/// Something in the chain that is not as it was written.
+/// A corrupt, modified or missing part of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
     /// The segment.
@@ -186,7 +186,8 @@ impl Walk<'_> {
         self.missing
             .extend(unexplained.map(|segment| (segment, segment)));
         for (from, to) in std::mem::take(&mut self.missing) {
-            // A node deletes the oldest first. A hole behind them is in a copy.
+            // A node deletes the oldest segments first, so a later hole means that an archive
+            // missed them.
             if from > self.walked.first && to <= self.walked.deleted_through {
                 let what = format!(
                     "this segment and all segments up to {to} are missing: the node deleted them \

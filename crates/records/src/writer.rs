@@ -1,4 +1,4 @@
-//! The thread that writes records from the lanes into the segments.
+//! The thread that writes records from the queues into the segments.
 
 use std::{io, sync::Arc, thread, time::Duration};
 
@@ -25,41 +25,42 @@ use super::{
     uses::Counting,
 };
 
-/// The machine's wall clock, milliseconds since the Unix epoch. It may be set forwards and back:
+/// The machine's wall clock, in milliseconds since the Unix epoch. It may be set forwards and back:
 /// its time is written into the files, and nothing else depends on it.
 pub(super) type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// How often the lanes are emptied: a fifth of the promised time.
+/// How often the queues are drained: a fifth of the 100 ms within which a record must be written.
 const DRAIN_EVERY: Duration = Duration::from_millis(20);
-/// The same while they are found empty.
+/// How often the queues are polled while they are empty.
 const LOOK_EVERY: Duration = Duration::from_millis(60);
 /// How often the file is synced: at most this much is lost in a power loss.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// How often the time is written while nothing is minted: this is how exactly the beginning of the
 /// gap after a crash is known.
 const MARK_EVERY_MS: u64 = 1_000;
-/// How often the sums of refused requests are written.
+/// How often the counts of refused requests are written.
 const REFUSALS_EVERY_MS: u64 = 60_000;
-/// How often it is handed on what agents do.
+/// How often the agents' activity counts are published.
 const USES_EVERY_MS: u64 = 3_000;
-/// How often it is foretold how long records are kept.
+/// How often the retention period is estimated.
 const JUDGE_EVERY_MS: u64 = 10_000;
-/// The most records of one batch, and thereby the most that are neither in a lane nor in the file.
+/// The maximum number of records of one batch, and thereby the most that are neither in a queue nor
+/// in the file.
 pub(super) const BATCH_RECORDS: u64 = 4_096;
-/// The most records that are in the file and not synced: no record is smaller than this assumes,
-/// and nothing is taken from the lanes while the tail is full.
+/// The maximum number of records that are in the file and not synced: no record is smaller than
+/// this assumes, and nothing is taken from the queues while the tail is full.
 pub(super) const UNSYNCED_RECORDS: u64 = (MAX_UNSYNCED / RECORD_BYTES) as u64 + BATCH_RECORDS;
-/// The size beyond which a batch ends, bytes.
+/// The size beyond which a batch ends, in bytes.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
 /// How long a stopping node tries to write the remaining records.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The result of one pass over the lanes.
+/// The result of one pass over the queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pass {
-    /// The lanes were not emptied: the next pass follows at once.
+    /// The queues were not emptied: the next pass follows at once.
     More,
-    /// The lanes were emptied.
+    /// The queues were emptied.
     Idle,
     /// Everything is written, and the last segment is closed.
     Finished,
@@ -77,7 +78,7 @@ pub(super) struct Writer<D> {
     segment: Option<Segment>,
     next: NextSegment,
     kept: EndedSegments,
-    /// How long this node's processes had kept records when this one started, and when that was.
+    /// The node's cumulative uptime when this process started, and the time of that start.
     kept_before: (u64, BootTime),
     /// How many records the segments of this process allow to be dropped without being counted.
     reserved: u64,
@@ -85,17 +86,17 @@ pub(super) struct Writer<D> {
     sync_at_once: bool,
     /// A sync has succeeded that no mark shows yet.
     sync_unmarked: bool,
-    /// The file has the records of the first so many callers that wait for a sync.
+    /// The number of sync requests whose records have been written.
     written_for: u64,
-    /// The sync that runs, or the last one, covers the first so many.
+    /// The number of sync requests that the current or last sync covers.
     syncing_for: u64,
     /// Refused requests that are not written yet, and when the last ones were.
     refusals: Refusals,
     refusals_ms: u64,
-    /// What agents did since it was last handed on, and when that was.
+    /// Activity counts that are not published yet, and when they were last published.
     uses: Counting,
     uses_ms: u64,
-    /// When it was last foretold how long records are kept.
+    /// When the retention period was last estimated.
     judged_ms: u64,
     /// Somebody removed the file of the present segment.
     is_gone: bool,
@@ -103,18 +104,18 @@ pub(super) struct Writer<D> {
     closing: u64,
     /// The format of the newest segment of this process.
     format: Version,
-    /// What is synced once the sync that runs has succeeded.
+    /// The head to publish once the running sync succeeds.
     syncing_head: Option<RecordsHead>,
-    /// The segments have every record that was handed over before this, milliseconds since the Unix
+    /// The segments have every record that was enqueued before this, in milliseconds since the Unix
     /// epoch by the wall clock.
     as_of_ms: u64,
-    /// When the lanes were last asked for dropped records, milliseconds since the Unix epoch.
+    /// When the queues were last asked for dropped records, in milliseconds since the Unix epoch.
     drops_seen_ms: u64,
     /// When the time was last written, on the scale of `kept_ms`, which no change of the clock
     /// affects.
     marked_ms: u64,
     first_lane: usize,
-    /// Whether the lanes were empty the last time.
+    /// Whether the queues were empty the last time.
     was_empty: bool,
     synced: BootTime,
     /// The last sync failed, and none has succeeded since.
@@ -185,7 +186,7 @@ impl<D: Disk> Writer<D> {
     pub(super) fn run(mut self) {
         let mut give_up = None;
         loop {
-            // Asked before the pass: what was handed over until then is in the lanes.
+            // Check before the pass, so that the pass sees every record that was enqueued.
             let last = self.recorder.is_quiet();
             let pass = self.pass(last);
             self.log_outage(&pass);
@@ -228,7 +229,7 @@ impl<D: Disk> Writer<D> {
         }
     }
 
-    /// One pass over the lanes. An error loses nothing: the next pass continues where this one
+    /// One pass over the queues. An error loses nothing: the next pass continues where this one
     /// failed, and takes no new records before that has succeeded.
     fn pass(&mut self, last: bool) -> io::Result<Pass> {
         let begun = ((self.wall)(), SystemClock::boot());
@@ -249,7 +250,7 @@ impl<D: Disk> Writer<D> {
         }
         self.begin_segment(begun.0)?;
         self.write()?;
-        // This comes before the lanes are emptied: if every pass fails after that, nothing else
+        // This comes before the queues are emptied: if every pass fails after that, nothing else
         // would end the segment or sync it.
         self.rotate_when_due(begun.0)?;
         if is_past(self.synced, SYNC_EVERY) {
@@ -475,7 +476,7 @@ impl<D: Disk> Writer<D> {
             }
             return Ok(());
         };
-        // All of them have a successor now. At a start these are all that there are.
+        // Every ended segment now has a successor. At startup this covers all existing segments.
         for segment in self.kept.after(self.closing) {
             closer.take(segment, format);
             self.closing = segment;
@@ -487,7 +488,7 @@ impl<D: Disk> Writer<D> {
         Ok(())
     }
 
-    /// How long this node's processes have kept records until now, in all.
+    /// The cumulative uptime of this node's processes, in milliseconds.
     fn kept_ms(&self) -> u64 {
         let (before_ms, began) = self.kept_before;
         let since = SystemClock::boot().since(began).unwrap_or_default();
@@ -503,7 +504,7 @@ impl<D: Disk> Writer<D> {
         }
     }
 
-    /// Takes a batch from the lanes into the segment. Returns whether the lanes were emptied.
+    /// Takes a batch from the queues into the segment. Returns whether the queues were emptied.
     fn drain(&mut self, now_ms: u64) -> bool {
         let Some(segment) = self.segment.as_mut() else {
             return false;
@@ -512,7 +513,7 @@ impl<D: Disk> Writer<D> {
         let lanes = recorder.lanes();
         let mut room = BATCH_RECORDS;
         let mut drained = true;
-        // Each pass begins with another lane, so that none waits behind a busy one for ever.
+        // Each pass begins with another queue, so that none waits behind a busy one for ever.
         'lanes: for step in 0..lanes.len() {
             let number = (self.first_lane + step) % lanes.len();
             while let Some(issued) = lanes.get(number).and_then(Lane::pop) {
@@ -585,7 +586,7 @@ impl<D: Disk> Writer<D> {
     }
 }
 
-/// The records that were dropped since the lanes were last asked. The gap covers both times, even
+/// The records that were dropped since the queues were last asked. The gap covers both times, even
 /// if the clock was set back in between.
 fn dropped(lanes: &[Lane], from_ms: u64, to_ms: u64) -> Option<Gap> {
     let mut gap: Option<Gap> = None;

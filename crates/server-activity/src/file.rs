@@ -19,20 +19,20 @@ use crate::messages;
 const FILE: &str = "activity";
 const STAGED: &str = "activity.tmp";
 
-/// What a file has.
+/// The contents of the activity file.
 #[derive(Debug, Default)]
 pub(crate) struct Saved {
     pub times: Option<pb::ActivityTimes>,
     pub agents: Vec<(SpiffeId, AgentActivity)>,
 }
 
-/// Gives the agents after one, a page at a time.
+/// Returns the page of agents after the given agent.
 type Pages<'a> = &'a mut dyn FnMut(Option<&SpiffeId>) -> Vec<(SpiffeId, pb::AgentActivity)>;
 
-/// Writes the whole table, or leaves the former file.
+/// Writes the whole table atomically.
 ///
 /// # Errors
-/// The system's error; also when there is no room but for suspensions and revocations.
+/// An I/O error, or the remaining disk space is reserved for suspensions and revocations.
 pub(crate) fn save(
     directory: &Path,
     times: &pb::ActivityTimes,

@@ -14,13 +14,13 @@ use tracing::warn;
 
 use crate::AgentsActivity;
 
-/// Who leads next has so long to raise what a former leader did not.
+/// How long unreported anomalies are kept, so that a new leader can raise them.
 const KEEP_S: u64 = 60;
 /// Signals of one kind within this time belong together.
 const TOGETHER_S: u64 = 600;
-/// So many agents at once, or one in a hundred of all, are one finding.
+/// Anomalies of this many agents, or of 1% of all agents, are combined into one finding.
 const MANY: usize = 20;
-/// The most findings that are raised at a time.
+/// The maximum number of findings that are raised at a time.
 const AT_ONCE: usize = 50;
 /// The quota of findings that rest on services' reports: how many are raised at a time, and how
 /// many may be open.
@@ -30,19 +30,19 @@ const SLOWED_FOR: Duration = Duration::from_secs(3_600);
 const PROPOSAL_WAIT: Duration = Duration::from_secs(2);
 const DAY_S: u64 = 86_400;
 
-/// What was noticed and not raised yet, and when.
+/// Anomalies that have not been raised yet, with their detection times.
 type Waiting = Vec<(u64, Noticed)>;
 
 /// Decides what becomes a finding.
 #[derive(Default)]
 pub(crate) struct Detector {
     waiting: Waiting,
-    /// The agents of each kind of signal, and when they last gave it.
+    /// For each kind of signal, the agents that triggered it and when they last did.
     recent: BTreeMap<&'static str, BTreeMap<SpiffeId, u64>>,
 }
 
 impl Detector {
-    /// Raises what there is to raise. `now`: seconds since the Unix epoch.
+    /// Raises findings for the pending anomalies. `now` is in seconds since the Unix epoch.
     pub(crate) async fn raise(
         &mut self,
         consensus: &Consensus,
@@ -155,7 +155,7 @@ async fn changed_lately(consensus: &Consensus, agent: &SpiffeId, now: u64) -> Op
 
 /// A time as findings write it.
 fn instant(seconds: u64) -> impl std::fmt::Display {
-    // The last moment that can be written so.
+    // Clamp to the end of year 9999, the last time that RFC 3339 can express.
     let seconds = seconds.min(253_402_300_799);
     humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + Duration::from_secs(seconds))
 }
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_agents_are_a_finding_each_and_many_are_one() {
+    fn anomalies_of_many_agents_are_combined_into_one_finding() {
         let (mut judge, known) = (Detector::default(), AgentsActivity::default());
         let few = judge.specs(
             &known,

@@ -14,18 +14,18 @@ const LOOK_EVERY_S: u64 = 3_600;
 const DAY_S: u64 = 86_400;
 /// The agents that are read from the state at a time.
 const PAGE: usize = 1_000;
-/// So many agents that will be suspended are one finding.
+/// Warnings about this many idle agents are combined into one finding.
 const MANY: usize = 20;
 
 /// Looks for agents that nobody uses, while this node leads.
 #[derive(Default)]
 pub(crate) struct IdleAgents {
-    /// When it looked last, seconds since the Unix epoch, and the setting by then.
+    /// The time of the last scan in Unix seconds, and the idle setting at that time.
     looked: (u64, u64),
 }
 
 impl IdleAgents {
-    /// Looks once an hour, and when the setting was changed. `now`: seconds since the Unix epoch.
+    /// Scans for idle agents hourly, and when the setting changes. `now` is in Unix seconds.
     pub(crate) async fn hold(&mut self, consensus: &Consensus, known: &AgentsActivity, now: u64) {
         let status = consensus.status();
         let days = consensus.read_state(|state| state.settings().map_or(0, |it| it.hold_idle_days));
@@ -56,7 +56,7 @@ impl IdleAgents {
     }
 }
 
-/// An agent that has had no token and no accepted call for so long.
+/// An idle agent, and how long it has had no token and no accepted call.
 struct Idle {
     agent: SpiffeId,
     idle_s: u64,
@@ -139,7 +139,7 @@ fn idle(consensus: &Consensus, known: &AgentsActivity, now: u64, least_s: u64) -
                     .agent(&agent.id)
                     .map_or(0, AgentActivity::last_active)
                     .max(since);
-                // Whoever changed a registration wants it.
+                // A recently changed registration shows that the agent is still wanted.
                 if !is_held && last <= by && table.was_registered_by(agent.changed_at.0, by) {
                     idle.push(Idle {
                         agent: agent.id.clone(),

@@ -52,16 +52,16 @@ use self::{
 const REPORT_EVERY: Duration = Duration::from_secs(3);
 /// How long another node has to take the reports, or to give a page of its table.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// How long a node that asks waits for the table at most.
+/// How long a peer's request waits for the table's lock.
 const LOCK_LIMIT: Duration = Duration::from_millis(20);
-/// A table is asked for again after so long at the earliest.
+/// The minimum interval between fetches of a peer's whole table.
 const ASK_EVERY: Duration = Duration::from_secs(300);
 const SAVE_EVERY: Duration = Duration::from_secs(3_600);
-/// Agents that did nothing for so long are forgotten.
+/// Agents that did nothing for this long are forgotten.
 const KEEP_S: u64 = 400 * 86_400;
 /// The agents on a page of the table.
 const PAGE: usize = 500;
-/// The most reports that wait. Of a node whose report is dropped the whole table is asked for.
+/// The maximum number of queued reports. If a node's report is dropped, its whole table is fetched.
 const MAX_WAITING: usize = 256;
 
 /// The last report of another node.
@@ -70,7 +70,7 @@ struct LastPoll {
     process: u64,
     number: u64,
     at: BootTime,
-    /// One before it is missing here.
+    /// Whether an earlier report from that node was missed.
     lacks: bool,
 }
 
@@ -81,14 +81,15 @@ pub struct AgentsActivity {
     heard: Mutex<BTreeMap<NodeNumber, LastPoll>>,
     /// This process, and the number of its last report.
     own: Mutex<(u64, u64)>,
-    /// What other nodes reported since the last look.
+    /// Other nodes' reports that are not merged yet.
     waiting: Mutex<VecDeque<(NodeNumber, pb::ShareActivityRequest)>>,
-    /// What agents never did before, until the leader has seen it.
+    /// Detected anomalies that the detector has not processed yet.
     noticed: Mutex<Vec<Noticed>>,
     strangers: Mutex<UnknownKeys>,
-    /// The calls that services reported to this node since the last look.
+    /// The calls that services reported to this node since the last tick.
     calls: Mutex<CallSums>,
-    /// The cluster's time at the last look, seconds since the Unix epoch. No single clock can change it much.
+    /// The cluster wall clock at the last tick, in Unix seconds. One node's clock cannot move it
+    /// much.
     now: AtomicU64,
 }
 
@@ -98,7 +99,7 @@ impl AgentsActivity {
         read(&self.table.read())
     }
 
-    /// Notes that a key called which nobody has registered.
+    /// Records a call with an unregistered key.
     pub fn note_unknown(&self, key: KeyThumbprint, address: IpAddr) {
         self.strangers.lock().add(key, address);
     }
@@ -147,7 +148,8 @@ impl AgentsActivity {
         }
     }
 
-    /// Notes a report. Whether it is not in the table yet.
+    /// Records a report's sequence number. Returns true unless the table already includes the
+    /// report.
     fn is_new(&self, from: NodeNumber, report: &pb::ShareActivityRequest) -> bool {
         let mut heard = self.heard.lock();
         let known = heard.get(&from).copied();
@@ -156,7 +158,8 @@ impl AgentsActivity {
         if report.number <= last {
             return false;
         }
-        // What a former process did last is in the node's own table only.
+        // After a peer restarts, its previous process's last activity is only in that peer's own
+        // table.
         let is_another = known.is_some() && former.is_none();
         let now = LastPoll {
             process: report.process,
@@ -194,14 +197,14 @@ impl AgentsActivity {
         }
     }
 
-    /// Adds what was done since the last look, when the node stops. Others ask for it once the node is back.
+    /// Adds the remaining activity to the table at shutdown. Peers fetch it after the restart.
     pub fn add_last(&self, recorder: &Recorder) {
         self.add(&recorder.take_uses());
         // The registry is not available here, and an agent that has minted is in the table.
         self.take_calls(|id| self.read(|table| table.agent(id).is_some()));
     }
 
-    /// Follows what happens, here and elsewhere. Never returns.
+    /// Collects local activity, and exchanges it with the other nodes. Never returns.
     pub async fn run(
         self: Arc<Self>,
         consensus: Consensus,
@@ -302,7 +305,8 @@ impl AgentsActivity {
                 Some(last) if page.more => after.clone_from(&last.agent),
                 None if page.more => return false,
                 _ => {
-                    // Not earlier: with a part of the table, the other agents would look unused.
+                    // Merge the times only after the last page: with a partial table, the missing
+                    // agents would look unused.
                     messages::read_times(times.as_ref(), &mut self.table.write(), now);
                     return true;
                 }
@@ -314,7 +318,7 @@ impl AgentsActivity {
     fn note_included(&self, peer: NodeNumber, page: &pb::ShareActivityResponse) {
         let mut heard = self.heard.lock();
         for report in &page.heard {
-            // It does not name itself.
+            // Node 0 stands for the sending peer.
             let node = match report.node {
                 0 => peer,
                 number => NodeNumber(number),
@@ -353,7 +357,8 @@ impl AgentsActivity {
         }
     }
 
-    /// The reports that the table includes. This node's own are named when they are sent.
+    /// The last report of each node that the table includes. This node's own reports are listed
+    /// once they are sent.
     fn reports(&self) -> Vec<pb::ActivityReport> {
         let heard = self.heard.lock();
         let others = heard.iter().map(|(node, heard)| pb::ActivityReport {
@@ -418,7 +423,7 @@ impl PeerHandler<pb::ShareActivityRequest> for AgentsActivity {
 }
 
 impl AgentsActivity {
-    /// Takes what another node reports, and answers what it asks.
+    /// Queues a peer's report, and returns a page of the table if the peer requests one.
     fn share(
         &self,
         from: NodeNumber,
@@ -427,7 +432,7 @@ impl AgentsActivity {
         let mut answer = match request.agents_after.as_deref() {
             None => pb::ShareActivityResponse::default(),
             Some("") => self.page(None),
-            // An id that is none is after all.
+            // An invalid cursor yields an empty page.
             Some(after) => (after.parse().ok())
                 .map(|after| self.page(Some(&after)))
                 .unwrap_or_default(),

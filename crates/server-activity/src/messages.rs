@@ -37,7 +37,7 @@ pub(crate) fn uses(uses: &Uses) -> pb::Uses {
     }
 }
 
-/// `None` for an agent whose id is none, and for an address that is none.
+/// `None` if the agent's id or the address is invalid.
 pub(crate) fn read_uses(message: &pb::Uses) -> Option<Uses> {
     let name = |text: &Option<String>| text.as_deref().map(Into::into);
     let instance = match message.instance {
@@ -145,7 +145,7 @@ fn figures(agent: &AgentActivity) -> pb::AgentActivity {
     }
 }
 
-/// `None` for an agent whose id is none.
+/// `None` if the agent's id is invalid.
 pub(crate) fn read_agent(message: &pb::AgentActivity) -> Option<(SpiffeId, AgentActivity)> {
     let mut agent = read_figures(message);
     if let Some(calls) = message.calls.as_deref() {
@@ -175,7 +175,7 @@ fn read_figures(message: &pb::AgentActivity) -> AgentActivity {
             })
         })
         .collect();
-    // They are looked up by their order.
+    // Lookups use binary search, so sort the entries.
     agent.uses.sort_by(|one, other| one.thing.cmp(&other.thing));
     agent.uses.dedup_by(|one, other| one.thing == other.thing);
     agent

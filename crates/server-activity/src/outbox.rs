@@ -11,9 +11,10 @@ use chancery_wire::peer as pb;
 
 use crate::{calls::CallReport, messages};
 
-/// The most rows of one report.
+/// The maximum number of rows of one report.
 pub(crate) const ROWS: usize = 4_000;
-/// The most reports, and rows of them, that are kept for a node. It asks for the whole table when some are missing.
+/// The maximum numbers of reports and rows that are queued for one node. A node that misses reports
+/// fetches the whole table.
 const KEPT: usize = 100;
 const KEPT_ROWS: usize = 50_000;
 const KEPT_CALL_ROWS: usize = 200_000;
@@ -36,7 +37,8 @@ impl Outbox {
         }
     }
 
-    /// Adds what happened, for each of `peers`. An empty report says that nothing did. Returns the number of the last one.
+    /// Queues activity reports for each of `peers`; an empty report if there was no activity.
+    /// Returns the last report's number.
     pub(crate) fn add(&mut self, uses: &[Uses], calls: &CallReport, peers: &[NodeNumber]) -> u64 {
         self.queues.retain(|peer, _| peers.contains(peer));
         let calls = messages::calls(calls);

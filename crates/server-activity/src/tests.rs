@@ -35,7 +35,7 @@ fn reports(count: usize) -> Vec<pb::ShareActivityRequest> {
 }
 
 #[test]
-fn a_report_counts_once_and_a_missing_one_is_known() {
+fn duplicate_reports_are_ignored_and_missed_reports_are_detected() {
     let known = AgentsActivity::default();
     let all = reports(4);
     for report in [&all[0], &all[0], &all[1]] {
@@ -52,7 +52,7 @@ fn a_report_counts_once_and_a_missing_one_is_known() {
 
 /// A node that starts gets the table, and then the reports that the table has already.
 #[test]
-fn what_the_table_of_another_node_includes_counts_once() {
+fn reports_included_in_a_fetched_table_are_not_counted_again() {
     let (known, started) = (AgentsActivity::default(), AgentsActivity::default());
     let all = reports(3);
     all.iter()

@@ -9,11 +9,11 @@ use chancery_records::Network;
 
 use crate::AgentsActivity;
 
-/// The most keys that wait to be looked up. What calls again is noted again.
+/// The maximum number of keys queued for lookup. A dropped key is queued again on its next call.
 const MAX_WAITING: usize = 256;
-/// The most keys that are remembered.
+/// The maximum number of keys that are remembered.
 const MAX_LOOKED_UP: usize = 10_000;
-/// A key is looked up again after so long.
+/// A key is looked up again after this long.
 const AGAIN_S: u64 = 600;
 /// The agents that are searched while the table is locked.
 const PAGE: usize = 1_000;
@@ -21,7 +21,7 @@ const PAGE: usize = 1_000;
 #[derive(Default)]
 pub(crate) struct UnknownKeys {
     waiting: BTreeMap<KeyThumbprint, IpAddr>,
-    /// When each was looked up last, seconds since the Unix epoch.
+    /// When each was looked up last, in seconds since the Unix epoch.
     looked_up: BTreeMap<KeyThumbprint, u64>,
 }
 
@@ -52,7 +52,7 @@ impl UnknownKeys {
     }
 }
 
-/// What there is to report of former keys. `now`: seconds since the Unix epoch.
+/// Activity entries for calls with keys that agents once had. `now` is in Unix seconds.
 pub(crate) fn former_keys(known: &AgentsActivity, now: u64) -> Vec<Uses> {
     let keys = known.strangers.lock().take(now);
     let mut all = Vec::new();

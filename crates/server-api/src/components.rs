@@ -24,7 +24,7 @@ use crate::{Calls, ForwardedRequests, Handover, health::NodeStatus};
 pub struct Components {
     pub replica: Replica,
     pub minter: Arc<Minter<SystemClock>>,
-    /// Shares the time for signing, verifying and building large answers fairly between callers.
+    /// Shares the time for signing, verifying and building large responses fairly between callers.
     pub scheduler: FairScheduler,
     pub callers: Callers,
     pub status: NodeStatus,
@@ -36,7 +36,7 @@ pub struct Components {
     /// Whether a client assertion may name an endpoint's URL as its audience.
     pub assertions_for_endpoints: bool,
     pub federated_clusters: Arc<FederatedClusters>,
-    /// The node's directory, with its keys and its admission.
+    /// The node's directory, with its keys and its join bundle.
     pub directory: PathBuf,
     pub activity: Arc<AgentsActivity>,
     pub calls: Arc<Calls>,

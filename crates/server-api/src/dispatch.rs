@@ -41,7 +41,7 @@ impl GrpcServices {
         self.add_at(&format!("/{}", S::NAME), server)
     }
 
-    /// A method's path goes before that of its service.
+    /// Registers a handler at `path`. A method's path takes precedence over its service's path.
     pub(crate) fn add_at(&mut self, path: &str, server: impl GrpcServer) -> &mut Self {
         let handler = move |request| server.clone().call(request);
         self.0.insert(path.to_owned(), Box::new(handler));

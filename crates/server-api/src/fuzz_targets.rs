@@ -26,7 +26,7 @@ pub fn oauth_form(input: &[u8]) -> bool {
     let Some(mut form) = crate::oauth::form_of(input) else {
         return false;
     };
-    // Whatever has no value counts as missing.
+    // A parameter with an empty value counts as missing.
     for (name, value) in form_urlencoded::parse(input).filter(|(_, value)| !value.is_empty()) {
         assert_eq!(form.take(&name), Some(value.into_owned()));
     }
@@ -166,8 +166,7 @@ pub fn roles(input: &[u8]) -> bool {
     true
 }
 
-/// The place from which a poll continues. It is written as it was read, but for the case of hex
-/// digits and leading zeros; what was written is then read and written unchanged.
+/// A polling cursor. It round-trips exactly once hex case and leading zeros are normalized.
 pub fn poll_place(input: &[u8]) -> bool {
     let text = std::str::from_utf8(input);
     let Ok(Ok(since)) = text.map(str::parse::<Since>) else {

@@ -16,8 +16,9 @@
 //! | [`health`] | readiness, `grpc.health.v1` |
 //!
 //! A service parses its request into the model's types, reads the node's state or proposes a
-//! command, and writes the answer. The caller layer has authorized the call before; a command is
-//! authorized again when it is applied. [`router()`] gives each service the [`Components`] that it needs.
+//! command, and writes the response. The caller layer has authorized the call before; a command is
+//! authorized again when it is applied. [`router()`] gives each service the [`Components`] that it
+//! needs.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

@@ -5,11 +5,11 @@
 
 use prost::Message;
 
-/// About the most bytes of entries in a page: an answer stays far below the message limit, however
+/// About the most bytes of entries in a page: a response stays far below the message limit, however
 /// large its entries are.
 pub(crate) const PAGE_BYTES: usize = 1 << 20;
-/// The most records that a page examines, whether or not they match: a filter with few matches must
-/// not lock the state for long.
+/// The maximum number of records that a page examines, whether or not they match: a filter with few
+/// matches must not lock the state for long.
 const MAX_EXAMINED: usize = 10_000;
 
 /// The records of a page.
@@ -51,7 +51,7 @@ pub(crate) fn find<R>(
 }
 
 impl<R> Found<R> {
-    /// Adds to each record what else the answer needs, while the state is still locked.
+    /// Adds to each record what else the response needs, while the state is still locked.
     pub(crate) fn map<S>(self, more: impl Fn(R) -> S) -> Found<S> {
         Found {
             records: self.records.into_iter().map(more).collect(),
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_goes_on_after_what_it_looked_at() {
+    fn the_next_page_starts_after_the_last_examined_record() {
         assert_eq!(page(1, 1000, &["a"]), (1, "a".to_owned()));
         assert_eq!(page(1, 1000, &["b"]), (1, "b".to_owned()));
         assert_eq!(page(1, 1000, &["c"]), (1, String::new()));
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_finds_nothing_ends_nonetheless() {
+    fn a_page_without_matches_stops_at_the_scan_limit() {
         let numbers = 0..=MAX_EXAMINED;
         let found = find(numbers, 1, |_| false, ToString::to_string);
         assert!(found.records.is_empty());

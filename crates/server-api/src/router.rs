@@ -65,7 +65,7 @@ const LEASE_BUDGETS: &str = "/chancery.v1.BudgetService/LeaseBudgets";
 /// The one method that runs at a lower priority.
 const REPORT_CALLS: &str = "/chancery.v1.CallService/ReportCalls";
 
-/// About how many bytes the tokens whose signatures were verified lately may take.
+/// The approximate capacity of the cache of verified tokens, in bytes.
 const SIGNED_TOKENS_BYTES: usize = 16 << 20;
 
 /// Adds services, each within its generated server and with the limits on the size of messages.

@@ -11,7 +11,7 @@ use rustls::{ClientConfig, RootCertStore, client::danger::ServerCertVerifier};
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
-/// The largest response that is read, bytes.
+/// The largest response that is read, in bytes.
 const MAX_ANSWER: usize = 256 * 1024;
 const JSON: &str = "application/json";
 /// A Kubernetes API server sends its JWKS only as the second type.
@@ -28,7 +28,7 @@ impl Fetcher {
     /// `roots`: the certificates that the server is trusted by, PEM; empty: those of this system.
     ///
     /// # Errors
-    /// That there are none, or which of them is none.
+    /// There are no root certificates, or one is invalid.
     pub fn new(roots: &str) -> Result<Self, String> {
         if !roots.is_empty() {
             return Self::with(trusting(add_roots(RootCertStore::empty(), roots)?)?);
@@ -53,7 +53,8 @@ impl Fetcher {
         Self::with(trusting(store)?)
     }
 
-    /// For a server that is not trusted by its host's name.
+    /// A client with a custom certificate verifier, for servers that are not identified by host
+    /// name.
     pub(crate) fn verifying(verifier: Arc<dyn ServerCertVerifier>) -> Result<Self, String> {
         let config = tls()?
             .dangerous()
@@ -74,7 +75,7 @@ impl Fetcher {
         self.send(url, request).await
     }
 
-    /// The body of the answer to a POST of JSON.
+    /// The body of the response to a POST of JSON.
     pub async fn post(
         &self,
         url: &str,
@@ -105,16 +106,16 @@ impl Fetcher {
         Ok(sent.await.map_err(failed)?.status())
     }
 
-    /// The body of the answer to a POST of a form, which is encoded already.
+    /// The body of the response to a POST of a form, which is encoded already.
     pub(crate) async fn post_form(&self, url: &str, form: String) -> Result<String, String> {
         let request = request(Method::POST, url, None, (FORM, form.into()))?;
         self.send(url, request).await
     }
 
-    /// Sends a request as it is. The answer may have any status.
+    /// Sends a request as it is. The response may have any status.
     ///
     /// # Errors
-    /// Why there is none.
+    /// Why no response was received.
     pub async fn exchange(&self, request: Request<Vec<u8>>) -> Result<Response<Vec<u8>>, String> {
         let url = request.uri().to_string();
         let failed = |error| describe_failure(&url, error);
@@ -148,7 +149,7 @@ impl Fetcher {
         }
     }
 
-    /// The URL of the key set that an issuer's metadata name (OpenID Connect Discovery 1.0 §4).
+    /// The URL of the JWKS that an issuer's metadata name (OpenID Connect Discovery 1.0 §4).
     pub(crate) async fn discover(
         &self,
         issuer: &str,
@@ -240,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_is_a_host_and_a_port() {
+    fn urls_have_the_same_server_if_host_and_port_match() {
         let api = "https://kubernetes.default.svc/apis/x";
         assert!(is_same_server(
             api,

@@ -22,7 +22,7 @@ use governor::{
 use parking_lot::Mutex;
 
 const SHARDS: usize = 16;
-/// The most keys of a shard, at about 200 bytes each.
+/// The maximum number of keys of a shard, at about 200 bytes each.
 const MAX_KEYS: usize = 1 << 16;
 /// The number of keys below which a shard does not look for idle ones.
 const FEW_KEYS: usize = 1 << 10;
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_gets_a_second_s_worth_at_once_and_then_as_much_each_second() {
+    fn a_key_gets_a_one_second_burst_and_then_its_steady_rate() {
         let (clock, limits) = limits(MAX_KEYS);
         let (busy, other) = (agent(1), agent(2));
         assert_eq!(taken(&limits, &busy, 10, 100), 10);
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn another_rate_counts_at_once_and_none_is_unbounded() {
+    fn a_changed_rate_applies_immediately_and_zero_is_unlimited() {
         let (_, limits) = limits(MAX_KEYS);
         let agent = agent(1);
         assert_eq!(taken(&limits, &agent, 5, 100), 5);

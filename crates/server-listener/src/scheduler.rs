@@ -1,10 +1,10 @@
 //! The order in which principals get their requests signed or verified.
 //!
-//! Requests are cheap to read and expensive to sign. Served in the order in which they come,
-//! one principal's thousand pipelined requests would be signed before the single request of
-//! another that came just after them. Here each principal that waits has a queue of its own,
-//! and the queues are served in rotation: a principal with few requests waits for one permit of
-//! each other principal, however many requests those have.
+//! Requests are cheap to read and expensive to sign. Served in the order in which they come, one
+//! principal's thousand pipelined requests would be signed before the unary request of another that
+//! came just after them. Here each principal that waits has a queue of its own, and the queues are
+//! served in rotation: a principal with few requests waits for one permit of each other principal,
+//! however many requests those have.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -37,11 +37,11 @@ struct Queues {
     rotation: VecDeque<QuotaKey>,
     /// The queues, none of which is empty.
     waiting: HashMap<QuotaKey, VecDeque<Waiter>>,
-    /// How many single requests are served together. On a busy node a request that is served runs only
-    /// after all others that came meanwhile have been read: one at a time, the node would do little else
-    /// than read.
+    /// How many unary requests are released together. On a busy node, a released request runs only
+    /// after all newly arrived requests have been read, so releasing one at a time would leave
+    /// little time for signing.
     together: usize,
-    /// The number of waiters in all queues, and how many of them are single requests.
+    /// The number of waiters in all queues, and how many of them are unary requests.
     waiters: u32,
     singles: u32,
 }
@@ -49,9 +49,9 @@ struct Queues {
 /// What a permit is needed for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Work {
-    /// A single request, which the node may shed.
+    /// A unary request, which the node may shed.
     Single,
-    /// A few requests of a stream. Like single requests, many of these are served together.
+    /// A few requests of a stream. Like unary requests, many of these are served together.
     SmallBatch,
     Other,
 }
@@ -83,7 +83,7 @@ pub struct PermitBudget {
 }
 
 impl PermitBudget {
-    /// The number of pieces that a permit covers, if they are the smallest that there are.
+    /// The number of work units that one permit covers.
     pub const PIECES: usize = 128;
 
     /// Waits for a permit, unless the last one still covers `pieces`. Until the next call or a
@@ -97,7 +97,7 @@ impl PermitBudget {
         self.left = self.left.saturating_sub(pieces);
     }
 
-    /// Whether it has a permit that covers so many pieces.
+    /// Whether it has a permit that covers this many pieces.
     pub const fn is_enough(&self, pieces: usize) -> bool {
         self.permit.is_some() && self.left >= pieces
     }
@@ -109,17 +109,17 @@ impl PermitBudget {
 }
 
 impl FairScheduler {
-    /// The number of free permits that single requests get before we yield to other tasks: less
-    /// than half a millisecond of work.
+    /// The number of free permits that unary requests get before we yield to other tasks: less than
+    /// half a millisecond of work.
     const BEFORE_YIELD: u32 = 16;
-    /// What a single request costs.
+    /// The estimated CPU time of one unary request.
     const ONE: Duration = Duration::from_micros(32);
-    /// The most requests in a [`Work::SmallBatch`].
+    /// The maximum number of requests in a [`Work::SmallBatch`].
     const SMALL_BATCH: usize = 4;
-    /// The most small batches that are served together. More would move the queue into the runtime,
-    /// where a suspension waits behind it.
+    /// The maximum number of small batches that are served together. More would move the queue into
+    /// the runtime, where a suspension waits behind it.
     const MOST_BATCHES: usize = 8;
-    /// The most that are served together.
+    /// The maximum number of requests that are released together.
     const MOST_TOGETHER: usize = 1_024;
 
     /// A scheduler with `permits` permits, at least one: as many as there are threads that can
@@ -136,14 +136,13 @@ impl FairScheduler {
         })))
     }
 
-    /// Waits for a permit of `caller`, for a single request.
+    /// Waits for a permit of `caller`, for a unary request.
     ///
-    /// Nearly always a permit is free and no other task is about to ask for one: then it is
-    /// given at once, and the task need not be scheduled a second time. Whether others are
-    /// about to ask is known only once they have run, so after
-    /// `BEFORE_YIELD` such permits the next is taken as
-    /// [`take`](Self::take) does. A flood of single requests is that many signatures ahead of
-    /// the others, and no more.
+    /// Nearly always a permit is free and no other task is about to ask for one: then it is given
+    /// at once, and the task need not be scheduled a second time. Whether others are about to ask
+    /// is known only once they have run, so after `BEFORE_YIELD` such permits the next is taken as
+    /// [`take`](Self::take) does. A flood of unary requests is that many signatures ahead of the
+    /// others, and no more.
     ///
     /// Requests that have to wait for long are reported to `shedding`, which then lets fewer in.
     pub async fn take_one(&self, caller: &Identity, shedding: &Shedding) -> Permit {
@@ -170,8 +169,9 @@ impl FairScheduler {
         self.after_others(permit).await
     }
 
-    /// Waits for a permit of `holder`, for so many requests of a stream. If each small batch needed
-    /// a permit of its own, a busy node would sign only a few for each round of all its tasks.
+    /// Waits for a permit of `holder`, for this many requests of a stream. If each small batch
+    /// needed a permit of its own, a busy node would sign only a few for each round of all its
+    /// tasks.
     pub async fn take_batch(&self, holder: QuotaKey, requests: usize) -> Permit {
         if requests > Self::SMALL_BATCH {
             return self.take(holder).await;
@@ -207,7 +207,8 @@ impl FairScheduler {
         let Ok(grant) = grant else {
             return Permit(None);
         };
-        // While it became this task's turn, so many could have been served.
+        // The number of requests that could have been served while this task waited to be
+        // scheduled.
         let many = SystemClock::boot()
             .since(grant.at)
             .unwrap_or_default()
@@ -232,8 +233,8 @@ impl FairScheduler {
         Err(receiver)
     }
 
-    /// Gives a permit to the next request that still waits for one. Single requests behind it are served
-    /// with it, without a permit to pass on.
+    /// Gives a permit to the next request that still waits for one. Unary requests behind it are
+    /// served with it, without a permit to pass on.
     fn pass_on(self) {
         let mut queues = self.0.lock();
         let at = SystemClock::boot();
@@ -255,7 +256,7 @@ impl FairScheduler {
         while others > 0 && batches > 0 && queues.is_small_next() {
             let Some(next) = queues.pop() else { return };
             let permit = Permit(None);
-            // One that was cancelled costs nothing.
+            // A cancelled request does not count towards the group.
             if next.sender.send(Grant { permit, at }).is_ok() {
                 others -= 1;
                 batches -= usize::from(next.work == Work::SmallBatch);
@@ -282,7 +283,7 @@ impl Queues {
     }
 
     /// The part of a wait that shedding can remove. Streams are not shed, so a queue of their
-    /// requests is no reason to refuse the few single requests among them.
+    /// requests is no reason to refuse the few unary requests among them.
     fn caused_by_singles(&self, waited: Duration) -> Duration {
         waited.saturating_mul(self.singles + 1) / (self.waiters + 1)
     }

@@ -29,15 +29,15 @@ pub fn install(tracer: SdkTracer) {
     let _ = TRACER.set(tracer);
 }
 
-/// The span of a request, from when it arrives until the head of its answer is ready.
+/// The span of a request, from when it arrives until the head of its response is ready.
 pub(crate) struct RequestSpan {
     context: Context,
     is_http: bool,
 }
 
 impl RequestSpan {
-    /// Begins it within the caller's trace, if that is sampled. For a caller without a trace, chance
-    /// decides.
+    /// Starts the span in the caller's trace, if that is sampled. Requests without a trace are
+    /// sampled at random.
     pub(crate) fn begin(route: &Route, method: &Method, headers: &HeaderMap) -> Option<Self> {
         TRACER.get()?;
         let mut span = begin(route.path, &Headers(headers), SystemTime::now())?;
@@ -58,7 +58,7 @@ impl RequestSpan {
         self.context.span().span_context().trace_id()
     }
 
-    /// Serves the request. What it does on the way has spans within this one.
+    /// Serves the request with this span as the parent of any spans that it creates.
     pub(crate) async fn serve<E>(
         self,
         serving: impl Future<Output = Result<Response<Body>, E>>,
@@ -110,7 +110,7 @@ impl StreamedRequest {
         Some(Self(span))
     }
 
-    /// Ends it with the answer.
+    /// Ends it with the response.
     pub fn end(mut self, code: Code) {
         self.0.set_attribute(answered(code));
         if is_fault(code) {
@@ -145,7 +145,7 @@ fn answered(code: Code) -> KeyValue {
     KeyValue::new("rpc.response.status_code", name_of(code))
 }
 
-/// Whether an answer is a fault of the node and not of its caller.
+/// Whether a response is a fault of the node and not of its caller.
 const fn is_fault(code: Code) -> bool {
     matches!(
         code,
@@ -180,7 +180,7 @@ const fn name_of(code: Code) -> &'static str {
     }
 }
 
-/// The headers of a request, as what carries a trace's context.
+/// Extracts the trace context from a request's headers.
 struct Headers<'a>(&'a HeaderMap);
 
 impl Extractor for Headers<'_> {
@@ -193,7 +193,7 @@ impl Extractor for Headers<'_> {
     }
 }
 
-/// The header's value alone.
+/// Extracts the trace context from a bare `traceparent` value.
 struct Traceparent<'a>(&'a str);
 
 impl Extractor for Traceparent<'_> {

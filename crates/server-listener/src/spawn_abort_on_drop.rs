@@ -34,7 +34,7 @@ mod tests {
     use crate::{caller::QuotaKey, scheduler::FairScheduler};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_turn_of_a_stream_that_is_not_read_is_not_kept_from_others() {
+    async fn an_unread_stream_does_not_hold_its_permit() {
         let scheduler = FairScheduler::new(1);
         let first = scheduler.take(QuotaKey::UnknownKeys).await;
         let waiting = scheduler.clone();
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn work_ends_with_the_stream_that_it_is_for() {
+    async fn dropping_the_future_aborts_its_task() {
         let scheduler = FairScheduler::new(1);
         let held = scheduler.clone();
         let (begun, has_begun) = tokio::sync::oneshot::channel();

@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 use crate::signing_keys::key_page;
 
-/// In the node's directory.
+/// The key's file name, in the node's directory.
 const FILE: &str = "checkpoint.key";
 const LABEL: &str = "PRIVATE KEY";
 /// PKCS#8 for an Ed25519 key (RFC 8410 §7), up to the 32 bytes of the seed.
@@ -36,14 +36,14 @@ pub enum CheckpointKeyError {
     /// The system gave no memory or no entropy.
     #[error("could not get {what} from the operating system: {source}")]
     System {
-        /// What the key needs.
+        /// The resource that was unavailable.
         what: &'static str,
-        /// The system's error.
+        /// An I/O error.
         source: io::Error,
     },
 }
 
-/// The key.
+/// The key that signs this node's checkpoints.
 pub struct CheckpointKey(SigningKey);
 
 impl CheckpointKey {
@@ -70,8 +70,8 @@ impl CheckpointKey {
         copied.map(Self)
     }
 
-    /// The signed note that this node has this checkpoint, and the public half of the key; `None` when a note cannot have
-    /// the name of the log.
+    /// Signs a checkpoint. Returns the signed note and the public key; `None` if the log's name is
+    /// not valid in a note.
     pub fn sign(&self, checkpoint: &Checkpoint) -> Option<(Note, VerifierKey)> {
         let public = VerifierKey::new(&checkpoint.origin, self.0.public())?;
         let note = sign(&checkpoint.to_string(), &checkpoint.origin, &self.0)?;
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_is_made_once_and_another_file_is_refused() {
+    fn the_key_is_generated_once_and_an_invalid_file_is_rejected() {
         let home = tempfile::tempdir().unwrap();
         let load = || CheckpointKey::load(home.path());
         let checkpoint = Checkpoint {

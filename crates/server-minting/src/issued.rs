@@ -17,18 +17,19 @@ use chancery_revocation::{
 };
 use parking_lot::Mutex;
 
-/// The most that are kept. When there are more, this node issues no further one until some expire.
+/// The maximum number of tracked credentials. At the limit, the node issues no more until some
+/// expire.
 const MOST: usize = 1 << 20;
-/// The most of one agent, so that others get some, too.
+/// The limit for one agent, so that it cannot starve the others.
 const MOST_OF_AGENT: u32 = 1 << 16;
-/// How much later than by this node's clock a credential may expire by that of a verifier.
+/// The allowance for a verifier whose clock is behind this node's clock.
 const LATER: Duration = Duration::from_secs(60);
-/// No credential lasts longer.
+/// The maximum lifetime of a credential.
 pub(crate) const LONGEST: Duration = Duration::from_secs(3_600);
-/// When there is no room, how often all are looked through for some that have expired.
+/// The minimum interval between full scans for expired credentials, while the tracker is full.
 const SWEPT_EVERY: Duration = Duration::from_secs(10);
 
-/// What revocation depends on.
+/// The claims that determine whether a credential is revoked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IssuedCredential {
     pub id: TokenId,
@@ -45,7 +46,8 @@ pub struct IssuedCredential {
     ends: BootTime,
 }
 
-/// `issued_at` and `expires_at`: seconds. Clock rates are within 10 %.
+/// The boot time by which a credential has certainly expired, if clock rates differ by at most 10%.
+/// `issued_at` and `expires_at` are in seconds.
 fn end(now: BootTime, issued_at: u64, expires_at: u64) -> BootTime {
     let lasts = Duration::from_secs(expires_at.saturating_sub(issued_at));
     now.plus(lasts + lasts / 10 + LATER)
@@ -85,11 +87,11 @@ impl IssuedCredential {
         })
     }
 
-    /// Whether it was revoked, by the judgement that every credential gets. One that has only expired
-    /// was not.
+    /// Whether the standard validity check finds the credential revoked. Expiry alone is not
+    /// revocation.
     pub(crate) fn is_revoked(&self, view: &View, clock: &impl Clock) -> bool {
         let facts = Facts {
-            // Its id names the issuer.
+            // A placeholder: the token id identifies the signing key.
             key_id: KeyId::from_bytes([0; 32]),
             token_id: self.id,
             revision: self.revision,
@@ -101,7 +103,7 @@ impl IssuedCredential {
             issued_at: self.issued_at,
             expires_at: self.expires_at,
         };
-        // Of the clock and the settings only the time at which it was issued counted.
+        // Disable the time checks, which mattered only at issuance.
         let limits = Limits {
             leeway: u64::MAX,
             ttl_cap: u64::MAX,
@@ -112,19 +114,19 @@ impl IssuedCredential {
     }
 }
 
-/// Credentials in lists, each of which has a name `L`.
+/// Unexpired credentials, grouped into lists with keys of type `L`.
 pub struct IssuedCredentials<L>(Mutex<IssuedIndex<L>>);
 
 struct IssuedIndex<L> {
-    /// How many of them each agent has.
+    /// The number of tracked credentials of each agent.
     of_agents: HashMap<SpiffeId, u32>,
-    /// How many there are.
+    /// The total number of tracked credentials.
     count: usize,
-    /// Whether those of this node's former processes are among them.
+    /// Whether the credentials of this node's previous processes have been loaded.
     is_whole: bool,
-    /// Each list in the order in which they were issued.
+    /// Each list's credentials, in order of issuance.
     lists: BTreeMap<L, VecDeque<Arc<IssuedCredential>>>,
-    /// When all were last looked through for some that have expired.
+    /// The time of the last full scan for expired credentials.
     swept: BootTime,
 }
 
@@ -141,8 +143,8 @@ impl<L> Default for IssuedCredentials<L> {
 }
 
 impl<L: Ord + Copy> IssuedCredentials<L> {
-    /// Reads those of this node's former processes from its records. `now_s`: seconds since the Unix
-    /// epoch, and not later than it is.
+    /// Loads the credentials of this node's previous processes from the issuance log. `now_s` is in
+    /// seconds since the Unix epoch, and must not be ahead of the true time.
     ///
     /// # Errors
     /// What is wrong with the records: some credentials may be missing.
@@ -175,12 +177,13 @@ impl<L: Ord + Copy> IssuedCredentials<L> {
         }
     }
 
-    /// Says that those of this node's former processes are among them, as far as that can be.
+    /// Marks the credentials of this node's previous processes as loaded, as far as they were
+    /// readable.
     pub(crate) fn set_whole(&self) {
         self.0.lock().is_whole = true;
     }
 
-    /// Whether those of this node's former processes are among them.
+    /// Whether the credentials of this node's previous processes have been loaded.
     pub fn is_whole(&self) -> bool {
         self.0.lock().is_whole
     }
@@ -205,7 +208,8 @@ impl<L: Ord + Copy> IssuedCredentials<L> {
         Some(credential)
     }
 
-    /// Those of a list that may not have expired; `None` if there never was one, or all have.
+    /// The credentials of a list that may be unexpired; `None` if the list is unknown or all have
+    /// expired.
     pub fn list(&self, list: &L, now: BootTime) -> Option<Vec<Arc<IssuedCredential>>> {
         let kept = self.0.lock();
         let present = kept.lists.get(list)?.iter().filter(|it| it.ends > now);
@@ -219,9 +223,9 @@ impl<L: Ord + Copy> IssuedIndex<L> {
         self.count >= MOST || of_agent >= MOST_OF_AGENT
     }
 
-    /// Adds what the records have to the lists, before what this process has issued.
+    /// Prepends credentials from the issuance log to those that this process has issued.
     fn put_before(&mut self, recalled: Vec<IssuedCredential>, list_of: impl Fn(&TokenId) -> L) {
-        // The records may have some of this process by now.
+        // Skip duplicates: the log may already contain credentials of this process.
         let own = self.lists.values().flatten().map(|it| it.id);
         let own: HashSet<TokenId> = own.collect();
         let mut lists: BTreeMap<L, VecDeque<_>> = BTreeMap::new();
@@ -257,8 +261,8 @@ impl<L: Ord + Copy> IssuedIndex<L> {
         }
     }
 
-    /// Drops all that have expired, also behind others that last longer. That takes a while, so it is
-    /// done seldom.
+    /// Drops all expired credentials, including those queued behind longer-lived ones. This full
+    /// scan is slow, so it runs rarely.
     fn drop_ended(&mut self, now: BootTime) {
         if now.since(self.swept).is_some_and(|age| age < SWEPT_EVERY) {
             return;
@@ -352,9 +356,9 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_asks_without_end_leaves_room_for_others() {
+    fn one_agent_cannot_fill_the_credential_tracker() {
         let issued = IssuedCredentials::default();
-        // It lasts longer than all behind it.
+        // The first credential outlives all that are queued behind it.
         assert!(issued.add(1, &claims(1, 1_000, 3_000), at(0)).is_some());
         let bad = claims(2, 1_000, 300);
         for _ in 1..MOST_OF_AGENT {

@@ -5,7 +5,8 @@
 //! - [`persistent_keys`]: ES256 keys that survive a restart, encrypted on disk.
 //! - [`certificates`]: the node's issuing CA and its revocation list.
 //! - [`status_lists`]: token status lists.
-//! - [`log_heads`], [`checkpoint_key`]: commit the issuance log to the cluster's log, and sign checkpoints of it.
+//! - [`log_heads`], [`checkpoint_key`]: commit the issuance log to the Raft log, and sign
+//!   checkpoints of it.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

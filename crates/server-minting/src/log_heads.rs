@@ -20,9 +20,9 @@ use tokio::{
 use tracing::warn;
 
 const EVERY: Duration = Duration::from_secs(60);
-/// When the first head is noted, after the start.
+/// When the first head is committed, after the start.
 const FIRST: Duration = Duration::from_secs(5);
-/// How long a node that stops waits for the answer.
+/// How long a node that stops waits for the response.
 const WAIT: Duration = Duration::from_secs(2);
 
 /// Whether somebody waits for a head.
@@ -38,7 +38,7 @@ pub struct LogHeads {
     recorder: Arc<Recorder>,
     /// Where the records are.
     directory: PathBuf,
-    /// The segment and the number of records of the last head that the log has; `None` while that is not known.
+    /// The segment and record count of the last committed head; `None` if unknown.
     noted: Mutex<Option<(u64, u64)>>,
 }
 
@@ -57,7 +57,7 @@ impl LogHeads {
         &self.directory
     }
 
-    /// Notes them until the node stops.
+    /// Commits heads periodically until the node stops.
     pub async fn run(self: Arc<Self>) {
         tokio::time::sleep(FIRST).await;
         let mut interval = tokio::time::interval(EVERY);
@@ -74,18 +74,18 @@ impl LogHeads {
         }
     }
 
-    /// Notes how far the synced records reach, unless nothing was minted since the last time. There is one head for each
-    /// segment that has something new.
+    /// Commits the head of the synced records, unless nothing was minted since the last head. Each
+    /// segment with new records gets its own head.
     ///
     /// # Errors
-    /// The log takes none now, or the records cannot be read.
+    /// The Raft log is unavailable, or the records cannot be read.
     pub async fn note(&self, urgency: Urgency) -> Result<(), String> {
         let is_known = self.consensus.read_state(State::version) >= RECORDS_HEADS_SINCE;
         let Some(present) = self.recorder.head().filter(|_| is_known) else {
             return Ok(());
         };
         let mut noted = self.noted.lock().await;
-        // Until a head is noted it is not known which one is the last: the answer may get lost.
+        // Forget the last head until the commit succeeds, because its response may be lost.
         let mut last = match noted.take() {
             Some(last) => Some(last),
             None => self.last().await.map_err(|error| error.to_string())?,
@@ -112,7 +112,7 @@ impl LogHeads {
         Ok(())
     }
 
-    /// The last head that this node noted, as far as it has applied the log.
+    /// This node's last committed head, according to its local state.
     async fn last(&self) -> io::Result<Option<(u64, u64)>> {
         let node = self.consensus.node();
         let read = self.consensus.transparency_log(move |tree, _| {

@@ -21,7 +21,7 @@ use zeroize::Zeroizing;
 
 use crate::traces::TraceSettings;
 
-/// The longest configuration that is read, bytes.
+/// The longest configuration that is read, in bytes.
 const MAX_BYTES: usize = 1 << 20;
 /// The start of the comment line that records where a configuration was created.
 const MADE_IN: &str = "# Made in ";
@@ -35,14 +35,14 @@ pub enum ConfigError {
     Read {
         /// The configuration.
         path: PathBuf,
-        /// The system's error.
+        /// An I/O error.
         source: std::io::Error,
     },
     /// The file is not text, or is too long.
     #[error(transparent)]
     Unusable(FileError),
-    /// The node's directory seems to have been moved, and its configuration names the former
-    /// one. Only the operator knows which of the two holds the node's latest votes.
+    /// The node's directory seems to have been moved, and its configuration names the previous one.
+    /// Only the operator knows which of the two holds the node's latest votes.
     #[error(
         "the node's directory seems to have been moved: `data_dir` in `{}` is `{}`, which holds no \
          node, but `{}` does",
@@ -97,8 +97,8 @@ pub enum ConfigError {
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// The directory of the node's keys, admission and databases. A relative path is relative
-    /// to the file if that has a line of [`made_in`], else to the working directory.
+    /// The directory of the node's keys, join bundle and databases. A relative path is relative to
+    /// the file if that has a [`made_in`] comment, and otherwise to the working directory.
     pub data_dir: PathBuf,
     /// Where clients are served: gRPC and the JWKS, over TLS.
     pub api_listen: SocketAddr,
@@ -107,46 +107,49 @@ pub struct Config {
     /// Where `/livez`, `/readyz` and `/metrics` are served, in plain HTTP:
     /// loopback only.
     pub admin_listen: SocketAddr,
-    /// Where other trust domains read this one's bundle by the SPIFFE profile `https_spiffe`; absent: nowhere.
+    /// The address that serves this trust domain's bundle with the SPIFFE `https_spiffe` profile;
+    /// `None` disables it.
     #[serde(default, deserialize_with = "address_if_any")]
     pub bundle_listen: Option<SocketAddr>,
     /// Threads that serve clients, 1 to 256.
     #[serde(default = "default_api_threads")]
     pub api_threads: usize,
-    /// Threads for Raft, proofs of freshness and the peers, 1 to 16. They are separate from the
-    /// API's threads so that signing never delays a heartbeat.
+    /// Threads for Raft, read leases and the peers, 1 to 16. They are separate from the API's
+    /// threads so that signing never delays a heartbeat.
     #[serde(default = "default_raft_threads")]
     pub raft_threads: usize,
     /// Log entries between snapshots, 100 to 10 million.
     #[serde(default = "default_snapshot_every")]
     pub snapshot_every: u64,
-    /// How much of the history is kept on this node, MiB for each of its seven classes (operators',
-    /// nodes' and agents' commands, accepted and rejected, and issuance log heads), 1 to 65,536.
+    /// How much of the audit log is kept on this node, MiB for each of its seven classes
+    /// (operators', nodes' and agents' commands, accepted and rejected, and issuance log heads), 1
+    /// to 65,536.
     #[serde(default = "default_history_mib")]
     pub history_mib: u64,
-    /// How long the history is kept on this node, days, 1 to 3,660.
+    /// How long the audit log is kept on this node, in days, 1 to 3,660.
     #[serde(default = "default_history_days")]
     pub history_days: u64,
-    /// How long a stopping node lets calls in progress finish, seconds, up to 300.
+    /// How long a stopping node lets calls in progress finish, in seconds, up to 300.
     #[serde(default = "default_drain_seconds")]
     pub drain_seconds: u64,
     /// The Kubernetes API server to which this node authenticates, to have the tokens of pods reviewed
     /// and to read the server's public keys. It sends its token to no other.
     #[serde(default = "default_kubernetes_server")]
     pub kubernetes_server: String,
-    /// The file of the token by which it does so. Kubernetes puts it there in a pod.
+    /// The file with this node's token for the Kubernetes API server. Kubernetes mounts it in a
+    /// pod.
     #[serde(default = "default_kubernetes_token")]
     pub kubernetes_token: PathBuf,
     /// Whether OAuth clients may sign assertions for the endpoint that they call, as many do, and not for the
     /// issuer alone (RFC 10070).
     #[serde(default = "yes")]
     pub assertions_for_endpoints: bool,
-    /// A file with a secret of at least 32 bytes that is on no disk with the node's, as a systemd credential
-    /// is. It opens the keys of lasting issuers, too, which then survive a power cut of all nodes. When it is
-    /// empty, only what the other nodes keep opens them.
+    /// A file with a secret of at least 32 bytes that is not stored on the node's disk, such as a
+    /// systemd credential. It also decrypts persistent signing keys, which then survive a power
+    /// failure of all nodes. If this is empty, only the keys deposited with peers can decrypt them.
     #[serde(default)]
     pub sealing_key: PathBuf,
-    /// The limits on the records of mints that are kept.
+    /// The limits on the issuance records that are kept.
     #[serde(default)]
     pub records: RecordLimits,
     /// The retention and quota of the call log.
@@ -266,7 +269,7 @@ impl Config {
         }
         let secret = match chancery_files::read_secret(&self.sealing_key) {
             Ok(text) => Zeroizing::new(text.trim().as_bytes().to_vec()),
-            // Random bytes are as good. Who may read them was checked before.
+            // A binary secret is fine too. Its permissions were already checked.
             Err(FileError::NotText { path, .. }) => std::fs::read(&path)
                 .map(Zeroizing::new)
                 .map_err(|source| ConfigError::Unusable(FileError::Read { path, source }))?,
@@ -373,7 +376,7 @@ mod tests {
     "#;
 
     #[test]
-    fn what_is_not_given_has_a_default() {
+    fn omitted_settings_have_defaults() {
         let config: Config = toml::from_str(MINIMAL).unwrap();
         assert_eq!(config.snapshot_every, 50_000);
         config.validate().unwrap();
@@ -412,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limits_of_records_hold_together() {
+    fn inconsistent_issuance_log_limits_are_rejected() {
         let written = format!("{MINIMAL}\n[records]\nsegment_bytes = 1048576");
         let mut config: Config = toml::from_str(&written).unwrap();
         assert_eq!(config.records.waiting, RecordLimits::default().waiting);
@@ -443,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moved_or_copied_node_is_served_where_it_is() {
+    fn a_moved_or_copied_node_uses_its_new_directory() {
         let home = tempfile::tempdir().unwrap();
         let [made, copy, disk] = ["made", "copy", "disk"].map(|name| home.path().join(name));
         let text = format!("{}{}", made_in(&made), naming(&made));
@@ -463,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_without_a_place_keeps_its_meaning() {
+    fn data_dir_is_taken_literally_without_a_made_in_comment() {
         let home = tempfile::tempdir().unwrap();
         let [made, copy] = ["made", "copy"].map(|name| home.path().join(name));
         let file = node(&made, &naming(&made));

@@ -111,8 +111,8 @@ impl Registry for Principals {
     }
 }
 
-/// Suspends an instance whose key somebody else has. Its program said that nobody else may use the key, so
-/// this is a run that does not follow the last one.
+/// Suspends an instance whose exclusive key was used by another program, by reporting a run that
+/// does not follow the previous run.
 async fn suspend_copied(
     consensus: Consensus,
     instance: Arc<InstanceRecord>,

@@ -2,15 +2,15 @@
 
 use tonic::codegen::http::HeaderValue;
 
-/// With an answer: the consistency token of the state that it came from.
+/// Response header: the consistency token of the state that produced the response.
 pub const CONSISTENCY_TOKEN: &str = "chancery-consistency-token";
-/// With a request: the consistency token of the oldest state that may answer it.
+/// Request header: the consistency token of the oldest state that may serve the request.
 pub const MIN_REVISION: &str = "chancery-min-revision";
-/// With a repeated request: how often it was sent before (gRPC's name).
+/// Standard gRPC request header: the number of previous attempts.
 pub const PREVIOUS_ATTEMPTS: &str = "grpc-previous-rpc-attempts";
-/// With a request: how long its answer is worth waiting for (gRPC's name).
+/// Standard gRPC request header: the client's timeout.
 pub const TIMEOUT: &str = "grpc-timeout";
-/// With a request: the trace that it is a part of (W3C Trace Context).
+/// Request header: the W3C Trace Context.
 pub const TRACEPARENT: &str = "traceparent";
 /// The product in `user-agent` that is followed by the secret of a program's run.
 pub const RUN_PRODUCT: &str = "chancery-run/";

@@ -38,7 +38,7 @@ pub const OVERLOADED: &str = "OVERLOADED";
 pub const OWNER_SUSPENDED: &str = "OWNER_SUSPENDED";
 /// The agent minted more tokens than it may.
 pub const RATE_LIMITED: &str = "RATE_LIMITED";
-/// Too many requests are remembered.
+/// The table of request ids, which deduplicates commands, is full.
 pub const REQUESTS_FULL: &str = "REQUESTS_FULL";
 /// The time in the request id is too long ago.
 pub const REQUEST_TOO_OLD: &str = "REQUEST_TOO_OLD";

@@ -21,7 +21,7 @@ impl Object {
     /// Writes the document `path` below this location, with a `Cache-Control` header.
     ///
     /// # Errors
-    /// The bucket's.
+    /// The request to the bucket fails.
     pub async fn put_json(
         &self,
         path: &str,
@@ -40,7 +40,7 @@ impl Object {
     /// Reads the document `path` below this location.
     ///
     /// # Errors
-    /// The bucket's, or that the document has more than 256 KiB.
+    /// The request to the bucket fails, or the document exceeds 256 KiB.
     pub async fn get_json(&self, path: &str) -> Result<String, BackupError> {
         let from = self.connect_below(path)?;
         let failed = |error: object_store::Error| from.object.fault(explained(&error));

@@ -71,7 +71,7 @@ impl FromStr for Object {
 }
 
 impl Object {
-    /// Itself, or the object of this name below it if it is a prefix.
+    /// The object `name` below this location if it is a prefix; otherwise this object.
     fn named(&self, name: &str) -> Self {
         let mut named = self.clone();
         if named.key.is_empty() || named.key.ends_with('/') {
@@ -101,7 +101,8 @@ struct Connection {
     runtime: Handle,
 }
 
-/// Without the line ending that a file from Windows or a mounted secret leaves in it.
+/// Reads an environment variable, without the line ending that a Windows file or a mounted secret
+/// leaves.
 fn variable(name: &str) -> Option<String> {
     let value = env::var(name).ok()?;
     Some(value.trim().to_owned()).filter(|value| !value.is_empty())

@@ -33,7 +33,7 @@ pub(super) struct Transport {
 
 impl Transport {
     pub(super) fn new(store: Uri) -> Result<Self, String> {
-        // There may be none, which is enough for a store without TLS.
+        // An empty root store is fine for an object store without TLS.
         let tls = chancery_outbound::trusting(chancery_outbound::system_roots())?;
         let client = || {
             chancery_outbound::client(tls.clone())

@@ -17,16 +17,16 @@ use tracing::info;
 pub(crate) use self::order::{OperatorAction, SLOWED_FOR};
 use crate::problem::Problem;
 
-/// How many orders are remembered.
+/// The number of submitted actions that are remembered.
 const KEPT: usize = 100;
-/// How long a page waits for an order before it says that it is under way.
+/// How long a page waits for an action before showing it as in progress.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// How far an order has come.
+/// The progress of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Progress {
     Sent,
-    /// It is sent again and again, for this reason.
+    /// The action is being retried after this error.
     Waits(Problem),
     Done(String),
     /// It was carried out, but its effect is not confirmed, or nothing is registered under the name.
@@ -34,7 +34,7 @@ pub(crate) enum Progress {
     Failed(Problem),
 }
 
-/// An order, and how far it has come.
+/// An action and its progress.
 #[derive(Clone)]
 pub(crate) struct SubmittedAction {
     pub(crate) order: OperatorAction,
@@ -51,7 +51,7 @@ impl Progress {
 }
 
 impl SubmittedAction {
-    /// How far it has come; an order that was just sent is given a moment.
+    /// The action's progress. Waits briefly if it was just submitted.
     pub(crate) async fn progress(&self) -> Progress {
         let mut progress = self.progress.clone();
         if *progress.borrow() == Progress::Sent {
@@ -63,7 +63,7 @@ impl SubmittedAction {
 }
 
 impl Actions {
-    /// Begins to carry out an order, and returns its number.
+    /// Starts an action, and returns its number.
     pub(crate) fn send(&self, client: &Client, order: OperatorAction, reason: String) -> u64 {
         let (sender, progress) = watch::channel(Progress::Sent);
         let sender = Arc::new(sender);
@@ -95,7 +95,7 @@ impl Actions {
         self.0.lock().get(&number).cloned()
     }
 
-    /// Those that wait for the cluster, with their numbers.
+    /// The actions that are waiting for the cluster, with their numbers.
     pub(crate) fn waiting(&self) -> Vec<(u64, String)> {
         let orders = self.0.lock();
         let waiting = orders.iter();

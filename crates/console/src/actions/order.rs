@@ -18,14 +18,14 @@ use crate::{
 };
 
 const HOUR_S: u64 = 3_600;
-/// How long an agent can be slowed, seconds. The first is offered first.
+/// The throttle durations on offer, in seconds. The first is the default.
 pub(crate) const SLOWED_FOR: [u64; 4] = [HOUR_S, 8 * HOUR_S, 48 * HOUR_S, 7 * 24 * HOUR_S];
-/// How long an answer may say that nodes still accept what was suspended.
+/// How long to wait for all nodes to enforce a suspension.
 const ENFORCED_WITHIN: Duration = Duration::from_secs(20);
 /// How long one request waits for the gateways. It is below the client's timeout for an attempt.
 const GATEWAY_POLL: Duration = Duration::from_secs(1);
 
-/// What somebody orders.
+/// An action that an operator can submit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum OperatorAction {
     Slow {
@@ -52,7 +52,7 @@ pub(crate) enum OperatorAction {
 }
 
 impl OperatorAction {
-    /// What a link or a form names. `None`: nothing that exists.
+    /// Parses the action from a link's or form's fields; `None` if they name no valid action.
     pub(crate) fn of(fields: &Fields) -> Option<Self> {
         let agent = fields.get("agent").to_owned();
         let pending = fields.get("pending").parse().ok();
@@ -90,7 +90,7 @@ impl OperatorAction {
         }
     }
 
-    /// As forms name it.
+    /// The action's name in forms.
     pub(crate) const fn action(&self) -> &'static str {
         match self {
             Self::Slow { .. } => "slow",
@@ -140,20 +140,22 @@ impl OperatorAction {
         }
     }
 
-    /// Whether it is sent until it is carried out, however long that takes. Everything else would surprise somebody
-    /// who has given it up.
+    /// Whether the action is retried indefinitely. Other actions time out, because a late success
+    /// would surprise an operator who had given up.
     const fn is_stop(&self) -> bool {
         matches!(self, Self::Suspend { .. })
     }
 
-    /// Carries it out, and returns what has become of it. `waits` is told why it takes long, and for how long it has.
+    /// Executes the action, and returns its outcome. `waits` gets each retryable error, and returns
+    /// the time elapsed so far.
     pub(crate) async fn send(
         &self,
         client: &Client,
         reason: &str,
         mut waits: impl FnMut(&Error) -> Duration,
     ) -> Result<Progress, Problem> {
-        // Later a node refuses it as too old, and nobody learns whether it was carried out.
+        // Limit the retries: a node would later reject the request as too old, leaving the outcome
+        // unknown.
         let longest = if self.is_stop() {
             Duration::MAX
         } else {
@@ -259,7 +261,7 @@ fn subject(agent: &str) -> Option<v1::Subject> {
     })
 }
 
-/// Whether all nodes enforce a change, for which it waits.
+/// Waits for all nodes to enforce a change. Returns whether they do.
 async fn is_enforced(client: &Client, committed: &v1::Committed) -> bool {
     let is_enforced =
         |enforcement: &v1::Enforcement| enforcement.state() == v1::EnforcementState::Enforced;

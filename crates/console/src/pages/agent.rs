@@ -58,7 +58,7 @@ struct Agent {
     changes: Table,
 }
 
-/// How much it mints.
+/// The agent's mint rate.
 struct Pace {
     last: Option<When>,
     hour: String,
@@ -113,7 +113,7 @@ async fn read(
         context.changes_of(&frame, id),
     );
     let uses_of = |id: String| async move {
-        // One that is registered no more acts for nobody.
+        // An agent that is no longer registered has no delegators.
         let found = cluster.activity_of(&id).await;
         found.map(|found| found.uses).unwrap_or_default()
     };

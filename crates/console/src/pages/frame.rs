@@ -38,13 +38,13 @@ pub(super) struct Frame {
     pub(super) title: String,
     pub(super) nodes: Nodes,
     pub(super) who: Who,
-    /// Why the cluster does not say who the operator is.
+    /// The error from looking up the operator's identity.
     pub(super) stranger: Option<Problem>,
-    /// The orders that wait for the cluster, with their numbers.
+    /// The actions that are waiting for the cluster, with their numbers.
     pub(super) waiting: Vec<(u64, String)>,
-    /// How often the page is asked for anew, seconds; 0: never, since somebody types into it.
+    /// The auto-refresh interval in seconds; 0 disables it, for pages with forms.
     pub(super) refresh: u8,
-    /// When the page was made, seconds since the Unix epoch.
+    /// When the page was made, in seconds since the Unix epoch.
     pub(super) now: u64,
 }
 
@@ -55,7 +55,7 @@ impl Context {
             Some(beat) => (beat.nodes.clone(), beat.who.clone()),
             None => (Nodes::unknown(), Ok(Who::default())),
         };
-        // When no node answers, that is said already.
+        // If no node responds, the health summary already shows that.
         let is_known = nodes.level == Level::Fault;
         Frame {
             title: title.into(),
@@ -74,12 +74,12 @@ impl Frame {
         Self { refresh: 0, ..self }
     }
 
-    /// Whether the operator may slow, suspend and resume agents, and close findings.
+    /// Whether the operator may throttle, suspend and resume agents, and close findings.
     pub(super) fn may_respond(&self) -> bool {
         self.who.is(Role::Responder)
     }
 
-    /// Whether the operator may read what others did.
+    /// Whether the operator may read the audit log.
     pub(super) fn may_audit(&self) -> bool {
         self.who.is(Role::Auditor)
     }
@@ -133,13 +133,13 @@ impl Frame {
     }
 }
 
-/// A page with a few words, for whoever has no access too.
+/// A short message page, which can be shown without a session.
 #[derive(Template)]
 #[template(path = "message.html")]
 pub(crate) struct Message {
     title: &'static str,
     text: String,
-    /// Whether it goes on to the first page.
+    /// Whether the page navigates to the start page automatically.
     goes_on: bool,
 }
 

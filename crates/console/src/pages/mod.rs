@@ -43,7 +43,7 @@ use crate::{
     survey::Survey,
 };
 
-/// What all pages are made from.
+/// The state that all page handlers share.
 pub(crate) struct Context {
     pub(crate) access: Access,
     pub(crate) cluster: Cluster,

@@ -40,10 +40,10 @@ struct OnCall {
     changes: Table,
 }
 
-/// Something that an agent never did before.
+/// A finding of anomaly detection, as the page shows it.
 pub(super) struct Finding {
     pub(super) number: u64,
-    /// Absent: many agents at once.
+    /// `None` for a finding about many agents.
     pub(super) agent: Option<AgentLink>,
     pub(super) is_alert: bool,
     pub(super) what: String,
@@ -175,7 +175,7 @@ async fn check_team(context: &Context, frame: &Frame, findings: &mut [Finding]) 
     join_all(checks).await;
 }
 
-/// Alerts first, and the newest of them.
+/// Sorts findings with alerts first, then newest first.
 fn by_harm(mut findings: Vec<v1::Finding>, shown: usize, now: u64) -> Vec<Finding> {
     findings.sort_by_key(|finding| (!finding.alert, Reverse(finding.raised_ms)));
     let findings = findings.into_iter().take(shown);

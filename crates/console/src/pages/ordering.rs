@@ -24,7 +24,7 @@ use crate::{
     text::{AgentLink, When, grouped, href},
 };
 
-/// How long the page waits to say what the agent does. Whoever suspends it is in a hurry.
+/// The timeout for looking up the agent's activity. It is short, because a suspension is urgent.
 const LOOK_UP: Duration = Duration::from_secs(1);
 
 #[derive(Template)]
@@ -33,10 +33,10 @@ struct Asked {
     frame: Frame,
     order: OperatorAction,
     agent: Option<AgentLink>,
-    /// What the agent does at the moment.
+    /// The agent's current mint rate.
     pace: Option<String>,
     last: Option<When>,
-    /// What was found; empty for an agent.
+    /// The finding's description; empty for an action on an agent.
     finding: String,
     /// The change to approve or decline.
     pending: Option<Pending>,
@@ -79,7 +79,7 @@ pub(super) async fn send(State(context): State<Arc<Context>>, body: Bytes) -> Re
     let number = context
         .actions
         .send(&context.cluster.commands, order, reason.to_owned());
-    // To load this page again sends nothing again.
+    // Redirect, so that reloading the page does not resubmit the action.
     Redirect::to(&format!("/ordered?number={number}")).into_response()
 }
 
@@ -90,7 +90,7 @@ pub(super) async fn progress(State(context): State<Arc<Context>>, fields: Fields
     };
     let progress = ordered.progress().await;
     let mut frame = context.frame(ordered.order.title()).await;
-    // What it says is said below.
+    // Omit this action from the banner, because the page itself shows its progress.
     frame
         .waiting
         .retain(|(waiting, _)| Some(*waiting) != number);

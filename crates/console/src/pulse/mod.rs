@@ -22,10 +22,10 @@ const EVERY: Duration = Duration::from_secs(5);
 const SECOND_POLL: Duration = Duration::from_secs(1);
 /// How long one node may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// How far the chart reaches back, seconds.
+/// How far the chart reaches back, in seconds.
 pub(crate) const REACH_S: u64 = 6 * 3_600;
 
-/// What one node says of itself.
+/// One node's response to a status poll.
 #[derive(Debug, Clone)]
 pub(crate) struct Asked {
     pub(crate) endpoint: String,
@@ -33,7 +33,7 @@ pub(crate) struct Asked {
     pub(crate) status: Option<v1::StatusResponse>,
 }
 
-/// The load of all nodes together, a second.
+/// The total load of all nodes, per second.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Sample {
     /// Seconds since the Unix epoch.
@@ -43,7 +43,7 @@ pub(crate) struct Sample {
     pub(crate) refused: Option<f64>,
 }
 
-/// Who the operator is, and what that allows.
+/// The operator's identity and roles.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Who {
     pub(crate) name: String,
@@ -52,7 +52,7 @@ pub(crate) struct Who {
     operator: v1::Operator,
 }
 
-/// The newest answers.
+/// The results of the latest poll.
 #[derive(Debug, Clone)]
 pub(crate) struct Beat {
     pub(crate) nodes: Nodes,
@@ -145,7 +145,7 @@ impl Pulse {
         }
     }
 
-    /// The newest answers. Only the first page of a console waits for them.
+    /// The results of the latest poll. Waits only if the first poll has not finished.
     pub(crate) async fn beat(&self) -> Option<Arc<Beat>> {
         let mut beats = self.beat.subscribe();
         let beat = beats.wait_for(Option::is_some).await.ok()?;
@@ -157,7 +157,7 @@ impl Pulse {
         self.samples.lock().iter().copied().collect()
     }
 
-    /// Never ends.
+    /// Polls the nodes periodically. Never returns.
     pub(crate) async fn keep_asking(&self) {
         let mut counted = BTreeMap::new();
         let second = tokio::time::Instant::now() + SECOND_POLL;
@@ -211,7 +211,8 @@ async fn ask(endpoint: &str, node: &Client) -> (Asked, Option<Counts>) {
     (asked, counts)
 }
 
-/// What all nodes did since they were asked before. One that does not answer, or started since, adds nothing.
+/// The total load since the previous poll. Nodes that did not respond or have restarted are left
+/// out.
 fn load(
     asked: &[(Asked, Option<Counts>)],
     counted: &mut BTreeMap<String, Counts>,
@@ -261,13 +262,13 @@ mod tests {
     }
 
     #[test]
-    fn the_load_is_that_of_all_nodes_that_were_counted_before() {
+    fn the_load_sums_only_nodes_with_a_previous_sample() {
         let mut counted = BTreeMap::new();
         let begun = Instant::now();
         let later = begun + Duration::from_secs(10);
         let first = [node("a", begun, 100.0), node("b", begun, 900.0)];
         assert_eq!(load(&first, &mut counted), None);
-        // `b` has started anew, and `c` is new.
+        // `b` has restarted, and `c` is new.
         let next = [
             node("a", later, 300.0),
             node("b", later, 5.0),

@@ -10,13 +10,13 @@ use crate::text::{counted, sentence};
 /// A leader hears from its peers several times a second.
 pub(crate) const SILENT_MS: u64 = 5_000;
 
-/// How much a condition matters.
+/// The severity of a condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     Well,
-    /// The cluster works, and should not lose more.
+    /// The cluster works, but is degraded.
     Warning,
-    /// Somebody gets no answer.
+    /// Some or all requests fail.
     Fault,
 }
 
@@ -24,7 +24,7 @@ pub(crate) enum Level {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Nodes {
     pub(crate) level: Level,
-    /// A clause without its full stop.
+    /// The summary, without a final full stop.
     pub(crate) what: String,
     /// What it means and what to do; empty when all is well.
     pub(crate) next: &'static str,
@@ -43,7 +43,7 @@ impl Level {
 }
 
 impl Nodes {
-    /// Before any was asked.
+    /// The state before the first poll.
     pub(crate) const fn unknown() -> Self {
         Self {
             level: Level::Well,
@@ -111,7 +111,7 @@ impl Nodes {
     }
 }
 
-/// The nodes that do not answer, cannot prove that their state is recent, or were not heard of by the leader.
+/// The nodes that do not respond, have no read lease, or are unreachable from the leader.
 fn away(
     asked: &[Asked],
     newest: &v1::StatusResponse,
@@ -129,7 +129,7 @@ fn away(
         status.is_none_or(|status| !status.fresh)
     });
     let leader = answers.iter().find(|status| status.leader == status.node);
-    // It does not hear from itself.
+    // Skip the leader, which gets no heartbeats from itself.
     let others = leader.into_iter().flat_map(|leader| {
         let nodes = leader.nodes.iter();
         nodes.filter(|node| node.number != leader.node)
@@ -149,7 +149,8 @@ fn stands(node: &v1::Node) -> bool {
 mod tests {
     use super::*;
 
-    /// Node `number` as it answers when it sees `leader`, with how long the leader has not heard from node 3.
+    /// The status of node `number`, whose leader is `leader`. `unheard_ms` is the time since the
+    /// leader heard from node 3.
     fn answer(number: u64, leader: u64, fresh: bool, unheard_ms: u64) -> Asked {
         let node = |number| v1::Node {
             number,
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_that_is_known_of_the_nodes_is_said() {
+    fn the_summary_reports_the_most_severe_node_condition() {
         let said = |asked: &[Asked]| {
             let nodes = Nodes::of(asked);
             (nodes.level, nodes.what)
@@ -200,7 +201,7 @@ mod tests {
                 Level::Warning,
                 "no report from n3",
             ),
-            // The profile does not name it.
+            // The unreachable node is not in the operator's profile.
             (
                 vec![answer(1, 1, true, 9_000)],
                 Level::Warning,

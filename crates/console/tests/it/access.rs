@@ -1,4 +1,4 @@
-//! Who gets an answer from the console, while no node of its cluster runs.
+//! The console's access control, tested without a running cluster.
 
 use std::{
     future::pending,
@@ -98,7 +98,7 @@ async fn only_the_browser_with_the_link_gets_pages_and_only_from_the_console_its
             .contains("content-security-policy: default-src 'none'; script-src 'self'")
     );
 
-    // Another name that leads here, and forms of other pages in the same browser.
+    // DNS rebinding and cross-site form submissions.
     let own = format!("http://{at}");
     let port = at.port();
     let elsewhere = format!("evil.example:{port}");
@@ -121,7 +121,7 @@ async fn only_the_browser_with_the_link_gets_pages_and_only_from_the_console_its
         ("POST /order", vec![cookie, ("Origin", "null")], 403),
         ("POST /order", vec![cookie], 403),
         ("POST /order", vec![("Origin", own.as_str())], 401),
-        // It comes through, and orders nothing.
+        // A same-origin form passes the access check, but names no action.
         ("POST /order", vec![cookie, ("Origin", own.as_str())], 404),
     ] {
         assert_eq!(

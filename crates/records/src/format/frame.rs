@@ -16,7 +16,7 @@ pub(crate) enum Kind {
     Names = 2,
     /// Records.
     Records = 3,
-    /// How far the writer has come.
+    /// A progress mark of the writer.
     Mark = 4,
     /// Records that are missing.
     Gap = 5,
@@ -26,9 +26,9 @@ pub(crate) enum Kind {
     Close = 7,
     /// Requests that were refused. From version 2 on.
     Refusals = 8,
-    /// The first frame of a file of hourly sums.
+    /// The first frame of a file of hourly rollups.
     SumsHeader = 9,
-    /// Hourly sums.
+    /// Hourly rollups.
     Sums = 10,
 }
 
@@ -51,9 +51,9 @@ impl Kind {
     }
 }
 
-/// The size of a frame before its payload, bytes.
+/// The size of a frame before its payload, in bytes.
 const HEAD_BYTES: usize = 8;
-/// The longest payload, bytes.
+/// The longest payload, in bytes.
 const MAX_PAYLOAD: usize = 0xff_ffff;
 
 /// The hash of the last frame of a segment.
@@ -63,7 +63,7 @@ pub(crate) struct Chain(Hash);
 /// What was found at the next position of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Piece {
-    /// A whole frame, which follows from all before it.
+    /// A complete frame whose hash continues the chain.
     Frame(Kind),
     /// The end of the segment, after a whole frame.
     End,
@@ -150,7 +150,7 @@ impl Chain {
     }
 }
 
-/// The size of a frame whose payload has this length, bytes.
+/// The size of a frame whose payload has this length, in bytes.
 pub(crate) const fn frame_bytes(payload: usize) -> u64 {
     (HEAD_BYTES + payload + 32) as u64
 }

@@ -22,11 +22,11 @@ pub enum Cause {
     /// The volume disappeared while the machine ran on (a network disk, a forced unmount), and lost
     /// what was not synced: whole blocks are empty.
     VolumeLoss,
-    /// There were no records at all, although the cluster knows issuers of earlier processes of
-    /// this node.
+    /// The log was empty at startup, although earlier processes of this node registered signing
+    /// keys.
     Absent,
     /// The node was rolled back to a build that could not read the previous segment, and began the
-    /// chain anew. That segment is readable, but no hash links it to this one. The file has
+    /// chain afresh. That segment is readable, but no hash links it to this one. The file has
     /// [`Self::Damage`]; readers tell the two apart.
     Rollback,
 }
@@ -71,21 +71,20 @@ impl Cause {
 /// Records that are missing from the chain, at the place where they would be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
-    /// Why.
+    /// Why the records are missing.
     pub cause: Cause,
-    /// How many records are missing. Exact for `Dropped`. After a crash, a power loss or a loss of
-    /// the volume the most that can be missing: what waited, what was not synced, and, where the
-    /// cluster's setting is `drop`, what may have been dropped without being counted. 0 when it is
-    /// not known: for `Damage`, `Absent` and `Rollback`.
+    /// The number of missing records. Exact for `Dropped`. After a crash, power loss or volume loss
+    /// it is an upper bound: queued records, unsynced records and, with the setting `drop`, drops
+    /// that were not counted yet. 0 (unknown) for `Damage`, `Absent` and `Rollback`.
     pub records: u64,
-    /// The missing records were handed over at or after this, milliseconds since the Unix epoch. If
+    /// The missing records were enqueued at or after this, in milliseconds since the Unix epoch. If
     /// the clock was set back since, this is the last time in the file that is not later than the
     /// present clock; 0 when there is none.
     pub from_ms: u64,
-    /// And before this, by either clock.
+    /// The missing records were enqueued before this time, whether or not the clock was set back.
     pub to_ms: u64,
-    /// The issuers with which the process signed then, sorted. For `Dropped`: the lowest and the
-    /// highest since the first drop of the process.
+    /// The signing keys with which the process signed then, sorted. For `Dropped`: the lowest and
+    /// the highest since the first drop of the process.
     pub issuers: Vec<IssuerNumber>,
     /// Bytes at the end of the previous segment that are not part of the chain: an incomplete
     /// frame.

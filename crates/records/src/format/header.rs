@@ -47,7 +47,7 @@ impl IssuedWithin {
         latest: 0,
     };
 
-    /// Extends the time to that of another record.
+    /// Extends the range to include `issued_at`.
     pub(crate) fn add(&mut self, issued_at: u64) {
         self.earliest = self.earliest.min(issued_at);
         self.latest = self.latest.max(issued_at);
@@ -85,33 +85,34 @@ pub(crate) struct SegmentEnd {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) version: Version,
-    /// Counts from 1 without a gap.
+    /// The segment's number. Numbers are consecutive from 1.
     pub(crate) segment: u64,
     /// The node that writes it.
     pub(crate) node: NodeNumber,
-    /// The cluster's lineage when the process started.
+    /// The cluster ID when the process started.
     pub(crate) lineage: Lineage,
     /// Distinguishes the processes of a node.
     pub(crate) process: u64,
     /// The boot of the machine that the process ran in; zeros when that is not known.
     pub(crate) boot: [u8; 16],
-    /// When the segment began, milliseconds since the Unix epoch.
+    /// When the segment began, in milliseconds since the Unix epoch.
     pub(crate) begun_ms: u64,
     /// The end of the previous segment.
     pub(crate) former: SegmentEnd,
-    /// The previous segments have every record that was handed over before this, milliseconds since
+    /// The previous segments have every record that was enqueued before this, in milliseconds since
     /// the Unix epoch by the wall clock. In the first segment of a process: when that started.
     pub(crate) as_of_ms: u64,
     /// How many records all previous segments have.
     pub(crate) records_before: u64,
-    /// The most records that can be handed over and not yet be in the file.
+    /// The maximum number of records that can be enqueued but not yet written.
     pub(crate) waiting_at_most: u64,
-    /// The most records that can be dropped before the file counts them; a later mark may raise it.
+    /// The maximum number of dropped records that the file may not have counted yet. A later mark
+    /// may raise it.
     pub(crate) uncounted_at_most: u64,
-    /// The most records that can be in the file and not yet survive a power loss.
+    /// The maximum number of records that can be written but not yet synced.
     pub(crate) unsynced_at_most: u64,
-    /// How long this node's processes have kept records in all, milliseconds by CLOCK_BOOTTIME. The
-    /// age of a segment is measured by it, since a wall clock may be wrong.
+    /// The cumulative uptime of this node's processes, in milliseconds of CLOCK_BOOTTIME. Segment
+    /// age is measured with it, because the wall clock may be wrong.
     pub(crate) kept_ms: u64,
 }
 

@@ -8,23 +8,23 @@ use super::Unreadable;
 const MAGIC: [u8; 8] = *b"CHANCMRK";
 /// The size of every mark.
 pub(crate) const MARK_BYTES: usize = 64;
-/// The part of them that the checksum at the end covers.
+/// The number of leading bytes of a mark that its checksum covers.
 const CHECKED: usize = MARK_BYTES - 8;
 
-/// How far the writer has come. A mark can be recognized without the frames before it, so that
-/// after a loss of those it still shows up to where the segment was synced.
+/// A record of the writer's progress. A mark can be validated without the preceding frames, so it
+/// shows how far the segment was synced even if those are lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Mark {
     /// The segment that has the mark.
     pub(crate) segment: u64,
     /// The process that wrote it.
     pub(crate) process: u64,
-    /// The segment has every record that was handed over before this, milliseconds since the Unix
+    /// The segment has every record that was enqueued before this, in milliseconds since the Unix
     /// epoch by the wall clock. Less than in an earlier mark when the clock was set back.
     pub(crate) as_of_ms: u64,
-    /// How long the node had kept records; see the header.
+    /// The node's cumulative uptime, in milliseconds.
     pub(crate) kept_ms: u64,
-    /// The most records that may be dropped from here on before the file counts them.
+    /// The maximum number of dropped records that the file may not have counted, from this mark on.
     pub(crate) uncounted_at_most: u64,
     /// This many bytes of the segment are synced, and survive a power loss.
     pub(crate) synced: u64,

@@ -23,7 +23,7 @@ pub(crate) enum NameKind {
     List = 6,
     /// Token ids, 16 bytes each.
     Tokens = 7,
-    /// A `scope` claim. This and what follows: from version 2 on.
+    /// A `scope` claim. This kind and the following kinds exist from format 2 on.
     Scopes = 8,
     /// 32 bytes: the hash of a long `scope` claim.
     ScopesHash = 9,
@@ -65,9 +65,9 @@ impl NameKind {
     }
 }
 
-/// The most names of one segment: the next one begins before it has more.
+/// The maximum number of names in a segment. The writer rotates the segment at this limit.
 const MAX_NAMES: usize = 262_144;
-/// The most bytes of names.
+/// The maximum number of bytes of names.
 const MAX_NAMES_BYTES: usize = 16 << 20;
 /// The bytes before each name: its kind and its length.
 const ENTRY_HEAD: usize = 3;

@@ -8,14 +8,16 @@ use crate::{Issued, Network};
 
 /// The size of a record in version 2, which is the smaller one.
 pub(crate) const RECORD_BYTES: usize = 80;
-/// Its size in version 1.
+/// The size of a record in format 1.
 const FORMER_RECORD_BYTES: usize = 100;
-/// Of longer scopes only a hash is kept: one token may have 8 KiB of them.
+/// The longest `scope` claim that is stored in full, in bytes. Longer claims (up to 8 KiB) are
+/// stored as a hash.
 const MAX_SCOPES: usize = 1_024;
 const BOUND: u32 = 1;
 const LISTED: u32 = 2;
 
-/// The record of one token. The numbers are those of the segment's names; 0 is an empty list, or nothing.
+/// The record of one token. Strings are indexes into the segment's name table; 0 means an empty
+/// list or no value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) id: TokenId,
@@ -36,7 +38,8 @@ pub(crate) struct Record {
     pub(crate) issued_at: u64,
     /// Seconds.
     pub(crate) lifetime: u32,
-    /// Whether the token is bound to a certificate or a key, which has to be proved with it.
+    /// Whether the token is bound to a certificate or key, so that using it requires proof of
+    /// possession.
     pub(crate) bound: bool,
     /// Whether it is in a status list. Builds without status lists ignore the flag.
     pub(crate) listed: bool,
@@ -45,7 +48,7 @@ pub(crate) struct Record {
 /// The `scope` claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Scope {
-    /// Its name: the scopes, or the hash of many.
+    /// The index in the name table of the claim, or of its hash if the claim is long.
     Named(u32),
     /// Its hash, in version 1.
     Hashed(Hash),
@@ -138,7 +141,7 @@ impl Record {
         out.put_u32(flags.fold(0, |flags, (_, flag)| flags | flag));
     }
 
-    /// The size of a record in a version of the format, bytes.
+    /// The size of a record in a version of the format, in bytes.
     pub(crate) const fn bytes(version: Version) -> usize {
         match version {
             Version::First => FORMER_RECORD_BYTES,
@@ -215,7 +218,7 @@ impl Record {
     }
 }
 
-/// The number of the scopes, or of their hash if they are long.
+/// The index in the name table of the token's scopes, or of their hash if they are long.
 fn scope(issued: &Issued, names: &mut NameTable) -> u32 {
     let scopes = issued.scopes.to_string();
     match scopes.len() {

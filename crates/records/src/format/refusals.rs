@@ -4,17 +4,18 @@ use bytes::{Buf, BufMut, TryGetError};
 
 use super::{NameKind, Names};
 
-/// As many requests as were refused to one agent in the same way. The numbers are those of the segment's names.
+/// The count of one agent's requests that were refused for the same reason. Strings are indexes
+/// into the segment's name table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RefusalRow {
-    /// When the first and the last of them came, seconds since the Unix epoch.
+    /// The times of the first and last request, in seconds since the Unix epoch.
     pub(crate) from: u64,
     pub(crate) to: u64,
     pub(crate) agent: u32,
-    /// 0: several, or none.
+    /// 0 if the row covers several audiences, or none.
     pub(crate) audience: u32,
     pub(crate) refusal: u32,
-    /// 0: several, or not known.
+    /// 0 if the row covers several networks, or the network is unknown.
     pub(crate) network: u32,
     pub(crate) requests: u32,
 }

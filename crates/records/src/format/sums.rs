@@ -1,4 +1,4 @@
-//! A file of hourly rollups (sums): frames as in a segment, compressed as a whole.
+//! A file of hourly rollups (rollups): frames as in a segment, compressed as a whole.
 //!
 //! ```text
 //! sums = header names* rows*
@@ -15,15 +15,15 @@ const VERSION: u32 = 1;
 /// The payload of the first frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SumsHeader {
-    /// Counts from 1 without a gap.
+    /// The file's number. Numbers are consecutive from 1.
     pub(crate) file: u64,
     pub(crate) node: NodeNumber,
-    /// The segments whose records are summed up, from the first to the last.
+    /// The segments whose records are rolled up, from the first to the last.
     pub(crate) from: u64,
     pub(crate) through: u64,
     /// The hash of the last frame of the file before; zeros if there is none.
     pub(crate) former: Hash,
-    /// How long the node had kept records by then, milliseconds; see the header of a segment.
+    /// The node's cumulative uptime at the end of these segments, in milliseconds.
     pub(crate) kept_ms: u64,
 }
 
@@ -77,20 +77,20 @@ impl SumsHeader {
     }
 }
 
-/// As many requests as one agent made in an hour, for one audience, under one grant. The numbers are those of the
-/// file's names.
+/// The count of one agent's requests in one hour, for one audience and grant. Strings are indexes
+/// into the file's name table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct SumRow {
     /// Hours since the Unix epoch.
     pub(crate) hour: u32,
     pub(crate) agent: u32,
-    /// A list; 0: none.
+    /// The index of the list of owners; 0 if there are none.
     pub(crate) owners: u32,
-    /// 0: several.
+    /// 0 if the row covers several audiences.
     pub(crate) audience: u32,
     /// 0: none was needed, or it is not known.
     pub(crate) grant: u32,
-    /// Why they were refused; 0: they were not.
+    /// The reason for refusing the requests; 0 if they succeeded.
     pub(crate) refusal: u32,
     pub(crate) requests: u64,
 }

@@ -12,7 +12,7 @@ use crate::{
 
 pub(super) const HOUR_S: u64 = 3_600;
 
-/// How long the node had kept records when a segment began and ended, milliseconds.
+/// The node's cumulative uptime at the start and end of a segment, in milliseconds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SegmentTimes {
     /// Where the segment is damaged.
@@ -36,7 +36,8 @@ pub(super) fn count(
         Err(Unopened::Io(error)) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(Unopened::Io(error)) => return Err(error),
     };
-    // By the numbers of the segment's names first: there are few of them, and many records.
+    // Count by name index and resolve the names later, because there are far fewer names than
+    // records.
     let mut rows: HashMap<SumRow, u64, RandomState> = HashMap::default();
     let hour = |seconds: u64| u32::try_from(seconds / HOUR_S).unwrap_or(u32::MAX);
     let mut damaged_at = None;

@@ -21,11 +21,11 @@ use crate::{
     format::{Chain, Hash, Kind, NameKind, NameTable, Names, Piece, SumRow, SumsHeader},
 };
 
-/// The directory of the sums, in that of the records.
+/// The subdirectory of the issuance log that holds the rollups.
 const SUMS_DIRECTORY: &str = "sums";
 const SUFFIX: &str = ".sum.zst";
 const DIGITS: usize = 20;
-/// The most bytes that a file has uncompressed. What is longer was not written by a node.
+/// The maximum uncompressed size of a rollup file. Nodes never write larger files.
 const MAX_BYTES: u64 = 256 << 20;
 /// The bytes of rows in one frame.
 const FRAME_BYTES: usize = 4 << 20;
@@ -38,7 +38,7 @@ pub(crate) fn path(directory: &Path, number: u64) -> PathBuf {
 /// The numbers of the files, in order.
 ///
 /// # Errors
-/// When their directory cannot be read. None is no error.
+/// The directory cannot be read. A missing directory is not an error.
 pub(crate) fn numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
     let entries = match fs::read_dir(directory.join(SUMS_DIRECTORY)) {
         Ok(entries) => entries,
@@ -63,7 +63,7 @@ pub(super) struct SumsFile {
 }
 
 impl SumsFile {
-    /// Reads a file. What is not valid is the second kind of error.
+    /// Reads a rollup file. The inner error describes invalid content.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -144,10 +144,10 @@ impl SumsFile {
     }
 }
 
-/// Writes a file, whole or not at all. Returns its end.
+/// Writes a rollup file atomically. Returns the new head of the rollup chain.
 ///
 /// # Errors
-/// The system's error.
+/// An I/O error.
 pub(super) fn write(directory: &Path, header: &SumsHeader, sums: &Sums) -> io::Result<SumsHead> {
     let (bytes, hash) = encode(header, sums);
     let to = path(directory, header.file);
@@ -209,7 +209,7 @@ fn row(sum: &HourSum, requests: u64, names: &mut NameTable) -> SumRow {
 /// Copies the files that `to` does not have. Returns how many bytes.
 ///
 /// # Errors
-/// The system's error.
+/// An I/O error.
 pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<u64> {
     let numbers = numbers(from)?;
     if !numbers.is_empty() {
@@ -233,7 +233,7 @@ pub(super) fn remove(directory: &Path, number: u64) -> io::Result<u64> {
     fs::remove_file(path).map(|()| bytes)
 }
 
-/// The size of a file, bytes.
+/// The size of a file, in bytes.
 pub(super) fn size(directory: &Path, number: u64) -> u64 {
     fs::metadata(path(directory, number)).map_or(0, |metadata| metadata.len())
 }
@@ -246,7 +246,8 @@ pub(super) fn damaged(number: u64, what: &str) -> Damage {
     }
 }
 
-/// Checks that each file follows from the one before, and that all are as the node noted them in the cluster's log.
+/// Verifies the hash chain of the rollup files, and checks them against the heads committed to the
+/// Raft log.
 ///
 /// # Errors
 /// When a file cannot be read.

@@ -30,17 +30,17 @@ use super::{
 /// What an agent did in an hour, for one audience, under one grant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HourSum {
-    /// When the hour began, seconds since the Unix epoch.
+    /// When the hour began, in seconds since the Unix epoch.
     pub hour: u64,
-    /// The agent that the tokens speak for.
+    /// The tokens' subject.
     pub agent: String,
     /// Its owners then. Unknown for refused requests.
     pub owners: Vec<String>,
-    /// The service; `None`: several.
+    /// The audience; `None` if the row covers several.
     pub audience: Option<String>,
-    /// The audience of the grant; `None` for what needs none, and before grants were recorded.
+    /// The grant's audience; `None` if no grant was needed, or the records' format has no grants.
     pub grant: Option<String>,
-    /// Why the requests were refused; `None`: they were not.
+    /// The reason for refusing the requests; `None` if they succeeded.
     pub refusal: Option<String>,
 }
 
@@ -52,10 +52,10 @@ impl HourSum {
     }
 }
 
-/// Requests, by who made them, when and for what.
+/// Request counts by hour, agent, audience and grant.
 type Sums = BTreeMap<HourSum, u64>;
 
-/// Whether the frames of a file were understood. Written anew, they say the same.
+/// Whether `frames` parse as a rollup file. If so, asserts that they round-trip.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn is_understood(frames: &[u8]) -> bool {
     let read = |frames: &[u8]| {
@@ -75,8 +75,9 @@ pub(crate) fn is_understood(frames: &[u8]) -> bool {
     true
 }
 
-/// Passes all sums of a directory of records to `each`, with the number of requests: those that were summed up, and
-/// those of the segments that have not been yet. The same hour may come several times. Returns what is damaged.
+/// Calls `each` with every rollup row and its request count, from the rollup files and from
+/// segments that are not rolled up yet. The same hour may occur several times. Returns the damage
+/// found.
 ///
 /// # Errors
 /// When the directory or a file cannot be read.

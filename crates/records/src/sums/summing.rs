@@ -16,23 +16,24 @@ use super::{
 };
 use crate::format::SumsHeader;
 
-/// How long sums are kept, by the time in which the node ran.
+/// How long rollups are kept, measured in the node's uptime.
 pub const ROLLUPS_KEEP_MS: u64 = 400 * 86_400_000;
-/// The most bytes of all files. The oldest are deleted beyond it.
+/// The maximum number of bytes of all files. The oldest are deleted beyond it.
 const KEEP_BYTES: u64 = 4 << 30;
-/// A file is written when its segments took that long.
+/// A rollup file is written once its segments span this duration.
 const EVERY_MS: u64 = 3_600_000;
-/// The most sums of one file.
+/// The maximum number of rows in one file.
 const MAX_SUMS: usize = 100_000;
-/// The most bytes of names in the sums that wait, so that with those of another segment a reader takes the file.
+/// The maximum bytes of names in pending rows. It leaves space for one more segment's names within
+/// the reader's limit.
 const MAX_TEXT: usize = 8 << 20;
 
-/// The sums that are in no file yet, and where the files end.
+/// The rollup rows that are not written yet, and the head of the rollup files.
 pub(crate) struct Summing {
     directory: PathBuf,
     node: NodeNumber,
     sums: Sums,
-    /// The first segment that they are of, and when it began; see the header of a segment.
+    /// The first segment of the pending rows, and the node's cumulative uptime when it began.
     from: Option<(u64, u64)>,
     /// The last segment that was added, and when it ended.
     added: u64,
@@ -45,7 +46,7 @@ pub(crate) struct Summing {
 }
 
 impl Summing {
-    /// Goes on after the files that are there.
+    /// Resumes after the existing rollup files.
     ///
     /// # Errors
     /// When they cannot be read.
@@ -74,7 +75,7 @@ impl Summing {
                         file = number,
                         what, "the hourly rollups of the issuance log are damaged"
                     );
-                    // The next file gets a number of its own.
+                    // Do not reuse the number of a damaged file.
                     let hash = summing.head.map_or([0; 32], |head| head.hash);
                     summing.head = Some(SumsHead { file: number, hash });
                 }
@@ -90,7 +91,7 @@ impl Summing {
     /// Adds a closed segment unless it was added before, and writes a file when it is time.
     ///
     /// # Errors
-    /// The system's error. The segment is added again after a start.
+    /// An I/O error. The segment is added again after a start.
     pub(crate) fn add(&mut self, segment: u64) -> io::Result<()> {
         if segment <= self.through.max(self.added) {
             return Ok(());
@@ -108,10 +109,10 @@ impl Summing {
         }
     }
 
-    /// Writes the sums of the segments up to one, which are about to be deleted.
+    /// Flushes the rollups of the segments up to `through`, which are about to be deleted.
     ///
     /// # Errors
-    /// The system's error.
+    /// An I/O error.
     pub(crate) fn secure(&mut self, through: u64) -> io::Result<()> {
         match self.from {
             Some((from, _)) if from <= through => {
@@ -121,7 +122,7 @@ impl Summing {
         }
     }
 
-    /// Writes what there is.
+    /// Writes the pending rows to a new file.
     fn write(&mut self, segment: u64, kept_ms: u64) -> io::Result<()> {
         let (from, _) = self.from.unwrap_or((segment, 0));
         let header = SumsHeader {
@@ -140,7 +141,7 @@ impl Summing {
         self.delete_old(header.kept_ms)
     }
 
-    /// Sums up the segments up to one, as after an hour.
+    /// Rolls up the segments up to `through` now, without waiting for a full hour.
     #[cfg(test)]
     pub(crate) fn add_all_now(&mut self, through: u64) -> io::Result<()> {
         for segment in self.through + 1..=through {

@@ -1,4 +1,4 @@
-//! Every later change of the files is found.
+//! Verification detects every modification of the files.
 
 use super::*;
 use crate::Standing;
@@ -50,7 +50,7 @@ fn a_flipped_byte_is_found_wherever_it_is() {
 }
 
 #[test]
-fn a_truncated_segment_is_found_and_the_last_one_is_not_closed_then() {
+fn truncation_is_detected_and_a_truncated_last_segment_is_not_closed() {
     let node = three_segments();
     let last = node.verify().segments.last().unwrap().segment;
     for segment in [1, 2, last] {
@@ -74,7 +74,7 @@ fn a_truncated_segment_is_found_and_the_last_one_is_not_closed_then() {
 }
 
 #[test]
-fn bytes_behind_an_end_are_found() {
+fn bytes_appended_to_a_closed_segment_are_detected() {
     let node = three_segments();
     let last = node.verify().segments.last().unwrap().segment;
     for segment in [1, last] {
@@ -89,7 +89,7 @@ fn bytes_behind_an_end_are_found() {
 }
 
 #[test]
-fn a_missing_segment_is_found_the_last_one_too() {
+fn a_missing_segment_is_detected_even_if_it_is_the_last() {
     let node = three_segments();
     let last = node.verify().segments.last().unwrap().segment;
     for segment in [1, 2, last] {
@@ -138,7 +138,7 @@ fn the_files_of_two_nodes_are_told_apart() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_named() {
+fn a_read_error_names_the_file() {
     let node = three_segments();
     fs::remove_file(node.segment(2)).unwrap();
     fs::create_dir(node.segment(2)).unwrap();
@@ -148,7 +148,7 @@ fn a_file_that_cannot_be_read_is_named() {
 
 /// While the node is down, only its next start can tell a power loss from damage.
 #[test]
-fn an_open_segment_that_does_not_hold_leads_to_a_start() {
+fn a_corrupt_open_segment_is_reported_with_advice_to_start_the_node() {
     let node = TestNode::new();
     let records = node.start(1, 1);
     mint(records.recorder(), 6, 3);

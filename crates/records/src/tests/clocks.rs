@@ -79,7 +79,7 @@ fn complete_until_ms(node: &TestNode) -> u64 {
 /// A clock that is ten years ahead after a repair, or jumps there while the node runs, loses no
 /// record; nor does correcting it.
 #[test]
-fn a_wall_clock_that_stands_wrong_deletes_nothing() {
+fn a_wrong_wall_clock_deletes_no_segments() {
     let node = TestNode::with(RecordLimits {
         keep_seconds: 3_600,
         segment_bytes: 2_000,
@@ -142,9 +142,9 @@ fn a_clock_that_was_set_back_hides_no_mint() {
 }
 
 /// Killed while the clock was ten years ahead, and started after it was corrected: the missing
-/// records were handed over before the present time.
+/// records were enqueued before the present time.
 #[test]
-fn a_gap_behind_a_clock_that_stood_ahead_begins_before_now() {
+fn a_gap_starts_in_the_past_even_if_the_clock_was_ahead_at_the_crash() {
     let node = TestNode::new();
     let right = SystemClock::wall_ms();
     let wall = Wall::at(right);
@@ -182,7 +182,7 @@ fn a_gap_behind_a_clock_that_stood_ahead_begins_before_now() {
 /// The clock is corrected while the node runs and mints nothing: from then on the file has the
 /// right time, and so has the gap after a crash.
 #[test]
-fn a_clock_that_is_set_back_under_a_node_is_followed() {
+fn timestamps_follow_a_clock_that_is_set_back_while_the_node_runs() {
     let node = TestNode::new();
     let right = SystemClock::wall_ms();
     let wall = Wall::at(right + TEN_YEARS_MS);

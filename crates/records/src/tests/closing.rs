@@ -1,4 +1,4 @@
-//! What becomes of closed segments: they are compressed, and summed up by the hour.
+//! What becomes of closed segments: they are compressed, and rolled up by the hour.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ fn sealed() -> (TestNode, Vec<Found>) {
 }
 
 #[test]
-fn compressed_segments_are_read_like_others_and_go_on() {
+fn compressed_segments_are_readable_and_the_chain_continues_after_them() {
     let (node, _) = sealed();
     let directory = Directory::open(node.path()).unwrap();
     let on_disk: u64 = directory
@@ -77,7 +77,7 @@ fn summed(node: &TestNode) -> BTreeMap<(String, Option<String>), u64> {
 }
 
 #[test]
-fn sums_say_who_did_how_much_also_when_the_records_are_gone() {
+fn rollups_keep_counts_per_agent_after_the_records_are_deleted() {
     let node = compressing();
     let records = node.start(1, 1);
     for agent in 1..=3 {
@@ -102,7 +102,7 @@ fn sums_say_who_did_how_much_also_when_the_records_are_gone() {
     ]);
     assert_eq!(summed(&node), expected);
 
-    // All of an hour: the sums are in a file, and the segments may go.
+    // As after a full hour: the rollups are written, so the segments can be deleted.
     let through = node.verify().segments.last().unwrap().segment;
     let mut summing = Summing::after_files(node.path(), NodeNumber(3)).unwrap();
     summing.add_all_now(through).unwrap();
@@ -110,13 +110,13 @@ fn sums_say_who_did_how_much_also_when_the_records_are_gone() {
         crate::files::remove(node.path(), segment).unwrap();
     }
     assert_eq!(summed(&node), expected);
-    // The next process goes on after them.
+    // A restarted process resumes after the existing rollups.
     let again = Summing::after_files(node.path(), NodeNumber(3)).unwrap();
     assert_eq!(again.head(), summing.head());
 }
 
 #[test]
-fn an_archive_gets_what_is_new_and_says_what_it_missed() {
+fn archiving_is_incremental_and_reports_missed_segments() {
     let (node, found) = sealed();
     let to = TestNode::new();
     let first = archive(node.path(), to.path()).unwrap();
@@ -125,12 +125,12 @@ fn an_archive_gets_what_is_new_and_says_what_it_missed() {
     mint(records.recorder(), 8, 10);
     close(records);
     let second = archive(node.path(), to.path()).unwrap();
-    // The one that had been the last, and the new one.
+    // The previous last segment and the new segment are copied.
     assert_eq!((second.segments, second.missed), (2, None));
     assert_eq!(to.verify().damage, []);
     assert_eq!(to.find(&Filter::default()).len(), 3_010);
 
-    // Other records of the same node do not replace these, nor do these when they were changed.
+    // Neither a new log of the same node nor a modified log may overwrite the archive.
     let anew = compressing();
     let records = anew.start(9, 1);
     mint(records.recorder(), 8, 10);
@@ -154,7 +154,7 @@ fn an_archive_gets_what_is_new_and_says_what_it_missed() {
 }
 
 #[test]
-fn sums_are_exact_while_retention_deletes_segments() {
+fn rollups_are_exact_while_retention_deletes_segments() {
     for rolled_up_before in [false, true] {
         let (node, _) = sealed();
         let mut summing = Summing::after_files(node.path(), NodeNumber(3)).unwrap();
@@ -175,7 +175,7 @@ fn sums_are_exact_while_retention_deletes_segments() {
 }
 
 #[test]
-fn an_inherited_log_expires_without_damage_and_keeps_its_sums() {
+fn an_inherited_log_expires_without_damage_and_keeps_its_rollups() {
     let (node, _) = sealed();
     let expected = summed(&node);
     let log = crate::InheritedLog {

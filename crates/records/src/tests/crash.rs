@@ -80,7 +80,7 @@ fn a_restart_after_a_clean_stop_has_no_gap() {
 
 /// The machine lost power, and its disk has zeros where it did not finish writing.
 #[test]
-fn zeros_at_the_end_are_a_loss_of_power() {
+fn trailing_zeros_are_classified_as_a_power_loss() {
     let node = killed(3);
     let whole = fs::read(node.segment(1)).unwrap();
     fs::write(node.segment(1), [&whole[..], &[0; 5_000]].concat()).unwrap();
@@ -92,8 +92,7 @@ fn zeros_at_the_end_are_a_loss_of_power() {
     assert_eq!(report.gaps[0].1.torn_bytes, 5_000);
     assert_eq!(report.gaps[0].1.issuers, [ISSUER], "as its records say");
 
-    // A machine that has run on since loses no data by itself: the volume disappeared, and came
-    // back without it.
+    // Without a reboot, lost data means that the volume was detached.
     close(changed.start(2, 1));
     let report = changed.verify();
     assert_eq!(report.damage, []);
@@ -132,7 +131,7 @@ fn killed_unsynced(node: &TestNode, minted: u64) -> TestNode {
 /// The unsynced records can be lost in several ways: the machine went down, or only the volume did,
 /// and the file has holes or ends early.
 #[test]
-fn what_was_not_synced_lies_within_the_gap_however_it_was_lost() {
+fn the_gap_covers_unsynced_records_however_they_were_lost() {
     const MINTED: u64 = 8_000;
     const WAITING: u64 = 1_024;
     let node = TestNode::with(RecordLimits {
@@ -176,7 +175,7 @@ fn what_was_not_synced_lies_within_the_gap_however_it_was_lost() {
 
 /// After a power loss, any part of the unsynced data may be there.
 #[test]
-fn a_hole_in_what_was_not_synced_is_a_gap_and_counts_it() {
+fn a_hole_in_unsynced_data_is_a_gap_that_counts_the_lost_records() {
     const MINTED: u64 = 400;
     let killed = killed_unsynced(&TestNode::new(), MINTED);
     let header = SegmentReader::open(killed.path(), 1, u64::MAX).unwrap();
@@ -195,13 +194,13 @@ fn a_hole_in_what_was_not_synced_is_a_gap_and_counts_it() {
         assert!(MINTED - report.records <= gap.records);
         assert!(at > header || report.records == 0);
         assert!(gap.torn_bytes >= 40);
-        // A machine that ran on never loses a part of a sector: somebody modified the file.
+        // Without a reboot, a partly zeroed sector means that somebody modified the file.
         close(before.start(2, 1));
         assert_eq!(before.verify().gaps[0].1.cause, Cause::Damage);
     }
 }
 
-/// What a mark calls synced stays synced, whatever happened to the machine.
+/// No crash can explain the loss of data that a mark records as synced.
 #[test]
 fn a_hole_in_what_was_synced_is_damage() {
     let node = TestNode::new();
@@ -221,7 +220,7 @@ fn a_hole_in_what_was_synced_is_damage() {
         assert_eq!(report.gaps[0].1.cause, Cause::Damage, "a hole at {at}");
         assert_eq!(report.damage[0].segment, 1, "a hole at {at}");
     }
-    // Whole sectors of synced data are no exception, on a machine that ran on.
+    // Whole zeroed sectors of synced data are damage too, without a reboot.
     let node = killed.copy();
     let mut bytes = fs::read(node.segment(1)).unwrap();
     bytes[512..2_048].fill(0);
@@ -254,7 +253,7 @@ fn a_node_that_had_issuers_and_has_no_records_begins_with_a_gap() {
 
 /// Modifying a byte while the node is down does not turn damage into a gap.
 #[test]
-fn damage_that_a_start_finds_stays_damage() {
+fn damage_is_still_reported_after_a_restart() {
     let node = killed(3);
     let mut bytes = fs::read(node.segment(1)).unwrap();
     let middle = bytes.len() / 2;
@@ -270,7 +269,7 @@ fn damage_that_a_start_finds_stays_damage() {
         "nothing is destroyed"
     );
 
-    // Nor does destroying the beginning of the file. It is then unknown which process wrote it.
+    // A destroyed header also remains damage. The process that wrote the file is then unknown.
     let node = killed(3);
     fs::write(node.segment(1), b"gone").unwrap();
     let opened = |process| {

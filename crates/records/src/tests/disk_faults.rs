@@ -15,7 +15,7 @@ use crate::{
 
 const WAITING: u64 = 1_024;
 /// Enough space for everything that can wait: a batch that was taken and not written, of at most 1
-/// MiB, and the full lanes.
+/// MiB, and the full queues.
 const ROOM_FOR_ALL: u64 = 4 << 20;
 
 pub(super) fn start_on(node: &TestNode, faults: &Arc<Faults>) -> Records {
@@ -50,7 +50,7 @@ fn is_behind(records: &Records) -> bool {
     records.recorder().is_behind(SystemClock::boot())
 }
 
-/// Mints until the lanes are full. Returns how many records were taken.
+/// Mints until the queues are full. Returns how many records were taken.
 fn mint_until_refused(recorder: &Recorder) -> u64 {
     let mut minted = 0;
     while recorder
@@ -77,7 +77,7 @@ fn a_full_disk_refuses_mints_and_loses_none() {
     faults.room.store(333, Ordering::SeqCst);
     minted += mint_until_refused(&recorder);
     until("the node was behind", || is_behind(&records));
-    // The writer keeps what it could not write, and takes nothing more from the lanes.
+    // The writer keeps what it could not write, and takes nothing more from the queues.
     until("a write was refused", || {
         faults.refused.load(Ordering::SeqCst) > 0
     });
@@ -138,7 +138,7 @@ fn until_it_may_drop(recorder: &Recorder) {
 /// While nothing can be written, dropped records are only counted in memory. The file says
 /// beforehand how many there can be.
 #[test]
-fn after_a_kill_what_was_dropped_lies_within_the_gap_too() {
+fn the_gap_after_a_crash_covers_dropped_records() {
     const UNCOUNTED: u64 = 15_000;
     let (mut node, faults) = (node(), Faults::none());
     node.limits.uncounted = UNCOUNTED;
@@ -176,7 +176,7 @@ fn after_a_kill_what_was_dropped_lies_within_the_gap_too() {
 
 /// The disk is full when the node starts, and when a segment ends.
 #[test]
-fn a_segment_that_cannot_be_begun_is_begun_later() {
+fn failed_segment_creation_is_retried() {
     let faults = Faults::none();
     let node = TestNode::with(RecordLimits {
         segment_bytes: 1,
@@ -206,7 +206,7 @@ fn a_segment_that_cannot_be_begun_is_begun_later() {
 
 /// The data that a failed sync lost is written again.
 #[test]
-fn a_disk_that_forgets_what_it_did_not_sync_loses_nothing() {
+fn data_lost_by_a_failed_sync_is_rewritten() {
     let (node, faults) = (node(), Faults::none());
     let records = start_on(&node, &faults);
     let recorder = records.recorder().clone();
@@ -223,7 +223,7 @@ fn a_disk_that_forgets_what_it_did_not_sync_loses_nothing() {
 
 /// A node on a full disk stops nevertheless; its next start records what is missing.
 #[test]
-fn a_stop_does_not_wait_for_ever_for_room() {
+fn shutdown_does_not_hang_on_a_full_disk() {
     let (node, faults) = (node(), Faults::none());
     let records = start_on(&node, &faults);
     let recorder = records.recorder().clone();
@@ -247,7 +247,7 @@ fn a_stop_does_not_wait_for_ever_for_room() {
 /// The disk fails in every pass of the writer and accepts the repeated write in the next. Segments
 /// are ended and synced nevertheless.
 #[test]
-fn a_disk_that_takes_everything_only_when_asked_again_has_small_segments() {
+fn segments_still_rotate_when_every_write_fails_once() {
     const SEGMENT_BYTES: u64 = 64 << 10;
     const MINTED: u64 = 40 * WAITING;
     let (mut node, faults) = (node(), Faults::none());
@@ -270,7 +270,7 @@ fn a_disk_that_takes_everything_only_when_asked_again_has_small_segments() {
 }
 
 #[tokio::test]
-async fn whoever_waits_for_a_sync_has_its_record_on_the_disk() {
+async fn synced_returns_only_once_the_record_is_on_disk() {
     let (node, faults) = (node(), Faults::none());
     let records = start_on(&node, &faults);
     let recorder = records.recorder().clone();

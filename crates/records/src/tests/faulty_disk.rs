@@ -15,7 +15,7 @@ use crate::disk::{Directory, Disk, SegmentFile};
 /// What is wrong with the disk. Can be changed while it is used.
 #[derive(Debug)]
 pub(super) struct Faults {
-    /// The free space, bytes.
+    /// The free space, in bytes.
     pub(super) room: AtomicU64,
     /// How many writes failed because the disk was full.
     pub(super) refused: AtomicU64,

@@ -72,7 +72,7 @@ fn the_first_format_is_written_uncompressed_until_the_cluster_version_is_raised(
 }
 
 #[test]
-fn a_segment_that_is_closed_twice_is_summed_up_once() {
+fn a_segment_that_is_closed_twice_is_rolled_up_once() {
     let node = TestNode::new();
     let records = node.start(1, 1);
     mint(records.recorder(), 8, 3);

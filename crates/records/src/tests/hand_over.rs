@@ -7,7 +7,7 @@ use crate::Standing;
 
 /// A million records, from four threads, in many segments; and all records of one agent.
 #[test]
-fn a_million_mints_are_all_in_the_chain_and_an_agents_are_all_found() {
+fn a_million_mints_are_all_recorded_and_searchable_by_agent() {
     const EACH: u64 = 250_000;
     const AGENTS: u64 = 100;
     let node = TestNode::with(RecordLimits {
@@ -56,7 +56,7 @@ fn a_million_mints_are_all_in_the_chain_and_an_agents_are_all_found() {
 /// A node stops while threads mint: the file has every record that was taken, and none that was
 /// refused.
 #[test]
-fn at_a_stop_the_file_has_exactly_what_was_taken() {
+fn after_shutdown_the_log_has_exactly_the_accepted_records() {
     for _ in 0..10 {
         let node = TestNode::new();
         let records = node.start(1, 3);
@@ -101,7 +101,7 @@ fn at_a_stop_the_file_has_exactly_what_was_taken() {
     }
 }
 
-/// A record is written without a later one, and before the node stops.
+/// A record is written promptly, without a later record or a shutdown to flush it.
 #[test]
 fn a_record_is_in_the_file_while_the_node_runs() {
     let node = TestNode::new();
@@ -122,9 +122,9 @@ fn a_record_is_in_the_file_while_the_node_runs() {
     close(records);
 }
 
-/// A stop waits for a mint that is handing over its record.
+/// Shutdown waits for a mint that is enqueueing its record.
 #[test]
-fn a_stop_waits_for_a_hand_over() {
+fn shutdown_waits_for_an_enqueue_in_progress() {
     let node = TestNode::new();
     let records = node.start(1, 1);
     let recorder = records.recorder().clone();

@@ -20,7 +20,7 @@ fn small() -> TestNode {
 }
 
 #[test]
-fn the_oldest_are_deleted_and_the_chain_says_so() {
+fn retention_deletes_the_oldest_segments_and_records_the_deletion() {
     let node = small();
     let records = node.start(1, 1);
     let mut minted = 0;
@@ -51,7 +51,7 @@ fn the_oldest_are_deleted_and_the_chain_says_so() {
 }
 
 #[test]
-fn what_is_too_old_is_deleted_by_the_next_start_too() {
+fn expired_segments_are_also_deleted_at_startup() {
     let node = TestNode::new();
     for process in 1..=2 {
         let records = node.start(process, 1);
@@ -68,9 +68,9 @@ fn what_is_too_old_is_deleted_by_the_next_start_too() {
     assert_eq!((report.records_before, report.records), (4, 2));
 }
 
-/// A segment's age is how long the node has kept records since it ended, over all its processes.
+/// A segment's age is the node's cumulative uptime since the segment ended.
 #[test]
-fn what_ended_long_ago_by_the_time_that_the_node_ran_is_deleted() {
+fn segments_expire_by_cumulative_uptime() {
     let node = TestNode::with(RecordLimits {
         keep_seconds: 3_600,
         ..plain()
@@ -110,7 +110,7 @@ fn what_ended_long_ago_by_the_time_that_the_node_ran_is_deleted() {
 
 /// An auditor who searches the last hour does not read the last year.
 #[test]
-fn a_segment_that_ended_before_is_not_read() {
+fn a_search_skips_segments_outside_its_time_range() {
     let node = TestNode::new();
     for process in 1..=2 {
         let records = node.start(process, 1);

@@ -1,5 +1,5 @@
-//! Records are written here through the real lanes and the real writer, and read back as an auditor
-//! reads them.
+//! Records are written here through the real queues and the real writer, and read back as an
+//! auditor reads them.
 
 mod chain;
 mod clocks;
@@ -38,7 +38,7 @@ use super::{
 const PATIENCE: Duration = Duration::from_secs(60);
 const ISSUER: IssuerNumber = IssuerNumber(7);
 
-/// Segments stay as they were written, so that a test can change their bytes.
+/// Limits with compression disabled, so that a test can modify segment bytes.
 fn plain() -> RecordLimits {
     RecordLimits {
         compress: false,
@@ -68,7 +68,7 @@ impl TestNode {
         self.home.path()
     }
 
-    /// Starts a process of the node, with lanes for `threads` minting threads.
+    /// Starts a process of the node, with queues for `threads` minting threads.
     fn start(&self, process: u64, threads: usize) -> Records {
         self.start_after(process, threads, &|_| Vec::new())
     }
@@ -192,7 +192,7 @@ pub(super) fn issued(agent: u64, issued_at: u64) -> Issued {
     }
 }
 
-/// Records `count` mints, waiting while the lanes are full. Returns the tokens' ids.
+/// Records `count` mints, waiting while the queues are full. Returns the tokens' ids.
 fn mint(recorder: &Recorder, agent: u64, count: u64) -> Vec<TokenId> {
     let mut ids = Vec::new();
     for second in 0..count {
@@ -216,7 +216,7 @@ fn mint_slowly(recorder: &Recorder, agent: u64, count: u64) {
     }
 }
 
-/// Takes no more, and waits until everything is written.
+/// Closes the recorder, and waits until all records are written.
 fn close(records: Records) {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.build().unwrap().block_on(records.close());

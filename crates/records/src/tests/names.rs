@@ -86,7 +86,7 @@ fn found(issued: &Issued) -> Found {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..Default::default() })]
     #[test]
-    fn what_was_minted_is_found_as_it_was(minted in vec(issued_by_anybody(), 1..40)) {
+    fn records_round_trip_and_match_their_filters(minted in vec(issued_by_anybody(), 1..40)) {
         let node = TestNode::new();
         let records = node.start(1, 1);
         for issued in &minted {

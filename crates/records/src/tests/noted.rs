@@ -1,9 +1,9 @@
-//! What the files alone do not show: a chain that somebody wrote anew, and an end that was cut off.
+//! Committed heads detect what the hash chain alone cannot: a rewritten chain and a truncated end.
 
 use super::*;
 use crate::{NotedHead, RecordsHead, verify_noted};
 
-/// A node that stopped, and the heads that it noted while it ran.
+/// A node that stopped, and the heads that it committed while it ran.
 fn noted() -> (TestNode, Vec<NotedHead>) {
     let node = TestNode::with(RecordLimits {
         segment_bytes: 8 << 10,
@@ -45,7 +45,7 @@ fn damage(node: &TestNode, heads: &[NotedHead]) -> Vec<Damage> {
 }
 
 #[test]
-fn files_are_as_they_were_noted_also_after_the_node_went_on() {
+fn committed_heads_still_match_after_more_mints() {
     let (node, heads) = noted();
     let report = verify_noted(node.path(), &heads).unwrap();
     assert_eq!(
@@ -59,7 +59,7 @@ fn files_are_as_they_were_noted_also_after_the_node_went_on() {
 }
 
 #[test]
-fn a_chain_that_was_written_anew_is_found() {
+fn a_rewritten_chain_is_detected() {
     let (node, heads) = noted();
     // The same numbers of records, by the same node, in a chain that is valid.
     let (forged, _) = noted();
@@ -77,17 +77,17 @@ fn a_chain_that_was_written_anew_is_found() {
 }
 
 #[test]
-fn an_end_that_was_cut_off_is_found() {
+fn a_truncated_log_is_detected() {
     let (node, heads) = noted();
     let last = heads.last().unwrap().head;
-    // Back to where the last segment had only its header.
+    // Truncate the last segment to its header.
     let whole = fs::read(node.segment(last.segment)).unwrap();
     fs::write(node.segment(last.segment), &whole[..header(&whole)]).unwrap();
     assert_eq!(node.verify().damage, []);
     let cut = damage(&node, &heads);
     assert_eq!(cut.len(), 1, "{cut:?}");
     assert_eq!(cut[0].segment, last.segment);
-    // The whole segment, and the one before without the frame that says that it was closed.
+    // Delete the last segment, and the closing frame of the previous segment.
     fs::remove_file(node.segment(last.segment)).unwrap();
     let before = fs::read(node.segment(last.segment - 1)).unwrap();
     fs::write(node.segment(last.segment - 1), &before[..header(&before)]).unwrap();

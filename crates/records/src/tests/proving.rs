@@ -7,7 +7,7 @@ use crate::{RecordsHead, next_head, prove};
 
 const WANTED: &dyn Fn() -> bool = &|| true;
 
-/// A head as the cluster's log has it.
+/// A head as the Raft log has it.
 fn noted(head: &RecordsHead) -> Head {
     Head {
         node: head.node.0,
@@ -21,7 +21,7 @@ fn noted(head: &RecordsHead) -> Head {
     }
 }
 
-/// Notes all heads that there are up to the present one, as a node does every minute.
+/// Collects all heads up to `present`, as a node does every minute.
 fn note(node: &TestNode, present: &RecordsHead, heads: &mut Vec<Head>) {
     let last = |heads: &[Head]| heads.last().map(|last| (last.segment, last.records));
     while let Some(head) = next_head(node.path(), last(heads), present, WANTED).unwrap() {
@@ -29,7 +29,7 @@ fn note(node: &TestNode, present: &RecordsHead, heads: &mut Vec<Head>) {
     }
 }
 
-/// A node that minted in several segments and processes, and what it noted meanwhile.
+/// A node that minted in several segments and processes, and what it committed meanwhile.
 fn minted(limits: RecordLimits) -> (TestNode, Vec<TokenId>, Vec<Head>) {
     let node = TestNode::with(RecordLimits {
         segment_bytes: 8 << 10,
@@ -100,7 +100,7 @@ fn each_mint_is_in_one_tree_and_proved_also_when_its_segment_is_compressed() {
 }
 
 #[test]
-fn records_that_were_written_anew_prove_nothing() {
+fn rewritten_records_yield_no_proof() {
     let (node, tokens, heads) = minted(plain());
     let (forged, others, _) = minted(plain());
     for segment in forged.verify().segments {
@@ -115,7 +115,7 @@ fn records_that_were_written_anew_prove_nothing() {
             "{refused}"
         );
     }
-    // The node notes them as what they are: without a tree.
+    // The head of modified records has no Merkle root.
     let last = noted_end(&heads);
     let head = next_head(node.path(), None, &last, WANTED)
         .unwrap()
@@ -148,7 +148,7 @@ fn noted_end(heads: &[Head]) -> RecordsHead {
     }
 }
 
-/// The leaf that is put together is the JSON that others write and read.
+/// A leaf assembled from cached parts equals the serialized `Mint`.
 #[test]
 fn a_leaf_is_the_json_of_its_mint() {
     let (node, tokens, heads) = minted(plain());
@@ -162,7 +162,7 @@ fn a_leaf_is_the_json_of_its_mint() {
 }
 
 #[test]
-fn a_reading_that_nobody_waits_for_ends() {
+fn a_cancelled_read_stops() {
     let (node, _, heads) = minted(plain());
     let ended = next_head(node.path(), None, &noted_end(&heads), &|| false);
     assert_eq!(ended.unwrap_err().kind(), std::io::ErrorKind::Interrupted);

@@ -12,7 +12,7 @@ use foldhash::{HashMap, HashSet};
 const MAX_BYTES: usize = 16 << 20;
 /// The approximate size of a sum without its names.
 const SUM_BYTES: usize = 128;
-/// The most sums of one agent.
+/// The maximum number of sums of one agent.
 const MAX_SUMS_OF_AGENT: usize = 128;
 const MAX_INCOMPLETE_AUDIENCES: usize = 10_000;
 /// Refusals that are caused by the cluster or the enforcement point, and not by the agent.

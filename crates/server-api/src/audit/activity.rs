@@ -17,7 +17,7 @@ use crate::{
     split,
 };
 
-/// The agents on a page that are looked at, whether or not they are listed.
+/// The maximum number of agents that one page examines, whether or not they match.
 const MAX_LOOKED_AT: usize = 1_000;
 /// The `kind` of an entry whose `first_at` and `last_at` are the period in which the calls under the
 /// grant of the same `name` were reported.
@@ -30,7 +30,7 @@ pub(crate) struct Activities {
     pub activity: Arc<AgentsActivity>,
 }
 
-/// An agent, and the things of its registration that it can use.
+/// An agent, with the keys and grants of its registration.
 struct Registered {
     record: Arc<AgentRecord>,
     held: Vec<UsedResource>,
@@ -60,7 +60,7 @@ impl ActivityService for Activities {
         let is_listed = |record: &Arc<AgentRecord>| {
             (owner.as_ref()).is_none_or(|owner| record.terms.owners.contains(owner))
         };
-        // They are looked at when the state is not locked any more, so a page may be short.
+        // Unused agents are filtered after the state lock is released, so a page may be short.
         let size = if unused_s == 0 { size } else { MAX_LOOKED_AT };
         let name = |record: &Arc<AgentRecord>| record.id.to_string();
         let find = |state: &State| match &one {

@@ -19,8 +19,8 @@ use tonic::{Code, Request, Response, Status};
 use super::history_filter;
 use crate::split;
 
-/// The most pages that are read, or wait to be read, for one principal at a time: no principal
-/// alone keeps the others waiting.
+/// The maximum number of pages that are read, or wait to be read, for one principal at a time: no
+/// principal alone keeps the others waiting.
 const PER_PRINCIPAL: u32 = 2;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -41,7 +41,7 @@ impl Histories {
     }
 }
 
-/// The slots for reading the history, counted by principal.
+/// The slots for reading the audit log, counted by principal.
 struct Readers(Arc<Tally>);
 
 impl Readers {

@@ -61,7 +61,7 @@ fn about(text: &str) -> Result<(), String> {
 }
 
 fn command(text: &str) -> Result<(), String> {
-    // The leader's periodic commands and gateways' leases are not in the history.
+    // The leader's periodic commands and gateways' leases are not in the audit log.
     let is_listed = |name: &&str| !matches!(*name, "TICK" | "COMPARE_STATE" | "LEASE_BUDGETS");
     let known: Vec<_> = Command::NAMES.into_iter().filter(is_listed).collect();
     if text.is_empty() || known.contains(&text) {
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_can_be_searched_for() {
+    fn valid_filters_are_accepted() {
         for text in [
             "",
             "birth",
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_not_answered_with_nothing() {
+    fn an_invalid_filter_is_an_error_instead_of_an_empty_result() {
         for text in [
             "root",
             "operator:",
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_that_ends_before_it_begins_is_refused() {
+    fn a_time_range_that_ends_before_it_begins_is_refused() {
         let between = |since_ms, until_ms| {
             check(&v1::ListHistoryRequest {
                 since_ms,

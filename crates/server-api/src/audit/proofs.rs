@@ -151,7 +151,7 @@ impl ProofService for Proofs {
                 .retry_after(RETRY_AFTER),
             )
         })?;
-        // The token may be a moment old.
+        // The token may have just been minted, so wait until its record is synced.
         let synced = self.records.synced().await;
         synced.map_err(|error| not_noted(&error.to_string()))?;
         let noted = self.records_heads.note(Urgency::Awaited).await;

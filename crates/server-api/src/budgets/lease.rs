@@ -1,5 +1,5 @@
-//! `LeaseBudgets`: one log command for all of a gateway's reports. The response is read from the state
-//! after that command, so a retry needs no stored answer.
+//! `LeaseBudgets`: one log command for all of a gateway's reports. The response is read from the
+//! state after that command, so a retry needs no stored response.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -33,7 +33,8 @@ impl Budgets {
         let name = |record: &Arc<BudgetRecord>| page_token(&record.key);
         let find = |state: &State| {
             let found = match caller.identity.agent() {
-                // A page token names a budget that was examined, so no other agent's may be.
+                // Examine only the agent's own budgets, because the page token reveals the last
+                // budget examined.
                 Some(agent) => {
                     let own = limiting(state, agent).into_iter();
                     let own = own.filter(|it| Some(&it.key) > after.as_ref());

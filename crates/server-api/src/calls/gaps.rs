@@ -38,7 +38,7 @@ pub(super) struct PendingGaps {
     process: u64,
     sequence: u64,
     growing: BTreeMap<(String, Cause), Batch>,
-    /// These no longer change, because a node may have stored them.
+    /// Gaps that are being stored. They no longer change, because a node may already have them.
     storing: Vec<Batch>,
 }
 

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_new_once_and_a_gap_once() {
+    fn a_retried_report_is_counted_only_once_as_new_or_as_a_gap() {
         let intake = &mut Intake::default();
         assert_eq!(admit(intake, 1, "a", 0), New);
         assert_eq!(admit(intake, 1, "a", 0), Retry);

@@ -146,7 +146,8 @@ impl LocalCalls {
     pub(super) async fn find(&self, query: Query) -> io::Result<v1::ListCallsResponse> {
         let opened = self.opened.get().ok_or(io::ErrorKind::NotConnected)?;
         let permit = self.searches.clone().acquire_owned().await;
-        // They are read before the log, because they move there.
+        // Read the pending gaps before the log, so that a gap that is stored meanwhile is not
+        // missed.
         let mut pending = self.gaps.lock().listed();
         pending.retain(|gap| query.lists_gap_at(gap.time_ms));
         let logs = opened.clone();

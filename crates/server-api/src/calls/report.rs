@@ -68,7 +68,8 @@ impl Calls {
         for entry in &mut report.tokens {
             if (entry.token.as_ref()).is_some_and(|token| foreign.contains(&token.audience)) {
                 let entry = std::mem::take(entry);
-                // Without a token, the audience may be whichever host a stranger named.
+                // Without a token, the audience may be whichever host an unauthenticated caller
+                // named.
                 if entry.token.is_some_and(|token| !token.token_id.is_empty()) {
                     lost += entry
                         .calls

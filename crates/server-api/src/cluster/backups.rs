@@ -13,18 +13,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
-/// The form of the backup.
+/// The version of the backup format.
 const FORMAT: u32 = 1;
 /// Parts that wait to be sent, of a mebibyte each.
 const PARTS_AHEAD: usize = 4;
-/// How long the proof may take that this node has every acknowledged change.
+/// The timeout for confirming that this node has every acknowledged change.
 const PROOF_LIMIT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// The `BackupService` of a node.
 pub(crate) struct Backups {
     replica: Replica,
-    /// A copy keeps files on the disk that the node would remove.
+    /// Allows one backup at a time, because its checkpoint pins files that the node would delete.
     one_at_a_time: Arc<Semaphore>,
 }
 
@@ -88,7 +88,7 @@ impl BackupService for Backups {
                     format!("this node's disk cannot be read: {error}"),
                     "try another node, and ask an operator to check this node",
                 );
-                // A caller that hung up hears of nothing.
+                // Sending fails only if the caller has disconnected.
                 let _ = parts.blocking_send(Err(unreadable));
             }
         });
@@ -96,7 +96,7 @@ impl BackupService for Backups {
     }
 }
 
-/// Sends a copy as long as the caller takes it.
+/// Streams the export until it ends or the caller disconnects.
 fn send(
     mut export: Export,
     parts: &mpsc::Sender<Result<v1::BackupPart, Status>>,

@@ -15,7 +15,8 @@ use super::this_node::ThisNode;
 
 const MAX_REMOVED: usize = 64;
 const MAX_CLIENTS: usize = 1_000;
-/// A client that has not asked for the members for this long asks another node.
+/// How long a client's membership report stays valid. A client that is silent for longer is polling
+/// another node.
 const REPORT_LIFETIME: Duration = Duration::from_secs(20);
 
 /// The `MembershipService` of a node.
@@ -136,7 +137,7 @@ struct OtherMembers {
 }
 
 impl OtherMembers {
-    /// `None` if there are none.
+    /// `None` if there are no other members.
     fn of(state: &State, own: NodeNumber) -> Option<Self> {
         let can_take_over =
             |it: &NodeRecord| it.number != own && takes_clients(it) && !it.check_only;

@@ -13,7 +13,7 @@ use chancery_credential::{Algorithm, IssuerNumber, Jwks, Revision, TokenKey};
 use chancery_machine::SystemClock;
 use chancery_revocation::{Issuer, IssuerState, Stale};
 
-/// As many keys as AWS and Microsoft Entra read.
+/// The maximum number of keys that AWS and Microsoft Entra read from a JWKS.
 const MOST_KEYS: usize = 100;
 
 /// The route, over a node's own state.
@@ -49,10 +49,9 @@ async fn serve(State(consensus): State<Consensus>) -> Response {
     response
 }
 
-/// The keys to publish. Those for ES256 come first, because some libraries give up at a key of a kind
-/// that they do not know. Some verifiers read only [`MOST_KEYS`]: if there are more, those for ES256 of
-/// issuers that are not lasting are left out first, which few tokens need, and then the keys of the issuers
-/// that were retired first.
+/// The keys to publish. ES256 keys come first, because some libraries stop at an unknown key type.
+/// Some verifiers read only [`MOST_KEYS`]. Beyond that, non-persistent ES256 keys, which few tokens
+/// need, are omitted first, and then the keys that were retired earliest.
 fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) -> Vec<TokenKey> {
     let mut issuers: Vec<_> = issuers.into_iter().filter(Issuer::verifies).collect();
     issuers.sort_by_key(|issuer| {
@@ -65,7 +64,7 @@ fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) ->
     let (lasting, others): (Vec<_>, Vec<_>) =
         (issuers.iter()).partition(|issuer| is_lasting(issuer.number));
     let is_es256 = |key: &TokenKey| key.algorithm() == Algorithm::Es256;
-    // A lasting issuer never signs with its other key.
+    // A persistent issuer never signs with its Ed25519 key.
     let lasting = lasting.iter().flat_map(|issuer| issuer.keys.iter());
     let keys = others.iter().flat_map(|issuer| issuer.keys.iter());
     let (es256, eddsa): (Vec<_>, Vec<_>) = keys.partition(is_es256);
@@ -123,7 +122,7 @@ mod tests {
         assert!(eddsa.iter().all(|key| key.algorithm() == Algorithm::EdDsa));
         assert!(open.keys.iter().all(|key| keys.contains(&key)));
         assert!(revoked.keys.iter().all(|key| !keys.contains(&key)));
-        // The 18 that were retired last have theirs for ES256, too.
+        // The 18 most recently retired issuers also keep their ES256 keys.
         let has = |number| {
             issuer(number, IssuerState::Open)
                 .keys
@@ -135,8 +134,8 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_of_lasting_issuers_are_there_in_a_cluster_of_twenty_nodes() {
-        // Each node has two, which are older than its others.
+    fn all_persistent_keys_are_published_in_a_cluster_of_twenty_nodes() {
+        // Each node has two persistent keys, which are older than its other keys.
         let all = (1..=120).map(|number| issuer(number, IssuerState::Open));
         let keys = published(all.collect(), |number| number.0 <= 40);
         assert_eq!(keys.len(), MOST_KEYS);

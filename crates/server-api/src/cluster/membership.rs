@@ -21,7 +21,7 @@ const MEMBERSHIP_WAIT: Duration = Duration::from_secs(10);
 pub(super) struct MembershipRequest<'a> {
     pub caller: &'a Caller,
     pub(crate) meta: Option<v1::CommandMeta>,
-    /// What did not happen when the change is refused, human-readable.
+    /// The start of the error message for a refused change, which says what was not done.
     pub(super) not_done: &'static str,
 }
 
@@ -101,8 +101,8 @@ impl Membership {
         Ok(node)
     }
 
-    /// Whether the record already agrees with this seat. If not, it still has an earlier command
-    /// that was never carried out, and a new command has to replace that.
+    /// Whether the node's record already has this role. If not, it reflects an earlier command that
+    /// was never carried out, and a new command must replace it.
     fn is_recorded(&self, node: NodeNumber, seat: Seat) -> bool {
         let votes = |record: &Arc<NodeRecord>| record.votes == (seat != Seat::Learner);
         (self.replica.consensus).read_state(|state| state.node(node).is_some_and(votes))
@@ -203,7 +203,7 @@ impl Membership {
         record.ok_or_else(|| rejected(&Rejection::new(Reason::NodeUnknown, node)))
     }
 
-    /// Refuses a seat for which the command would be rejected whatever the membership is.
+    /// Refuses a role change that would be rejected regardless of the current membership.
     async fn check_seat(&self, node: NodeNumber, seat: Seat) -> Result<(), Status> {
         let record = self.node_record(node).await?;
         let refused = |reason| Err(rejected(&Rejection::new(reason, node)));

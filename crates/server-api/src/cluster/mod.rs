@@ -37,8 +37,8 @@ pub(crate) struct Clusters {
 
 #[tonic::async_trait]
 impl ClusterService for Clusters {
-    /// Answers even on a node that cannot prove that its state is fresh: that is when operators
-    /// need it. `fresh` and `age_ms` say so.
+    /// Responds even without a read lease, because that is when operators need it. `fresh` and
+    /// `age_ms` report the staleness.
     async fn status(
         &self,
         request: Request<v1::StatusRequest>,
@@ -199,7 +199,7 @@ impl ClusterService for Clusters {
                 ));
             }
         };
-        // Cut here, once for all commands of a removal.
+        // Truncate the reason once, for all commands of the removal.
         let (reason, reason_cut) = reason::cut(
             (message.meta.as_ref()).map_or_else(String::new, |meta| meta.reason.clone()),
         );
@@ -297,7 +297,7 @@ impl Clusters {
     }
 
     /// The number of this node if it was admitted before and is still a member: the client may have
-    /// missed the answer.
+    /// missed the response.
     fn admitted_before(&self, spec: &NodeSpec) -> Result<Option<NodeNumber>, Status> {
         self.replica.consensus.read_state(|state| {
             let named =
@@ -330,14 +330,14 @@ impl Clusters {
     }
 
     /// The revision that is committed by now. It includes a membership change made before this
-    /// call, since the proof of freshness begins after it.
+    /// call, since the read lease renewal begins after it.
     async fn committed_now(&self) -> Result<v1::Committed, Status> {
         self.replica.prove().await?;
         let revision = self.replica.consensus.view().revision();
         Ok(self.committed_message(revision, &Enforcement::only(EnforcementState::Committed)))
     }
 
-    /// The same, after it is enforced as far as `wait` says.
+    /// Like [`Self::committed_now`], and waits for the enforcement that `wait` requests.
     async fn enforced_now(&self, wait: Wait, caller: &Caller) -> Result<v1::Committed, Status> {
         self.replica.prove().await?;
         let revision = self.replica.consensus.view().revision();
@@ -354,7 +354,7 @@ impl Clusters {
         }
     }
 
-    /// The answer for a node that joins: all that it has to know.
+    /// The response for a node that joins: all that it has to know.
     fn admitted(&self, number: NodeNumber, committed: v1::Committed) -> v1::AddNodeResponse {
         let lineage = self.replica.consensus.view().lineage();
         let settings = self.replica.consensus.directory().settings();

@@ -22,7 +22,7 @@ use tower::ServiceExt as _;
 
 use crate::{federation::identity_providers::Platforms, health::NodeStatus};
 
-/// More than any node's metrics have.
+/// The size limit for a node's metrics, well above their real size.
 const METRICS_BYTES: usize = 1 << 20;
 
 /// The node that this process runs.
@@ -30,7 +30,7 @@ pub(crate) struct ThisNode {
     pub(crate) replica: Replica,
     pub(crate) status: NodeStatus,
     pub(crate) callers: Callers,
-    /// The node's directory, with its keys and its admission.
+    /// The node's directory, with its keys and its join bundle.
     pub(crate) directory: PathBuf,
     pub(crate) platforms: Platforms,
     /// The routes of probes and metrics.

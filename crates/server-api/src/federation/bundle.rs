@@ -18,7 +18,7 @@ use chancery_revocation::{Issuer, Stale};
 use chancery_server_listener::caller::route::BUNDLE_PATH;
 use serde_json::{Value, json};
 
-/// The longest time until others should read it again, seconds.
+/// The maximum `spiffe_refresh_hint` of the bundle, in seconds.
 const LONGEST_REFRESH_HINT_S: u64 = 300;
 
 /// The route, over the node's state.
@@ -45,7 +45,7 @@ async fn serve(State(consensus): State<Consensus>) -> Response {
     let root = consensus.read_state(|state| state.workload_root().cloned());
     let kind = HeaderValue::from_static("application/json");
     let settings = consensus.directory().settings();
-    // A new key signs only when whoever keeps the key set for as long as it may has read it again.
+    // A new key signs only after the JWKS cache lifetime, so the refresh hint must not be longer.
     let max_age_s = settings.map_or(LONGEST_REFRESH_HINT_S, |it| it.jwks_max_age_s);
     let refresh_hint_s = max_age_s.clamp(1, LONGEST_REFRESH_HINT_S);
     let revision = current.revision.0;
@@ -61,7 +61,7 @@ fn document(
 ) -> Value {
     let certificates = root.and_then(|root| authority(&root.certificate));
     let verify = issuers.iter().filter(|issuer| issuer.verifies());
-    // The only algorithm of the cluster that SPIFFE knows.
+    // ES256 is the only one of the cluster's algorithms that SPIFFE supports.
     let keys = verify.flat_map(|issuer| issuer.keys.iter());
     let keys = keys.filter(|key| key.algorithm() == Algorithm::Es256);
     let tokens = keys.filter_map(|key| jwk(key, "jwt-svid"));
@@ -79,7 +79,7 @@ fn authority(certificate: &[u8]) -> Option<Value> {
     let key = TokenKey::P256(P256PublicKey::parse(point).ok()?);
     let mut jwk = jwk(key, "x509-svid")?;
     let members = jwk.as_object_mut()?;
-    // They are for signatures of tokens.
+    // `kid` and `alg` apply only to keys that sign tokens.
     members.remove("kid");
     members.remove("alg");
     members.insert("x5c".to_owned(), json!([STANDARD.encode(certificate)]));

@@ -37,7 +37,7 @@ impl ProviderTokens {
         self.enrol_shown(caller, key, shown, message).await
     }
 
-    /// Enrols a key by a token that was checked.
+    /// Enrols a key with an identity provider's token that is already validated.
     async fn enrol_shown(
         &self,
         caller: &Caller,
@@ -50,7 +50,7 @@ impl ProviderTokens {
             let instance = state.present_instance(used.instance)?;
             (instance.key == key).then_some(used.instance)
         };
-        // The answer to an earlier attempt was lost.
+        // The response to an earlier attempt was lost.
         if let Some(number) = self.replica.consensus.read_state(is_enrolled) {
             return Ok(number);
         }
@@ -79,16 +79,17 @@ impl ProviderTokens {
         }
     }
 
-    /// Enrols whoever shows a token of a platform and has no key: the token's own hash stands for one, which no
-    /// handshake can prove. Returns it, and when the token expires, seconds since the Unix epoch. The same token has
-    /// the same instance. What the platform and its rules say counts at each call.
+    /// Enrols a caller that has an identity provider's token but no key. The token's hash serves as
+    /// its key, which no TLS handshake can prove, so the same token always maps to the same
+    /// instance. The provider's rules are checked on each call. Returns the hash and the token's
+    /// expiry in Unix seconds.
     pub(crate) async fn enrolled_by_token(
         &self,
         caller: &Caller,
         token: &str,
     ) -> Result<(KeyThumbprint, u64), Status> {
         let (signed, _) = token.rsplit_once('.').unwrap_or_default();
-        // A public key in DER begins with another byte.
+        // This cannot collide with a real key, because DER begins with a different byte.
         let key = KeyThumbprint::of_spki(format!("platform token {signed}").as_bytes());
         let message = v1::EnrolByPlatformRequest {
             meta: None,
@@ -111,7 +112,8 @@ impl ProviderTokens {
         let rule = platform.spec.rule_for(&shown.claims);
         let agent = rule.map(|rule| rule.agent_of(&shown.claims));
         let agent = agent.and_then(Result::ok);
-        // The instance that the token has, with its key and whether it is still that of the rule's agent.
+        // For the token's existing instance: whether it has this key, and whether it still belongs
+        // to the rule's agent.
         let present = || {
             self.replica.consensus.read_state(|state| {
                 let used = state.platform_token(&shown.hash)?;
@@ -119,7 +121,7 @@ impl ProviderTokens {
                 Some((instance.key == key, agent.as_ref() == Some(&instance.agent)))
             })
         };
-        // Whoever has enrolled with the token, through whichever node, is not to be replaced.
+        // Do not replace an instance that has already enrolled with this token at any node.
         match self.replica.find(present).await? {
             Some((false, _)) => {
                 return Err(refuse(
@@ -146,14 +148,15 @@ impl ProviderTokens {
         Ok((key, shown.expires_at))
     }
 
-    /// The platform of a token, which has a rule for it and for this purpose, and what the token shows.
+    /// Validates a token. Returns the identity provider that has a matching rule for `purpose`, and
+    /// the token's verified claims.
     pub(crate) async fn shown(
         &self,
         token: &str,
         purpose: Purpose,
     ) -> Result<(Arc<PlatformRecord>, ProviderToken), Status> {
         let issuer = issuer_of(token).map_err(|error| refused(&error))?;
-        // Several platforms may have one issuer, and differ in their audience or rules.
+        // Several identity providers may have one issuer, and differ in their audience or rules.
         let find = |state: &State| {
             let platforms = state.platforms().filter(|it| it.spec.issuer == issuer);
             let mut platforms: Vec<_> = platforms.cloned().collect();
@@ -309,7 +312,7 @@ fn refused(error: &TokenError) -> Status {
     }
 }
 
-/// Names what keeps the token from the rule that it comes closest to.
+/// The refusal for a token that matches no rule. It explains the mismatch with the closest rule.
 pub(crate) fn no_rule(platform: &PlatformRecord, claims: &[PlatformClaim]) -> Status {
     let name = &platform.spec.name;
     let differing = |rule: &&chancery_authority::PlatformRule| {

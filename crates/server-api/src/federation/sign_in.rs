@@ -19,7 +19,7 @@ use crate::registry::{instances::milliseconds, principals::operator_message};
 const LONGEST: Duration = Duration::from_millis(LONGEST_SIGN_IN_MS);
 
 impl ProviderTokens {
-    /// Where operators sign in.
+    /// Lists the identity providers at which operators can sign in.
     pub(crate) async fn sign_in_places(&self) -> Result<v1::ListSignInsResponse, Status> {
         let places = |state: &State| {
             let platforms = state.platforms().filter(|it| it.spec.has_operators());
@@ -56,7 +56,7 @@ impl ProviderTokens {
             )
         };
         let done = match self.replica.consensus.read_state(present) {
-            // The answer to an earlier attempt was lost.
+            // The response to an earlier attempt was lost.
             (true, Some(_)) => None,
             (true, None) => {
                 let rejection = Rejection::new(Reason::SignInTokenUsed, &terms.name);

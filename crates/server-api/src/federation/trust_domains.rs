@@ -107,7 +107,7 @@ fn records(state: &State) -> Vec<Arc<TrustDomainRecord>> {
     state.trust_domains().cloned().collect()
 }
 
-/// A number that differs when a bundle does, and is never 0.
+/// A non-zero version that changes whenever any bundle changes.
 fn version_of(records: &[Arc<TrustDomainRecord>]) -> u64 {
     let mut hasher = DefaultHasher::new();
     for record in records {

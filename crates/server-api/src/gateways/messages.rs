@@ -87,7 +87,7 @@ pub(super) fn connection_message(record: &ConnectionRecord) -> Option<v1::Connec
     })
 }
 
-/// The same with the ciphertext, for a gateway.
+/// Like [`connection_message`], with the ciphertext, for a gateway.
 pub(super) fn connection_with_ciphertext(record: &ConnectionRecord) -> Option<v1::Connection> {
     let mut message = connection_message(record)?;
     if let (Some(sent), Some(stored)) = (&mut message.secret, &record.current.as_ref()?.secret) {

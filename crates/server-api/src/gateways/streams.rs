@@ -46,7 +46,8 @@ impl Gateways {
             .read_state(|state| authorize_stream(token, state, consensus.directory(), now_ms))?;
         let since = Revision(stream.valid_at_revision);
         for subject in subjects(token, stream, &granted)? {
-            // Watermarks up to the floor are dropped, so the floor is read second.
+            // Watermarks up to the garbage-collection horizon are dropped, so read the horizon
+            // second.
             let may_be_revoked = view.watermark(&subject) > since || view.floor() > since;
             if may_be_revoked && !self.recent.only_grants_narrowed(&subject, since) {
                 return Err(format!("the tokens of {subject} were revoked").into());

@@ -39,7 +39,7 @@ struct Watcher {
     replica: Replica,
     latest: Arc<Latest>,
     caller: Caller,
-    /// That of the snapshot that was sent last.
+    /// The connections of the last snapshot that was sent.
     seen: Option<Arc<Connections>>,
 }
 
@@ -122,7 +122,8 @@ impl Watcher {
         let snapshot =
             spawn_abort_on_drop(async move { latest.after(seen, &replica).await }).await?;
         self.seen = Some(snapshot.seen.clone());
-        // Against a state that is at least as new as the one that the secrets are from.
+        // Authorize the caller against a state at least as new as the one that the secrets came
+        // from.
         self.check_caller().await?;
         Ok(snapshot.message.clone())
     }

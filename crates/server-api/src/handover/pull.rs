@@ -119,7 +119,7 @@ impl Handover {
         *failure = failed.map(|error| (since, error));
     }
 
-    /// Copies the logs of removed nodes from all other members. Returns whether all answered.
+    /// Copies the logs of removed nodes from all other members. Returns whether all responseed.
     async fn copy_from_members(&self, nodes: &Nodes) -> bool {
         let mut others = nodes.members.clone();
         others.retain(|it| it.number != self.store.own && !nodes.removed.is_empty());

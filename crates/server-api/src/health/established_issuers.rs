@@ -11,11 +11,11 @@ use chancery_machine::SystemClock;
 use chancery_revocation::BootTime;
 use parking_lot::Mutex;
 
-/// How often it looks for issuers of which it does not know since when they are open.
+/// How often the registration times of new signing keys are looked up.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A leader that has not heard from a node for this long does not count on it.
+/// The leader considers a node unavailable after this long without contact.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
-/// How long a new leader waits for a first word from every node that answers.
+/// How long a new leader waits for the first response from each node.
 const FIRST_WORD_WITHIN: Duration = Duration::from_secs(1);
 
 /// How far this node's log time may be behind when it has just started.
@@ -26,7 +26,8 @@ pub struct EstablishedIssuers(Arc<Mutex<Seen>>);
 
 #[derive(Default)]
 struct Seen {
-    /// The log times at which the other nodes' issuers were opened, milliseconds, from the history.
+    /// The log times at which the other nodes' issuers were opened, in milliseconds, from the audit
+    /// log.
     opened: BTreeMap<IssuerNumber, u64>,
     /// Since when this node leads.
     leads_since: Option<BootTime>,
@@ -42,8 +43,8 @@ impl Seen {
 }
 
 impl EstablishedIssuers {
-    /// Whether another node that serves has an issuer which has been open for `lead_ms`. One whose
-    /// time is not known yet counts as such.
+    /// Whether another serving node has a signing key that is at least `lead_ms` old. A key of
+    /// unknown age counts as old enough.
     pub(crate) fn are_there(&self, consensus: &Consensus, lead_ms: u64) -> bool {
         let status = consensus.status();
         let seen = self.0.lock();
@@ -91,9 +92,9 @@ impl EstablishedIssuers {
     }
 }
 
-/// The issuers with which other nodes sign, without lasting ones, which verifiers know before they
-/// sign, and without those of nodes that cannot take a caller. `unheard`: a leader counts nodes from which it has
-/// never heard.
+/// The in-memory signing keys of the other nodes that can serve callers. Persistent keys are
+/// excluded, because verifiers have them before they sign. With `unheard`, a leader includes nodes
+/// that have not responded yet.
 fn others<'a>(
     state: &'a State,
     status: &'a Status,
@@ -116,7 +117,7 @@ fn others<'a>(
     })
 }
 
-/// The log time of the newest entry of the history up to `revision`.
+/// The log time of the newest entry of the audit log up to `revision`.
 async fn opening_time(consensus: &Consensus, revision: Revision) -> Option<u64> {
     let query = HistoryQuery {
         before: Some(Revision(revision.0 + 1)),

@@ -16,13 +16,13 @@ use tonic_health::{
 
 use crate::health::{Health, NodeStatus};
 
-/// The longest request, bytes: it only holds the name of a service.
+/// The longest request, in bytes: it only holds the name of a service.
 const HEALTH_BYTES: usize = 1024;
 /// How often the health is reported.
 const HEALTH_EVERY: Duration = Duration::from_millis(250);
 
-/// The name under which `grpc.health.v1` reports what `/readyz` reports: for load balancers,
-/// which send new callers to settled nodes while there are any.
+/// The `grpc.health.v1` service name that mirrors `/readyz`. Load balancers use it to prefer nodes
+/// whose signing keys verifiers already know.
 const SETTLED: &str = "chancery.settled";
 /// The names that all have the same status: the node's, which is empty, and those of its
 /// services.
@@ -81,9 +81,8 @@ pub fn server() -> (HealthReporter, HealthServer<impl Protocol>) {
     (reporter, server)
 }
 
-/// Keeps `grpc.health.v1` up to date, for the node, for each of its services, and for
-/// `chancery.settled`. A settling node serves every call, so settling only counts for
-/// `chancery.settled` and `/readyz`.
+/// Updates `grpc.health.v1` for the node, each service and `chancery.settled`. A node with a very
+/// new signing key still serves every call, so that affects only `chancery.settled` and `/readyz`.
 pub async fn report(status: NodeStatus, reporter: HealthReporter) {
     let mut interval = tokio::time::interval(HEALTH_EVERY);
     let mut reported = None;
@@ -125,7 +124,7 @@ mod tests {
     use tower::ServiceExt;
 
     #[test]
-    fn a_settling_node_serves_and_is_no_place_for_new_callers() {
+    fn a_node_with_a_new_signing_key_serves_but_is_not_ready() {
         let settling = Health {
             fresh: true,
             issuer: Some(IssuerNumber(1)),

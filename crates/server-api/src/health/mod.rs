@@ -42,7 +42,7 @@ pub struct NodeStatus {
     pub consensus: Consensus,
     pub signer: Arc<Signer>,
     pub records: Arc<Recorder>,
-    /// For how long they are to be kept.
+    /// The configured retention period of the issuance log.
     pub records_keep: Duration,
     pub draining: Draining,
     pub established_issuers: EstablishedIssuers,
@@ -51,20 +51,20 @@ pub struct NodeStatus {
 /// The health of the node at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Health {
-    /// Its state is proved to be recent.
+    /// The node holds a read lease.
     pub fresh: bool,
     /// The issuer that signs.
     pub issuer: Option<IssuerNumber>,
     /// The issuer is younger than the rotation lead: verifiers that know keys only from a
     /// cached JWKS may not know it yet.
     pub settling: bool,
-    /// The issuers of all other nodes that serve are as young: each node got a new one in an
-    /// emergency rotation, or all of them have just started.
+    /// All other serving nodes also have new signing keys, after an emergency rotation or a restart
+    /// of all nodes.
     pub all_settle: bool,
-    /// Its records of mints are written too late.
+    /// Writing the issuance log is lagging.
     pub records_behind: bool,
     pub draining: bool,
-    /// It only checks: it has no issuer, and needs none.
+    /// The node only checks tokens, and so has no signing key.
     pub check_only: bool,
     /// It is being removed.
     pub leaving: bool,
@@ -149,7 +149,7 @@ impl NodeStatus {
         age.is_none_or(|age| age.as_millis() < u128::from(self.lead_ms()))
     }
 
-    /// The rotation lead, milliseconds.
+    /// The rotation lead, in milliseconds.
     fn lead_ms(&self) -> u64 {
         let settings = self.consensus.directory().settings();
         settings.map_or(0, |settings| settings.rotation_lead_ms())

@@ -23,18 +23,18 @@ use super::{
     OauthContext, client::invalid_client, metadata::CLIENT_ALGORITHMS, request::OauthRequest,
 };
 
-/// How old a statement may be, and how far the clocks may be apart, seconds.
+/// The maximum age of an assertion, and the allowed clock skew, in seconds.
 const MAX_AGE: u64 = 60;
 const KIND: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 
-/// What a node accepts of clients that sign statements, and those that it has accepted.
+/// The policy for client assertions, and the replay cache of those accepted.
 #[derive(Debug)]
 pub(crate) struct Assertions {
-    /// Whether the URL of an endpoint counts as audience, and not the issuer alone (RFC 10070). Many clients name
-    /// that which they call.
+    /// Whether an endpoint's URL is accepted as the audience, besides the issuer URL (RFC 10070).
+    /// Many clients use the URL that they call.
     pub(crate) for_endpoints: bool,
     seen: Mutex<SeenProofs>,
-    /// When this process began, seconds since the Unix epoch: it has not seen those from before.
+    /// When this process started, in Unix seconds. It cannot detect replays of older assertions.
     began_s: u64,
 }
 
@@ -49,8 +49,8 @@ impl Assertions {
 }
 
 impl OauthRequest {
-    /// The key that signed the client's assertion, if there is one. `id`: what the client calls itself
-    /// elsewhere.
+    /// The key that signed the client's assertion, if there is one. `id` is the client ID given
+    /// elsewhere in the request.
     pub(super) async fn asserted_key(
         &mut self,
         id: Option<&str>,
@@ -149,7 +149,8 @@ impl OauthContext {
             .collect()
     }
 
-    /// A statement for another server could be replayed by it.
+    /// Checks the assertion's audience, because another server could replay an assertion addressed
+    /// to it.
     fn check_addressed(&self, said: &Value) -> Result<(), Status> {
         let settings = self
             .replica
@@ -159,7 +160,7 @@ impl OauthContext {
             .ok_or_else(stale)?;
         let issuer = settings.issuer_url.trim_end_matches('/');
         let audience = match said.get("aud") {
-            // RFC 10070 wants a text.
+            // RFC 10070 requires a string, so an array is accepted only in the lenient mode.
             Some(Value::Array(all)) if self.assertions.for_endpoints => match &**all {
                 [only] => only.as_str(),
                 _ => None,
@@ -200,7 +201,7 @@ impl OauthContext {
     }
 }
 
-/// Returns when the statement was signed, seconds since the Unix epoch.
+/// Validates the assertion's times. Returns when it was signed, in Unix seconds.
 fn check_times(said: &Value, now_s: u64) -> Result<u64, Status> {
     let time = |claim: &str| said.get(claim).and_then(Value::as_f64).map(|at| at as u64);
     let expires =
@@ -248,7 +249,7 @@ pub(super) fn read(jwt: &str) -> Result<(Algorithm, Value), Status> {
         .get("alg")
         .and_then(Value::as_str)
         .unwrap_or_default();
-    // The newer name of the same (RFC 9864).
+    // `Ed25519` is the newer name of `EdDSA` (RFC 9864).
     let known = if name == "Ed25519" { "EdDSA" } else { name };
     let algorithm = known.parse().ok();
     let algorithm = algorithm.filter(|_| CLIENT_ALGORITHMS.contains(&name));
@@ -325,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_on_another_curve_is_not_taken_for_one_as_long() {
+    fn a_key_on_an_unsupported_curve_of_the_same_size_is_rejected() {
         let point = [&[4][..], &[7; 64]].concat();
         let spki = |curve: &[u8]| {
             let kind = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01";
@@ -345,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_counts_for_a_minute() {
+    fn a_client_assertion_is_valid_for_a_minute() {
         let at = |said: Value| check_times(&said, 1_000).map_err(|it| it.message().to_owned());
         assert!(at(json!({ "iat": 990, "exp": 4_590 })).is_ok());
         assert!(at(json!({ "exp": 1_060 })).is_ok());

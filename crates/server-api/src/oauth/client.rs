@@ -61,7 +61,7 @@ impl OauthRequest {
         }
     }
 
-    /// Whether a client proves itself, beside what the request contains otherwise.
+    /// Whether the request has client authentication, in addition to its grant.
     pub(super) async fn has_client(&self) -> Result<bool, Status> {
         if self.form.has("client_assertion") {
             return Ok(true);

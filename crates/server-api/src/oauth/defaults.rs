@@ -46,8 +46,8 @@ pub(super) fn only_audience(
     is_only.then(|| first.parse().ok()).flatten()
 }
 
-/// The single scopes of the first grant for a service, which are none if it has patterns alone; `None` without
-/// a grant.
+/// The literal scopes of the agent's first grant for the audience: empty if it has only patterns,
+/// and `None` without a grant.
 pub(super) fn scopes_for(
     audience: &Audience,
     agent: &AgentEntry,

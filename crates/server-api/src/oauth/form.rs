@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_form_is_read_as_people_send_it() {
+    fn common_form_encodings_are_parsed() {
         let kind = "application/x-www-form-urlencoded; charset=UTF-8";
         let mut form = parse(kind, "scope=a+b%20%C3%BC&resource=&x").unwrap();
         assert_eq!(format!("{form:?}"), r#"{"scope"}"#);

@@ -28,7 +28,7 @@ use crate::revocation::checker::Judgement;
 const VERIFY: &str = "/chancery.v1.TokenService/Verify";
 /// What an agent must be allowed to call. It learns only about its own tokens.
 const WHO_AM_I: &str = "/chancery.v1.PrincipalService/WhoAmI";
-/// What a client accepts that wants the answer signed.
+/// The `Accept` media type with which a client requests a signed response.
 const SIGNED: &str = "application/token-introspection+jwt";
 
 pub(super) async fn serve(
@@ -66,7 +66,7 @@ async fn client(request: &mut OauthRequest) -> Result<Caller, Status> {
     request.authorize(method, id).await
 }
 
-/// The answer as a statement of this cluster to the client, which it can keep as evidence (RFC 9701).
+/// The introspection response as a signed JWT, which the client can keep as evidence (RFC 9701).
 fn signed(context: &OauthContext, client: &Identity, said: &Value) -> Result<String, Status> {
     let client = match client {
         Identity::Operator { name, .. } | Identity::Service { name } => name.as_str(),
@@ -132,7 +132,7 @@ async fn introspect(
     {
         return Ok(inactive());
     }
-    // What a service is told about tokens for others would tell it whom an agent talks to.
+    // Introspecting tokens for other audiences would reveal to a service whom an agent calls.
     let audience = &unverified.claims().aud;
     match context.checker.may_judge(caller, audience).await {
         Err(refusal) if refusal.code() == Code::PermissionDenied => return Ok(inactive()),
@@ -151,7 +151,7 @@ async fn introspect(
     {
         Judgement::Refused(..) => Ok(inactive()),
         Judgement::Valid(signed, _) if !requirements.are_met_by(signed.claims()) => Ok(inactive()),
-        // A JWT-SVID allows nothing, and a token for one request has to be redeemed with it.
+        // A JWT-SVID grants no access, and a transaction token must be redeemed with its request.
         Judgement::Valid(signed, _)
             if signed.claims().restrictions().svid
                 || signed.claims().restrictions().transaction.is_some() =>

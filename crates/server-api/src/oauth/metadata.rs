@@ -57,16 +57,16 @@ fn document(context: &OauthContext) -> Result<Value, Status> {
         "jwks_uri": at(JWKS_PATH),
         "introspection_endpoint": at(INTROSPECTION_PATH),
         "revocation_endpoint": at(REVOCATION_PATH),
-        // For other clusters, whose agents those of this one can be, too.
+        // For federated clusters, which can accept this cluster's agents.
         "chancery_stops_endpoint": at(STOPS_PATH),
-        // Some clients refuse a server without one, whatever they want of it. There are no people to log in,
-        // so no type of answer is supported there.
+        // Some clients require an authorization endpoint even if they never use it. Nobody logs in
+        // here, so it supports no response types.
         "authorization_endpoint": at("/oauth/authorize"),
         "response_types_supported": [],
         "grant_types_supported": GRANT_TYPES,
         "authorization_details_types_supported": [TOOL_CALL],
         "authorization_grant_profiles_supported": ["urn:ietf:params:oauth:grant-profile:id-jag"],
-        // A process with the token of a platform needs no other proof.
+        // A process with the token of an identity provider needs no other proof.
         "token_endpoint_auth_methods_supported":
             ["self_signed_tls_client_auth", "private_key_jwt", "none"],
         "token_endpoint_auth_signing_alg_values_supported": CLIENT_ALGORITHMS,
@@ -77,7 +77,7 @@ fn document(context: &OauthContext) -> Result<Value, Status> {
         "revocation_endpoint_auth_signing_alg_values_supported": CLIENT_ALGORITHMS,
         "dpop_signing_alg_values_supported": ["ES256", "EdDSA", "Ed25519"],
         "tls_client_certificate_bound_access_tokens": true,
-        // Libraries for OpenID Connect take the algorithms of all tokens from it.
+        // OpenID Connect libraries use this list for all tokens, not only ID tokens.
         "id_token_signing_alg_values_supported": ["ES256", "EdDSA"],
         "subject_types_supported": ["public"],
     }))

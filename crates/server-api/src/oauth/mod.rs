@@ -48,7 +48,8 @@ use crate::{
 
 pub(crate) use assertion::{Assertions, unfit};
 
-/// The largest form. A token has 8 KiB at most, and that of a platform 16.
+/// The maximum size of a form. Our tokens have up to 8 KiB, and identity providers' tokens up to 16
+/// KiB.
 const MOST_BYTES: usize = 64 * 1024;
 
 /// What the OAuth endpoints need. They call the gRPC services where those do the same.

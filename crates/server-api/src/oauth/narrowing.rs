@@ -57,7 +57,7 @@ const NARROWING: [(&[&str], &str); 9] = [
     ),
 ];
 
-/// Fails if one of the parameters that a request is served without would narrow its token.
+/// Fails if any of these unused parameters was meant to restrict the token.
 pub(super) fn refuse_ignored<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<(), Status> {
     for name in names {
         let is_it = |known: &&str| normalized(known) == normalized(name);

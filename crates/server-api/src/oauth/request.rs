@@ -67,12 +67,13 @@ impl FromRequest<Arc<OauthContext>> for OauthRequest {
 }
 
 impl OauthRequest {
-    /// An answer that no cache keeps, or a refusal, which is counted for whom the request proved.
+    /// Builds an uncacheable response. A refusal is counted against the authenticated caller.
     pub(super) fn answer<T: IntoResponse>(&self, outcome: Result<T, Status>) -> Response {
         let mut response = match outcome {
             Ok(answer) => answer.into_response(),
             Err(status) => {
-                // The ordinary first answer to a proof is no fault.
+                // A nonce challenge is the normal first response to a DPoP proof, so it is not
+                // counted.
                 if reason_of(&status) != "USE_DPOP_NONCE" {
                     self.caller.count_refusal_of(&self.connection, &status);
                 }
@@ -128,7 +129,7 @@ async fn read_body(body: Body) -> Result<Vec<u8>, Status> {
 }
 
 /// Answering before the body has ended resets the HTTP/2 stream or the TCP connection. A client
-/// that is still sending, such as curl, then reports the reset and drops the answer.
+/// that is still sending, such as curl, then reports the reset and drops the response.
 async fn discard(mut chunks: BodyDataStream) {
     let mut discarded = 0;
     while let Some(Ok(chunk)) = chunks.next().await {
@@ -178,7 +179,7 @@ mod tests {
 
     use super::*;
 
-    /// Sends so many KiB. Returns the length that was accepted, and the KiB that were read.
+    /// Sends this many KiB. Returns the length that was accepted, and the KiB that were read.
     async fn send(kib: usize) -> (Option<usize>, usize) {
         let read = Arc::new(AtomicUsize::new(0));
         let counter = read.clone();

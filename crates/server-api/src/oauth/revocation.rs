@@ -10,7 +10,8 @@ use tonic::{Code, Request, Status};
 use super::{OauthContext, request::OauthRequest};
 
 const REVOKE: &str = "/chancery.v1.RevocationService/Revoke";
-/// Why a text is no token that could be in force: it cannot be read, or its issuer has expired.
+/// The reason codes that mean that the input cannot be a valid token: it is malformed, or its
+/// signing key has expired.
 const NOTHING_TO_REVOKE: [&str; 2] = ["INVALID_FIELD", "ISSUER_UNKNOWN"];
 
 pub(super) async fn serve(
@@ -37,8 +38,8 @@ async fn revoke(context: Arc<OauthContext>, request: &mut OauthRequest) -> Resul
     }
 }
 
-/// The token without what is saved or sent with it: a byte order mark, quotes, `Bearer`, line ends.
-/// A text that is no token is answered with 200, so its sender would not learn of these.
+/// Strips a byte order mark, quotes, `Bearer` and line endings from a token. A malformed token gets
+/// a 200 response, so the sender would not notice such a mistake.
 fn token_in(text: &str) -> String {
     // A JWT begins with the base64url of `{"`.
     let from_start = text.find("eyJ").and_then(|start| text.get(start..));
@@ -68,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_that_a_node_may_still_accept_is_not_called_revoked() {
+    fn revocation_is_not_confirmed_while_a_node_may_accept_the_token() {
         let answer = |state: v1::EnforcementState| v1::RevokeResponse {
             committed: Some(v1::Committed {
                 enforcement: Some(v1::Enforcement {

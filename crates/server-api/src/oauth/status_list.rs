@@ -17,14 +17,14 @@ use tonic::{Code, Status};
 
 use super::OauthContext;
 
-/// After how long a verifier asks for the list again, seconds: so late can it learn of a revocation.
+/// How long a verifier caches the list, in seconds. This bounds its revocation latency.
 const TTL_S: u64 = 30;
-/// How long a list counts for a verifier that gets no other, seconds. Nodes restart within that.
+/// The list's validity in seconds, for a verifier that cannot refresh it. It covers a node restart.
 const LASTS_S: u64 = 120;
 
 /// How long the node that minted the tokens may take.
 const ASKING: Duration = Duration::from_secs(2);
-/// The pause before it is asked again, when its state was behind this node's.
+/// The delay before asking the minting node again, if its state was behind this node's.
 const PAUSE: Duration = Duration::from_millis(20);
 
 const CONTENT_TYPE: &str = "application/statuslist+jwt";
@@ -42,7 +42,7 @@ pub(super) async fn serve(
     // Programs in browsers may read it.
     let anyone = HeaderValue::from_static("*");
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, anyone);
-    // A verifier keeps it for `ttl`, and a copy in between would add to that.
+    // A verifier caches the list for `ttl`, and an HTTP cache would add to that delay.
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
@@ -71,7 +71,7 @@ async fn answer(context: &OauthContext, list: &str, query: Option<&str>) -> Resu
 }
 
 impl OauthContext {
-    /// A list in which every revocation is that this node knew of when it was asked.
+    /// Gets a list that includes every revocation that this node knew of when the request arrived.
     async fn status_list(&self, id: StatusListId) -> Result<Option<StatusList>, Status> {
         let lists = &self.minter.status_lists;
         let held = || (self.recent.revoked_at(), lists.current(&id));
@@ -121,7 +121,7 @@ fn unavailable(why: String) -> Status {
         .into()
 }
 
-/// The list as a statement of this cluster (§5.1).
+/// The list as a signed JWT (§5.1).
 fn signed(context: &OauthContext, id: &StatusListId, list: &StatusList) -> Result<String, Status> {
     let settings = context.replica.consensus.directory().settings();
     let issuer = settings.map_or_else(String::new, |settings| settings.issuer_url.clone());

@@ -86,7 +86,7 @@ async fn answer(context: &OauthContext, request: &mut OauthRequest) -> Result<St
         })
 }
 
-/// The trust domain that a question says it is from, and the keys that have signed it then.
+/// The trust domain that a query claims to come from, and the keys that must verify its signature.
 async fn asker(
     context: &OauthContext,
     question: &str,

@@ -53,7 +53,7 @@ pub(super) async fn serve(
     }
     let nonce = match dpop::nonce(&context.replica, &context.minter.signer) {
         Ok(nonce) => HeaderValue::from_str(&nonce.nonce).ok(),
-        // Without one the client cannot go on here.
+        // The client cannot continue without a DPoP nonce.
         Err(status) => return request.answer(Err::<Json<TokenAnswer>, _>(status)),
     };
     let mut response = request.answer(outcome.map(Json));
@@ -63,8 +63,8 @@ pub(super) async fn serve(
     response
 }
 
-/// What a request says is read before its client: an assertion of a client counts once, and the first answer to a
-/// proof asks for the same request with a nonce.
+/// Handles a token request. Parameters are read before the client is authenticated, because a
+/// client assertion is single-use and a DPoP nonce challenge makes the client repeat the request.
 async fn grant(request: &mut OauthRequest) -> Result<TokenAnswer, Status> {
     let kind = request.form.required("grant_type")?;
     match &*kind {
@@ -87,8 +87,8 @@ async fn grant(request: &mut OauthRequest) -> Result<TokenAnswer, Status> {
     }
 }
 
-/// Mints a token for the caller that does not outlast what it was obtained by: `until`, seconds since the Unix
-/// epoch; 0: no limit.
+/// Mints a token that expires by `until`, the expiry of the credential used to request it (Unix
+/// seconds; 0 for no limit).
 async fn mint(
     request: &OauthRequest,
     caller: &Caller,
@@ -135,8 +135,8 @@ async fn exchanged(
     Ok(TokenAnswer::of(minted, &wanted, kind))
 }
 
-/// A token of a platform (RFC 7523): that of a process, which needs no other proof, or that of a person, for
-/// whom an agent acts.
+/// The JWT bearer grant (RFC 7523). The identity provider's token identifies either a workload,
+/// which needs no other authentication, or a person for whom an agent acts.
 async fn by_assertion(request: &mut OauthRequest) -> Result<TokenAnswer, Status> {
     let token = request.form.required("assertion")?;
     if request.has_client().await? {
@@ -178,8 +178,8 @@ impl TokenAnswer {
     }
 }
 
-/// Tells a service that was not granted from a scope, and says how a client without a certificate gets a token
-/// that is bound to a key.
+/// Refines a refusal: distinguishes a missing audience from a missing scope, and tells a client
+/// without a certificate how to get a key-bound token.
 fn explained(
     status: Status,
     context: &OauthContext,

@@ -27,7 +27,7 @@ pub(super) struct TokenParameters {
     tool_calls: Vec<ToolCalls>,
     /// The agent that may exchange the token.
     may_act: Option<SpiffeId>,
-    /// The key that a proof shows (RFC 9449).
+    /// The key of the request's DPoP proof (RFC 9449).
     key: Option<KeyId>,
 }
 
@@ -99,7 +99,8 @@ impl TokenParameters {
         })
     }
 
-    /// What is not said follows from the token that is exchanged, or from the agent's grants.
+    /// Builds the token request. Omitted parameters default to those of the subject token or the
+    /// agent's grants.
     pub(crate) fn wanted(
         &self,
         context: &OauthContext,
@@ -149,7 +150,7 @@ impl TokenParameters {
             ttl_seconds: 0,
             until: 0,
             bearer,
-            // More verifiers know it.
+            // Prefer ES256, which more verifiers support.
             algorithm: if has_p256 {
                 Algorithm::Es256
             } else {

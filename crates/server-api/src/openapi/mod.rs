@@ -66,9 +66,9 @@ pub(crate) fn document(url: &str) -> Value {
 /// What a route does.
 struct RouteDescription {
     summary: &'static str,
-    /// What can be sent, and whether it has to be.
+    /// The request's parameters, and whether each is required.
     fields: Fields,
-    /// The content type of the answer, and the name of its schema if it has one.
+    /// The content type of the response, and the name of its schema if it has one.
     answer: Option<(&'static str, Option<&'static str>)>,
 }
 
@@ -293,7 +293,7 @@ fn path_item(route: &Route) -> Option<Value> {
                 "content": { JSON: { "schema": reference(error) } },
             },
         },
-        // A form can prove its client, too.
+        // A form can also authenticate its client with an assertion.
         "security": if route.who.is_anyone() && client.is_empty() {
             json!([])
         } else if is_form {
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reference_leads_somewhere() {
+    fn every_schema_reference_resolves() {
         let document = document("https://issuer.example");
         let text = document.to_string();
         let names = text.split("#/components/schemas/").skip(1);

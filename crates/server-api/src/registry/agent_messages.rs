@@ -15,8 +15,8 @@ pub(crate) fn spec(name: &str, message: Option<v1::AgentSpec>) -> Result<AgentSp
     spec_with(name, &parse::required(name, message)?, None)
 }
 
-/// Reads the agents in the field `name`. Those of a fleet mostly have the same terms, which are then
-/// read once.
+/// Parses the agents in the field `name`. Agents in a batch usually have the same owners, grants
+/// and limits, which are then parsed only once.
 pub(super) fn specs(name: &str, messages: &[v1::AgentSpec]) -> Result<Vec<AgentSpec>, Status> {
     let mut specs: Vec<AgentSpec> = Vec::new();
     for alike in messages.chunk_by(|one, next| terms_of(one) == terms_of(next)) {
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn no_agent_of_a_fleet_gets_the_terms_of_its_neighbour() {
+    fn each_agent_in_a_batch_keeps_its_own_grants_and_limits() {
         let changes: [fn(&mut v1::AgentSpec); 4] = [
             |it| it.owners.push("other".into()),
             |it| it.grant_sets.push("set".into()),
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_agent_of_a_fleet_is_named_by_its_position() {
+    fn the_error_for_an_invalid_agent_in_a_batch_names_its_index() {
         let mut fleet = [plain(), plain(), plain()];
         fleet[2].id.clear();
         let refused = specs("agents", &fleet).unwrap_err();

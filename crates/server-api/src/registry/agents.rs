@@ -336,7 +336,7 @@ impl AgentService for Agents {
             .replica
             .command(&caller, meta, Command::Resume(subject.clone()))
             .await?;
-        // A repeated request gets its first answer, which a later suspension may have outdated.
+        // A repeated request gets its first response, which a later suspension may have outdated.
         let is_suspended =
             (self.replica.consensus).read_state(|state| state.is_suspended(&subject));
         let lifted = lifted.into_iter().map(|by| v1::SuspendedBy {

@@ -24,8 +24,8 @@ use crate::{
 
 /// How long an enrolment secret can be used when the request does not say.
 const DEFAULT_VALID: Duration = Duration::from_secs(3_600);
-/// How long an instance lasts after a node last heard of it when the request does not say: an hour
-/// after its process is gone, nothing is left of it.
+/// The default lifetime of an instance after its last contact with a node. With it, an instance is
+/// removed within an hour after its process exits.
 pub(crate) const DEFAULT_LASTS: Duration = Duration::from_secs(45 * 60);
 
 /// The `InstanceService` of a node.
@@ -71,7 +71,7 @@ impl InstanceService for Instances {
             let agent = state.enrolling_agent(&secret)?;
             match instance_of_key(state, &key) {
                 Some(record) if *agent == record.agent => Some(Enrolling::Done(record)),
-                // A good secret of another agent is not for this key.
+                // The secret is valid, but this key is already enrolled for another agent.
                 Some(_) => Some(Enrolling::Elsewhere),
                 None if state.is_enrolling_suspended(agent) => None,
                 None => Some(Enrolling::For(agent.clone())),
@@ -82,7 +82,7 @@ impl InstanceService for Instances {
         let enrolled = |state: &State| instance_of_key(state, &key).map(Enrolling::Done);
         let found = found.or_else(|| self.replica.consensus.read_state(enrolled));
         let agent = match found {
-            // The answer to an earlier attempt was lost.
+            // The response to an earlier attempt was lost.
             Some(Enrolling::Done(record)) => {
                 return Ok(Response::new(v1::EnrolResponse {
                     committed: Some(v1::Committed {
@@ -256,7 +256,7 @@ impl InstanceService for Instances {
 }
 
 impl Instances {
-    /// What the history says of a run: if there is another copy of the key, both addresses.
+    /// The audit log's reason for a new run. It names both addresses if the key was copied.
     fn reason_of(&self, number: InstanceNumber, former: u64, run: u64, from: IpAddr) -> String {
         let last = |state: &State| state.instance(number)?.run.clone();
         match self.replica.consensus.read_state(last) {
@@ -268,7 +268,7 @@ impl Instances {
     }
 }
 
-/// What a key and a secret lead to.
+/// The result of looking up an enrolment's key and secret.
 enum Enrolling {
     /// The key has enrolled before.
     Done(Arc<InstanceRecord>),
@@ -328,8 +328,8 @@ fn no_key() -> Status {
     )
 }
 
-/// Why nobody can enrol with this secret now. It is answered without the log, which a caller without
-/// a good secret must not fill.
+/// The refusal for an unusable enrolment secret. No command is proposed, so that a caller without a
+/// valid secret cannot fill the Raft log.
 fn refusal(state: &State, secret: &SecretHash) -> Status {
     let rejection = match state.enrolling_agent(secret) {
         Some(agent) => Rejection::new(Reason::ActorSuspended, agent),
@@ -343,7 +343,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_instance_is_gone_within_an_hour() {
+    fn an_inactive_instance_expires_within_an_hour_by_default() {
         assert!(DEFAULT_LASTS + Duration::from_secs(600) < Duration::from_secs(3_600));
         assert!(
             milliseconds("x", None, DEFAULT_LASTS).unwrap()

@@ -55,9 +55,8 @@ pub(super) async fn require_responder(replica: &Replica, command: &Command) -> R
     }
 }
 
-/// The operator whose change makes the responders worse, and what is left of them. `None` as well
-/// when no permanent admin would be left: the command is rejected for that reason, which is the
-/// better one.
+/// The operator whose change leaves no responder or only expiring ones, and which of the two. Also
+/// `None` if no permanent admin would remain, because that rejection is more useful.
 fn worse_responders(state: &State, command: &Command, now: u64) -> Option<(String, Responders)> {
     // A responder who is limited to owners cannot suspend everything.
     let effective = |roles: Roles, is_limited: bool| -> Roles {

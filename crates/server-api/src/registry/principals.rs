@@ -336,7 +336,8 @@ impl Principals {
             .filter(|set| !set.suspended)
             .flat_map(|set| set.record.grants.to_vec());
         let grants = agent.terms.grants.iter().cloned().chain(of_sets);
-        // Nobody writes these back, so programs of older releases may mint by them.
+        // Clients never write these grants back, so they can use the plain audience that older
+        // releases understand.
         let message = |grant: chancery_credential::Grant| v1::Grant {
             audience: grant.audience.to_string(),
             limited_audience: String::new(),

@@ -19,16 +19,16 @@ use super::{
 };
 use crate::stream_refusal::refusal;
 
-/// The most credentials in a batch.
+/// The maximum number of credentials in a batch.
 const MAX_CREDENTIALS: usize = 1000;
-/// The pieces of a turn that reading or judging a token takes, where stated facts without a
-/// signature take one. A turn is enough for eight tokens, which take half a millisecond.
+/// The work units that parsing or verifying a token costs; unsigned token facts cost one. A permit
+/// covers eight tokens, about half a millisecond.
 const TOKEN_PIECES: usize = PermitBudget::PIECES / 8;
 
-/// Judges a batch, in as many turns as it needs.
+/// Checks a batch, taking as many scheduler permits as it needs.
 ///
 /// # Errors
-/// When no credential of the batch could be judged.
+/// When no credential of the batch could be validated.
 pub(super) async fn check_batch(
     checker: &Checker,
     caller: &Caller,
@@ -84,7 +84,7 @@ pub(super) async fn check_batch(
     if verdicts.iter().any(is_behind) {
         pace.pause().await;
         let is_proved = checker.replica.next_proof().await.is_ok();
-        // All are judged again: what was in force before the wait may be revoked by now.
+        // All are validated again: what was valid before the wait may be revoked by now.
         verdicts = judge_each(checker, &expected, &stated, each, pace).await;
         for (verdict, stated) in verdicts.iter_mut().zip(&stated) {
             if let (Ok(verdict), Ok(stated)) = (verdict, stated) {
@@ -103,8 +103,8 @@ struct ForeignToken {
     audience: Audience,
 }
 
-/// Judges the audiences again after a proof of freshness: a refusal is final only when this node's
-/// state is recent.
+/// Validates the audiences again after a read lease renewal: a refusal is final only when this
+/// node's state is recent.
 async fn recheck_audiences(
     checker: &Checker,
     caller: &Caller,
@@ -138,7 +138,7 @@ const fn is_behind(judged: &Judged<'_>) -> bool {
     matches!(judged, Ok(Verdict::Behind(_)))
 }
 
-/// Judges all credentials. Each takes `each` pieces of a turn.
+/// Checks all credentials. Each costs `each` work units of a permit.
 async fn judge_each<'a>(
     checker: &Checker,
     expected: &Expectations,
@@ -157,7 +157,7 @@ async fn judge_each<'a>(
     verdicts
 }
 
-/// Judges each credential by this node's present state.
+/// Validates each credential by this node's present state.
 fn judge<'a>(
     checker: &Checker,
     expected: &Expectations,
@@ -179,7 +179,7 @@ fn judge<'a>(
         .collect()
 }
 
-/// A credential that can be judged.
+/// A credential that can be validated.
 enum ParsedCredential {
     Token(String),
     Facts(Box<StatedFacts>),
@@ -222,7 +222,7 @@ impl ParsedCredential {
     }
 
     /// Replaces `Behind` by a final verdict. A revision or an issuer that is still unknown after a
-    /// proof of freshness was never committed; without a proof the verdict is `Stale`.
+    /// read lease renewal was never committed; without a proof the verdict is `Stale`.
     fn resolve_behind(&self, verdict: &mut Verdict<()>, is_proved: bool) {
         if let Verdict::Behind(behind) = verdict {
             *verdict = if is_proved {
@@ -296,7 +296,7 @@ fn result(judged: Judged<'_>) -> v1::Checked {
             ..v1::Checked::default()
         },
         Err(status) => refused(status),
-        // `Behind` was replaced before, and no other verdict means that the credential is in force.
+        // `Behind` was replaced before, and no other verdict means that the credential is valid.
         Ok(_) => refused(&stale()),
     }
 }
@@ -309,7 +309,7 @@ mod tests {
     use chancery_credential::Revision;
 
     #[test]
-    fn a_batch_is_as_old_as_the_oldest_of_its_judgements() {
+    fn a_batch_reports_the_staleness_of_its_oldest_check() {
         let standing = |revision, age_ms| Standing {
             revision: Revision(revision),
             age: Duration::from_millis(age_ms),
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_judged_valid_is_in_force() {
+    fn only_a_valid_verdict_is_reported_as_valid() {
         assert!(!result(Ok(Verdict::Stale)).in_force);
         let refusal = result(Ok(Verdict::Stale)).refusal;
         let reason = refusal.map(|refusal| refusal.reason);

@@ -14,7 +14,7 @@ static COUNTERS: LazyLock<[Counter; 2]> = LazyLock::new(|| {
     [IN_FORCE, REFUSED].map(|result| counter!("chancery_checks_total", "result" => result))
 });
 
-/// Counts judged credentials, by result.
+/// Counts validated credentials, by result.
 pub(super) fn count_checks(in_force: usize, refused: usize) {
     let [of_valid, of_refused] = &*COUNTERS;
     of_valid.increment(in_force as u64);

@@ -1,5 +1,5 @@
-//! The answers of a check stream. Batches that arrive together are checked in one turn and answered
-//! together, and no finished answer waits for one that takes longer.
+//! The responses of a check stream. Batches that arrive together are checked under one scheduler
+//! permit and sent together. No finished response waits for a slower one.
 //!
 //! ```text
 //!  batches that arrived together ─► check  ─┬─ none is left, or one has to wait ─► sent
@@ -7,8 +7,8 @@
 //!                                     └─────┘ while the turn lasts
 //! ```
 //!
-//! Answers that the caller has not read yet are bounded: at most two groups, each a turn's worth of
-//! small batches or one large batch.
+//! Unread responses are limited to two groups. A group is one large batch, or as many small batches
+//! as one permit covers.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ type Answer = Result<v1::CheckStreamResponse, Status>;
 
 const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
 
-/// The most batches that are taken from the stream at once.
+/// The maximum number of batches that are taken from the stream at once.
 const READY_BATCHES: usize = 32;
 
 /// Answers the requests in order and one at a time, so that a stream keeps at most one thread busy.
@@ -110,7 +110,7 @@ async fn answer(
     })
 }
 
-/// Decides when a stream works and when it waits, and holds the answers that are not sent yet.
+/// Decides when a stream works and when it waits, and holds the responses that are not sent yet.
 pub(super) struct StreamPacer {
     budget: PermitBudget,
     answered: Vec<Answer>,
@@ -118,7 +118,7 @@ pub(super) struct StreamPacer {
 }
 
 impl StreamPacer {
-    /// Makes sure of a turn for so many pieces ([`PermitBudget`]), waiting for one if necessary.
+    /// Acquires a permit for `pieces` work units ([`PermitBudget`]), waiting if necessary.
     pub(super) async fn take_turn(&mut self, pieces: usize) {
         if !self.budget.is_enough(pieces) {
             self.pause().await;
@@ -126,8 +126,8 @@ impl StreamPacer {
         self.budget.acquire(pieces).await;
     }
 
-    /// Gives the turn back and sends the answers so far. Call it before waiting for anything else.
-    /// It waits as long as the caller does not read.
+    /// Releases the permit and sends the finished responses. Call it before waiting for anything
+    /// else. It waits while the caller is not reading.
     pub(super) async fn pause(&mut self) {
         self.budget.pause();
         if !self.answered.is_empty() {
@@ -142,9 +142,9 @@ mod tests {
     use super::*;
     use chancery_server_listener::scheduler::FairScheduler;
 
-    /// Otherwise a finished answer would wait as long as those after it.
+    /// Otherwise a finished response would wait as long as those after it.
     #[tokio::test]
-    async fn what_was_answered_is_sent_before_anything_is_waited_for() {
+    async fn finished_responses_are_flushed_before_waiting() {
         let scheduler = FairScheduler::new(1);
         let (out, mut sent) = mpsc::channel(1);
         let mut pace = StreamPacer {

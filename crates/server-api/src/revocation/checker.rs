@@ -22,21 +22,22 @@ use crate::tokens::restrictions::{tool_calls_message, transaction_message};
 
 /// The outcome for a verifier.
 pub(crate) enum Judgement<T> {
-    /// In force, by a state of this revision and age.
+    /// Valid, according to a state with this revision and age.
     Valid(T, Standing),
-    /// Not in force: the reason's code and message.
+    /// Not valid: the reason's code and message.
     Refused(&'static str, String),
 }
 
-/// The result after at most one proof of freshness.
+/// The result after at most one read lease renewal.
 enum Settled<T> {
     Judged(Judgement<T>),
-    /// The credential names a revision or an issuer that is unknown even after the proof.
+    /// The credential names a revision or signing key that is unknown even after a lease renewal.
     Beyond(Behind),
 }
 
 impl<T> Settled<T> {
-    /// Refuses a credential that names what was never committed, after a call of `beyond`.
+    /// Converts to the final result. A credential with an uncommitted revision or key is refused,
+    /// and `beyond` is called.
     fn into_judgement(self, beyond: impl FnOnce(Behind)) -> Judgement<T> {
         match self {
             Self::Judged(judgement) => judgement,
@@ -51,14 +52,14 @@ impl<T> Settled<T> {
 /// Validates tokens against this node's state on behalf of callers.
 pub(crate) struct Checker {
     pub replica: Replica,
-    /// So that a token which is checked again costs no second verification of its signature.
+    /// A cache, so that checking a token again does not verify its signature again.
     pub(crate) signed_tokens: SignedTokens,
     pub scheduler: FairScheduler,
 }
 
 impl Checker {
-    /// Judges a token with the proof of possession that came with it; without one, as a check by a
-    /// party that is not its bearer.
+    /// Validates a token with its proof of possession. Without a proof, this is a third-party check
+    /// that ignores the binding.
     pub(crate) async fn judge_token(
         &self,
         token: &str,
@@ -75,7 +76,7 @@ impl Checker {
             .map(|settled| counted(settled.into_judgement(alarm)))
     }
 
-    /// The same for a token that was read before, by a party that is not its bearer.
+    /// Validates an already parsed token for a third party, without proof of possession.
     pub(super) async fn check_token(
         &self,
         token: &str,
@@ -93,8 +94,8 @@ impl Checker {
             .map(|settled| counted(settled.into_judgement(alarm)))
     }
 
-    /// The same for facts without a signature. What was never committed raises no alarm here: no
-    /// key has signed it.
+    /// Validates unsigned token facts. An uncommitted revision raises no alarm here, because no key
+    /// has signed it.
     pub(super) async fn judge_facts(&self, facts: &Facts<'_>) -> Result<Judgement<()>, Status> {
         let limits = self.expectations(None)?.limits;
         let view = self.replica.consensus.view();
@@ -104,8 +105,8 @@ impl Checker {
             .map(|settled| counted(settled.into_judgement(|_| ())))
     }
 
-    /// Judges a credential. One that this state does not cover yet waits for one proof of freshness
-    /// that began after the call arrived.
+    /// Validates a credential. One that this state does not cover yet waits for one read lease
+    /// renewal that began after the call arrived.
     async fn judge_with_catch_up<T>(
         &self,
         mut judge: impl FnMut() -> Verdict<T>,
@@ -158,8 +159,8 @@ impl Checker {
         presented.map_err(|error| parse::invalid("credential.token", error))
     }
 
-    /// A service may judge tokens for its own audiences only, a gateway for those of connections, and
-    /// an operator for any audience.
+    /// A service may validate tokens for its own audiences only, a gateway for those of
+    /// connections, and an operator for any audience.
     pub(crate) async fn may_judge(
         &self,
         caller: &Caller,
@@ -170,7 +171,7 @@ impl Checker {
         found.ok_or_else(|| self.other_audience(caller, audience))
     }
 
-    /// The same, as far as this node knows now.
+    /// Whether the caller may check tokens for `audience`, according to this node's current state.
     pub(super) fn serves_audience(&self, caller: &Caller, audience: &Audience) -> bool {
         if !matches!(caller.identity, Identity::Service { .. }) {
             return true;

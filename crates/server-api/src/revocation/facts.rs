@@ -6,7 +6,7 @@ use chancery_server_replica::parse;
 use chancery_wire::v1;
 use tonic::Status;
 
-/// The most owners, grant sets, ancestors and actors of a token, each.
+/// The maximum number of owners, grant sets, ancestors and actors of a token, each.
 const MAX_NAMES: usize = 8;
 
 /// The facts of a token, parsed.

@@ -37,7 +37,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use self::{checker::Judgement, facts::StatedFacts};
 use crate::{revocation::checker::Checker, split};
 
-/// A check returns only whether the token is in force.
+/// A check returns only whether the token is valid.
 type Checked = Judgement<()>;
 
 /// About the most bytes of changes in a page: far below what clients read as one message.
@@ -63,7 +63,7 @@ impl RevocationService for Revocations {
         let command = match credential {
             revoke_request::Credential::Token(token) => {
                 let claims = self.verified(&token).await?;
-                // Those who act by a token may revoke it, as the one for whom they act.
+                // A token's actors may revoke it, as its subject may.
                 let acts = |agent: &&SpiffeId| match &caller.identity {
                     Identity::Agent { id, .. } => id == *agent,
                     _ => false,
@@ -126,7 +126,7 @@ impl RevocationService for Revocations {
     }
 
     /// Any node can answer this at any time: a revision that this cluster returned is committed,
-    /// and the answer says how far it is enforced.
+    /// and the response says how far it is enforced.
     async fn await_enforced(
         &self,
         request: Request<v1::AwaitEnforcedRequest>,
@@ -254,8 +254,8 @@ impl Revocations {
         self.checker
             .may_judge(caller, &presented.claims().aud)
             .await?;
-        // The turn is given back at once: it only keeps the order fair, and judging may wait for a
-        // proof of freshness. Without a signature to verify there is nothing to share.
+        // Release the permit at once: it only enforces fair ordering, and the check may wait for a
+        // read lease. A cached token needs no permit, because no signature is verified.
         if matches!(presented, Presented::Unverified(..)) {
             drop(
                 self.checker

@@ -17,8 +17,7 @@ use chancery_server_replica::feed::{RevocationFeed, polling::Page};
 use serde::Serialize;
 use tonic::{Code, Status};
 
-/// Changes that a page lists, bytes before they are JSON, which takes about twice
-/// that.
+/// The size of a page of changes as protobuf. Its JSON is about twice as large.
 const PAGE_BYTES: usize = 256 * 1024;
 
 /// The route, over the node's revocation feed.
@@ -40,7 +39,7 @@ async fn serve(
     match listed {
         Ok(page) => {
             let json = HeaderValue::from_static("application/json");
-            // An answer from a cache would be outdated.
+            // A response from a cache would be outdated.
             let no_store = HeaderValue::from_static("no-store");
             let headers = [
                 (header::CONTENT_TYPE, json),
@@ -137,7 +136,7 @@ pub(super) enum ChangeJson<'a> {
     Floor {
         revision: u64,
     },
-    /// The cluster wall clock, seconds since the Unix epoch.
+    /// The cluster wall clock, in seconds since the Unix epoch.
     Time {
         seconds: u64,
     },
@@ -220,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_named_and_its_members_with_it() {
+    fn a_change_is_serialized_with_its_type_and_fields() {
         let set = Change::Watermark {
             subject: Subject::GrantSet("readers".parse().unwrap()),
             revision: Revision(7),

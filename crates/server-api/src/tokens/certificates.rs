@@ -23,7 +23,7 @@ use tonic::{Code, Request, Response, Status};
 use super::{mint_refusal::mint_refusal, requester};
 use crate::split;
 
-/// The most DNS names in a certificate.
+/// The maximum number of DNS names in a certificate.
 const MOST_NAMES: usize = 16;
 
 /// The `CertificateService` of a node.

@@ -10,10 +10,10 @@ use tonic::{Code, Status};
 
 /// The field of a proof that came to the token endpoint.
 pub(crate) const HTTP_HEADER: &str = "DPoP";
-/// How long a nonce can be used, seconds.
+/// How long a nonce can be used, in seconds.
 const NONCE_S: u64 = 300;
 
-/// What the next proofs to this cluster have to contain.
+/// Issues the nonce for the client's next DPoP proofs.
 pub(crate) fn nonce(replica: &Replica, signer: &Signer) -> Result<v1::NonceResponse, Status> {
     let issuer = signer.active().ok_or_else(|| {
         refuse(
@@ -27,7 +27,7 @@ pub(crate) fn nonce(replica: &Replica, signer: &Signer) -> Result<v1::NonceRespo
     Ok(v1::NonceResponse {
         nonce: nonce.to_string(),
         url: issuer_url(replica)?,
-        // A minute before its end, so that no proof comes too late.
+        // Report the expiry a minute early, so that no proof arrives with an expired nonce.
         expires_in: u32::try_from(NONCE_S - 60).unwrap_or(0),
     })
 }
@@ -37,7 +37,8 @@ fn issuer_url(replica: &Replica) -> Result<String, Status> {
     Ok(settings.issuer_url.clone())
 }
 
-/// The key of a proof that was sent to this cluster. `token`: the one that it was made for.
+/// Verifies a DPoP proof addressed to this cluster, and returns its key. `token` is the token that
+/// the proof covers.
 pub(crate) fn verify_for_cluster(
     replica: &Replica,
     field: &str,
@@ -53,7 +54,7 @@ pub(crate) fn verify_for_cluster(
     };
     let endpoint = format!("{}{TOKEN_PATH}", issuer.trim_end_matches('/'));
     let endpoint: DpopTarget = target(&endpoint)?;
-    // What is called over gRPC has no URL of its own.
+    // A gRPC method has no URL, so its proofs may name the issuer URL.
     let issuer: Option<DpopTarget> = (field != HTTP_HEADER)
         .then(|| target(&issuer))
         .transpose()?;
@@ -89,7 +90,8 @@ fn is_nonce(replica: &Replica, nonce: Option<&str>) -> bool {
     is_young && issuer.is_some_and(|issuer| nonce.is_signed_by(&issuer.keys.ed25519))
 }
 
-/// The key of a proof that came to a service with a token. The service sees to it that none comes twice.
+/// Verifies a DPoP proof that a service received with a token, and returns its key. The service
+/// must detect replays itself.
 pub(super) fn verify_for_service(
     replica: &Replica,
     proof: Option<&v1::KeyProof>,

@@ -18,12 +18,12 @@ use super::{
 };
 use crate::{federation::provider_tokens::no_rule, revocation::checker::Judgement};
 
-/// What the token that is sent decides for a request that leaves it open.
+/// Defaults from the subject token, for parameters that an exchange request omits.
 #[derive(Debug, Default)]
 pub(crate) struct SubjectDefaults {
     pub(crate) audience: Option<Audience>,
     pub(crate) scopes: Option<Scopes>,
-    /// Whether it is bound to a key: what is exchanged stays bound.
+    /// Whether the subject token is key-bound. If so, the new token is bound too.
     pub(crate) is_bound: bool,
 }
 
@@ -60,8 +60,8 @@ impl Tokens {
             .await
     }
 
-    /// Exchanges the token of whoever delegates for what `wanted` returns. What it is given of a token of this
-    /// cluster is not judged yet.
+    /// Exchanges a subject token for the token that `wanted` describes. For a token of this
+    /// cluster, the defaults passed to `wanted` are not validated yet.
     pub(crate) async fn exchange_for(
         &self,
         caller: &Caller,
@@ -131,8 +131,8 @@ impl Tokens {
     }
 }
 
-/// The person whose token of a platform this is, if `agent` may act for the person, and what the
-/// person may do.
+/// The person that an identity provider's token names, and the person's grant set. Fails unless
+/// `agent` may act for the person.
 fn person(
     platform: &PlatformRecord,
     shown: &ProviderToken,

@@ -13,13 +13,13 @@ use super::exchange::SubjectDefaults;
 
 const KIND: &str = "oauth-id-jag+jwt";
 
-/// What the login service allows.
+/// The limits that the identity provider set in an ID-JAG.
 pub(super) struct IdJag {
     /// The client that it was issued to.
     client: String,
     /// The services that it is for; empty: any.
     resources: Vec<Audience>,
-    /// The most scopes; `None`: any.
+    /// The allowed scopes; `None` allows any.
     scopes: Option<Scopes>,
 }
 
@@ -55,7 +55,7 @@ impl IdJag {
         }))
     }
 
-    /// What a request gets that does not say what it wants.
+    /// The default audience and scopes for a request that omits them.
     pub(super) fn former(&self) -> SubjectDefaults {
         let only = match &*self.resources {
             [only] => Some(only.clone()),
@@ -68,7 +68,7 @@ impl IdJag {
         }
     }
 
-    /// Refuses more than the login service allows.
+    /// Refuses a request that exceeds the ID-JAG's limits.
     pub(crate) fn check(&self, wanted: &TokenRequest) -> Result<(), Status> {
         if !self.resources.is_empty() && !self.resources.contains(&wanted.audience) {
             return Err(refuse(
@@ -92,7 +92,7 @@ impl IdJag {
     }
 }
 
-/// The limits of a person's token that `agent` sent, if it has such.
+/// The limits of the person's token that `agent` sent, if it is an ID-JAG.
 pub(super) fn id_jag_for(
     replica: &Replica,
     agent: &SpiffeId,
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_login_service_allows_is_the_most() {
+    fn a_request_cannot_exceed_the_id_jags_limits() {
         let claims =
             json!({ "client_id": "a", "resource": "https://mail.test", "scope": "read list" });
         let id_jag = read(KIND, &claims).unwrap().unwrap();
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_cannot_be_read_does_not_vanish() {
+    fn a_malformed_limit_is_an_error_instead_of_being_ignored() {
         assert!(read(KIND, &json!({ "client_id": "a" })).is_ok());
         for claims in [
             json!({ "scope": "read" }),

@@ -8,7 +8,7 @@ use chancery_server_replica::consistency::stale;
 use chancery_wire::reasons;
 use tonic::{Code, Status};
 
-/// When to ask a node again that has no room for further tokens.
+/// The retry delay when a node has reached its limit of tracked tokens.
 const FULL: Duration = Duration::from_secs(10);
 
 pub(crate) fn mint_refusal(error: &MintError) -> Status {

@@ -50,10 +50,10 @@ use crate::{
     stream_refusal::refusal,
 };
 
-/// The most requests of one stream that are answered in one turn, if they arrived together: less
-/// than half a millisecond of work. Their answers are sent together.
+/// The maximum number of a stream's requests that share one scheduler permit: under half a
+/// millisecond of work. Their responses are sent together.
 const REQUESTS_PER_TURN: usize = 16;
-/// Request batches of one stream that are read ahead of their answers.
+/// Request batches of one stream that are read ahead of their responses.
 const READ_AHEAD: usize = 2;
 
 /// The counter is looked up once: each lookup takes a lock that all threads share.
@@ -74,7 +74,7 @@ pub(crate) struct TokenContext {
     pub status: NodeStatus,
 }
 
-/// An answer that may have to wait for the record of its token.
+/// A mint response that may have to wait until its record is synced.
 struct Signed {
     response: v1::MintResponse,
     is_listed: bool,
@@ -158,7 +158,7 @@ impl TokenService for Tokens {
             .replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
-        // The turn only keeps the order fair. It is released before any wait for a read lease.
+        // The permit only enforces fair ordering. It is released before any wait for a read lease.
         drop(
             self.0
                 .scheduler
@@ -176,15 +176,15 @@ impl TokenService for Tokens {
 
 impl Tokens {
     /// Answers requests that arrived together. A refusal answers only its request. The stream, and
-    /// with it the answers, ends when the caller is no longer authorized, or when a message cannot
-    /// be read.
+    /// with it the responses, ends when the caller is no longer authorized, or when a message
+    /// cannot be read.
     async fn answer(
         &self,
         caller: &Caller,
         request_batch: RequestBatch<v1::MintStreamRequest>,
     ) -> Vec<Result<v1::MintStreamResponse, Status>> {
         let RequestBatch { requests, waits } = request_batch;
-        // Waits before it takes a turn: no turn is spent on waiting.
+        // Wait for the requested revisions first, so that no permit is held while waiting.
         let mut states = if waits {
             join_all(requests.iter().map(|request| self.state_for(request))).await
         } else {
@@ -238,8 +238,8 @@ impl Tokens {
         }
     }
 
-    /// `state` says whether this node has the state that the request names. Sets `is_listed` if the answer
-    /// has to wait for the record of its token.
+    /// `state` says whether this node has the state that the request names. Sets `is_listed` if the
+    /// response has to wait for the record of its token.
     fn answer_one(
         &self,
         caller: &Caller,
@@ -286,7 +286,7 @@ impl Tokens {
         self.mint_in_turn(caller, requester, &wanted, None).await
     }
 
-    /// Mints what a request of another form asks for.
+    /// Mints for an already parsed request, such as one from the OAuth endpoint.
     pub(crate) async fn mint_request(
         &self,
         caller: &Caller,
@@ -296,8 +296,8 @@ impl Tokens {
         counted(self.mint_in_turn(caller, requester, wanted, None).await)
     }
 
-    /// Mints once it is the caller's turn, for `delegator` if there is one. A token that is in a status list
-    /// leaves only once its record is synced.
+    /// Waits for a scheduler permit and mints, on behalf of `delegator` if given. A token in a
+    /// status list is returned only once its record is synced.
     pub(crate) async fn mint_in_turn(
         &self,
         caller: &Caller,
@@ -340,7 +340,7 @@ impl Tokens {
         delegator: Option<Delegator<'_>>,
     ) -> Result<Signed, Status> {
         let transaction = wanted.narrowed.transaction.as_ref();
-        // This node would be gone before it is used.
+        // A draining node would exit before the single-use token is redeemed.
         if transaction.is_some_and(|it| it.single_use) && self.0.status.draining.is_draining() {
             return Err(refuse(
                 Code::Unavailable,
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_of_a_stream_says_as_much_as_a_status() {
+    fn a_refusal_in_a_stream_has_the_same_details_as_a_status() {
         let refusal = refusal(&mint_refusal(&MintError::NoIssuer));
         assert_eq!(refusal.code, i32::from(Code::Unavailable));
         assert_eq!(refusal.reason, "NO_ISSUER");

@@ -30,7 +30,7 @@ impl Tokens {
         let token = &message.token;
         let certificate = certificate(&message.certificate_sha256)?;
         let key = dpop::verify_for_service(&self.0.replica, message.key_proof.as_ref(), token)?;
-        // Judged below: whether the token counts once is for the token to say.
+        // The token itself says whether it is single-use. It is verified below.
         let unverified = UnverifiedToken::parse(token);
         let own = unverified.as_ref().ok();
         let own = own.and_then(|token| token.claims().restrictions().transaction.as_ref());
@@ -88,7 +88,7 @@ impl Tokens {
     }
 }
 
-/// The same for each repetition of one use, and for no other service.
+/// The id of a redemption attempt: equal across retries, and different for each service.
 fn attempt(caller: &Caller, random: &[u8]) -> Result<[u8; 32], Status> {
     if random.len() != 16 {
         return Err(parse::invalid("attempt", "expected 16 random bytes"));

@@ -21,7 +21,7 @@ pub(crate) fn parse_request(
             "the value differs from the `audience` field, and a token can have only one audience";
         return Err(parse::invalid("limited_audience", why));
     }
-    // A JWT-SVID allows nothing, and some who read it do not know that.
+    // A JWT-SVID grants no access. Omit scopes, because some verifiers would honour them.
     let scopes = match message.svid {
         true => Vec::new(),
         false => parse::list("scopes", &message.scopes)?,

@@ -1,5 +1,5 @@
-//! Requests of one stream that arrived together: they are processed in one turn, and their answers
-//! are sent together.
+//! Requests of one stream that arrived together. They share one scheduler permit, and their
+//! responses are sent together.
 
 use tonic::Status;
 

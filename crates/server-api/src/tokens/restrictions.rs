@@ -5,7 +5,7 @@ use chancery_server_replica::parse;
 use chancery_wire::v1;
 use tonic::Status;
 
-/// Reads the calls of tools in the field `name`.
+/// Reads the tool calls in the field `name`.
 pub(crate) fn tool_calls(name: &str, messages: &[v1::ToolCalls]) -> Result<Vec<ToolCalls>, Status> {
     let read = |(position, message): (usize, &v1::ToolCalls)| {
         let at = |field: &str| format!("{name}[{position}].{field}");

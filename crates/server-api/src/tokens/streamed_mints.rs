@@ -11,7 +11,7 @@ const MINT_STREAM: &str = "/chancery.v1.TokenService/MintStream";
 
 type Answer = Result<MintStreamResponse, Status>;
 
-/// Lets `answer` answer requests that arrived together.
+/// Runs `answer` on a batch, and records metrics and a span for each request.
 pub(super) async fn observed<F: Future<Output = Vec<Answer>>>(
     request_batch: RequestBatch<MintStreamRequest>,
     answer: impl FnOnce(RequestBatch<MintStreamRequest>) -> F,

@@ -28,7 +28,7 @@ pub(super) fn named_claims(claims: &Value, platform: &PlatformSpec) -> Vec<Platf
         })
         .collect();
     let single = names.into_iter().filter_map(|name| claim(claims, name));
-    // Of many values, such as a person's groups, those count that a rule asks for.
+    // From a list claim, such as a person's groups, keep only the values that a rule matches.
     let is_listed = |expected: &&PlatformClaim| match value(claims, &expected.name) {
         Some(Value::Array(values)) => values.iter().any(|it| it.as_str() == Some(&expected.value)),
         _ => false,
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unverified_address_is_no_claim() {
+    fn an_unverified_email_claim_is_ignored() {
         for (verified, counts) in [
             (json!(true), true),
             (Value::Null, true),

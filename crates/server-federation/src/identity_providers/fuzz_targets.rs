@@ -1,4 +1,4 @@
-//! Fuzz targets for what platforms send.
+//! Fuzz targets for what identity providers send.
 
 use chancery_authority::{PlatformClaim, PlatformKeys, PlatformRule, PlatformSpec};
 use serde_json::Value;
@@ -8,7 +8,7 @@ use super::{
     token::{Purpose, check_claims, issuer_of},
 };
 
-/// The key set of a platform, JSON.
+/// The JWKS of an identity provider, JSON.
 pub fn platform_key_set(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -20,7 +20,7 @@ pub fn platform_key_set(input: &[u8]) -> bool {
     true
 }
 
-/// The claims of a platform's token, JSON, whose signature was right.
+/// The claims of an identity provider's token, JSON, whose signature was right.
 pub fn platform_claims(input: &[u8]) -> bool {
     let Ok(claims) = serde_json::from_slice::<Value>(input) else {
         return false;
@@ -53,7 +53,7 @@ pub fn platform_claims(input: &[u8]) -> bool {
     platform.rule_for(&named).is_some()
 }
 
-/// A whole token, of which only the issuer is read before its platform is known.
+/// A whole token, of which only the issuer is read before its identity provider is known.
 pub fn platform_issuer(input: &[u8]) -> bool {
     std::str::from_utf8(input).is_ok_and(|text| issuer_of(text).is_ok())
 }

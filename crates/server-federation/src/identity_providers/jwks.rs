@@ -18,7 +18,7 @@ pub struct Key {
     pub algorithms: Vec<Algorithm>,
 }
 
-/// The keys of a platform that can verify tokens. Others in its set are passed over.
+/// The keys of an identity provider that can verify tokens. Others in its set are passed over.
 pub struct ProviderJwks(Vec<Key>);
 
 impl ProviderJwks {
@@ -32,7 +32,7 @@ impl ProviderJwks {
             .map_err(|error| format!("the document is not a JWKS: {error}"))?;
         let keys = set.keys.iter().take(MOST_KEYS).filter_map(key);
         let keys: Vec<_> = keys.collect();
-        // Whoever made the file by mistake with them should make new keys.
+        // Reject private keys, so that whoever included them by mistake knows to rotate them.
         let is_private = |key: &Value| key.get("d").is_some();
         if set.keys.iter().any(is_private) {
             return Err(

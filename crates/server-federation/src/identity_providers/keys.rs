@@ -18,18 +18,19 @@ use tracing::{info, warn};
 use super::{jwks::ProviderJwks, kubernetes::KubernetesAccess};
 use crate::fetch::Fetcher;
 
-/// How often the replicated list of platforms is looked at.
+/// How often the replicated list of identity providers is polled.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// How old the keys may become before they are fetched again.
 const FETCH_EVERY: Duration = Duration::from_secs(600);
 /// How soon they are fetched again after a failure, or for a token of an unknown key.
 const FETCH_AGAIN: Duration = Duration::from_secs(10);
-/// How long keys are used that cannot be fetched any more: a platform may have revoked them.
+/// How long keys are used that cannot be fetched any more: an identity provider may have revoked
+/// them.
 const KEEP: Duration = Duration::from_secs(24 * 3_600);
-/// How long a request waits for the keys of a platform that has just been put.
+/// How long a request waits for the keys of a newly added identity provider.
 const WAIT: Duration = Duration::from_secs(3);
 
-/// What this node knows about a platform's keys.
+/// What this node knows about an identity provider's keys.
 struct CachedJwks {
     platform: Arc<PlatformRecord>,
     keys: Option<Arc<ProviderJwks>>,
@@ -43,10 +44,12 @@ struct CachedJwks {
 
 type Table = HashMap<PrincipalName, Arc<CachedJwks>>;
 
-/// The keys of every platform. Requests read them, and wait for none but those of a new platform.
+/// The keys of every identity provider. Requests read them, and wait for none but those of a new
+/// identity provider.
 pub struct ProviderKeys {
     table: watch::Sender<Table>,
-    /// A token named a key that its platform's set lacks, or a platform whose keys never came.
+    /// A token named a key that its identity provider's set lacks, or an identity provider whose
+    /// keys never came.
     wanted: Notify,
     kubernetes: Arc<KubernetesAccess>,
 }
@@ -60,7 +63,7 @@ impl ProviderKeys {
         }
     }
 
-    /// As [`Self::of`], after the first try to get the keys.
+    /// Like [`Self::of`], but waits for the first attempt to fetch the keys.
     pub async fn tried(&self, platform: &PlatformRecord) -> Option<Arc<ProviderJwks>> {
         let is_tried = |table: &Table| {
             let known = table.get(&platform.spec.name);
@@ -70,13 +73,13 @@ impl ProviderKeys {
             self.refresh();
             let mut changes = self.table.subscribe();
             let trying = changes.wait_for(is_tried);
-            // What came or did not is told by the table.
+            // Ignore a timeout: the cache shows whether the keys arrived.
             let _ = tokio::time::timeout(WAIT, trying).await.is_ok();
         }
         self.of(platform)
     }
 
-    /// The keys of a platform as it is now; `None` until they were fetched.
+    /// The keys of an identity provider as it is now; `None` until they were fetched.
     pub fn of(&self, platform: &PlatformRecord) -> Option<Arc<ProviderJwks>> {
         let table = self.table.borrow();
         let known = table.get(&platform.spec.name)?;
@@ -85,7 +88,7 @@ impl ProviderKeys {
         known.keys.clone().filter(|_| is_usable)
     }
 
-    /// How many keys there are of a platform, and why there are not more.
+    /// The number of cached keys of an identity provider, and the last fetch error.
     pub fn status(&self, name: &PrincipalName) -> (usize, String) {
         match self.table.borrow().get(name) {
             Some(known) => {
@@ -96,12 +99,12 @@ impl ProviderKeys {
         }
     }
 
-    /// Has the keys fetched again, soon.
+    /// Schedules an early refetch of the keys.
     pub fn refresh(&self) {
         self.wanted.notify_one();
     }
 
-    /// Follows the replicated list of platforms. Never returns.
+    /// Follows the replicated list of identity providers. Never returns.
     pub async fn run(self: Arc<Self>, consensus: Consensus) {
         let mut fetches = FuturesUnordered::new();
         let mut in_flight = HashSet::new();
@@ -115,7 +118,7 @@ impl ProviderKeys {
                 let known = self.table.borrow().get(&name).cloned();
                 let known = known.filter(|known| known.platform == platform);
                 let is_due = known.as_ref().is_none_or(|known| is_due(known, is_wanted));
-                // One platform that hangs keeps no other waiting.
+                // One identity provider that hangs keeps no other waiting.
                 if is_due && in_flight.insert(name.clone()) {
                     fetches.push(async {
                         let renewed = Arc::new(self.renew(platform, known).await);
@@ -217,7 +220,7 @@ impl ProviderKeys {
         roots: &str,
     ) -> Result<ProviderJwks, String> {
         let fetcher = Fetcher::new(roots)?;
-        // A Kubernetes API server shows its keys only to whom it knows.
+        // A Kubernetes API server serves its JWKS only to authenticated clients.
         let bearer = |url: &str| match self.kubernetes.is_for(url) && !spec.review_url.is_empty() {
             true => self.kubernetes.token().map(Some),
             false => Ok(None),

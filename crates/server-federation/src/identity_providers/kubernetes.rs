@@ -6,13 +6,14 @@ use zeroize::Zeroizing;
 
 use crate::fetch::{Fetcher, is_same_server};
 
-/// The longest token that this node authenticates with, bytes.
+/// The longest token that this node authenticates with, in bytes.
 const MAX_TOKEN: usize = 16 * 1024;
-/// The longest file of root certificates, bytes.
+/// The longest file of root certificates, in bytes.
 const MAX_ROOTS: usize = 1024 * 1024;
 
-/// The server, and the file of the token for it. The node's administrator names both: whoever may trust
-/// platforms could otherwise have the token sent to a server of their own.
+/// The Kubernetes API server, and the file with this node's token for it. Both come from the node's
+/// configuration: otherwise an operator who manages identity providers could redirect the token to
+/// their own server.
 pub struct KubernetesAccess {
     pub server: String,
     /// Kubernetes replaces the file from time to time.

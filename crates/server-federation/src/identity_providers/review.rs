@@ -27,8 +27,8 @@ struct Status {
 }
 
 impl TokenReviewer {
-    /// Whether the platform still stands by the token. `true` without asking, if it has no address
-    /// for reviews.
+    /// Whether Kubernetes TokenReview still accepts the token. Always true if the provider has no
+    /// review URL.
     ///
     /// # Errors
     /// The server could not be asked.

@@ -17,9 +17,9 @@ use super::{
     jwks::ProviderJwks,
 };
 
-/// The longest token that is read, bytes.
+/// The longest token that is read, in bytes.
 const MAX_TOKEN: usize = 16 * 1024;
-/// How far the platform's clock and this node's may be apart.
+/// How far the identity provider's clock and this node's may be apart.
 const LEEWAY: Duration = Duration::from_secs(60);
 
 /// What a token is presented for. Each rule of an identity provider serves one purpose.
@@ -57,19 +57,20 @@ impl Purpose {
     }
 }
 
-/// Why a token enrols nobody.
+/// Why an identity provider's token is rejected.
 #[derive(Debug, PartialEq, Eq, Error)]
 pub enum TokenError {
     /// It is no JWT, or a claim that is always needed is missing.
     #[error("the token is malformed: {0}")]
     Malformed(String),
-    /// The platform's set has no such key, or not yet.
+    /// The identity provider's set has no such key, or not yet.
     #[error("the token's key `{0}` is not in the identity provider's JWKS")]
     UnknownKey(String),
     /// The signature does not verify.
     #[error("the token's signature does not match the identity provider's key")]
     Signature,
-    /// A claim has another value than the platform was put with, or is out of time.
+    /// A claim differs from the provider's configuration, or the token is outside its validity
+    /// period.
     #[error("the token's `{claim}` claim is {came}, but must be {expected}")]
     Claim {
         /// The name of the claim.
@@ -88,20 +89,20 @@ pub enum TokenError {
     Ambiguous(String, String),
 }
 
-/// A token that a platform signed for this cluster, and that is valid now.
+/// A token that an identity provider signed for this cluster, and that is valid now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProviderToken {
-    /// As `signed_hash` makes it.
+    /// The hash of the token's signed part; see `signed_hash`.
     pub hash: SecretHash,
-    /// The claims that the platform's rules name, as far as the token has them.
+    /// The claims that the identity provider's rules name, as far as the token has them.
     pub claims: Vec<PlatformClaim>,
     /// After how long it has certainly expired.
     pub valid_ms: u64,
-    /// `exp`, seconds since the Unix epoch.
+    /// `exp`, in seconds since the Unix epoch.
     pub expires_at: u64,
 }
 
-/// The issuer that a token names. Only to find its platform: the token is not checked.
+/// The issuer that a token names. Only to find its identity provider: the token is not checked.
 pub fn issuer_of(token: &str) -> Result<String, TokenError> {
     if token.len() > MAX_TOKEN {
         return Err(TokenError::Malformed("the token is too long".to_owned()));
@@ -114,8 +115,8 @@ pub fn issuer_of(token: &str) -> Result<String, TokenError> {
         .ok_or_else(|| TokenError::Malformed("the `iss` claim is missing".to_owned()))
 }
 
-/// Checks a token of a platform. `further`: claims to return besides those that its rules name.
-/// `now_s`: seconds since the Unix epoch.
+/// Checks a token of an identity provider. `further`: claims to return besides those that its rules
+/// name. `now_s`: seconds since the Unix epoch.
 pub fn check(
     token: &str,
     platform: &PlatformSpec,
@@ -168,14 +169,15 @@ pub(crate) fn signed_claims(
     })
 }
 
-/// The hash of what was signed: one token may have several signatures.
+/// The hash of the header and payload. It excludes the signature, because one token can have
+/// several valid signatures.
 pub(crate) fn signed_hash(token: &str) -> SecretHash {
     let (signed, _) = token.rsplit_once('.').unwrap_or_default();
     SecretHash::of_secret(signed)
 }
 
 /// Checks whom the claims are for, and when. Returns those that the rules name, and after how long
-/// the token has certainly expired, milliseconds.
+/// the token has certainly expired, in milliseconds.
 pub(super) fn check_claims(
     claims: &Value,
     platform: &PlatformSpec,
@@ -268,8 +270,9 @@ fn rule_names_client(claims: &Value, platform: &PlatformSpec) -> bool {
     rule.is_some_and(|rule| rule.claims.iter().any(|claim| claim.name == "azp"))
 }
 
-/// Returns after how long the token has certainly expired, milliseconds. If this node's clock is
-/// ahead, the platform's own times count: what bars the token must not end before it.
+/// Validates the token's times. Returns the milliseconds until it has certainly expired. If this
+/// node's clock is ahead, the token's own lifetime is used, so that a block on the token does not
+/// expire before it does.
 fn check_times(claims: &Value, now_s: u64) -> Result<u64, TokenError> {
     let leeway = LEEWAY.as_secs();
     let time = |claim: &str| {

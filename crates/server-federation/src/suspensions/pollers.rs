@@ -12,24 +12,25 @@ use tokio::sync::Notify;
 
 use super::Statement;
 
-/// What one of them said last.
+/// The last poll from one federated cluster.
 #[derive(Clone, Debug)]
 pub struct LastPoll {
     pub at: BootTime,
-    /// Agents of this cluster that are agents there, too, with whether they are stopped there.
+    /// This cluster's agents that are enrolled in the federated cluster, and whether each is
+    /// suspended there.
     pub agents: BTreeMap<String, bool>,
 }
 
-/// The other clusters, as this process knows them: one that is away is not forgotten.
+/// The federated clusters that have polled this process. Unreachable clusters stay listed.
 #[derive(Debug, Default)]
 pub struct FederatedClusters {
     heard: Mutex<BTreeMap<TrustDomain, LastPoll>>,
-    /// One of them has signed with a key that its bundle here does not have yet.
+    /// Notified when a federated cluster signs with a key that its cached bundle lacks.
     pub has_new_key: Arc<Notify>,
 }
 
 impl FederatedClusters {
-    /// Remembers a question. Whoever asks is a trust domain on record, so there are not many.
+    /// Records a poll. Only registered trust domains can poll, which bounds the memory.
     pub fn hear(&self, from: TrustDomain, question: &Statement, at: BootTime) {
         let stopped: BTreeSet<_> = question.stopped.iter().collect();
         let agents = question.agents.iter();

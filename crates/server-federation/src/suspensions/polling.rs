@@ -29,15 +29,16 @@ use crate::{
     identity_providers::{ProviderKeys, signed_hash},
 };
 
-/// How often the list of platforms is looked at.
+/// How often the list of identity providers is polled.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How often another cluster is asked, and how soon again after a failure.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 const AFTER_FAILURE: Duration = Duration::from_secs(3);
-/// How often an issuer is looked at that is no cluster, or one of a build that passes no stops on.
+/// How often to recheck an issuer that is not a Chancery cluster, or whose release does not
+/// propagate suspensions.
 const LOOK_AGAIN: Duration = Duration::from_secs(600);
 const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
-/// How long a question waits for what was stopped here a moment ago to be in force.
+/// How long a poll waits for recent local suspensions to be enforced.
 const ENFORCEMENT_WAIT: Duration = Duration::from_secs(2);
 
 /// What the task needs of its node.
@@ -79,7 +80,7 @@ pub async fn propagate_suspensions(
 }
 
 impl Node {
-    /// The platforms that may be clusters, while this node leads.
+    /// The identity providers that may be clusters, while this node leads.
     fn platforms(&self) -> Vec<Arc<PlatformRecord>> {
         let status = self.consensus.status();
         if status.leader != Some(status.node) {
@@ -97,11 +98,12 @@ impl Node {
     }
 }
 
-/// The SPIFFE IDs for which a platform has rules, each with the agents that its tokens enrol here.
+/// Maps each remote SPIFFE ID in an identity provider's rules to the local agents that its tokens
+/// enrol.
 fn visitors(platform: &PlatformSpec) -> BTreeMap<String, BTreeSet<SpiffeId>> {
     let mut visitors: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     if matches!(platform.keys, Source::Given(_)) {
-        // Nodes do not call it.
+        // Nodes never contact a provider whose JWKS was supplied directly.
         return visitors;
     }
     for rule in platform.rules.iter().filter(|rule| rule.people.is_none()) {
@@ -118,15 +120,15 @@ fn visitors(platform: &PlatformSpec) -> BTreeMap<String, BTreeSet<SpiffeId>> {
     visitors
 }
 
-/// The programs of one other cluster.
+/// A federated cluster that this node polls for suspensions.
 struct PolledCluster {
     node: Node,
     platform: Arc<PlatformRecord>,
-    /// Their own SPIFFE IDs, and those that they have here.
+    /// Maps its agents' SPIFFE IDs to their local IDs.
     agents: BTreeMap<String, BTreeSet<SpiffeId>>,
-    /// Where to ask, once it is known, and with what.
+    /// The HTTP client and URL for polling, once discovered.
     endpoint: Option<(Arc<Fetcher>, String)>,
-    /// Suspensions up to this revision are in force here.
+    /// Suspensions up to this revision are enforced in this cluster.
     in_force: Revision,
 }
 
@@ -162,7 +164,7 @@ impl PolledCluster {
                         );
                         problem = why;
                     }
-                    // It may be elsewhere by now.
+                    // Discover the endpoint again, because it may have moved.
                     self.endpoint = None;
                     AFTER_FAILURE
                 }
@@ -171,13 +173,14 @@ impl PolledCluster {
         }
     }
 
-    /// Asks once, and stops who is stopped there. Returns when to ask again.
+    /// Polls once, and suspends the agents that are suspended remotely. Returns the delay until the
+    /// next poll.
     async fn ask(&mut self) -> Result<Duration, String> {
         let Source::Fetched { roots, .. } = &self.platform.spec.keys else {
             return Ok(LOOK_AGAIN);
         };
         let Some(keys) = self.node.keys.of(&self.platform) else {
-            // `platform list` says why.
+            // The provider's keys are unavailable; `platform list` shows why.
             return Ok(ASK_EVERY);
         };
         let (fetcher, endpoint) = match self.endpoint.clone() {
@@ -218,11 +221,12 @@ impl PolledCluster {
             format!("the federated cluster's response was refused: {why}")
         })?;
         let is_new = self.stop(&said, signed_hash(answer.trim())).await?;
-        // Whoever stopped them waits to hear that it is in force here.
+        // Poll again at once: the operator who suspended them is waiting for confirmation from this
+        // cluster.
         Ok(if is_new { Duration::ZERO } else { ASK_EVERY })
     }
 
-    /// Those of the visitors that are stopped on all nodes here.
+    /// The remote agents whose local suspensions are enforced on all nodes.
     async fn stopped_here(&mut self) -> Vec<String> {
         let since = |state: &State, agents: &BTreeSet<SpiffeId>| {
             let since = agents
@@ -252,7 +256,8 @@ impl PolledCluster {
         in_force.map(|(name, _)| name).collect()
     }
 
-    /// Suspends the agents that the others are here. Returns whether any was not suspended.
+    /// Suspends the local agents mapped to suspended remote agents. Returns true if any was newly
+    /// suspended.
     async fn stop(&self, said: &Statement, evidence: SecretHash) -> Result<bool, String> {
         let mut is_new = false;
         let stopped = said.stopped.iter();
@@ -300,7 +305,8 @@ impl PolledCluster {
     }
 }
 
-/// Where the cluster with this issuer URL says who is stopped; `None` for all other issuers.
+/// Discovers the suspension endpoint of the cluster with this issuer URL; `None` if the issuer has
+/// none.
 async fn endpoint_of(fetcher: &Fetcher, issuer: &str) -> Result<Option<String>, String> {
     #[derive(Deserialize)]
     struct Metadata {

@@ -7,26 +7,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity_providers::{ProviderJwks, signed_claims};
 
-/// How long a statement counts, seconds.
+/// The lifetime of a statement, in seconds.
 const LASTS_S: u64 = 60;
-/// How far the clocks of the two clusters may be apart, seconds.
+/// How far the clocks of the two clusters may be apart, in seconds.
 const LEEWAY_S: u64 = 60;
 
-/// Which agents are stopped, and for whom that is said.
+/// A list of suspended agents that one cluster signs for another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Statement {
-    /// The issuer URL of the cluster that says it.
+    /// The sending cluster's issuer URL.
     pub iss: String,
-    /// The issuer URL of the other.
+    /// The receiving cluster's issuer URL.
     pub aud: String,
-    /// The trust domain of the cluster that says it.
+    /// The sending cluster's trust domain.
     pub trust_domain: String,
     iat: u64,
     exp: u64,
-    /// In a question: the SPIFFE IDs that it is about.
+    /// In a request: the SPIFFE IDs that it asks about.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub agents: Vec<String>,
-    /// Those of them that are stopped at the cluster that says it.
+    /// The agents that are suspended in the sending cluster.
     pub stopped: Vec<String>,
 }
 
@@ -55,7 +55,7 @@ impl Statement {
         signer.statement(|key| key.stops(kind, &claims))
     }
 
-    /// Reads what one of the keys has signed for the cluster `aud`.
+    /// Verifies and parses a statement that is addressed to the cluster `aud`.
     pub fn read(
         text: &str,
         kind: SuspensionMessageKind,
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_counts_for_one_cluster_and_a_minute() {
+    fn a_statement_is_valid_only_for_its_audience_and_for_a_minute() {
         let signer = key(7);
         let keys = key_set(&signer);
         let text = signer.stops(
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_no_question_and_neither_is_another_statement() {
+    fn a_jwt_of_another_type_is_rejected_as_a_suspension_query() {
         let signer = key(7);
         let claims = serde_json::to_string(&statement()).unwrap();
         let answer = signer.stops(SuspensionMessageKind::Answer, &claims);

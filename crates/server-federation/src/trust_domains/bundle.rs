@@ -77,8 +77,8 @@ impl PublishedBundle {
     }
 }
 
-/// The CA certificate of a key, DER. The first value of `x5c` is that, and all others are ignored (X509-SVID
-/// §6.2); so is a key without any.
+/// A key's CA certificate in DER: the first value of `x5c`. Further values, and keys without `x5c`,
+/// are ignored (X509-SVID §6.2).
 fn certificate(key: &Value, trust_domain: &TrustDomain) -> Result<Option<Box<[u8]>>, String> {
     let Some(encoded) = key.pointer("/x5c/0") else {
         return Ok(None);
@@ -133,8 +133,8 @@ fn certificate(key: &Value, trust_domain: &TrustDomain) -> Result<Option<Box<[u8
     Ok(Some(der.into()))
 }
 
-/// The key by which JWT-SVIDs are verified, with its id and without what nobody needs; none if it is of a
-/// kind that SPIFFE does not know.
+/// A JWT-SVID verification key, reduced to its id and required members; `None` for key types that
+/// SPIFFE does not support.
 fn jwt_authority(key: &Value) -> Result<Option<Value>, String> {
     if !matches!(key.get("kty").and_then(Value::as_str), Some("EC" | "RSA")) {
         return Ok(None);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_certificates_in_a_key_the_first_counts() {
+    fn only_the_first_x5c_certificate_is_used() {
         let [first, second] = [ca("spiffe://other.example"), ca("spiffe://other.example")];
         let published = parse(json!([
             { "use": "x509-svid", "kty": "EC", "x5c": [first, second] },
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_program_could_not_parse_is_not_handed_on() {
+    fn unparsable_keys_and_certificates_never_reach_workloads() {
         let point = BASE64_URL_SAFE_NO_PAD.encode([7; 32]);
         let off_the_curve = json!({
             "use": "jwt-svid", "kid": "a", "kty": "EC", "crv": "P-256", "x": point, "y": point,

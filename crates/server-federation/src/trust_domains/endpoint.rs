@@ -18,20 +18,20 @@ use rustls::{
 use tracing::{info, warn};
 use zeroize::Zeroizing;
 
-/// How often the issuing CA is looked at.
+/// How often the issuing CA is polled.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The life of a certificate, seconds. It is renewed at half of that.
+/// The life of a certificate, in seconds. It is renewed at half of that.
 const LIFE_S: u64 = 24 * 3_600;
-/// How long a former workload root verifies this endpoint, too, seconds. Others know only the bundle that they
-/// read last, and learn of the new root from here. They read it every hour at least.
+/// How long the endpoint's chain also verifies under the previous workload root, in seconds. Other
+/// trust domains learn the new root from this endpoint, which they poll at least hourly.
 const OVERLAP_S: u64 = 2 * 3_600;
 
-/// What handshakes show. Without a certificate they fail.
+/// The bundle endpoint's TLS certificate. Handshakes fail until there is one.
 #[derive(Default)]
 pub struct EndpointIdentity(ArcSwapOption<CertifiedKey>);
 
-/// The certificate that a former workload root gave the issuing CA. It is for the same key, so that a chain
-/// may lead over it, too.
+/// The issuing CA's certificate from a previous workload root. It has the same key, so it provides
+/// an alternative chain.
 struct PreviousCaCertificate {
     certificate: Vec<u8>,
     until_s: u64,

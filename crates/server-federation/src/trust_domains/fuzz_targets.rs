@@ -11,7 +11,7 @@ pub fn trust_bundle(input: &[u8]) -> bool {
     let Ok(PublishedBundle { bundle, .. }) = PublishedBundle::parse(text, &own) else {
         return false;
     };
-    // Programs parse both.
+    // Workloads must be able to parse both the certificates and the keys.
     for certificate in &bundle.x509_authorities {
         assert!(x509_parser::parse_x509_certificate(certificate).is_ok());
     }

@@ -19,31 +19,31 @@ use tracing::{info, warn};
 use super::{bundle::PublishedBundle, spiffe_server::SpiffeServer};
 use crate::fetch::Fetcher;
 
-/// How often the replicated list of trust domains is looked at.
+/// How often the replicated list of trust domains is polled.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How old a bundle may become whose publisher names no time (SPIFFE Federation §4.1).
+/// The refresh interval of a bundle without a refresh hint (SPIFFE Federation §4.1).
 const EVERY: Duration = Duration::from_secs(300);
-/// The shortest and the longest time that a publisher can choose.
+/// The bounds on a publisher's refresh hint.
 const SOONEST: Duration = Duration::from_secs(10);
 const LATEST: Duration = Duration::from_secs(3_600);
 /// How soon a bundle is asked for again that could not be fetched, unless it is due earlier.
 const AFTER_FAILURE: Duration = Duration::from_secs(60);
-/// The same while there is none at all.
+/// The retry delay while no bundle has been fetched yet.
 const WHILE_MISSING: Duration = Duration::from_secs(10);
 const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
 
 /// When a bundle is fetched next.
 struct Schedule {
-    /// The record by which it was asked for.
+    /// The revision of the trust domain's record at the last fetch.
     record: Revision,
     asked: BootTime,
     /// `None` while an attempt is under way.
     again_after: Option<Duration>,
-    /// As its publisher wants it.
+    /// The publisher's refresh interval.
     every: Duration,
 }
 
-/// What one attempt led to.
+/// The result of one fetch.
 struct Attempt {
     record: Arc<TrustDomainRecord>,
     outcome: Result<PublishedBundle, String>,
@@ -61,7 +61,8 @@ pub async fn refresh_bundles(consensus: Consensus, has_new_key: Arc<Notify>) {
                 if status.leader == Some(status.node) {
                     begin_due(&consensus, &mut schedules, &mut attempts);
                 } else {
-                    // Should it lead again, it does not know what others have fetched meanwhile.
+                    // Reset the schedules: other leaders may fetch bundles before this node leads
+                    // again.
                     schedules.clear();
                 }
             }
@@ -73,7 +74,8 @@ pub async fn refresh_bundles(consensus: Consensus, has_new_key: Arc<Notify>) {
             Some(attempt) = attempts.join_next() => {
                 match attempt {
                     Ok(attempt) => finish(&consensus, &mut schedules, attempt).await,
-                    // Nobody knows which one it was.
+                    // The failed task does not identify its trust domain, so reschedule all of
+                    // them.
                     Err(_) => schedules.clear(),
                 }
             }
@@ -128,7 +130,8 @@ fn verifying_bundle(state: &State, record: &TrustDomainRecord) -> Option<TrustBu
     if let Some(other) = state.trust_domain(&domain) {
         return other.bundle().cloned();
     }
-    // Nobody verifies this cluster's agents by it.
+    // The endpoint may be in this cluster's own trust domain. This bundle verifies only that
+    // server, never agents.
     let is_own = (state.settings()).is_some_and(|settings| settings.trust_domain == domain);
     let root = state.workload_root().filter(|_| is_own)?;
     Some(TrustBundle {
@@ -159,7 +162,7 @@ async fn fetch(
     PublishedBundle::parse(&text, &spec.name).map_err(|why| format!("`{url}`: {why}"))
 }
 
-/// Records what is new, and plans the next attempt.
+/// Commits any change from a fetch, and schedules the next fetch.
 async fn finish(
     consensus: &Consensus,
     schedules: &mut BTreeMap<TrustDomain, Schedule>,
@@ -210,7 +213,7 @@ async fn finish(
     }
 }
 
-/// As long as the log takes it.
+/// Truncates an error message to the length that the Raft log accepts.
 fn shortened(mut why: String) -> String {
     if why.len() > MAX_REFRESH_FAILURE_BYTES {
         let mut ends = (0..=MAX_REFRESH_FAILURE_BYTES).rev();

@@ -30,12 +30,12 @@ const LONGEST_SLEEP: Duration = Duration::from_secs(60);
 /// The value of `expires_at` when the registration does not expire.
 const NEVER: u64 = u64::MAX;
 
-/// An authorized caller, with what it was authorized by.
+/// An authorized caller, and the credentials that authenticated it.
 pub(super) struct Authorization {
     shared: Arc<Shared>,
     route: &'static Route,
     evidence: Evidence,
-    /// The certificate by which the caller stands for its registered key.
+    /// The X.509-SVID that the caller presented instead of its registered key.
     certified: Option<Arc<CertifiedCaller>>,
     /// The hash of the secret of the run that the call is from.
     run: Option<SecretHash>,
@@ -88,8 +88,8 @@ impl Authorization {
         &self.identity
     }
 
-    /// Refuses the request of a caller that had too many rejections just now. A route that asks for
-    /// no proof is always served, and so is one whose request may prove another caller than the connection does.
+    /// Refuses a caller with too many recent rejections. Routes without authentication are exempt,
+    /// as are routes whose request may authenticate a different caller than the connection.
     pub(super) fn check_rejections(&self) -> Result<(), Refusal> {
         if self.route.asks_for_no_proof() || self.route.shape == Shape::Form {
             return Ok(());
@@ -97,7 +97,7 @@ impl Authorization {
         self.shared.rejections.check(&self.quota_key)
     }
 
-    /// Counts an answer, if it is a rejection that is the caller's fault.
+    /// Counts a response, if it is a rejection that is the caller's fault.
     pub(super) fn count(&self, code: Code) {
         self.shared.rejections.count(&self.quota_key, code);
     }
@@ -134,8 +134,8 @@ impl Authorization {
         Ok(())
     }
 
-    /// A stopping node ends its streams, so that their clients go to another node while there
-    /// is time; single requests finish.
+    /// A stopping node ends its streams, so that their clients go to another node while there is
+    /// time; unary requests finish.
     fn refuse_if_draining(&self) -> Result<(), Refusal> {
         if !self.route.shape.is_stream() || !self.shared.is_draining() {
             return Ok(());

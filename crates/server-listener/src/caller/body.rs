@@ -1,4 +1,4 @@
-//! The bodies of a request and of its answer. The caller's authorization is checked at every
+//! The bodies of a request and of its response. The caller's authorization is checked at every
 //! frame.
 
 use std::pin::Pin;
@@ -22,7 +22,7 @@ type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
 
 /// When the caller's authorization is checked.
 enum Guard {
-    /// For a single request: at each frame.
+    /// For a unary request: at each frame.
     Frames(Arc<Authorization>),
     /// For a stream: at each frame, and also while no frame comes.
     Always(Revalidator),

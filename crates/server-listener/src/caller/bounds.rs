@@ -15,22 +15,22 @@ use thiserror::Error;
 
 use super::identity::Identity;
 
-/// The quotas of the callers of a node. All keys of a principal count together, and so do
-/// replicas that share a key; an instance of an agent counts by itself. A stranger is a caller that proved no key, or a key that is not
-/// registered.
+/// Per-caller quotas on a node. All keys of a principal count together, as do replicas that share a
+/// key. Each instance of an agent has its own quota. A caller is unauthenticated if it presents no
+/// key, or an unregistered key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     /// Connections.
     pub connections: Share,
-    /// Single requests in progress.
+    /// Unary requests in progress.
     pub requests: Share,
     /// Streams.
     pub streams: Share,
     /// Streams of large messages, each of which can buffer a message that has not arrived
     /// completely.
     pub batches: Share,
-    /// Single requests for a page of a list, each of which can buffer a page that its client
-    /// does not read. They count here and not among the requests.
+    /// Unary requests for a page of a list, each of which can buffer a page that its client does
+    /// not read. They count here and not among the requests.
     pub pages: Share,
     /// Rejections per second that are the caller's own fault, those of a stream's messages
     /// included. A caller that has used them up is rejected until the next one is due.
@@ -42,9 +42,9 @@ pub struct Bounds {
 pub struct Share {
     /// For one principal.
     pub principal: u32,
-    /// For all strangers at one address together (of IPv6, in one /64).
+    /// For all unauthenticated callers at one address together (of IPv6, in one /64).
     pub address: u32,
-    /// For all strangers together.
+    /// For all unauthenticated callers together.
     pub strangers: u32,
 }
 
@@ -117,8 +117,8 @@ impl QuotaKey {
         }
     }
 
-    /// The key that connections and requests are counted by. An agent may have thousands of
-    /// instances, so each has a quota of its own. Processor time they share.
+    /// The quota key for connections and requests. An agent may have thousands of instances, so
+    /// each has its own quota, although they share CPU time.
     pub(crate) fn of_process(identity: &Identity) -> Self {
         match identity {
             Identity::Agent {
@@ -153,13 +153,14 @@ pub struct Tally {
     shards: Box<[Mutex<HashMap<QuotaKey, u32, RandomState>>]>,
     /// Seeded differently from the tables, or the keys of one shard would collide in its table.
     sharding: RandomState,
-    /// How many slots are held, and by how many.
+    /// The total number of slots in use, and the number of callers that hold them.
     held: AtomicU32,
     holders: AtomicU32,
 }
 
 const SHARDS: u64 = 16;
-/// Of many ordinary callers none has so little, however busy they are.
+/// A caller is light if it holds this many times fewer slots than the average. That happens only
+/// during another caller's flood.
 const FAR_LESS: u64 = 64;
 
 impl Tally {
@@ -200,8 +201,8 @@ impl Tally {
         })
     }
 
-    /// Takes a slot for `principal`. Without a principal the caller is a stranger at `address`,
-    /// and takes one slot of its address and one of all strangers.
+    /// Takes a slot for `principal`. Without a principal the caller is an unauthenticated caller at
+    /// `address`, and takes one slot of its address and one of all unauthenticated callers.
     pub(super) fn take_within(
         self: &Arc<Self>,
         share: Share,
@@ -216,7 +217,8 @@ impl Tally {
         Ok((of_address, Some(of_all)))
     }
 
-    /// Whether `holder` would have far less than the average with another slot, as beside a flood.
+    /// Whether `holder`, with one more slot, would still be far below the average, as during
+    /// another caller's flood.
     pub(super) fn has_few(&self, holder: &QuotaKey) -> bool {
         let shard = self.shard(holder).map(|shard| shard.lock());
         let count = shard.and_then(|counts| counts.get(holder).copied());
@@ -247,7 +249,7 @@ impl Tally {
     }
 }
 
-/// The slots of one request, stream or connection: two for a stranger, else one.
+/// The slots of one request, stream or connection: two for an unauthenticated caller, else one.
 pub(super) type QuotaSlots = (QuotaSlot, Option<QuotaSlot>);
 
 /// A slot that a request, stream or connection holds; dropping it frees the slot.
@@ -281,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn each_holder_has_its_own_places_and_gets_them_back() {
+    fn each_caller_has_its_own_quota_and_dropped_slots_are_freed() {
         let tally = Tally::new();
         let first = tally.take(agent("a"), 2).unwrap();
         let second = tally.take(agent("a"), 2).unwrap();
@@ -294,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_is_full_takes_nothing_of_all_strangers() {
+    fn an_address_over_its_quota_takes_no_slot_of_the_shared_unauthenticated_quota() {
         let share = Share {
             principal: 1,
             address: 1,
@@ -317,12 +319,12 @@ mod tests {
     }
 
     #[test]
-    fn who_has_one_request_beside_a_flood_has_few() {
+    fn a_caller_with_one_request_counts_as_light_during_a_flood() {
         let tally = Tally::new();
         let flood: Vec<_> = (0..100).map(|_| tally.take(agent("a"), 100)).collect();
         assert!(tally.has_few(&agent("b")) && !tally.has_few(&agent("a")));
         drop(flood);
-        // Of many callers with one request each nobody has few.
+        // Among many callers with one request each, none is far below the average.
         let crowd = (0..100).map(|number| tally.take(agent(&format!("c-{number}")), 1));
         let crowd: Vec<_> = crowd.collect();
         assert!(!tally.has_few(&agent("b")) && !tally.has_few(&agent("c-1")));
@@ -332,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn no_places_leave_no_entry() {
+    fn a_zero_quota_leaves_no_table_entry() {
         let tally = Tally::new();
         assert!(tally.take(QuotaKey::UnknownKeys, 0).is_err());
         assert!(tally.shards.iter().all(|shard| shard.lock().is_empty()));

@@ -27,9 +27,9 @@ use super::{
     shedding::Shedding,
 };
 
-/// Extra connections for urgent requests, of operators that have used up their quota of
-/// connections: of one operator, and of all. One more closes the oldest, so that an operator
-/// can always connect.
+/// The extra connections for urgent requests of operators that are over their connection quota: per
+/// operator, and in total. At the limit the oldest is closed, so that an operator can always
+/// connect.
 const URGENT_ONLY_OF_ONE: usize = 8;
 const URGENT_ONLY: usize = 256;
 
@@ -143,7 +143,7 @@ impl Callers {
         self.0.revalidate.send_replace(());
     }
 
-    /// How much of the load this node takes.
+    /// The node's load shedder.
     pub fn shedding(&self) -> Arc<Shedding> {
         self.0.shedding.clone()
     }
@@ -177,9 +177,9 @@ impl Callers {
         Ok(Admitted { stranger, slots })
     }
 
-    /// Counts a connection that was admitted as a stranger's for the principal that its key belongs
-    /// to by now: a process enrols on the connection that it goes on using. While that principal's
-    /// quota is used up, the connection still counts as a stranger's.
+    /// Moves an unauthenticated connection to the quota of the principal that now owns its key,
+    /// because a process keeps using the connection on which it enrolled. The connection is not
+    /// moved while that quota is exhausted.
     pub fn recount(&self, admitted: &Admitted, key: Option<KeyThumbprint>) {
         let (true, ConnectionSlots::WithinQuota(slots)) = (admitted.stranger, &admitted.slots)
         else {
@@ -214,8 +214,8 @@ impl Shared {
         self.draining.load(Ordering::Acquire)
     }
 
-    /// The key that the rejections of a caller are counted by: the principal whose key was
-    /// proved, or else the strangers of the address.
+    /// The key that the rejections of a caller are counted by: the principal whose key was proved,
+    /// or else the unauthenticated callers of the address.
     pub(super) fn quota_key(&self, connection: &Connection) -> QuotaKey {
         let principal = self.principal(connection.account());
         principal.unwrap_or_else(|| QuotaKey::at(connection.remote.ip()))
@@ -256,8 +256,8 @@ impl Shared {
     }
 
     /// Takes the slots of a request of `identity`. A request to a route that is open to anyone
-    /// counts for the principal that sends it, if there is one, so that principals do not
-    /// compete with strangers.
+    /// counts for the principal that sends it, if there is one, so that principals do not compete
+    /// with unauthenticated callers.
     pub(super) fn take_slots(
         &self,
         identity: &Identity,

@@ -17,14 +17,15 @@ use rustls::pki_types::CertificateDer;
 use super::{Identity, callers::Callers};
 use crate::tls::CallerKey;
 
-/// The certificate of a connection, as it was judged when the connection began. A mint judges it anew.
+/// A connection's X.509-SVID, as validated when the connection opened. Each mint validates it
+/// again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertifiedCaller {
     /// The registered key by which the certificate was obtained.
     pub key: KeyThumbprint,
     /// What the certificate says.
     pub claims: Claims,
-    /// Why it proves nothing, for the refusal.
+    /// Why the certificate is invalid, if it is.
     pub not_in_force: Option<Reason>,
 }
 
@@ -41,8 +42,8 @@ impl CertifiedCaller {
 }
 
 impl Callers {
-    /// Reads the certificate of a connection, whose handshake proved its key. `None` for a key that is
-    /// registered itself, and for certificates of others.
+    /// Validates a connection's certificate as an X.509-SVID. `None` if its key is itself
+    /// registered, or if this cluster did not issue it.
     pub async fn certified(
         &self,
         certificate: &CertificateDer<'_>,

@@ -1,4 +1,4 @@
-//! How long a single request may take.
+//! How long a unary request may take.
 
 use std::time::Duration;
 
@@ -8,11 +8,10 @@ use tonic::Code;
 
 use super::refusal::Refusal;
 
-/// The longest that a single request is served, whatever the client allows.
+/// The longest that a unary request is served, whatever the client allows.
 pub(super) const LONGEST_UNARY: Duration = Duration::from_secs(60);
 
-/// The time limit of a single request: what `grpc-timeout` says, at most
-/// [`LONGEST_UNARY`].
+/// The time limit of a unary request: what `grpc-timeout` says, at most [`LONGEST_UNARY`].
 pub(super) fn time_limit(headers: &HeaderMap) -> Duration {
     headers
         .get(headers::TIMEOUT)
@@ -54,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timeout_is_read_as_grpc_writes_it() {
+    fn grpc_timeout_headers_are_parsed() {
         assert_eq!(parse("250m"), Some(Duration::from_millis(250)));
         assert_eq!(
             parse("99999999H"),

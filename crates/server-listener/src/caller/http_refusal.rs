@@ -20,7 +20,7 @@ struct ErrorFields<'a> {
     remedy: &'a str,
 }
 
-/// The answer that carries a refusal.
+/// The response that carries a refusal.
 pub fn http_refusal(status: &Status) -> Response<Body> {
     let details = status.get_error_details();
     let body = ErrorBody {
@@ -73,7 +73,7 @@ mod tests {
     use std::time::Duration;
 
     #[tokio::test]
-    async fn a_refusal_says_over_http_what_it_says_over_grpc() {
+    async fn an_http_refusal_has_the_same_details_as_the_grpc_status() {
         let refusal = Refusal::new(Code::Unavailable, "STALE", "too old", "ask another node")
             .retry_after(Duration::from_millis(1200));
         let response = http_refusal(&refusal.into());

@@ -67,7 +67,7 @@ impl Identity {
         }
     }
 
-    /// Whether `who` includes it.
+    /// Whether this identity is in the set `who`.
     #[must_use]
     pub fn is_among(&self, who: Who) -> bool {
         who.is_anyone()
@@ -133,17 +133,17 @@ pub struct Caller {
     pub evidence: Evidence,
     /// The certificate that carried the key. The `cnf` claim binds a token to it.
     pub certificate: Option<CertificateThumbprint>,
-    /// The certificate that proved it, if it was no registered key.
+    /// The X.509-SVID that authenticated the caller, if it did not use a registered key.
     pub certified: Option<Arc<CertifiedCaller>>,
     /// The address that it called from.
     pub address: IpAddr,
     /// The revision of the registry by which it was authorized, or an earlier one.
     pub authorised_at: Revision,
-    /// The id of this request, which is in the answer and in the log.
+    /// The id of this request, which is in the response and in the log.
     pub request_id: Arc<str>,
     /// Whether the request says that it is a retry.
     pub retried: bool,
-    /// The deadline for the answer to a single request.
+    /// The deadline for the response to a unary request.
     pub answer_by: BootTime,
     pub(super) authorization: Arc<Authorization>,
 }

@@ -141,7 +141,7 @@ where
         Err(Unroutable::Refused(refusal)) => return answer(Shape::Unary, refusal),
         Err(Unroutable::Plain(status)) => return plain(status),
     };
-    // A caller of HTTP/1.1 waits for each answer before it asks again on that connection.
+    // Shed only HTTP/2 requests: an HTTP/1.1 connection has at most one request in flight.
     if request.version() == Version::HTTP_2
         && let Err(overloaded) = shared.shedding.check(route, || {
             let connection = request.extensions().get::<Connection>();
@@ -251,7 +251,7 @@ pub(super) async fn authorize(
     begin(shared.quota_key(connection))
 }
 
-/// Whether the answer can be another one with a newer state of the registry.
+/// Whether a newer registry state could change this refusal.
 fn depends_on_registry(refusal: &Refusal) -> bool {
     matches!(refusal.code, Code::PermissionDenied | Code::Unauthenticated)
 }
@@ -326,7 +326,7 @@ pub(super) fn reported(
     refusal
 }
 
-/// The same, and counts the refusal of the caller.
+/// Like [`reported`], and also counts the refusal against the caller's quota.
 fn counted(shared: &Shared, route: &Route, connection: &Connection, refusal: Refusal) -> Refusal {
     let refusal = reported(shared, route, connection, refusal);
     // The key may have been registered while the request waited.
@@ -371,8 +371,8 @@ where
     Ok((response, Some(revalidator)))
 }
 
-/// The code by which an answer is counted. An answer of gRPC has it in its headers when there
-/// is no message; with messages it counts as `Ok`.
+/// The code by which a response is counted. A response of gRPC has it in its headers when there is
+/// no message; with messages it counts as `Ok`.
 pub fn code_of(response: &Response<Body>) -> Code {
     match response.headers().get(Status::GRPC_STATUS) {
         Some(code) => Code::from_bytes(code.as_bytes()),
@@ -382,7 +382,7 @@ pub fn code_of(response: &Response<Body>) -> Code {
     }
 }
 
-/// The hash of the secret that the calls of a program's run carry, among the products in `user-agent`.
+/// The hash of the run secret in the `user-agent` header, which identifies one run of a program.
 pub(super) fn run_of(headers: &http::HeaderMap) -> Option<SecretHash> {
     let products = headers.get(header::USER_AGENT)?.to_str().ok()?;
     let mut products = products.split(' ');
@@ -394,7 +394,7 @@ pub(super) fn run_of(headers: &http::HeaderMap) -> Option<SecretHash> {
 enum Unroutable {
     /// The request is gRPC, and so is the refusal.
     Refused(Refusal),
-    /// The request is not gRPC, or not of the kind that its path needs: the answer is an HTTP
+    /// The request is not gRPC, or not of the kind that its path needs: the response is an HTTP
     /// status.
     Plain(StatusCode),
 }
@@ -448,7 +448,7 @@ fn not_from_the_listener() -> Refusal {
     )
 }
 
-/// The answer that carries a refusal.
+/// The response that carries a refusal.
 fn answer(shape: Shape, refusal: Refusal) -> Response<Body> {
     record(&refusal);
     let status = Status::from(refusal);

@@ -78,14 +78,14 @@ pub use shedding::Shedding;
 /// request.
 #[derive(Debug, Clone)]
 pub struct Connection {
-    /// The address of the client, for the log and for the quotas of strangers.
+    /// The address of the client, for the log and for the quotas of unauthenticated callers.
     pub remote: std::net::SocketAddr,
     /// The key that the handshake proved; `None` without a client certificate.
     pub proved: Option<crate::tls::CallerKey>,
-    /// The agent that its certificate proves, if a node issued that.
+    /// The agent's X.509-SVID, if the connection presented one that a node issued.
     pub certified: Option<Arc<CertifiedCaller>>,
-    /// The registered key that one request proves by what it contains. It counts before what the connection
-    /// proves.
+    /// The registered key that this request proved with an assertion. It overrides the connection's
+    /// key.
     pub asserted: Option<KeyThumbprint>,
     /// Whether it is beyond its operator's quota: see [`Admitted::is_urgent_only`].
     pub urgent_only: bool,

@@ -7,8 +7,8 @@ use super::route::{
     STATUS_LIST_PATH, STOPS_PATH, TOKEN_PATH, route_of,
 };
 
-/// The route of an endpoint whose path begins or ends with that of the issuer URL, if that has one. Clients
-/// look for metadata in both ways (RFC 8414 §3.1, OpenID Connect Discovery §4).
+/// Finds an OAuth route whose path has the issuer URL's path as a prefix or suffix. Clients look
+/// for metadata in both ways (RFC 8414 §3.1, OpenID Connect Discovery §4).
 pub(crate) fn route_below(path: &str) -> Option<&'static Route> {
     if status_list_in(path).is_some() {
         return route_of(STATUS_LIST_PATH);
@@ -38,14 +38,14 @@ fn status_list_in(path: &str) -> Option<&str> {
     before.ends_with(known).then_some(list)
 }
 
-/// The request as if it had the path of its route.
+/// Rewrites the request's path to its route's path, without the issuer URL's path.
 pub(crate) fn rooted<B>(route: &'static Route, mut request: Request<B>) -> Request<B> {
     let path = request.uri().path();
     if path == route.path {
         return request;
     }
     let uri = match status_list_in(path) {
-        // Its route has a place for the name.
+        // The route's path has a placeholder for the list's name.
         Some(list) => {
             let query = request.uri().query();
             let query = query.map_or_else(String::new, |query| format!("?{query}"));
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_status_list_stays_and_so_does_the_query() {
+    fn rewriting_a_path_keeps_the_status_list_name_and_the_query() {
         for (asked, found) in [
             ("/eu/oauth/status/17-3?time=1", "/oauth/status/17-3?time=1"),
             ("/oauth/status/17-3", "/oauth/status/17-3"),

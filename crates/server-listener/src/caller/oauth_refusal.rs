@@ -7,7 +7,7 @@ use tonic_types::StatusExt;
 
 use crate::caller::{http_status, reason_of};
 
-/// The pause before another try when the refusal names none, seconds.
+/// The pause before another try when the refusal names none, in seconds.
 const PAUSE_S: u64 = 1;
 
 #[derive(Serialize)]
@@ -16,7 +16,7 @@ struct ErrorBody<'a> {
     error_description: String,
 }
 
-/// The answer that carries a refusal of the API.
+/// The response that carries a refusal of the API.
 pub fn refusal(status: &Status) -> Response<Body> {
     let details = status.get_error_details();
     let (code, error) = error_of(status.code(), &reason_of(status));
@@ -44,17 +44,17 @@ pub fn refusal(status: &Status) -> Response<Body> {
     response
 }
 
-/// The status and the error code. Clients act by both: some forget what they know at `invalid_client`, and
-/// none tries again at the other errors with 400.
+/// The HTTP status and OAuth error code. Both matter: some clients discard their credentials on
+/// `invalid_client`, and none retries the other 400 errors.
 fn error_of(code: Code, reason: &str) -> (StatusCode, &'static str) {
     let named = match reason {
         "USE_DPOP_NONCE" => Some("use_dpop_nonce"),
         "INVALID_DPOP_PROOF" => Some("invalid_dpop_proof"),
-        // A change came between, and the same request can succeed.
+        // A concurrent change caused this, so a retry can succeed.
         "AUTHORISED_AHEAD" | "PLATFORM_CHANGED" => {
             return (StatusCode::SERVICE_UNAVAILABLE, "temporarily_unavailable");
         }
-        // The client may have a token, but for a key that it has to prove.
+        // The client may get a token, but only one that is bound to a key.
         "BEARER_NOT_GRANTED" => Some("invalid_request"),
         "INVALID_TARGET" | "AUDIENCE_NOT_DELEGATED" => Some("invalid_target"),
         "INVALID_SCOPE"
@@ -115,7 +115,7 @@ mod tests {
     use crate::caller::refuse;
 
     #[tokio::test]
-    async fn a_refusal_says_what_to_do_in_characters_that_clients_take() {
+    async fn an_error_description_has_the_remedy_and_only_allowed_characters() {
         let status = refuse(
             Code::PermissionDenied,
             "AGENT_SUSPENDED",

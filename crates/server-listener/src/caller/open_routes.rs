@@ -15,8 +15,8 @@ use super::{
 };
 
 impl Caller {
-    /// The same caller, authorized for a method of the API. `connection` has the key that the request proves by
-    /// what it contains, if it does.
+    /// Authorizes this caller for a gRPC method. `connection` includes the key of the request's
+    /// client assertion, if there is one.
     ///
     /// # Errors
     /// The refusal that a call of the method would have.
@@ -44,8 +44,8 @@ impl Caller {
         })
     }
 
-    /// Refuses a request while whoever it proves has too many rejections, or the strangers at its address if it
-    /// proves nobody.
+    /// Refuses a request while its principal has too many rejections. Unauthenticated requests are
+    /// counted by address.
     ///
     /// # Errors
     /// `TOO_MANY_REJECTIONS`.
@@ -55,7 +55,8 @@ impl Caller {
         shared.rejections.check(&quota_key).map_err(Status::from)
     }
 
-    /// Counts a refusal for the same.
+    /// Counts a refusal against the request's principal, or against its address if it is
+    /// unauthenticated.
     pub fn count_refusal_of(&self, connection: &Connection, refusal: &Status) {
         let shared = self.authorization.shared();
         let quota_key = shared.quota_key(connection);

@@ -15,7 +15,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_none_is_none() {
+    fn only_a_missing_or_zero_header_means_a_first_attempt() {
         let any = |attempts: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(PREVIOUS_ATTEMPTS, attempts.parse().unwrap());

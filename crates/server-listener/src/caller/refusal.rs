@@ -8,8 +8,8 @@ use tonic_types::{ErrorDetails, StatusExt};
 /// The `domain` of every `google.rpc.ErrorInfo` of this server.
 pub const DOMAIN: &str = "chancery";
 
-/// Longest text in a refusal, bytes. It travels in a header, twice, and many
-/// clients read at most 8 KiB of headers.
+/// Longest text in a refusal, in bytes. It travels in a header, twice, and many clients read at
+/// most 8 KiB of headers.
 const MAX_TEXT: usize = 768;
 
 /// A refusal, before it becomes a status.

@@ -16,7 +16,7 @@ pub struct Registration {
     pub identity: Identity,
     /// Why it may not call, other than because its registration has expired.
     pub barred: Option<AccessDenial>,
-    /// When the registration expires, seconds since the Unix epoch; `None`: never.
+    /// When the registration expires, in seconds since the Unix epoch; `None`: never.
     pub expires_at: Option<u64>,
     /// If only one run of a program may use the key: the hash of the secret that comes with its calls.
     pub exclusive: Option<SecretHash>,
@@ -31,15 +31,15 @@ pub trait Registry: Send + Sync + 'static {
     /// The registration of the principal that `evidence` proves.
     fn look_up(&self, evidence: &Evidence) -> Option<Registration>;
 
-    /// Judges the certificate of an agent, for the key `certified`.
+    /// Validates the certificate of an agent, for the key `certified`.
     fn judge_certificate(
         &self,
         certificate: &CertificateStatement,
         certified: &KeyThumbprint,
     ) -> Verdict<()>;
 
-    /// Has the instance of an agent suspended whose key was used from `address` by another program than the
-    /// only one that may.
+    /// Reports that a second program at `address` used an instance's exclusive key, so that the
+    /// instance is suspended.
     fn report_copy(&self, evidence: &Evidence, address: IpAddr);
 
     /// Notes that a key was used from `address` that nobody has registered at present.
@@ -51,8 +51,8 @@ pub trait Registry: Send + Sync + 'static {
     /// The revision up to which the registry has been published.
     fn revision(&self) -> Revision;
 
-    /// Whether the registry is proved to be recent. If it is not, a key that is missing from it
-    /// may have been registered meanwhile.
+    /// Whether the node holds a read lease. Without one, a missing key may have been registered
+    /// meanwhile.
     fn is_fresh(&self) -> bool;
 
     /// Waits until the registry holds everything that was acknowledged before this call,

@@ -16,15 +16,15 @@ use super::{
 };
 use crate::rate_limit::Rates;
 
-/// The longest delay of an answer.
+/// The longest delay of a response.
 const LONGEST_DELAY: Duration = Duration::from_millis(500);
-/// The answers that can be delayed at a time, at about 4 KiB each; one more is sent at once.
+/// The responses that can be delayed at a time, at about 4 KiB each; one more is sent at once.
 const DELAYED: Share = Share {
     principal: 2048,
     address: 512,
     strangers: 4096,
 };
-/// The same, for all callers together.
+/// The maximum number of delayed responses for all callers together.
 const DELAYED_OF_ALL: usize = 8192;
 
 /// Counts the rejections of each caller.
@@ -57,7 +57,7 @@ impl Rejections {
         }
     }
 
-    /// Counts an answer to `caller`, if it is a rejection that is the caller's fault.
+    /// Counts a response to `caller`, if it is a rejection that is the caller's fault.
     pub(super) fn count(&self, caller: &QuotaKey, code: Code) {
         if !is_callers_fault(code) {
             return;
@@ -68,9 +68,9 @@ impl Rejections {
         }
     }
 
-    /// Delays a refusal of [`check`](Self::check) until `caller` would be served again, but for
-    /// no more than half of `limit`, the time that it has for an answer. Returns any other
-    /// refusal at once.
+    /// Delays a refusal of [`check`](Self::check) until `caller` would be served again, but for no
+    /// more than half of `limit`, the time that it has for a response. Returns any other refusal at
+    /// once.
     pub(super) async fn delay(
         &self,
         caller: &QuotaKey,
@@ -111,12 +111,12 @@ const fn share_of(share: Share, holder: &QuotaKey) -> u32 {
     }
 }
 
-/// Strangers are counted by their address, and all of them together.
+/// Unauthenticated callers are counted by their address, and all of them together.
 fn all_of(caller: &QuotaKey) -> Option<&'static QuotaKey> {
     matches!(caller, QuotaKey::Address(_)).then_some(&QuotaKey::UnknownKeys)
 }
 
-/// Whether a correct request of the same caller would have had another answer. Quotas do not
+/// Whether a correct request of the same caller would have had another response. Quotas do not
 /// count, since they are enforced already, and outages are the node's fault.
 const fn is_callers_fault(code: Code) -> bool {
     matches!(
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_the_caller_s_fault_does_not_count() {
+    fn errors_that_are_not_the_callers_fault_are_not_counted() {
         let (_, rejections) = rejections();
         let caller = agent("unlucky");
         for _ in 0..100 {
@@ -218,12 +218,13 @@ mod tests {
     }
 
     #[test]
-    fn strangers_count_for_their_address_and_together() {
+    fn unauthenticated_rejections_are_limited_per_address_and_in_total() {
         let (_, rejections) = rejections();
         let at = |last: u8| QuotaKey::at([192, 0, 2, last].into());
         assert_eq!(answered(&rejections, &at(1)), 3);
         assert_eq!(rejections.check(&at(2)), Ok(()));
-        // Three were the quota of all strangers; one more rejection blocks all of them.
+        // Three were the quota of all unauthenticated callers; one more rejection blocks all of
+        // them.
         assert_eq!(answered(&rejections, &at(2)), 1);
         assert!(rejections.check(&at(3)).is_err());
         assert_eq!(rejections.check(&agent("known")), Ok(()));
@@ -242,7 +243,7 @@ mod tests {
         let wait = Duration::from_millis(20);
         let answer = rejections.delay(&caller, HOUR, rejected(&caller, wait));
         assert_eq!(answer.await.retry_after, Some(Duration::ZERO));
-        // A caller with less time gets the answer in time, with the wait that is left.
+        // A caller with less time gets the response in time, with the wait that is left.
         let answer = rejections.delay(&caller, wait, rejected(&caller, HOUR));
         assert_eq!(answer.await.retry_after, Some(HOUR - wait / 2));
 

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName};
 /// The header, in both directions.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// The longest id that is accepted from a caller, bytes.
+/// The longest id that is accepted from a caller, in bytes.
 const MAX_REQUEST_ID: usize = 64;
 
 /// Accepts the ids of callers, or makes new ones. An id identifies a request; it authorizes
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn made_ids_differ() {
+    fn generated_request_ids_are_unique() {
         let ids = RequestIds::new(7);
         assert_ne!(
             ids.get_or_make(&HeaderMap::new()),

@@ -7,17 +7,17 @@ use std::sync::LazyLock;
 use chancery_authority::{EvidenceKind, Operation, Who};
 use http::Method;
 
-/// The kind of exchange of a route.
+/// A route's protocol and call type, which select its quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
-    /// gRPC, one request and one answer.
+    /// gRPC, one request and one response.
     Unary,
-    /// As `Unary`, for requests that suspend, revoke or remove something, that come before those, or
-    /// that show whether such a change is in force. They have slots of their own, and an operator that has used up its quota of
-    /// connections gets another connection for them.
+    /// Like `Unary`, for requests that suspend, revoke or remove something, the lookups that
+    /// precede them, and checks of their enforcement. They have their own quota, and an operator
+    /// over its connection quota gets an extra connection for them.
     Urgent,
-    /// As `Unary`, with a page of a list as the answer: up to about a mebibyte, which is
-    /// buffered until the client has read it.
+    /// As `Unary`, with a page of a list as the response: up to about a mebibyte, which is buffered
+    /// until the client has read it.
     Pages,
     /// gRPC, with a stream in either direction.
     Streaming,
@@ -33,7 +33,7 @@ pub enum Shape {
     Batches,
     /// Plain HTTP, `GET` and `HEAD`.
     Http,
-    /// As `Http`, with a page of a list as the answer.
+    /// As `Http`, with a page of a list as the response.
     HttpPages,
     /// Plain HTTP, `POST` of a form: the OAuth endpoints.
     Form,
@@ -66,27 +66,27 @@ pub struct Route {
     pub operations: &'static [Operation],
     /// The callers that may use it: all that may request one of the operations.
     pub who: Who,
-    /// The kind of exchange.
+    /// The protocol and call type.
     pub shape: Shape,
 }
 
 impl Route {
-    /// Whether callers prove nothing: neither a key nor, in the request, a secret.
+    /// Whether the route needs no authentication, neither by key nor by a secret in the request.
     #[must_use]
     pub fn asks_for_no_proof(&self) -> bool {
         let mut operations = self.operations.iter();
         operations.all(|operation| operation.rule().by.is_empty())
     }
 
-    /// Whether a call takes a key over from the run before, whose secret it does not have. It names that run: whoever
-    /// names another has a copy of the key.
+    /// Whether this route starts a new run, and so lacks the previous run's secret. The request
+    /// names the previous run instead; naming another run reveals a copied key.
     #[must_use]
     pub fn begins_run(&self) -> bool {
         self.operations == [Operation::BeginRun]
     }
 
-    /// Whether a node with more requests than it can answer may refuse one. It may not refuse what stops
-    /// somebody or comes before that, nor what shows whether the node is well.
+    /// Whether an overloaded node may shed this request. Suspensions, revocations, the lookups that
+    /// precede them, and health checks are never shed.
     pub(super) fn can_be_shed(&self) -> bool {
         let is_ordinary = matches!(self.shape, Shape::Unary | Shape::Pages | Shape::Form);
         let stops = [REVOCATION_PATH, STOPS_PATH].contains(&self.path);
@@ -121,7 +121,7 @@ const fn route(path: &'static str, operations: &'static [Operation], shape: Shap
 pub const JWKS_PATH: &str = "/.well-known/jwks.json";
 /// The metadata of the OAuth endpoints (RFC 8414).
 pub const METADATA_PATH: &str = "/.well-known/oauth-authorization-server";
-/// The same document, where clients look for it that know OpenID Connect.
+/// The OAuth metadata at the path that OpenID Connect clients use.
 pub const OPENID_PATH: &str = "/.well-known/openid-configuration";
 /// The token endpoint (RFC 6749).
 pub const TOKEN_PATH: &str = "/oauth/token";
@@ -131,11 +131,12 @@ pub const INTROSPECTION_PATH: &str = "/oauth/introspect";
 pub const REVOCATION_PATH: &str = "/oauth/revoke";
 /// A status list of tokens (draft-ietf-oauth-status-list), by its name.
 pub const STATUS_LIST_PATH: &str = "/oauth/status/{list}";
-/// Where other clusters ask which of this cluster's agents are stopped.
+/// The path at which federated clusters ask which of this cluster's agents are suspended.
 pub const STOPS_PATH: &str = "/oauth/stops";
 /// The path of the revocation lists for certificates.
 pub const REVOCATION_LIST_PATH: &str = "/v1/crl.pem";
-/// What other trust domains verify this cluster's certificates and JWT-SVIDs by (SPIFFE).
+/// The path of the SPIFFE bundle, with which other trust domains verify this cluster's certificates
+/// and JWT-SVIDs.
 pub const BUNDLE_PATH: &str = "/v1/bundle.json";
 /// The description of the HTTP surface.
 pub const OPENAPI_PATH: &str = "/v1/openapi.json";
@@ -394,7 +395,7 @@ pub const ROUTES: &[Route] = &[
         &[Probe],
         Unary,
     ),
-    // `suspend person` asks for it first.
+    // Urgent because `suspend person` lists the identity providers first.
     route("/chancery.v1.PlatformService/List", &[ReadRegistry], Urgent),
     route(
         "/chancery.v1.PlatformService/Put",

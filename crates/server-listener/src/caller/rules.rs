@@ -17,15 +17,15 @@ use super::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct AuthorizedCaller {
     pub identity: Identity,
-    /// When its registration expires, seconds since the Unix epoch.
+    /// When its registration expires, in seconds since the Unix epoch.
     pub expires_at: Option<u64>,
     /// See [`Registration::exclusive`].
     exclusive: Option<SecretHash>,
 }
 
 impl AuthorizedCaller {
-    /// Refuses a caller that has the key of an instance, and not the secret of the only run that may use
-    /// it. `run`: the hash of the secret that came.
+    /// Refuses a caller that has an instance's key but not the secret of the run that owns it.
+    /// `run` is the hash of the secret in the request.
     pub(super) fn check_run(&self, run: Option<SecretHash>) -> Result<(), Refusal> {
         if self.exclusive.is_none() || self.exclusive == run {
             return Ok(());
@@ -69,8 +69,8 @@ pub(super) fn authorize(
     if until.is_some_and(|until| until <= now) {
         return Err(certificate_expired());
     }
-    // Freshness is checked last, and only before a refusal: that of a registry that may be old
-    // is not final.
+    // Check the read lease last, and only before refusing: a refusal from a stale registry is not
+    // final.
     let authorized = by_registration(route, evidence, registry, now).map_err(|refusal| {
         if registry.is_fresh() {
             refusal
@@ -83,7 +83,7 @@ pub(super) fn authorize(
     }
     Ok(AuthorizedCaller {
         expires_at: authorized.expires_at.into_iter().chain(until).min(),
-        // A certificate has an owner of its own.
+        // A certificate has its own key, so the run secret is not required.
         exclusive: authorized.exclusive.filter(|_| certified.is_none()),
         ..authorized
     })
@@ -144,7 +144,7 @@ fn certificate_expired() -> Refusal {
     )
 }
 
-/// For a caller whose certificate is the only thing that a node knows of it.
+/// The refusal for a caller whose only credential is an X.509-SVID that cannot be used here.
 pub(super) fn certificate_proves_nothing(route: &Route, certified: &CertifiedCaller) -> Refusal {
     let why = match &certified.not_in_force {
         Some(reason) => format!("the agent's certificate is not valid: {reason}"),

@@ -20,14 +20,14 @@ use tonic::{Code, Status};
 
 use super::{refusal::Refusal, route::Route};
 
-/// A request that waits longer than this, at best, waits in a queue that does not end by itself.
+/// A minimum wait above this indicates a standing queue, not a burst.
 const TOLERATED_US: u64 = 50_000;
 const INTERVAL_US: u64 = 100_000;
 /// A wait that shows that there is no queue.
 const NONE_US: u64 = TOLERATED_US / 10;
-/// After so long without a request, nothing is left of the load.
+/// After this much idle time, shedding is reset.
 const FORGOTTEN_US: u64 = 1_000_000;
-/// The share that stands for all requests, and the smallest.
+/// The admission share that means 100%, and the minimum share.
 const ALL: u32 = 1_024;
 const LEAST: u32 = 16;
 const SHORTEST_PAUSE_MS: u32 = 250;
@@ -60,7 +60,7 @@ impl Overloaded {
     }
 }
 
-/// How much of the load this node takes.
+/// Decides which share of requests this node admits under overload.
 #[derive(Debug)]
 pub struct Shedding {
     began: BootTime,
@@ -68,7 +68,7 @@ pub struct Shedding {
     ends_us: AtomicU64,
     /// The least wait for a permit in this interval, of the requests that did not get one at once.
     least_wait_us: AtomicU64,
-    /// Of [`ALL`].
+    /// The share of requests that are admitted, out of [`ALL`].
     share: AtomicU32,
     requests: AtomicU32,
 }
@@ -86,8 +86,8 @@ impl Default for Shedding {
 }
 
 impl Shedding {
-    /// Refuses a request if it is one too many, unless its caller `has_few` beside others: a flood is no
-    /// reason to refuse those who are not part of it.
+    /// Refuses a request outside the admitted share, unless its caller `has_few` requests in
+    /// flight. Callers that are not part of a flood are not shed.
     pub(super) fn check(
         &self,
         route: &Route,
@@ -98,7 +98,7 @@ impl Shedding {
         if share == ALL || !route.can_be_shed() {
             return Ok(());
         }
-        // Evenly spread, whatever the share is.
+        // This spreads admitted requests evenly for any share.
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
         if number.wrapping_mul(share) % ALL < share || has_few() {
             return Ok(());
@@ -109,12 +109,12 @@ impl Shedding {
         Err(shorter.get(steps as usize).unwrap_or(longest))
     }
 
-    /// A request had to wait so long for its turn.
+    /// Records how long a request waited for its permit.
     pub fn waited_for_permit(&self, waited: Duration) {
         (self.least_wait_us).fetch_min(in_micros(waited), Ordering::Relaxed);
     }
 
-    /// The share that is taken at `now_us`.
+    /// The share of requests that are admitted at `now_us`.
     fn share_at(&self, now_us: u64) -> u32 {
         let ends_us = self.ends_us.load(Ordering::Relaxed);
         let share = self.share.load(Ordering::Relaxed);
@@ -154,7 +154,7 @@ fn in_micros(span: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    /// The share after so many intervals in which the least wait was this.
+    /// The admitted share after `intervals` intervals with a minimum wait of `wait_us`.
     fn after(shedding: &Shedding, from: &mut u64, intervals: u64, wait_us: u64) -> u32 {
         let mut share = 0;
         for _ in 0..intervals {
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lasting_queue_is_shortened_and_its_end_is_noticed_within_a_second() {
+    fn shedding_starts_for_a_standing_queue_and_ends_within_a_second_after_it() {
         let (shedding, mut now) = (Shedding::default(), 0);
         assert_eq!(after(&shedding, &mut now, 10, 20_000), ALL, "a busy node");
         let overloaded = after(&shedding, &mut now, 10, 200_000);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_and_an_old_load_refuse_nobody() {
+    fn neither_a_burst_nor_past_load_causes_shedding() {
         let (shedding, mut now) = (Shedding::default(), 0);
         after(&shedding, &mut now, 10, 200_000);
         now += 2 * FORGOTTEN_US;
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_share_that_is_taken_is_spread_evenly() {
+    fn admitted_requests_are_spread_evenly() {
         for share in [16_u32, 100, 341, 1_000] {
             let taken = |number: &u32| number.wrapping_mul(share) % ALL < share;
             let count = (0..ALL).filter(taken).count();

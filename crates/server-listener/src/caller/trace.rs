@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sound_header_names_its_trace() {
+    fn only_a_valid_traceparent_yields_a_trace_id() {
         let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
         for sound in [
             format!("00-{trace}-00f067aa0ba902b7-01"),

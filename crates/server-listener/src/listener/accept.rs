@@ -64,7 +64,7 @@ impl Listener {
     ///
     /// # Errors
     ///
-    /// The system's error.
+    /// An I/O error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.tcp.local_addr()
     }
@@ -155,7 +155,7 @@ impl Gate {
         let Ok(connection) = self.connections.clone().try_acquire_owned() else {
             return refused("full");
         };
-        // Without it (Nagle's algorithm), a small answer waits for the acknowledgement of the
+        // Without it (Nagle's algorithm), a small response waits for the acknowledgement of the
         // last.
         tcp.set_nodelay(true).ok()?;
         let slots = Slots {

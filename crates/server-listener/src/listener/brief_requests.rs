@@ -1,9 +1,9 @@
 //! Answers brief requests on the task of their HTTP/2 connection.
 //!
 //! hyper asks its executor for a task for each request. Such a task wakes the connection when it
-//! has its answer, and the runtime runs the connection next: every answer costs a TLS record and a
-//! system call. Here the connection reads what has arrived, each request that can go on is polled
-//! once, and the connection writes all answers together.
+//! has its response, and the runtime runs the connection next: every response costs a TLS record
+//! and a system call. Here the connection reads what has arrived, each request that can go on is
+//! polled once, and the connection writes all responses together.
 //!
 //! Streams, pages of lists, certificates and urgent requests get a task of their own, and so does
 //! every request beyond [`PLACES`]: a busy connection still uses all cores, and leaves its thread to
@@ -20,9 +20,9 @@ use futures::task::AtomicWaker;
 use hyper::rt::Executor;
 use parking_lot::Mutex;
 
-/// The most requests on the task of one connection: about a millisecond of work.
+/// The maximum number of requests on the task of one connection: about a millisecond of work.
 const PLACES: usize = 16;
-/// The connection's bit in [`Woken`]. Those below it are of the places.
+/// The connection's bit in [`Woken`]. The lower bits belong to the request slots.
 const CONNECTION: u32 = 1 << PLACES;
 
 /// The executor of one connection.
@@ -34,7 +34,7 @@ struct Arrivals {
     is_next_brief: bool,
     /// Requests that were not polled yet.
     new: Vec<BoxFuture<'static, ()>>,
-    /// The number of requests that are new or have a place.
+    /// The number of requests that are new or occupy a slot.
     open: usize,
 }
 
@@ -93,7 +93,8 @@ struct Slot {
 }
 
 impl<C: Future> Driven<C> {
-    /// The connection, to tell it something. The next poll lets it act on that.
+    /// Gives access to the connection, and schedules it for the next poll so that it acts on any
+    /// change.
     pub(super) fn connection(&mut self) -> Pin<&mut C> {
         self.woken.set(CONNECTION);
         self.connection.as_mut()

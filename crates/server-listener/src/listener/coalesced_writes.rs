@@ -1,4 +1,4 @@
-//! Sends an answer in one write.
+//! Sends a response in one write.
 //!
 //! HTTP/2 sends a call's answer as three frames: its headers, its message, its trailers. `h2`
 //! copies a message of less than 1,024 bytes between the other two, and all of it leaves as one
@@ -92,7 +92,7 @@ mod tests {
 
     use super::*;
 
-    /// As long as an answer with a token.
+    /// A message about the size of a mint response.
     const MESSAGE: &[u8] = &[7; 900];
 
     /// A connection with vectored writes, as TLS has them, that counts its writes.
@@ -167,7 +167,7 @@ mod tests {
         }
     }
 
-    /// Makes calls over one connection, and returns the number of writes of the last answer.
+    /// Makes calls over one connection, and returns the number of writes of the last response.
     async fn writes_of_an_answer<T>(wrap: impl FnOnce(Counted) -> T) -> usize
     where
         T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_token_and_its_trailers_leave_together() {
+    async fn a_token_response_and_its_trailers_take_one_write() {
         assert_eq!(writes_of_an_answer(CoalescedWrites::new).await, 1);
         let plain = writes_of_an_answer(|counted| counted).await;
         assert!(

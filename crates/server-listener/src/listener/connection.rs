@@ -50,7 +50,7 @@ pub(super) struct ListenerContext {
     pub limits: Limits,
     /// Cancelled when the node stops: connections finish their requests and take no new ones.
     pub drain: CancellationToken,
-    /// Cancelled when the time for that is up: connections close at once.
+    /// Cancelled when the drain timeout expires: connections close at once.
     pub cut: CancellationToken,
 }
 
@@ -112,7 +112,8 @@ pub(super) async fn serve<S>(
     };
     let is_proved = |certified: &Arc<CertifiedCaller>| certified.not_in_force.is_none();
     let is_stranger = admitted.stranger && !certified.as_ref().is_some_and(is_proved);
-    // An operator with a connection beyond its quota is to use its other ones.
+    // An operator's over-quota connection also gets the short idle timeout, because it has others
+    // to use.
     let idle = if is_stranger || admitted.is_urgent_only() {
         context.limits.stranger_idle
     } else {
@@ -241,7 +242,7 @@ where
     let mut request = request.map(Body::new);
     request.extensions_mut().insert(connection);
     let mut response = inner.oneshot(request).await?;
-    // hyper would add a `date` that is indexed.
+    // Set `date` here, because hyper's own would enter the HPACK dynamic table.
     if let Ok(date) = httpdate::fmt_http_date(SystemTime::now().max(UNIX_EPOCH)).try_into() {
         response.headers_mut().insert(DATE, unindexed(date));
     }

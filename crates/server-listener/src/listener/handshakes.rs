@@ -6,7 +6,7 @@ use chancery_consensus::{PoolSlot, SlotPool, owned_as_one};
 
 use super::limits::Limits;
 
-/// The handshakes in progress, of which there are only so many at a time.
+/// A bounded pool of handshakes in progress.
 pub(super) struct Handshakes(Arc<SlotPool<IpAddr>>);
 
 /// A handshake in progress; dropping it frees its slot.

@@ -11,7 +11,7 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
 
-/// Counts the requests of one connection, and the frames of their answers that wait for the
+/// Counts the requests of one connection, and the frames of their responses that wait for the
 /// client to read.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
@@ -117,7 +117,7 @@ impl Drop for InFlight {
     }
 }
 
-/// The body of an answer, while it is being sent.
+/// The body of a response, while it is being sent.
 #[derive(Debug)]
 pub(super) struct Sending {
     body: Body,

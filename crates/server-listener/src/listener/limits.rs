@@ -8,20 +8,20 @@ pub struct Limits {
     /// Connections at a time. One more is closed as soon as it is accepted, so
     /// that its client goes to another node at once.
     pub connections: usize,
-    /// Handshakes at a time. One more ends the oldest of the address that has most, so that
-    /// slow clients do not block others.
+    /// The maximum number of concurrent handshakes. At the limit, the oldest handshake of the
+    /// busiest address is aborted, so that slow clients do not block others.
     pub handshakes: usize,
-    /// Of these, from one address (of IPv6, from one /64). One more ends the oldest
-    /// of them.
+    /// The maximum number of concurrent handshakes from one address (one /64 for IPv6). At the
+    /// limit, the oldest is aborted.
     pub handshakes_per_address: usize,
     /// How long a handshake may take.
     pub handshake_time: Duration,
     /// How long a principal's connection may be without a request; it is closed after one to
     /// two times as long.
     pub idle: Duration,
-    /// The same for a stranger's connection.
+    /// The idle timeout of an unauthenticated connection.
     pub stranger_idle: Duration,
-    /// How long a part of an answer may wait for its client to read; the connection is closed
+    /// How long a part of a response may wait for its client to read; the connection is closed
     /// after one to two times as long.
     pub send_time: Duration,
     /// How long a connection that is being closed may take to finish its requests.
@@ -30,16 +30,15 @@ pub struct Limits {
     pub drain: Duration,
     /// HTTP/2 streams at a time, for each connection.
     pub streams: u32,
-    /// All headers of a request together, bytes, each counted with 32 more
-    /// (RFC 9113 §6.5.2).
+    /// All headers of a request together, in bytes, each counted with 32 more (RFC 9113 §6.5.2).
     pub header_bytes: u32,
-    /// Payload of an HTTP/2 frame, bytes.
+    /// Payload of an HTTP/2 frame, in bytes.
     pub frame_bytes: u32,
-    /// What a client may send on a stream before it is read, bytes.
+    /// What a client may send on a stream before it is read, in bytes.
     pub stream_window: u32,
-    /// The same for a connection.
+    /// The HTTP/2 flow-control window of a connection, in bytes.
     pub connection_window: u32,
-    /// What is buffered for a client that does not read, bytes per stream.
+    /// What is buffered for a client that does not read, in bytes per stream.
     pub send_buffer: usize,
     /// Streams that a client opened and reset before the node served them (CVE-2023-44487); one
     /// more ends the connection.
@@ -49,20 +48,20 @@ pub struct Limits {
     pub local_error_resets: usize,
     /// How often a connection is checked with a ping.
     pub ping_every: Duration,
-    /// How long the answer to a ping may take.
+    /// How long the response to a ping may take.
     pub ping_time: Duration,
     /// How long an HTTP/1.1 client may take to send the head of a request.
     pub http1_head_time: Duration,
 }
 
 impl Limits {
-    /// The longest message that a gRPC service decodes, bytes. To be given to
-    /// every generated server (`max_decoding_message_size`).
+    /// The longest message that a gRPC service decodes, in bytes. To be given to every generated
+    /// server (`max_decoding_message_size`).
     pub const MESSAGE_BYTES: usize = 64 * 1024;
-    /// The same for a batch of checks; a thousand tokens fit into it.
+    /// The maximum size of a batch of checks, in bytes: enough for a thousand tokens.
     pub const BATCH_BYTES: usize = 1024 * 1024;
 
-    /// For a port that few ask, and seldom.
+    /// Limits for a port with few clients and little traffic.
     #[must_use]
     pub fn for_few() -> Self {
         Self {

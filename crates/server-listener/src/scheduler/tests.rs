@@ -35,7 +35,7 @@ async fn served(at_once: usize, asking: impl Iterator<Item = &'static str>) -> V
     order.lock().clone()
 }
 
-/// Of a flood, only the requests are served first that had a permit already, and one more.
+/// The request waits only for the flood's requests that already have a permit, and one more.
 #[tokio::test]
 async fn one_request_does_not_wait_behind_the_flood_of_another_principal() {
     for at_once in [1, 2, 8] {
@@ -100,7 +100,7 @@ async fn principals_that_ask_for_much_are_served_in_turn() {
 }
 
 #[tokio::test]
-async fn within_a_principal_the_first_is_first() {
+async fn one_principals_requests_are_served_in_fifo_order() {
     let scheduler = FairScheduler::new(1);
     let held = scheduler.take(agent("a")).await;
     let places: Vec<_> = (0..5)
@@ -141,7 +141,7 @@ async fn a_cancelled_request_keeps_no_permit() {
 }
 
 #[tokio::test]
-async fn small_pieces_share_a_permit_and_no_more_than_it_covers() {
+async fn small_work_units_share_a_permit_up_to_its_budget() {
     let scheduler = FairScheduler::new(1);
     let mut series = scheduler.series(agent("a"));
     series.acquire(1).await;

@@ -88,7 +88,7 @@ impl ClientCertVerifier for ProvenKey {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        // The library reads the key by itself here.
+        // For TLS 1.2, rustls parses the key itself. Check that both parsers find the same key.
         let parsed = ParsedCertificate::try_from(certificate)?.subject_public_key_info();
         if public_key_of(certificate) != Some(parsed) {
             return Err(CertificateError::BadEncoding.into());

@@ -79,8 +79,8 @@ impl ServerIdentity {
     ///
     /// # Errors
     ///
-    /// As for [`Self::load`], and when the new certificate is out of date; the
-    /// former pair stays in use.
+    /// As for [`Self::load`], and when the new certificate is out of date; the previous pair stays
+    /// in use.
     pub fn reload(&self, now: i64) -> Result<bool, IdentityError> {
         let (certified, validity) = load(&self.files)?;
         if self.current.load().certified.cert == certified.cert {

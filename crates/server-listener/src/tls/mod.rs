@@ -6,7 +6,7 @@
 //! is as good as any.
 //!
 //! No session is resumed: there are no tickets, no session cache and no 0-RTT. Every connection
-//! proves its key anew, so a secret that is stolen from a client's session cache is useless.
+//! proves its key again, so a secret that is stolen from a client's session cache is useless.
 //! Clients that keep their connections, as all of ours do, do not notice the cost of full
 //! handshakes.
 //!

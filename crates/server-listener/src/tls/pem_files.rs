@@ -22,7 +22,7 @@ pub enum IdentityError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// The system's error.
+        /// An I/O error.
         source: std::io::Error,
     },
     /// A file is far longer than a certificate or key.

@@ -13,9 +13,9 @@ use tracing::{info, warn};
 
 use super::identity::ServerIdentity;
 
-/// A warning is logged when the certificate is valid for less than this, seconds.
+/// A warning is logged when the certificate is valid for less than this, in seconds.
 const WARN_BELOW: i64 = 30 * 24 * 3600;
-/// How often the warning is repeated, seconds.
+/// How often the warning is repeated, in seconds.
 const WARN_EVERY: i64 = 24 * 3600;
 
 /// How often the files are checked.
@@ -25,7 +25,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// drop it to end it.
 ///
 /// The two files cannot be replaced at once. Between the two replacements they do not belong
-/// together: that pair is refused, the former one stays in use, and the next check tries again.
+/// together: that pair is refused, the previous one stays in use, and the next check tries again.
 pub async fn follow_files(identity: Arc<ServerIdentity>) {
     let mut watcher = FileWatcher::new(identity, SystemClock);
     loop {
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_is_taken_up_once_it_is_whole() {
+    fn a_certificate_is_reloaded_only_once_its_key_matches() {
         let directory = tempfile::tempdir().unwrap();
         let files = files_in(directory.path());
         let (certificate, key) = pair();

@@ -74,7 +74,7 @@ async fn too_many_streams_of_one_principal_are_refused_on_whatever_connection() 
 
 /// Each of these streams can hold a large message that has not arrived completely.
 #[tokio::test]
-async fn streams_of_batches_are_counted_by_themselves() {
+async fn batch_streams_have_their_own_quota() {
     let mut node = bounded(Bounds {
         batches: Share {
             principal: 1,
@@ -94,9 +94,9 @@ async fn streams_of_batches_are_counted_by_themselves() {
     drop(first);
 }
 
-/// Each of these requests can hold a large answer that nobody reads, over gRPC and over HTTPS.
+/// Each of these requests can hold a large response that nobody reads, over gRPC and over HTTPS.
 #[tokio::test]
-async fn pages_of_lists_are_counted_by_themselves_until_they_were_read() {
+async fn list_pages_hold_a_separate_quota_until_they_are_read() {
     let mut node = bounded(Bounds {
         pages: Share {
             principal: 1,
@@ -123,7 +123,7 @@ async fn pages_of_lists_are_counted_by_themselves_until_they_were_read() {
     let status = node.connect(&other).await.call(LIST_CHANGES).await;
     assert_eq!(status.status().await.code(), Code::Ok);
 
-    // Its slot is free once the answer was read.
+    // Its slot is free once the response was read.
     let status = first.half_close().await.status().await;
     assert_eq!(status.code(), Code::Ok);
     soon("the slot", async {
@@ -134,7 +134,7 @@ async fn pages_of_lists_are_counted_by_themselves_until_they_were_read() {
     .await;
 }
 
-/// The narrowest quotas for strangers that still let some in.
+/// The narrowest quotas for unauthenticated callers that still let some in.
 const NARROW: Share = Share {
     principal: 1,
     address: 1,
@@ -166,11 +166,13 @@ async fn an_address_at_its_limit_of_streams_does_not_block_others() {
     let mut watching_too = other.call(HEALTH_WATCH).await;
     watching_too.next().await.unwrap();
 
-    // Strangers have used all their streams: none of them gets another, from any address.
+    // Unauthenticated callers have used all their streams: none of them gets another, from any
+    // address.
     let third = node.connect_as_nobody_from(3).await;
     let status = third.call(HEALTH_WATCH).await.status().await;
     assert_eq!(call::reason(&status), "TOO_MANY_IN_FLIGHT");
-    // Single requests are counted apart from streams, and known callers apart from strangers.
+    // Unary requests are counted apart from streams, and known callers apart from unauthenticated
+    // callers.
     assert_eq!(third.call(HEALTH).await.status().await.code(), Code::Ok);
     assert_eq!(jwks(&greedy).await, 200);
     let mut known = node.connect(&shop).await.call(HEALTH_WATCH).await;
@@ -207,7 +209,7 @@ async fn an_address_at_its_limit_of_requests_does_not_block_others() {
 }
 
 #[tokio::test]
-async fn connections_of_principals_and_of_strangers_are_limited_apart() {
+async fn authenticated_and_unauthenticated_connections_have_separate_quotas() {
     let bounds = Bounds {
         connections: NARROW,
         ..Bounds::default()
@@ -230,7 +232,7 @@ async fn connections_of_principals_and_of_strangers_are_limited_apart() {
 
 /// A process enrols on a connection that was opened with an unknown key, and goes on using it.
 #[tokio::test]
-async fn a_connection_whose_key_is_enrolled_makes_room_for_strangers() {
+async fn enrolling_frees_the_connections_unauthenticated_slot() {
     let bounds = Bounds {
         connections: NARROW,
         ..Bounds::default()
@@ -246,7 +248,7 @@ async fn a_connection_whose_key_is_enrolled_makes_room_for_strangers() {
         connections.push(connection);
     }
 
-    // It counts for the agent now, which may have one.
+    // The connection now counts against the agent's quota of one.
     if let Ok(mut refused) = Client::connect(node.address, pods.first()).await {
         refused.closed().await;
     }
@@ -257,7 +259,7 @@ async fn a_connection_whose_key_is_enrolled_makes_room_for_strangers() {
 
 /// However many connections an operator has, one more carries suspensions and revocations.
 #[tokio::test]
-async fn one_connection_too_many_of_an_operator_carries_only_stops() {
+async fn an_operators_over_quota_connection_carries_only_urgent_requests() {
     const SUSPEND: &str = "/chancery.v1.AgentService/Suspend";
     const GET: &str = "/chancery.v1.AgentService/Get";
     let bounds = Bounds {
@@ -324,7 +326,7 @@ async fn a_caller_that_is_refused_too_often_is_rejected_and_others_are_not() {
         Code::Ok
     );
 
-    // Strangers are counted by address.
+    // Unauthenticated callers are counted by address.
     let stranger = node.connect_as_nobody_from(7).await;
     for _ in 0..few.address {
         let status = stranger.call(STATUS).await.status().await;
@@ -340,7 +342,7 @@ async fn a_caller_that_is_refused_too_often_is_rejected_and_others_are_not() {
 /// Their refusals count against themselves, although this node learned who they are only while it
 /// checked the request.
 #[tokio::test]
-async fn refusals_of_callers_just_registered_elsewhere_do_not_count_against_strangers() {
+async fn refusals_of_newly_registered_callers_do_not_use_the_unauthenticated_quota() {
     const STATUS: &str = "/chancery.v1.ClusterService/Status";
     let few = Share {
         principal: 3,
@@ -366,7 +368,7 @@ async fn refusals_of_callers_just_registered_elsewhere_do_not_count_against_stra
 }
 
 #[tokio::test]
-async fn one_connection_more_than_there_is_room_for_is_closed_at_once() {
+async fn a_connection_over_the_limit_is_closed_immediately() {
     let node = limited(Limits {
         connections: 1,
         ..Limits::default()
@@ -398,7 +400,7 @@ async fn nine_kibibytes_of_headers_are_refused() {
 }
 
 #[tokio::test]
-async fn an_idle_stranger_is_disconnected_and_one_with_an_open_stream_is_not() {
+async fn an_idle_unauthenticated_client_is_disconnected_unless_it_has_a_stream() {
     let limits = Limits {
         stranger_idle: Duration::from_millis(200),
         ..Limits::default()

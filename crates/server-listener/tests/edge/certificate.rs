@@ -28,7 +28,7 @@ async fn a_renewed_certificate_is_shown_from_the_next_handshake_on() {
     let standing = node.connect_as_nobody().await;
     let (certificate, key) = ServerFiles::issue((2020, 2090));
 
-    // Only the new key is there: the former certificate stays.
+    // Only the new key is there: the previous certificate stays.
     node.files.write_key(&key);
     assert!(matches!(
         node.identity.reload(NOW as i64),
@@ -50,7 +50,7 @@ async fn a_renewed_certificate_is_shown_from_the_next_handshake_on() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_has_run_out_replaces_nothing() {
+async fn an_expired_certificate_is_not_reloaded() {
     let node = Node::start().await;
     let former = shown(&node).await;
     let (certificate, key) = ServerFiles::issue((2020, 2021));
@@ -61,7 +61,7 @@ async fn a_certificate_that_has_run_out_replaces_nothing() {
         Err(IdentityError::OutOfDate { .. })
     ));
     assert_eq!(shown(&node).await, former);
-    // A node that restarts with it still votes and counts.
+    // An expired certificate still loads at startup, so that the node can vote.
     let validity = ServerIdentity::load(node.files.paths()).unwrap().validity();
     assert!(validity.remaining(NOW as i64) < 0);
 }
@@ -85,7 +85,7 @@ fn a_key_that_others_can_read_is_refused_with_the_remedy() {
 }
 
 #[test]
-fn files_that_hold_something_else_are_refused_by_name() {
+fn the_error_for_invalid_pem_names_the_file() {
     let files = ServerFiles::new();
     let paths = files.paths();
     files.write_certificate("nothing");

@@ -1,4 +1,4 @@
-//! A node that stops.
+//! Graceful shutdown of the listener.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ async fn streams_end_with_a_refusal_and_requests_finish() {
 }
 
 #[tokio::test]
-async fn what_does_not_end_in_time_is_cut() {
+async fn connections_are_closed_when_the_drain_timeout_expires() {
     let limits = Limits {
         drain: Duration::from_millis(100),
         ..Limits::default()

@@ -15,7 +15,7 @@ const WHO_AM_I: &str = "/chancery.v1.PrincipalService/WhoAmI";
 const STATUS: &str = "/chancery.v1.ClusterService/Status";
 
 #[tokio::test]
-async fn without_a_certificate_there_is_health_and_the_jwks() {
+async fn health_and_the_jwks_need_no_client_certificate() {
     let mut node = Node::start().await;
     let nobody = node.connect_as_nobody().await;
 
@@ -89,7 +89,7 @@ async fn a_key_of_any_kind_identifies_the_caller_whatever_its_certificate_says()
 /// A node that is behind cannot know that a key is not registered: the refusal is not final, and
 /// the SDK asks another node.
 #[tokio::test]
-async fn a_node_that_is_behind_says_so_and_not_that_a_key_is_unknown() {
+async fn a_stale_node_reports_staleness_instead_of_an_unknown_key() {
     let node = Node::start().await;
     node.registry.go_stale();
     let newcomer = Credentials::new();
@@ -128,7 +128,7 @@ async fn an_agent_that_was_just_registered_elsewhere_is_accepted_at_the_first_tr
     );
 }
 
-/// The answer of a node that may be behind is not final.
+/// The response of a node that may be behind is not final.
 #[tokio::test]
 async fn an_agent_that_was_just_resumed_elsewhere_is_accepted_or_sent_to_another_node() {
     let node = Node::start().await;
@@ -239,7 +239,7 @@ fn client_hello(version: u8) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn every_connection_proves_its_key_anew() {
+async fn tls_sessions_are_never_resumed() {
     let node = Node::start().await;
     let agent = node.registry.register_agent("one");
     // One configuration, so that the client would resume if it could.

@@ -111,7 +111,7 @@ fn request(path: &str) -> Vec<u8> {
 const WATCH: &str = "/grpc.health.v1.Health/Watch";
 
 #[tokio::test]
-async fn the_bounds_are_announced() {
+async fn http2_settings_announce_the_limits() {
     let node = Node::start().await;
     let mut peer = Peer::connect(&node).await;
     let settings = peer.expect(&[SETTINGS]).await.payload;
@@ -201,7 +201,7 @@ async fn a_flood_of_resets_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn headers_without_an_end_end_the_connection() {
+async fn endless_continuation_frames_close_the_connection() {
     let node = Node::start().await;
     let mut peer = Peer::connect(&node).await;
     peer.send(HEADERS, END_STREAM, 1, &request(WATCH)).await;

@@ -1,5 +1,5 @@
-//! The edge of a node, in one process: real TCP, real TLS, real HTTP/2, a registry that the tests
-//! write, and a service that reports who called it.
+//! Tests of the public listener in one process, with real TCP, TLS and HTTP/2, a fake registry, and
+//! a service that reports its callers.
 
 #![cfg(test)]
 

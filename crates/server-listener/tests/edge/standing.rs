@@ -21,7 +21,7 @@ async fn idle_stream(node: &mut Node, credentials: &Credentials, caller: &str) -
 }
 
 #[tokio::test]
-async fn a_stream_ends_at_once_when_its_key_is_removed_although_nothing_moves() {
+async fn an_idle_stream_ends_immediately_when_its_key_is_removed() {
     let mut node = Node::start().await;
     let service = node.registry.register_service("shop");
     let mut stream = idle_stream(&mut node, &service, "service:shop").await;
@@ -114,7 +114,7 @@ async fn a_stream_ends_when_its_caller_s_role_is_taken() {
 }
 
 #[tokio::test]
-async fn a_stream_does_not_pass_to_the_key_s_next_holder() {
+async fn a_stream_ends_when_its_key_moves_to_another_principal() {
     let mut node = Node::start().await;
     let credentials = node.registry.register_service("shop");
     let mut stream = idle_stream(&mut node, &credentials, "service:shop").await;
@@ -126,7 +126,7 @@ async fn a_stream_does_not_pass_to_the_key_s_next_holder() {
 }
 
 #[tokio::test]
-async fn a_stream_ends_when_its_caller_s_registration_does() {
+async fn a_stream_ends_when_its_callers_registration_expires() {
     let mut node = Node::start().await;
     let operator = Credentials::new();
     node.registry.put(
@@ -174,13 +174,13 @@ async fn a_request_that_was_begun_before_the_suspension_is_not_read_after_it() {
 }
 
 #[tokio::test]
-async fn a_single_request_under_way_is_answered() {
+async fn a_unary_request_in_progress_completes_after_its_caller_is_removed() {
     let mut node = Node::start().await;
     let operator = node.registry.register_operator("ann", &[Role::Admin]);
     let client = node.connect(&operator).await;
     let request = tokio::spawn(async move { client.call(LIST).await.code });
     node.reached("operator:ann", LIST).await;
-    // An operator that removes itself still has to get the answer.
+    // An operator that removes itself still has to get the response.
     node.registry.remove(&operator);
     node.callers.standing_changed();
     node.answer.notify_one();
@@ -188,7 +188,7 @@ async fn a_single_request_under_way_is_answered() {
 }
 
 #[tokio::test]
-async fn a_request_takes_no_longer_than_it_says() {
+async fn a_request_is_cancelled_at_its_grpc_timeout() {
     let mut node = Node::start().await;
     let operator = node.registry.register_operator("ann", &[Role::Auditor]);
     let request = http::Request::post(format!("https://localhost{LIST}"))
@@ -223,7 +223,7 @@ async fn a_request_has_one_id_in_the_service_and_in_the_answer() {
     assert_eq!(ask(Some("0189-mine")).await, "0189-mine");
     assert_eq!(ask(Some("not plain")).await, "0000000000000001-0");
     assert_eq!(ask(None).await, "0000000000000001-1");
-    // A refusal has one too.
+    // A refusal also has a request id.
     let refused = client.call(MINT).await;
     assert_eq!(refused.header("x-request-id"), "0000000000000001-2");
 }

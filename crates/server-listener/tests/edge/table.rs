@@ -34,7 +34,7 @@ fn methods() -> Vec<(String, bool)> {
 }
 
 #[test]
-fn every_method_has_a_row_of_its_shape() {
+fn every_grpc_method_has_a_route_with_the_right_call_type() {
     for (path, streams) in methods() {
         let route = route_of(&path)
             .unwrap_or_else(|| panic!("{path} has no route: decide who may call it"));
@@ -44,7 +44,7 @@ fn every_method_has_a_row_of_its_shape() {
 }
 
 #[test]
-fn every_row_has_a_method() {
+fn every_grpc_route_has_a_method() {
     let methods: BTreeSet<_> = methods().into_iter().map(|(path, _)| path).collect();
     for route in ROUTES.iter().filter(|route| !route.shape.is_http()) {
         assert!(methods.contains(route.path), "{} is no method", route.path);
@@ -64,7 +64,7 @@ fn the_table_is_in_order_and_has_no_row_twice() {
 }
 
 #[test]
-fn without_a_registered_key_there_is_health_the_jwks_enrolment_and_the_sign_in() {
+fn only_the_expected_routes_are_open_without_a_registered_key() {
     let open: Vec<_> = ROUTES
         .iter()
         .filter(|route| route.who.is_anyone())
@@ -84,7 +84,7 @@ fn without_a_registered_key_there_is_health_the_jwks_enrolment_and_the_sign_in()
             "/grpc.health.v1.Health/Check",
             "/grpc.health.v1.Health/Watch",
             "/livez",
-            // These ask for a proof in the request.
+            // These routes authenticate the caller from the request's content.
             "/oauth/introspect",
             "/oauth/revoke",
             "/oauth/status/{list}",
@@ -99,7 +99,7 @@ fn without_a_registered_key_there_is_health_the_jwks_enrolment_and_the_sign_in()
 }
 
 #[test]
-fn an_auditor_changes_nothing_and_an_agent_asks_for_itself() {
+fn auditors_are_read_only_and_agents_have_only_self_service_routes() {
     let may = |identity: &Identity| -> Vec<&str> {
         ROUTES
             .iter()
@@ -254,7 +254,7 @@ fn the_reference_is_current() {
 }
 
 #[test]
-fn each_operation_has_one_row_and_a_way_to_ask_for_it() {
+fn each_operation_has_one_permission_row_and_a_route() {
     let between_nodes = Who::NODE.or(Who::LEADER).or(Who::BOOTSTRAP);
     for (at, rule) in TABLE.iter().enumerate() {
         assert_eq!(rule.operation as usize, at);
@@ -313,7 +313,7 @@ async fn refused(client: &Client, route: &Route) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn a_caller_that_is_not_in_the_row_of_a_method_is_refused() {
+async fn a_caller_without_permission_for_a_method_is_refused() {
     let mut node = Node::start().await;
     for (identity, credentials) in one_caller_of_each_kind(&node) {
         let client = node.connect(&credentials).await;
@@ -328,7 +328,8 @@ async fn a_caller_that_is_not_in_the_row_of_a_method_is_refused() {
     }
     assert!(node.is_quiet(), "a refused request reached a service");
 
-    // Together, the two strangers would exceed the quota of rejections for an address.
+    // Together, the two unauthenticated callers would exceed the quota of rejections for an
+    // address.
     for reason in ["UNKNOWN_KEY", "NO_CERTIFICATE"] {
         let mut node = Node::start().await;
         let stranger = match reason {
@@ -343,7 +344,7 @@ async fn a_caller_that_is_not_in_the_row_of_a_method_is_refused() {
 }
 
 #[tokio::test]
-async fn a_path_without_a_row_is_refused_to_everyone() {
+async fn a_path_without_a_route_is_refused_to_everyone() {
     let mut node = Node::start().await;
     let admin = node.registry.register_operator("admin", &Role::ALL);
     let client = node.connect(&admin).await;

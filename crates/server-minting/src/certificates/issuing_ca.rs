@@ -23,15 +23,15 @@ use super::{
     svid::{self, DnsName},
 };
 
-/// How often the replicated state is looked at.
+/// How often the replicated state is polled.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long the node waits for the answer to its offer, and how long until it makes another one.
+/// The timeout for registering the CA's key, and the delay before a retry.
 const OFFER_WAIT: Duration = Duration::from_secs(5);
 
 const DAY_S: u64 = 86_400;
 const MONTH_S: u64 = 30 * DAY_S;
 
-/// The CA with its certificate, as it signs now.
+/// The issuing CA with its current certificate.
 pub struct CertifiedCa {
     issuer: Issuer<'static, CertificateKey>,
     /// Seconds since the Unix epoch.
@@ -75,8 +75,8 @@ impl CertifiedCa {
         svid::certificate(statement, names, request, &self.issuer)
     }
 
-    /// Certifies a key of this node itself under `id`, from `now_s` on and for so many seconds, or as long as
-    /// the CA lasts. Returns when the certificate expires, too.
+    /// Issues a certificate for the node's own key under `id`, valid from `now_s` for `seconds`, or
+    /// until the CA expires. Returns the certificate and its expiry.
     pub fn certify_node(
         &self,
         id: &str,
@@ -111,15 +111,15 @@ impl IssuingCa {
         })
     }
 
-    /// The CA, if the workload root has certified it. In the last hour of its certificate it certifies
-    /// nobody any more: the agents' certificates would end with it.
+    /// The CA, if the workload root has certified it. `None` in the last hour of the CA's
+    /// certificate, because agents' certificates would expire with it.
     pub fn certified(&self) -> Option<Arc<CertifiedCa>> {
         let now_s = SystemClock::wall_ms() / 1_000;
         let certified = self.certified.load_full();
         certified.filter(|ca| ca.expires_at > now_s.saturating_add(3_600))
     }
 
-    /// Offers the key to the cluster, and follows its certificate. Never returns.
+    /// Registers the CA's key with the cluster, and watches for its certificate. Never returns.
     pub async fn run(self: Arc<Self>, consensus: Consensus) {
         let node = consensus.node();
         let mut warned_at = 0;
@@ -142,7 +142,8 @@ impl IssuingCa {
                 (_, root) => {
                     self.certified.store(None);
                     if root.is_some() {
-                        // Agents expect one here.
+                        // Agents expect this node to have a CA certificate, so report a missing one
+                        // as expired.
                         metrics::gauge!("chancery_issuing_ca_remaining_seconds").set(0.0);
                     }
                 }

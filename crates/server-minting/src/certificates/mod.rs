@@ -66,11 +66,12 @@ impl Certificates {
         self.ca.certified()
     }
 
-    /// Follows the certificate of the issuing CA. Never returns. `records`: the directory of this
-    /// node's issuance records. Until they are read, which takes a while, there is no revocation list.
+    /// Watches for the issuing CA's certificate. Never returns. `records` is the directory of the
+    /// issuance log. No revocation list is served until that log has been read, which takes a
+    /// while.
     pub async fn run(self: Arc<Self>, records: PathBuf, consensus: Consensus) {
         let issued = self.issued.clone();
-        // This machine's clock may be ahead after a start, and would hide those that are in force.
+        // After a restart the local clock may be ahead, which would hide unexpired certificates.
         let calendar_ms = consensus.read_state(chancery_authority::State::calendar_ms);
         let recalled = tokio::task::spawn_blocking(move || {
             let now_s = SystemClock::wall_ms().min(calendar_ms) / 1_000;

@@ -24,10 +24,11 @@ use super::{
 /// How long a list can be used. It outlasts every certificate: when the node is down, verifiers that
 /// have its last list go on accepting those that it certified.
 const VALID: Duration = Duration::from_secs(2 * 3_600);
-/// After how long the list is made anew although nothing was revoked.
+/// After how long the list is rebuilt although nothing was revoked.
 const RENEWED_AFTER: Duration = Duration::from_secs(600);
 
-/// How often it is made at most: anybody may ask for it, and a million certificates may be judged.
+/// The minimum interval between rebuilds. Anyone can request the list, and a rebuild may check a
+/// million certificates.
 const AT_MOST_EVERY: Duration = Duration::from_secs(1);
 
 /// Why there is no list now.
@@ -77,7 +78,7 @@ impl RevocationList {
         }
     }
 
-    /// The list, DER. Verifiers accept it for hours, so a node that is cut off must make none.
+    /// The list in DER. Verifiers accept it for hours, so a partitioned node must not sign one.
     pub fn der(&self) -> Result<Arc<[u8]>, CrlError> {
         let view = self.consensus.view();
         let (der, _) = view.answer(&SystemClock, |_| self.present_or_new())?;
@@ -103,7 +104,8 @@ impl RevocationList {
             return Ok(present.der.clone());
         }
         *made = None;
-        // A list from an old state must not be kept either: the node may prove a newer one at once.
+        // Do not cache a list built from stale state: the node may get a new read lease at any
+        // moment.
         let view = self.consensus.view();
         let (der, _) = view.answer(&SystemClock, |_| Ok::<_, CrlError>(self.make(&ca, now)?))?;
         let der: Arc<[u8]> = der.into();

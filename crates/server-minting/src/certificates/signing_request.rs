@@ -6,7 +6,7 @@ use rcgen::SubjectPublicKeyInfo;
 use thiserror::Error;
 use x509_parser::{certification_request::X509CertificationRequest, prelude::FromDer};
 
-/// The longest request that is read, bytes of DER.
+/// The longest request that is read, in bytes of DER.
 const MAX_REQUEST: usize = 8 * 1024;
 
 /// Why a request cannot be used.

@@ -98,8 +98,8 @@ fn common_name(id: &str) -> String {
         .collect()
 }
 
-/// Signs a certificate of the node itself. It has no statement, so that it is nobody's who calls a node or a
-/// service.
+/// Signs a certificate for the node itself. It has no statement extension, so it cannot
+/// authenticate a caller to a node or service.
 pub(super) fn certificate_of_node(
     id: &str,
     key: &KeyPair,
@@ -111,7 +111,7 @@ pub(super) fn certificate_of_node(
     Ok(params.signed_by(key, ca)?.der().to_vec())
 }
 
-/// What every certificate of a workload has. The times are seconds since the Unix epoch.
+/// The parameters common to all workload certificates. Times are in seconds since the Unix epoch.
 fn params_for(
     id: &str,
     issued_at: u64,
@@ -121,7 +121,7 @@ fn params_for(
     params.distinguished_name = DistinguishedName::new();
     params.subject_alt_names = vec![SanType::URI(id.try_into()?)];
     params.not_before = time(issued_at.saturating_sub(BACKDATED.as_secs()))?;
-    // The last second of its validity is part of it (RFC 5280 §4.1.2.5).
+    // `notAfter` is inclusive (RFC 5280 §4.1.2.5).
     params.not_after = time(expires_at.saturating_sub(1))?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -133,7 +133,8 @@ fn params_for(
     Ok(params)
 }
 
-/// The serial number: the credential's id behind a 1, so that it is positive and always as long.
+/// The serial number: the byte 1 followed by the credential's id, so that it is positive and has a
+/// fixed length.
 pub(super) fn serial_of(claims: &Claims) -> [u8; 17] {
     serial(claims.jti)
 }
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dns_name_is_one_host() {
+    fn a_dns_name_must_name_a_single_host() {
         for name in ["billing", "billing.prod.example.org", "a-1.b"] {
             assert_eq!(name.parse::<DnsName>().unwrap().to_string(), name);
         }

@@ -19,19 +19,19 @@ use super::{
     protocol::{EscrowRequest, EscrowResponse, SealingKey},
 };
 
-/// A node has two lasting issuers at most, and one more while it replaces them.
+/// A node has two persistent signing keys at most, and one more while it replaces them.
 pub(super) const MOST_KEYS: usize = 3;
-/// How long the process that left keys has to be silent until another one gets them.
+/// How long the depositing process must be silent before another process can retrieve its keys.
 const SILENCE: Duration = TELL_EVERY.saturating_mul(4);
 
-/// What peers left here. Nobody gets it back while the process runs that left it: whoever copied a node's disk
-/// is refused for as long as the node itself is heard.
+/// The sealing keys that peers have deposited. A key is not returned while the depositing process
+/// is alive, so a copy of a running node's disk cannot retrieve it.
 #[derive(Debug)]
 pub struct Escrow<C> {
     peers: Mutex<BTreeMap<NodeNumber, Peer>>,
-    /// Whether this node signs with a lasting issuer that verifiers know.
+    /// Whether this node signs with a persistent signing key that verifiers know.
     signs: AtomicBool,
-    /// Notified when a peer's process is a new one: it has nothing of what was left there.
+    /// Notified when a peer has restarted, and so has lost the keys deposited with it.
     pub(super) restarted: Arc<Notify>,
     clock: C,
 }
@@ -39,15 +39,16 @@ pub struct Escrow<C> {
 #[derive(Debug, Default)]
 struct Peer {
     keys: Vec<SealingKey>,
-    /// When the process last proved that it has the sealed keys, unless it has said that it ends.
+    /// When the peer last proved that it holds its signing keys; `None` after it announced its
+    /// shutdown.
     heard: Option<BootTime>,
     /// When it last asked for keys that it lacks.
     wanted: Option<BootTime>,
 }
 
 impl Peer {
-    /// Whether a new process seems to ask. One that lacks a key asks again and again: answering each time with
-    /// a question of its own would keep two such processes busy with each other.
+    /// Whether this looks like a restarted peer's first request for keys. A peer repeats the
+    /// request while it lacks a key, and reacting every time would put two such peers in a loop.
     fn begins_to_want(&mut self, now: BootTime) -> bool {
         let before = self.wanted.replace(now);
         before.is_none_or(|before| now.since(before) >= Some(TELL_EVERY))
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn who_copied_a_disk_gets_nothing_while_the_node_is_heard() {
+    fn a_copied_disk_gets_no_sealing_key_while_the_node_is_alive() {
         let peers = Peers::default();
         let escrow = Escrow::new(peers.time.clone());
         for _ in 0..100 {
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_says_goodbye_is_followed_at_once() {
+    fn keys_are_returned_immediately_after_a_clean_shutdown() {
         let peers = Peers::default();
         let escrow = Escrow::new(peers.time.clone());
         leaves(&escrow, 7, false);
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_asks_again_and_again_is_told_everything_once() {
+    fn repeated_key_requests_signal_only_one_peer_restart() {
         let peers = Peers::default();
         let escrow = Escrow::new(peers.time.clone());
         let is_told = || escrow.restarted.notified().now_or_never().is_some();

@@ -1,4 +1,4 @@
-//! A fuzz target for what a node keeps on its disk of a lasting issuer.
+//! A fuzz target for the encrypted file of a persistent signing key.
 
 use super::sealed::{parse, to_pem};
 

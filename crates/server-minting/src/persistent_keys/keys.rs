@@ -13,8 +13,8 @@ use super::{
 use crate::signing_keys::{PersistentIssuer, key_page};
 
 impl PersistentIssuers {
-    /// Opens what the outside key opens of the former process's issuers. Returns those that have no file, and
-    /// those for which peers may have the key.
+    /// Decrypts the previous process's signing keys with the external key, where possible. Returns
+    /// the issuers that have no file, and those whose sealing key peers may hold.
     pub(super) async fn open_files(
         &mut self,
         facts: &Facts,
@@ -38,15 +38,15 @@ impl PersistentIssuers {
         (lost, wanted)
     }
 
-    /// What is on the disk of an issuer's key; `None` if nothing is.
+    /// The encrypted copies of an issuer's key on disk; `None` if there are none.
     pub async fn read(&self, record: &IssuerRecord) -> Option<Vec<Sealed>> {
         let (files, key) = (self.files.clone(), record.keys.p256?.key_id());
         let read = tokio::task::spawn_blocking(move || files.read(key)).await;
         read.ok().filter(|sealed| !sealed.is_empty())
     }
 
-    /// The private key of an issuer, sealed anew with what is configured now. `kept`: its sealing key, if the
-    /// peers had it; else it gets another one.
+    /// Decrypts an issuer's private key, and encrypts it again for the current configuration.
+    /// `kept` is its sealing key if the peers returned it; otherwise a new one is generated.
     pub(super) fn unseal(
         &self,
         record: &IssuerRecord,
@@ -75,7 +75,7 @@ impl PersistentIssuers {
         Ok((issuer, made))
     }
 
-    /// A private key that `draw` writes, sealed.
+    /// Creates a private key from the bytes that `draw` writes, and encrypts it.
     pub(super) fn make(
         &self,
         lead: Duration,

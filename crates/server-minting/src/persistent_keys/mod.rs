@@ -45,28 +45,29 @@ use crate::signing_keys::{DrawSeed, IssuerCommands, PersistentIssuer, Signer};
 
 pub use escrow::Escrow;
 
-/// How often the state is looked at.
+/// How often the state is polled.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The same, while this process lacks a key.
+/// The polling interval while this process lacks a key.
 const ASK_EVERY: Duration = Duration::from_millis(200);
-/// How often peers are told the sealing keys again, and that this process runs.
+/// How often sealing keys are deposited with peers again, which also serves as a heartbeat.
 const TELL_EVERY: Duration = Duration::from_secs(2);
 const PEER_WAIT: Duration = Duration::from_secs(1);
 /// How long a new process refuses ES256 tokens while a peer that does not answer may have its key.
 const LONGEST_RECOVERY: Duration = Duration::from_secs(30);
-/// How long a process that ends waits for peers to keep its keys.
+/// How long a process that shuts down waits for peers to accept its sealing keys.
 const LONGEST_FAREWELL: Duration = Duration::from_secs(3);
-/// Until this age, verifiers know the other issuer of a process as little as a new one.
+/// Until a process is this old, verifiers are no more likely to have its in-memory signing key than
+/// a new persistent key.
 const JUST_STARTED: Duration = Duration::from_secs(10 * 60);
 
-/// Where a node's sealed keys are, and what seals them.
+/// The location of a node's encrypted signing keys, and the key that encrypts them.
 pub struct Sealing {
     pub data_dir: PathBuf,
-    /// A secret from outside the node's disk, which opens them, too.
+    /// An external secret, not on the node's disk, that can also decrypt the keys.
     pub outside_key: Option<Zeroizing<Vec<u8>>>,
 }
 
-/// Keeps this node supplied with a lasting issuer.
+/// Keeps this node supplied with a persistent signing key.
 pub struct PersistentIssuers {
     commands: IssuerCommands,
     signer: Arc<Signer>,
@@ -75,43 +76,44 @@ pub struct PersistentIssuers {
     outside_key: Option<Zeroizing<Vec<u8>>>,
     files: Files,
     held: Vec<LoadedKey>,
-    /// When peers were last told everything.
+    /// When the sealing keys were last deposited with peers.
     told_at: Option<BootTime>,
-    /// Whether a peer signs with a lasting issuer that verifiers know. `None` until one has answered.
+    /// Whether a peer signs with a persistent signing key that verifiers know. `None` until one has
+    /// answered.
     others_sign: Option<bool>,
     started: BootTime,
-    /// Since when the cluster knows this process by an issuer of its own.
+    /// Since when this process has had a registered in-memory signing key.
     present_since: Option<BootTime>,
 }
 
-/// A lasting issuer whose key this process has.
+/// A persistent signing key whose key this process has.
 struct LoadedKey {
     issuer: Arc<PersistentIssuer>,
     made: KeyMetadata,
     is_saved: bool,
 }
 
-/// What came of an exchange with all peers.
+/// The result of a sealing key exchange with all peers.
 struct EscrowOutcome {
     /// How many answered.
     answered: usize,
-    /// The issuers whose sealing keys none of them has.
+    /// The signing keys whose sealing keys none of them has.
     lost: Vec<IssuerNumber>,
 }
 
-/// What belongs to a private key besides itself.
+/// The data that accompanies a persistent private key.
 struct KeyMetadata {
-    /// What seals it, for the peers to keep.
+    /// The key-encryption key, which is deposited with peers.
     sealing_key: [u8; 32],
     sealed: Vec<Sealed>,
     lead: Duration,
 }
 
-/// The part of the state that matters here.
+/// The part of the replicated state that the management of persistent keys needs.
 struct Facts {
     is_allowed: bool,
     open: Vec<Arc<IssuerRecord>>,
-    /// Of these, those whose room for revoked tokens is half used.
+    /// The open issuers that have used half of their capacity for revoked token ids.
     filling: Vec<IssuerNumber>,
     peers: Vec<NodeNumber>,
     epoch: Option<EpochRecord>,
@@ -158,8 +160,8 @@ impl PersistentIssuers {
         draw_seed: DrawSeed,
         sealing: Sealing,
     ) -> Self {
-        // Until the state says otherwise: an issuer that only this process has would sign tokens that
-        // nobody knows.
+        // Wait for a persistent key by default: JWKS-only verifiers would not know this process's
+        // in-memory key.
         signer.await_lasting(true);
         Self {
             commands,
@@ -176,14 +178,15 @@ impl PersistentIssuers {
         }
     }
 
-    /// Runs until the node drains; then leaves everything to its next process.
+    /// Runs until the node drains, then deposits the sealing keys for the next process.
     pub async fn run(mut self, drain: CancellationToken) {
         tokio::select! {
             () = self.keep() => {}
             () = drain.cancelled() => {}
         }
         self.signer.set_lasting(None);
-        // The others may stop next, so each of them gets it, also one that is just starting.
+        // Deposit with every peer, even one that is still starting, because any of them may restart
+        // next.
         let facts = self.facts();
         if !facts.open.iter().any(|record| self.holds(record.number)) {
             return;
@@ -215,7 +218,7 @@ impl PersistentIssuers {
         (self.commands.consensus).read_state(|state| Facts::read(state, node))
     }
 
-    /// Does what is due, and returns how long nothing will be.
+    /// Does the work that is due, and returns how long to sleep.
     async fn look(&mut self) -> Duration {
         let facts = self.facts();
         let is_open = |held: &LoadedKey| {
@@ -264,7 +267,7 @@ impl PersistentIssuers {
         self.held.iter().any(|held| held.issuer.number == number)
     }
 
-    /// Tells the peers the sealing keys, and asks for those of the wanted issuers.
+    /// Deposits the sealing keys with the peers, and requests those of the `wanted` issuers.
     async fn talk(
         &mut self,
         facts: &Facts,
@@ -339,7 +342,7 @@ impl PersistentIssuers {
             let proof = held.issuer.key.sign(&parties.kept_message(&key, leaving));
             (key, proof.to_vec())
         });
-        // Before it has an issuer of its own, a process can prove nothing.
+        // A process cannot sign the request until it has its own in-memory signing key.
         let active = self.signer.active().filter(|_| !wanted.is_empty());
         let proof = active.map(|issuer| issuer.ed25519.sign(&parties.wanted_message(wanted)));
         EscrowRequest {
@@ -350,7 +353,7 @@ impl PersistentIssuers {
         }
     }
 
-    /// Signs with the newest issuer that verifiers know, and retires those before it.
+    /// Signs with the newest signing key that verifiers know, and retires those before it.
     async fn choose(&mut self, facts: &Facts) {
         let signing = plan::signing(&facts.known(&self.held));
         let issuer = signing.and_then(|known| {
@@ -377,9 +380,9 @@ impl PersistentIssuers {
         }
     }
 
-    /// Opens the next issuer if it is time.
+    /// Registers the next persistent signing key if it is due.
     async fn replace(&mut self, facts: &Facts) -> Duration {
-        // Alone, and without an outside key, it would end with this process.
+        // Without peers or an external key, the signing key could not survive a restart.
         let lasts = !facts.peers.is_empty() || self.outside_key.is_some();
         let is_asked = facts.peers.is_empty() || self.others_sign.is_some();
         let is_due = plan::next_is_due(&facts.known(&self.held));
@@ -416,7 +419,7 @@ impl PersistentIssuers {
                 return false;
             }
         };
-        // Before it is opened, so that a crash in between loses nothing.
+        // Save the key before registering it, so that a crash in between loses nothing.
         if !self.save(key.public().key_id(), &made).await {
             return false;
         }

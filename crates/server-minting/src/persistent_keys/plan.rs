@@ -10,42 +10,43 @@ use std::time::Duration;
 
 use chancery_credential::IssuerNumber;
 
-/// How long an issuer is published before it takes over from another: longer than the slowest verifiers
-/// wait until they read the key set again (AWS API Gateway: two hours).
+/// How long a signing key is published before it takes over from another: longer than the slowest
+/// verifiers wait until they read the JWKS again (AWS API Gateway: two hours).
 const TAKEOVER_LEAD: Duration = Duration::from_secs(3 * 3_600);
-/// How long it is published before it signs on a node that has no other: longer than Envoy and Istio
-/// wait.
+/// How long a node's first persistent key is published before it signs: longer than Envoy and Istio
+/// cache a JWKS.
 const FIRST_LEAD: Duration = Duration::from_secs(30 * 60);
-/// The age at which the next one is opened.
+/// The key age at which its successor is registered.
 const NEXT_AFTER: Duration = Duration::from_secs(21 * 3_600);
 
-/// A lasting issuer whose key this process has.
+/// A persistent signing key whose key this process has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct KeyTiming {
     pub number: IssuerNumber,
-    /// By log time, as all times here.
+    /// The key's age. All times in this module are in log time.
     pub age: Duration,
-    /// How long after its opening it signs.
+    /// The delay between registering the key and signing with it.
     pub lead: Duration,
-    /// Half of the tokens that can be revoked by their id are.
+    /// Whether half of the key's capacity for revoked token ids is used.
     pub(super) is_filling: bool,
 }
 
-/// What is known of the cluster when an issuer is opened.
+/// What is known of the cluster when a signing key is registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ClusterState {
-    /// Another lasting issuer of this node signs meanwhile.
+    /// Another persistent signing key of this node signs meanwhile.
     pub(super) has_other: bool,
-    /// Other nodes sign with lasting issuers that verifiers know.
+    /// Other nodes sign with persistent signing keys that verifiers know.
     pub(super) others_sign: bool,
-    /// The process has just started, so its other issuer is as unknown to verifiers as this one.
+    /// The process has just started, so verifiers do not know its in-memory signing key either.
     pub(super) has_just_started: bool,
-    /// The newest epoch is one of an emergency, which retired every lasting issuer.
+    /// The newest epoch began with an emergency rotation, which retired every persistent signing
+    /// key.
     pub emergency: bool,
 }
 
 impl ClusterState {
-    /// How long a new issuer waits before it signs.
+    /// How long a new signing key waits before it signs.
     pub(super) const fn lead(self) -> Duration {
         if self.has_other {
             TAKEOVER_LEAD
@@ -57,18 +58,18 @@ impl ClusterState {
     }
 }
 
-/// The issuer that signs: the newest whose lead has passed.
+/// The signing key that signs: the newest whose lead has passed.
 pub(super) fn signing(known: &[KeyTiming]) -> Option<KeyTiming> {
     let ready = known.iter().filter(|issuer| issuer.age >= issuer.lead);
     ready.max_by_key(|issuer| issuer.number).copied()
 }
 
-/// Whether verifiers that read the key set now and then know the issuer.
+/// Whether verifiers that read the JWKS now and then know the signing key.
 pub(super) fn is_well_known(issuer: &KeyTiming) -> bool {
     issuer.age >= FIRST_LEAD
 }
 
-/// Whether it is time to open another one.
+/// Whether the next persistent signing key should be registered now.
 pub(super) fn next_is_due(known: &[KeyTiming]) -> bool {
     let newest = known.iter().max_by_key(|issuer| issuer.number);
     newest.is_none_or(|newest| newest.age >= NEXT_AFTER || newest.is_filling)
@@ -89,9 +90,9 @@ mod tests {
         }
     }
 
-    /// A verifier that reads the key set every two hours, at the worst moment, for a week.
+    /// A verifier that reads the JWKS every two hours, at the worst moment, for a week.
     #[test]
-    fn who_reads_the_key_set_every_two_hours_knows_each_key_before_it_signs() {
+    fn a_verifier_that_fetches_the_jwks_every_two_hours_has_each_key_before_it_signs() {
         let started = ClusterState {
             has_other: false,
             others_sign: false,
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn an_issuer_with_very_many_revoked_tokens_is_replaced_before_there_is_no_room() {
+    fn a_key_is_rotated_before_it_reaches_its_limit_of_revoked_tokens() {
         let young = known(1, HOUR, Duration::ZERO);
         assert!(!next_is_due(&[young]));
         let filling = KeyTiming {

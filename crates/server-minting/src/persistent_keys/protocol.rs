@@ -17,8 +17,8 @@ use tonic::Status;
 
 use super::escrow::{Escrow, MOST_KEYS};
 
-/// The key by which a node sealed the key of one of its issuers. It opens nothing but a file on the disk
-/// of that node.
+/// The key-encryption key of one persistent signing key. It decrypts only a file on that node's
+/// disk.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct SealingKey {
     /// The issuer.
@@ -36,7 +36,7 @@ impl fmt::Debug for SealingKey {
 /// The two ends of an exchange, which every signature names.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Parties {
-    /// Of the cluster.
+    /// The cluster ID.
     pub(super) lineage: Lineage,
     /// The node that asks.
     pub(super) from: NodeNumber,
@@ -45,7 +45,7 @@ pub(super) struct Parties {
 }
 
 impl Parties {
-    /// What the issuer's ES256 key signs when its process leaves the key that seals it.
+    /// The message that a persistent ES256 key signs to deposit its sealing key.
     pub(super) fn kept_message(&self, key: &SealingKey, leaving: bool) -> Vec<u8> {
         let mut message = self.message(b"chancery keep-sealing-key v1\0");
         message.extend_from_slice(&key.issuer.0.to_be_bytes());
@@ -54,7 +54,7 @@ impl Parties {
         message
     }
 
-    /// What the present issuer's Ed25519 key signs when its process wants keys back.
+    /// The message that the current Ed25519 key signs to retrieve sealing keys.
     pub(super) fn wanted_message(&self, wanted: &[IssuerNumber]) -> Vec<u8> {
         let mut message = self.message(b"chancery return-sealing-keys v1\0");
         for number in wanted {
@@ -74,28 +74,28 @@ impl Parties {
 /// What a process tells a peer. The peer's escrow sees only the parts whose signatures are valid.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct EscrowRequest {
-    /// For the peer to keep, each with its proof.
+    /// The sealing keys to deposit, each with its signature.
     pub(super) kept: Vec<(SealingKey, Vec<u8>)>,
-    /// Whether the process ends now.
+    /// Whether the sender is shutting down.
     pub(super) leaving: bool,
     /// The issuers of its node whose sealing keys it lacks.
     pub(super) wanted: Vec<IssuerNumber>,
-    /// Over `wanted`.
+    /// The signature over `wanted`.
     pub(super) proof: Vec<u8>,
 }
 
 /// What the peer answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct EscrowResponse {
-    /// Those of the wanted keys that it has kept.
+    /// The requested keys that the peer holds.
     pub(super) returned: Vec<SealingKey>,
-    /// The process that left them may still run: ask again.
+    /// The depositing process may still be alive, so retry later.
     pub(super) too_early: bool,
     /// Whether the peer signs with a persistent signing key that has been published for long enough.
     pub(super) signs: bool,
 }
 
-/// The issuers by which a node can prove something.
+/// A node's signing keys, against which its escrow requests are verified.
 struct Issuers {
     persistent: Vec<Arc<IssuerRecord>>,
     current: Option<Arc<IssuerRecord>>,

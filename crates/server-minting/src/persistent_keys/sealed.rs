@@ -23,7 +23,7 @@ const SALT: usize = 32;
 const KEY: usize = 32;
 const TAG: usize = 16;
 
-/// It was sealed with another key, or for another node.
+/// Decryption failed: the file was encrypted with a different key, or for another node.
 #[derive(Debug, Error)]
 #[error("the signing key was encrypted with a different key-encryption key")]
 pub struct OtherKey;
@@ -31,14 +31,14 @@ pub struct OtherKey;
 /// A sealed private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sealed {
-    /// How long after its opening the issuer signs.
+    /// The delay between registering the key and signing with it.
     pub lead: Duration,
     salt: [u8; SALT],
-    /// Followed by the tag.
+    /// The ciphertext, followed by the authentication tag.
     encrypted: [u8; KEY + TAG],
 }
 
-/// What a sealed key belongs to. It opens for nothing else.
+/// The cluster and node that an encrypted key is bound to. Decryption fails for any other.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyBinding {
     pub lineage: Lineage,
@@ -109,12 +109,12 @@ impl Sealed {
     }
 }
 
-/// The file of one private key, which each of several keys may open.
+/// Encodes a key file: one private key, encrypted once under each key-encryption key.
 pub(super) fn to_pem(sealed: &[Sealed]) -> String {
     sealed.iter().map(|it| pem::encode(&it.block())).collect()
 }
 
-/// Empty if it is no such file.
+/// Parses a key file. Returns nothing if it is malformed.
 pub(super) fn parse(text: &str) -> Vec<Sealed> {
     let blocks = pem::parse_many(text).unwrap_or_default();
     let own = blocks.iter().filter(|block| block.tag() == LABEL);
@@ -145,7 +145,7 @@ impl Files {
         self.0.join(format!("{key}.pem"))
     }
 
-    /// What is there of the private key that belongs to `key`.
+    /// Reads the encrypted copies of the private key with the id `key`.
     pub(super) fn read(&self, key: KeyId) -> Vec<Sealed> {
         let text = chancery_admission::read_private(&self.path(key));
         text.map(|text| parse(&text)).unwrap_or_default()
@@ -167,7 +167,7 @@ impl Files {
         let kept: Vec<_> = keys.iter().map(|key| self.path(*key)).collect();
         for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
             if !kept.contains(&entry.path()) {
-                // What is left takes a few bytes, and opens for nobody.
+                // Ignore failure: a leftover file is small, and nobody can decrypt it.
                 let _ = fs::remove_file(entry.path());
             }
         }
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sealed_key_opens_with_its_sealing_key_on_its_node_alone() {
+    fn a_sealed_key_decrypts_only_with_its_sealing_key_on_its_node() {
         let (sealed, mut key) = (sealed(), [0; 32]);
         sealed.open(&[1; 32], PLACE, &mut key).unwrap();
         assert_eq!(key, [7; 32]);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_has_no_byte_of_the_key_and_is_read_as_it_was_written() {
+    fn the_key_file_round_trips_and_contains_no_plaintext_key() {
         let home = tempfile::tempdir().unwrap();
         let files = Files::of(home.path());
         let [first, second] = [5, 6].map(|seed| {

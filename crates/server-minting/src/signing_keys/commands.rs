@@ -11,10 +11,10 @@ use chancery_credential::{
 };
 use tracing::warn;
 
-/// How long the node waits for the answer to one proposal.
+/// How long the node waits for the response to one proposal.
 pub(super) const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
 
-/// Sends them, in the name of this process.
+/// Proposes this process's commands to register and retire signing keys.
 pub struct IssuerCommands {
     pub consensus: Consensus,
     pub peer_key: PeerSigningKey,
@@ -22,24 +22,25 @@ pub struct IssuerCommands {
     pub process: u64,
 }
 
-/// Why no issuer was opened.
+/// Why a signing key could not be registered.
 pub enum OpenError {
-    /// Another epoch or issuer is newer: read the state again.
+    /// Another epoch or signing key is newer: read the state again.
     Superseded,
-    /// This node may not open an issuer: wait for a change.
+    /// This node is not allowed to register a signing key: wait for a state change.
     Barred,
     /// No leader, or no answer: try again later.
     Unavailable,
 }
 
-/// An issuer that was opened, and the revision at which it was.
+/// A registered signing key, and the revision of its registration.
 pub struct Opened {
     pub number: IssuerNumber,
     pub at: Revision,
 }
 
 impl IssuerCommands {
-    /// Opens an issuer with these keys. `lasting`: later processes of this node may sign with it.
+    /// Registers an issuer with these keys. With `lasting`, later processes of this node may sign
+    /// with it.
     pub async fn open(
         &self,
         epoch: EpochNumber,
@@ -95,8 +96,8 @@ impl IssuerCommands {
         }
     }
 
-    /// Retires an issuer that does not sign. `false` without an answer of the cluster: the leader's maintenance
-    /// then retires the issuer when it is over.
+    /// Retires an issuer that no longer signs. Returns false if the cluster does not respond; the
+    /// leader's maintenance then retires it later.
     pub(crate) async fn retire(&self, number: IssuerNumber, reason: &str) -> bool {
         let retired = self.propose(Command::RetireIssuer(number), reason).await;
         if retired.is_err() {
@@ -106,7 +107,7 @@ impl IssuerCommands {
         retired.is_ok()
     }
 
-    /// Sends a command, with the same request id for every try, so that a command whose answer
+    /// Sends a command, with the same request id for every try, so that a command whose response
     /// was lost is answered and not repeated.
     async fn propose(&self, command: Command, reason: &str) -> Result<Outcome, OpenError> {
         let request = self.consensus.new_request();

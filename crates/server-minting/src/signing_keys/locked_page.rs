@@ -15,7 +15,7 @@ pub(crate) struct LockedPage(MmapMut);
 pub(crate) struct MissingProtection {
     /// What can happen to the key because of that.
     pub how: &'static str,
-    /// The system's error.
+    /// An I/O error.
     pub source: io::Error,
 }
 
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_in_a_page_signs_as_anywhere() {
+    fn a_key_in_locked_memory_signs_like_any_other() {
         let seed = [7; 32];
         let (page, _) = LockedPage::new().unwrap();
         let key = SigningKey::draw(Box::new(page), |room| {

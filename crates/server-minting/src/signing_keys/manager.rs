@@ -26,14 +26,13 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// the bytes and look for the key.
 pub type DrawSeed = Box<dyn Fn(&mut [u8; 32]) -> io::Result<()> + Send + Sync>;
 
-/// The number of issuers that have not expired that a node has after rotations and some
-/// restarts. A node with more seems to crash again and again: its process has to run for some
-/// time before it opens another issuer, longer with each one, so that a crash loop never uses
-/// up all issuers that the cluster allows a node.
+/// The normal number of unexpired signing keys of a node, after rotations and some restarts. More
+/// suggest a crash loop. Each further key then requires a longer uptime, so that the loop never
+/// exhausts the node's quota of keys.
 const USUAL_ISSUERS: usize = 22;
 const LONGEST_WAIT: Duration = Duration::from_secs(64);
 
-/// The task that keeps this process supplied with an issuer that signs.
+/// The task that keeps this process supplied with a signing key that signs.
 pub struct IssuerManager {
     pub commands: IssuerCommands,
     pub signer: Arc<Signer>,
@@ -41,8 +40,8 @@ pub struct IssuerManager {
     pub started: BootTime,
 }
 
-/// How long a process has to run before it opens an issuer, if its node has `issuers` that have
-/// not expired.
+/// How long a process has to run before it registers a signing key, if its node has `issuers` that
+/// have not expired.
 fn required_uptime(issuers: usize) -> Duration {
     match issuers.checked_sub(USUAL_ISSUERS) {
         None | Some(0) => Duration::ZERO,
@@ -53,14 +52,14 @@ fn required_uptime(issuers: usize) -> Duration {
     }
 }
 
-/// An open issuer that signs only once the rotation lead has passed.
+/// A registered signing key that signs only once the rotation lead has passed.
 struct WaitingIssuer {
     issuer: ActiveIssuer,
     lead: Duration,
 }
 
 impl WaitingIssuer {
-    /// How much of the lead is left.
+    /// The remaining time until the key may sign.
     fn left(&self) -> Duration {
         let passed = SystemClock
             .now()
@@ -72,7 +71,7 @@ impl WaitingIssuer {
 }
 
 impl IssuerManager {
-    /// Runs until the node drains; then wipes the key and retires the issuer.
+    /// Runs until the node drains; then wipes the key and retires the signing key.
     pub async fn run(self, drain: CancellationToken) {
         let mut events = self.commands.consensus.events();
         tokio::select! {
@@ -89,8 +88,8 @@ impl IssuerManager {
         self.commands.retire(number, reason).await;
     }
 
-    /// Waits until this process has proved itself fresh. An issuer opened earlier would name
-    /// the epoch and the former issuer of an old state.
+    /// Waits for this process's first read lease. A key registered earlier would name the epoch and
+    /// previous key of a stale state.
     async fn wait_until_fresh(&self) {
         while self.commands.consensus.view().freshness().is_none() {
             let _ = self.commands.consensus.prove_now(PROPOSAL_WAIT).await;
@@ -137,8 +136,8 @@ impl IssuerManager {
         }
     }
 
-    /// Whether the applied step may require another issuer. The key of an issuer of this
-    /// process that is no longer open is wiped before anything else happens.
+    /// Whether the applied step may require another signing key. The key of a signing key of this
+    /// process that is no longer active is wiped before anything else happens.
     fn may_need_issuer(
         &self,
         step: Result<Step, Missed>,
@@ -163,7 +162,7 @@ impl IssuerManager {
         })
     }
 
-    /// Wipes the keys of issuers that are no longer open.
+    /// Wipes the keys of signing keys that are no longer active.
     fn wipe_closed(&self, waiting: &mut Option<WaitingIssuer>) {
         let open = |number: IssuerNumber| {
             self.commands.consensus.read_state(|state| {
@@ -188,7 +187,7 @@ impl IssuerManager {
         }
     }
 
-    /// Gives this process an issuer of the newest epoch, if it has none.
+    /// Gives this process a signing key of the newest epoch, if it has none.
     async fn follow_epoch(&self, waiting: &mut Option<WaitingIssuer>) -> Result<(), OpenError> {
         let node = self.commands.consensus.node();
         let may_open = |node: &Arc<NodeRecord>| node.stands() && !node.check_only;
@@ -204,8 +203,8 @@ impl IssuerManager {
             return Err(OpenError::Unavailable);
         };
         let (epoch, emergency) = (newest.number, newest.emergency);
-        // No issuer signs now: to wait for the lead would spare verifiers a refetch of the
-        // keys, and stop all mints of this node.
+        // No key is active, so skip the rotation lead. Waiting would save verifiers a JWKS fetch,
+        // but block all mints on this node.
         if self.signer.active().is_none()
             && let Some(next) = waiting.take()
         {
@@ -242,7 +241,7 @@ impl IssuerManager {
         Ok(())
     }
 
-    /// Whether this process has run for long enough to open another issuer.
+    /// Whether this process has run for long enough to register another signing key.
     fn check_uptime(&self) -> Result<(), OpenError> {
         let node = self.commands.consensus.node();
         let issuers = self
@@ -297,8 +296,8 @@ impl IssuerManager {
         Ok((ed25519, Some(p256)))
     }
 
-    /// Signs with `issuer` from now on. The key of the former issuer is wiped, then that issuer
-    /// is retired.
+    /// Signs with `issuer` from now on. The key of the previous signing key is wiped, then that
+    /// signing key is retired.
     async fn switch(&self, issuer: ActiveIssuer) {
         info!(issuer = %issuer.number, epoch = %issuer.epoch, "signing");
         if let Some(former) = self.signer.switch_to(issuer) {
@@ -335,7 +334,7 @@ mod tests {
     #[test]
     fn a_crash_loop_never_takes_all_issuers_that_a_node_may_have() {
         assert_eq!(required_uptime(USUAL_ISSUERS), Duration::ZERO);
-        // Each process opens one if it runs for long enough, and none expires meanwhile.
+        // Each process registers a key if it runs for long enough, and no key expires meanwhile.
         for lasts in [0, 1, 5, 30, 60] {
             let lasts = Duration::from_secs(lasts);
             let most = (0..).find(|issuers| required_uptime(*issuers) > lasts);

@@ -19,11 +19,11 @@ pub struct ActiveIssuer {
     pub epoch: EpochNumber,
     /// The revision at which it was opened: no token under it has a smaller `rev`.
     pub opened_at: Revision,
-    /// When this process applied the command that opened the issuer: verifiers can know it from
-    /// then on. In a planned rotation it starts to sign a lead later; at the start of a process
-    /// it signs at once, and the node is settling.
+    /// When this process applied the command that registered the signing key: verifiers can know it
+    /// from then on. In a planned rotation it starts to sign a lead later; at the start of a
+    /// process it signs at once, and the node is settling.
     pub known_since: BootTime,
-    /// Whether this process signed with another issuer before.
+    /// Whether this process signed with another signing key before.
     pub follows_another: bool,
     /// Signs by EdDSA.
     pub ed25519: SigningKey,
@@ -48,7 +48,8 @@ impl ActiveIssuer {
         }
     }
 
-    /// Whether the issuer is open in `view`: it may have been revoked or retired a moment ago.
+    /// Whether the signing key is active in `view`: it may have been revoked or retired a moment
+    /// ago.
     pub fn is_open_in(&self, view: &View) -> bool {
         view.issuer(self.number)
             .is_some_and(|issuer| issuer.state == IssuerState::Open)
@@ -85,7 +86,7 @@ fn es256_token(
     }
 }
 
-/// Holds the issuers that sign now. Readers never wait.
+/// Holds the signing keys that sign now. Readers never wait.
 #[derive(Debug, Default)]
 pub struct Signer {
     active: ArcSwapOption<ActiveIssuer>,
@@ -95,12 +96,12 @@ pub struct Signer {
 }
 
 impl Signer {
-    /// The issuer that signs now; `None` before the first and after a revocation.
+    /// The signing key that signs now; `None` before the first and after a revocation.
     pub fn active(&self) -> Option<Arc<ActiveIssuer>> {
         self.active.load_full()
     }
 
-    /// Signs with `issuer` from now on, and returns the former one.
+    /// Signs with `issuer` from now on, and returns the previous one.
     pub(crate) fn switch_to(&self, issuer: ActiveIssuer) -> Option<IssuerNumber> {
         self.has_signed.store(true, Ordering::Release);
         self.active
@@ -108,18 +109,18 @@ impl Signer {
             .map(|former| former.number)
     }
 
-    /// Whether there was ever an issuer that signed.
+    /// Whether there was ever a signing key that signed.
     pub(crate) fn has_signed(&self) -> bool {
         self.has_signed.load(Ordering::Acquire)
     }
 
-    /// The lasting issuer that signs now.
+    /// The persistent signing key that signs now.
     pub fn lasting(&self) -> Option<Arc<PersistentIssuer>> {
         self.lasting.load_full()
     }
 
-    /// Signs a statement of this node by ES256, with the key that verifiers know best. `None` without a
-    /// key.
+    /// Signs a statement of this node with the ES256 key that verifiers are most likely to have.
+    /// `None` without a key.
     pub fn statement(&self, sign: impl Fn(&P256SigningKey) -> String) -> Option<String> {
         if let Some(lasting) = self.lasting() {
             return Some(sign(&lasting.key));
@@ -127,13 +128,13 @@ impl Signer {
         Some(sign(self.active()?.p256.as_ref()?))
     }
 
-    /// Signs with this lasting issuer from now on, or with none.
+    /// Signs with this persistent signing key from now on, or with none.
     pub(crate) fn set_lasting(&self, issuer: Option<Arc<PersistentIssuer>>) {
         self.lasting.store(issuer);
     }
 
-    /// Whether no other issuer may sign in the place of a lasting one: this node will have one soon, or
-    /// other nodes have one that verifiers know.
+    /// Whether falling back to the in-memory key is forbidden, because this node will soon have a
+    /// persistent key, or other nodes have one that verifiers know.
     pub(crate) fn awaits_lasting(&self) -> bool {
         self.awaits_lasting.load(Ordering::Acquire)
     }
@@ -142,7 +143,7 @@ impl Signer {
         self.awaits_lasting.store(awaits, Ordering::Release);
     }
 
-    /// Stops signing, and returns the issuer that signed.
+    /// Stops signing, and returns the signing key that signed.
     pub fn clear(&self) -> Option<IssuerNumber> {
         self.active.swap(None).map(|former| former.number)
     }

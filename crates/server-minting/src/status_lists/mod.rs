@@ -36,7 +36,7 @@ pub use protocol::FetchError;
 
 use crate::issued::{IssuedCredentials, LONGEST};
 
-/// The most lists that are held, own and others', of up to 20 KiB.
+/// The maximum number of cached lists, from any node. Each has up to 20 KiB.
 const MOST_HELD: usize = 1_024;
 /// How often the records are read again while something is wrong with them.
 const RECALL_EVERY: Duration = Duration::from_secs(60);
@@ -55,12 +55,13 @@ pub struct StatusLists {
     pub issued: Arc<IssuedCredentials<StatusListId>>,
     /// How many tokens this process has put into lists.
     count: AtomicU32,
-    /// The first issuer of this process that has lists. Those of former processes have lower numbers.
+    /// The first issuer of this process that has lists. Those of previous processes have lower
+    /// numbers.
     first: AtomicU32,
     recent: Arc<Recent>,
     held: Mutex<HashMap<StatusListId, StatusList>>,
-    /// When the next list may be made. One is made at a time, and most of the time none: anybody can
-    /// ask for them.
+    /// The earliest time for building the next list. Builds are serialized and rate-limited,
+    /// because anyone can request a list.
     next_at: tokio::sync::Mutex<BootTime>,
 }
 
@@ -76,18 +77,18 @@ impl StatusLists {
         }
     }
 
-    /// A place that no other token has. `issuer` is the one that this process has for itself now: no
-    /// other process ever has it.
+    /// Allocates a unique status list index. `issuer` is this process's in-memory signing key,
+    /// which no other process ever uses.
     pub(crate) fn next_place(&self, issuer: IssuerNumber) -> StatusPlace {
         if self.first.load(Ordering::Relaxed) > issuer.0 {
             self.first.fetch_min(issuer.0, Ordering::Relaxed);
         }
-        // After 2^32 tokens this process has another issuer.
+        // The signing key rotates before the counter can wrap at 2^32.
         StatusPlace::new(issuer, self.count.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// The newest list, if this node has it and nothing was revoked since. Tokens that were minted since
-    /// are in it, too, as valid: none leaves its node revoked.
+    /// The cached list, if nothing was revoked since it was built. It shows later tokens as valid,
+    /// which is correct because a node never returns a revoked token.
     pub fn current(&self, list: &StatusListId) -> Option<StatusList> {
         let revoked_at = self.recent.revoked_at();
         let held = self.held.lock().get(list).cloned();
@@ -107,12 +108,12 @@ impl StatusLists {
         }
     }
 
-    /// Reads the tokens of this node's former processes from its records. Never returns. Until then this
-    /// node makes no lists of them: one that lacks a token would have it as valid.
+    /// Loads the tokens of this node's previous processes from the issuance log. Never returns.
+    /// Their lists are not served until then, because a missing token would appear valid.
     pub async fn run(self: Arc<Self>, records: PathBuf, consensus: Consensus) {
         let started = SystemClock::boot();
         loop {
-            // This machine's clock may be ahead after a start, and would hide those that are in force.
+            // After a restart the local clock may be ahead, which would hide unexpired tokens.
             let now_s =
                 SystemClock::wall_ms().min(consensus.read_state(State::calendar_ms)) / 1_000;
             let (lists, records) = (self.clone(), records.clone());
@@ -179,8 +180,8 @@ impl StatusLists {
     }
 }
 
-/// Judges all tokens of a list. The view is read before the tokens: one that is added later is judged
-/// once more by whoever adds it.
+/// Builds a list by checking each token for revocation. The view is read before the tokens; a token
+/// that is added later is checked by its mint.
 fn made(
     issued: &IssuedCredentials<StatusListId>,
     list: &StatusListId,
@@ -201,7 +202,8 @@ fn made(
     Ok(made)
 }
 
-/// Any list of a node whose issuers were all revoked, as that of a stolen one, which nobody asks.
+/// A list that marks every token as revoked, if all of the node's signing keys are revoked. Such a
+/// node may be compromised, so it is not asked.
 pub fn all_revoked(view: &View, node: NodeNumber) -> Option<StatusList> {
     let revision = view.revision();
     let issuers = view.issuers();

@@ -16,11 +16,12 @@ use chancery_credential::{
 use chancery_wire::reasons;
 use thiserror::Error;
 
-/// The longest life of a token for one request, seconds.
+/// The maximum lifetime of a transaction token, in seconds.
 const TRANSACTION_S: u64 = 60;
-/// The longest life of one that counts once, seconds. A node that stops waits that long for its use.
+/// The maximum lifetime of a single-use token, in seconds. Shutdown waits up to this long for
+/// redemptions.
 const SINGLE_USE_S: u64 = 30;
-/// The life of both when the request does not name one, seconds.
+/// The default lifetime of transaction tokens and single-use tokens, in seconds.
 const TRANSACTION_DEFAULT_S: u64 = 10;
 
 /// A request for a token, parsed.
@@ -30,12 +31,13 @@ pub struct TokenRequest {
     pub scopes: Scopes,
     /// Seconds; 0 means the cluster's default.
     pub ttl_seconds: u32,
-    /// When the token has expired at the latest, seconds since the Unix epoch; 0: no limit of its own.
+    /// When the token has expired at the latest, in seconds since the Unix epoch; 0: no limit of
+    /// its own.
     pub until: u64,
     pub bearer: Bearer,
-    /// Signs the token if nobody chose an algorithm for the audience.
+    /// The signature algorithm, unless one is configured for the audience.
     pub algorithm: Algorithm,
-    /// What else is to narrow the token. Its `depth` follows from the grant.
+    /// Further restrictions on the token. `depth` comes from the grant.
     pub narrowed: Restrictions,
 }
 
@@ -44,7 +46,8 @@ pub struct TokenRequest {
 pub enum Bearer {
     No,
     Yes,
-    /// If the grants of all that act allow it: for clients that cannot ask for it.
+    /// A bearer token if every actor's grant allows it. For clients that cannot request one
+    /// explicitly.
     AsGranted,
 }
 
@@ -96,7 +99,7 @@ pub enum MintRefusal {
 }
 
 impl MintRefusal {
-    /// Stable, for programs.
+    /// The stable, machine-readable reason code.
     pub const fn code(&self) -> &'static str {
         match self {
             Self::AccessDenial(why) => why.code(),
@@ -114,7 +117,7 @@ impl MintRefusal {
         }
     }
 
-    /// What to do about it.
+    /// Advice on how to fix the refusal.
     pub const fn remedy(&self) -> &'static str {
         match self {
             Self::AccessDenial(why) => why.remedy(),
@@ -199,11 +202,11 @@ pub fn authorize(
         asked => return Err(MintRefusal::TtlOverCap { asked, cap }),
     };
     let mut narrowed = wanted.narrowed.clone();
-    // A JWT-SVID allows nothing that could be limited.
+    // A JWT-SVID grants no access, so the grant's limits do not apply.
     let limited = grant.limited.as_ref().filter(|_| !narrowed.svid);
     if let Some(conditions) = limited {
         narrowed.depth = conditions.depth;
-        // Whoever asks for no limits gets those of the grant.
+        // A request without tool restrictions inherits those of the grant.
         if narrowed.tool_calls.is_empty() {
             narrowed.tool_calls.clone_from(&conditions.tool_calls);
         }
@@ -245,7 +248,7 @@ pub(super) struct Granted {
 }
 
 impl Granted {
-    /// For what needs no grant.
+    /// The implicit grant for requests that need none.
     pub(super) fn to_anybody() -> Self {
         Self {
             audience: AudiencePattern::any(),
@@ -270,7 +273,7 @@ impl Granted {
         self.limited.as_deref().unwrap_or(Conditions::NONE)
     }
 
-    /// When a token that is minted now expires at the latest, seconds since the Unix epoch.
+    /// When a token that is minted now expires at the latest, in seconds since the Unix epoch.
     pub(super) fn ends_at(&self, now: u64) -> u64 {
         let longest = match self.max_ttl_seconds {
             0 => u64::MAX,
@@ -283,8 +286,8 @@ impl Granted {
     }
 }
 
-/// The longest lifetime, seconds: a token expires no later than the grant and the registration that it
-/// was minted under.
+/// The longest lifetime, in seconds: a token expires no later than the grant and the registration
+/// that it was minted under.
 pub(super) fn cap(grant: &Granted, agent: &AgentEntry, settings: &Settings, now: u64) -> u64 {
     let granted = match grant.max_ttl_seconds {
         0 => settings.ttl_cap_s,
@@ -318,7 +321,7 @@ pub(super) fn find_grant(
     now: u64,
 ) -> Result<Granted, MintRefusal> {
     let mut closest = GrantMismatch::Audience;
-    // One that narrows the token counts if no other does.
+    // A grant that restricts the token is used only if no unrestricted grant matches.
     let mut narrow = None;
     for grant in &agent.terms.grants {
         match missing(wanted, is_connection, grant, now) {
@@ -376,7 +379,7 @@ fn find_in_set(
     narrow.ok_or(closest)
 }
 
-/// The grant of a set that covers the whole request, for a person whose set it is.
+/// Finds the grant in a person's grant set that covers the whole request.
 pub(super) fn find_for_person(
     wanted: &TokenRequest,
     is_connection: bool,
@@ -391,7 +394,7 @@ pub(super) fn find_for_person(
     found.map_err(|missing| missing.refusal(wanted, is_connection, audiences_of(name, directory)))
 }
 
-/// What keeps a grant from covering a request. The later ones are closer to what was wanted.
+/// Why a grant does not cover a request. Later variants are closer matches.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum GrantMismatch {
     Audience,
@@ -481,7 +484,7 @@ impl GrantMismatch {
     }
 }
 
-/// Seconds since the Unix epoch, as RFC 3339 has them. Later than that format can say, the number.
+/// Formats Unix seconds as RFC 3339, or as a plain number if they are out of its range.
 fn date(seconds: u64) -> String {
     let at = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds));
     match at.filter(|_| seconds < 253_402_300_800) {

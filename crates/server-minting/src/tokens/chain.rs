@@ -58,7 +58,7 @@ fn may_act(named: &Option<SpiffeId>) -> String {
 }
 
 impl NotDelegated {
-    /// Stable, for programs.
+    /// The stable, machine-readable reason code.
     pub const fn code(&self) -> &'static str {
         match self {
             Self::NotInForce(_) => "SUBJECT_TOKEN_NOT_IN_FORCE",
@@ -77,7 +77,7 @@ impl NotDelegated {
         }
     }
 
-    /// What to do about it.
+    /// Advice on how to fix the refusal.
     pub const fn remedy(&self) -> &'static str {
         match self {
             Self::NotInForce(_) => "get a new subject token from the delegating agent",
@@ -105,7 +105,8 @@ impl NotDelegated {
     }
 }
 
-/// All that a token comes from is judged, so nothing may be left out.
+/// Rejects a delegation chain that is too long. It cannot be truncated, because verifiers check
+/// every ancestor.
 pub fn check_length(claims: &Claims) -> Result<(), NotDelegated> {
     for (what, count, most) in [
         ("agents", claims.act.len(), MAX_ACTORS),
@@ -124,7 +125,8 @@ pub fn check_length(claims: &Claims) -> Result<(), NotDelegated> {
     Ok(())
 }
 
-/// Makes a requester's own token one by which it acts for the subject of `parent`. It allows no more than both.
+/// Turns the requester's claims into a delegated token for the subject of `parent`. The result
+/// allows no more than either.
 pub fn act_by(
     claims: &mut Claims,
     parent: &Claims,
@@ -139,7 +141,7 @@ pub fn act_by(
     Ok(())
 }
 
-/// Leaves no more than the token that was sent allows.
+/// Restricts the claims to what the subject token allows.
 fn narrow(claims: &mut Claims, parent: &Claims, wanted: &TokenRequest) -> Result<(), NotDelegated> {
     let former = parent.restrictions();
     if former.transaction.is_some() {
@@ -165,7 +167,7 @@ fn narrow(claims: &mut Claims, parent: &Claims, wanted: &TokenRequest) -> Result
     Ok(())
 }
 
-/// Puts the requester before those who acted until now.
+/// Prepends the requester to the subject token's chain of actors.
 fn follow(claims: &mut Claims, parent: &Claims) -> Result<(), NotDelegated> {
     let former = parent.restrictions();
     let requester = std::mem::replace(&mut claims.sub, parent.sub.clone());
@@ -188,7 +190,7 @@ fn follow(claims: &mut Claims, parent: &Claims) -> Result<(), NotDelegated> {
     Ok(())
 }
 
-/// Leaves no greater depth than this, and no other calls of tools.
+/// Caps the delegation depth at `depth`, and restricts tool calls to `tool_calls`.
 pub(crate) fn restrict(
     claims: &mut Claims,
     depth: Option<u8>,

@@ -12,33 +12,33 @@ use super::{
     minter::{IssuingState, MintError, Minter, Requester},
 };
 
-/// Whoever delegates.
+/// The party that the requester wants to act for.
 #[derive(Clone, Copy)]
 pub enum Delegator<'a> {
     /// An agent, or a chain of them: the token that the caller sent. Its signature was verified.
     Agent {
         key_id: KeyId,
         claims: &'a Claims,
-        /// Whether the caller proved what the token is bound to.
+        /// Whether the caller proved possession of the key that the token is bound to.
         is_proved: bool,
     },
-    /// A person who signed in at a platform.
+    /// A person who signed in at an identity provider.
     Person(&'a SignedIn<'a>),
 }
 
-/// A person, as a platform's token shows one that the caller may act for.
+/// A person whom the caller may act for, as identified by an identity provider's token.
 pub struct SignedIn<'a> {
     pub id: SpiffeId,
     /// What the person may do.
     pub grant_set: GrantSetName,
-    /// When the platform's token expires, seconds since the Unix epoch.
+    /// When the identity provider's token expires, in seconds since the Unix epoch.
     pub expires_at: u64,
     /// Whether the person is suspended now, or the name is that of an agent.
     pub is_barred: &'a (dyn Fn() -> bool + Sync),
 }
 
 impl<C: Clock + Clone> Minter<C> {
-    /// Makes a token one by which the requester acts for `delegator`.
+    /// Changes `claims` so that the requester acts for `delegator`.
     pub(super) fn delegate(
         &self,
         claims: &mut Claims,
@@ -47,7 +47,8 @@ impl<C: Clock + Clone> Minter<C> {
         connection: Option<&ConnectionRecord>,
         ground: &IssuingState,
     ) -> Result<(), MintError> {
-        // Its subject would be whoever delegates, and libraries for SPIFFE look at nothing else.
+        // A delegated JWT-SVID would allow impersonation: its subject is the delegator, and SPIFFE
+        // libraries check only the subject.
         if wanted.narrowed.svid {
             return Err(NotDelegated::Svid.into());
         }
@@ -92,7 +93,7 @@ impl<C: Clock + Clone> Minter<C> {
         Ok(())
     }
 
-    /// Judges the token that was sent, after the revision was read that the new one names.
+    /// Validates the subject token. This must follow the read of the new token's revision.
     fn check_parent(
         &self,
         key_id: KeyId,

@@ -29,7 +29,7 @@ use super::{
 const AGENTS: usize = 4;
 const AUDIENCES: [&str; 2] = ["https://ledger.example/v1", "https://ledger.example/v2"];
 const SCOPES: [&str; 3] = ["a", "b", "c"];
-/// Fewer tokens than records that nobody writes.
+/// Below the recorder's capacity, because nothing drains the records in this test.
 const STEPS: usize = 14;
 
 #[derive(Clone, Debug)]
@@ -43,13 +43,14 @@ enum Step {
 #[derive(Clone, Debug)]
 struct Mint {
     agent: usize,
-    /// By which token; the person's if it is 0, and no other than the agent's own key if there is none.
+    /// The subject token: 0 for the person's token, `None` for a plain mint with the agent's own
+    /// key.
     from: Option<usize>,
     audience: usize,
     scopes: Vec<&'static str>,
     most: Option<u64>,
     bearer: Bearer,
-    /// Whether a JWT-SVID is wanted, which has nothing else that narrows it.
+    /// Whether to request a JWT-SVID, which has no other restrictions.
     svid: bool,
     ttl_seconds: u32,
     may_act: Option<usize>,
@@ -319,7 +320,7 @@ impl World {
         let token = UnverifiedToken::parse(&minted.token).unwrap();
         let claims = token.claims().clone();
         if mint.svid {
-            // It proves whoever has it, so nobody else may be its subject.
+            // A JWT-SVID authenticates its holder, so its subject must be the requester.
             assert!(claims.sub == agent && claims.act.is_empty(), "{claims:?}");
             assert!(!self.suspended.contains(&mint.agent), "{claims:?}");
             return;
@@ -364,7 +365,7 @@ fn check_grant(claims: &Claims, grant: &Grant) {
     assert!(grant.bearer || !claims.is_bearer(), "{claims:?}");
 }
 
-/// Whether a token is within the one that was exchanged for it.
+/// Asserts that a token allows no more than its subject token.
 fn check_within(claims: &Claims, parent: &Claims, agent: usize) {
     let (own, former) = (claims.restrictions(), parent.restrictions());
     let is_own_bearer = parent.is_bearer() && *parent.acting_agent() == id(agent);
@@ -392,7 +393,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn no_chain_widens_and_none_outlives_a_suspension(steps in steps()) {
+    fn delegation_never_widens_access_or_survives_a_suspension(steps in steps()) {
         let mut world = World::new();
         for step in &steps {
             world.take(step);
@@ -400,9 +401,10 @@ proptest! {
     }
 }
 
-/// The property above would hold of a node that refuses everything.
+/// Checks that delegation can succeed: the property test would also pass if every request were
+/// refused.
 #[test]
-fn agents_act_one_after_the_other() {
+fn a_token_can_be_delegated_through_several_agents() {
     let mut world = World::new();
     let mint = |agent, from, may_act| {
         Step::Mint(Mint {

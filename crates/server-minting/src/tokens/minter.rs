@@ -45,7 +45,7 @@ pub enum MintError {
     /// The proved key does not, or no longer, belong to the agent.
     #[error("the caller's key no longer belongs to agent `{0}`")]
     KeyLost(SpiffeId),
-    /// What would be minted is not in force, because the caller's certificate is not.
+    /// The caller's certificate is no longer valid, so the token would be invalid too.
     #[error("the caller's certificate is no longer valid: {0}")]
     Certificate(Reason),
     /// The agent has used up its rate of mints on this node.
@@ -56,7 +56,7 @@ pub enum MintError {
         /// The time until the next mint is allowed.
         wait: Duration,
     },
-    /// The agent is slowed, and has minted as much as it may.
+    /// The agent is throttled, and has minted as much as it may.
     #[error(
         "the agent is throttled to {tokens} tokens per five minutes on each node, and has reached \
          that limit"
@@ -67,13 +67,13 @@ pub enum MintError {
         /// The time until the next mint is allowed.
         wait: Duration,
     },
-    /// This node cannot prove that its state is recent.
+    /// This node has no read lease.
     #[error("this node has no read lease, so its state may be out of date")]
     Stale,
     /// This node has no issuer in its view yet.
     #[error("this node has no active signing key")]
     NoIssuer,
-    /// The present issuer is older than the cluster version that has the algorithm.
+    /// The current signing key predates the cluster version that added the algorithm.
     #[error("the audience requires {0}, but this node has no signing key for that algorithm yet")]
     NoKey(Algorithm),
     /// The system gave no entropy.
@@ -82,19 +82,19 @@ pub enum MintError {
     /// The mint could not be recorded.
     #[error(transparent)]
     Unrecorded(#[from] Unrecorded),
-    /// This node certified as many agents as it can revoke.
+    /// This node has reached its limit of certificates tracked for revocation.
     #[error("this node has reached its limit of unexpired certificates")]
     TooManyCertificates,
-    /// This node minted as many tokens that are in status lists as it can list as revoked.
+    /// This node has reached its limit of tokens tracked for status lists.
     #[error(
         "this node has reached its limit of unexpired tokens in status lists, in total or for this \
          agent"
     )]
     TooManyListed,
-    /// The agent, or what it asked by, was stopped in this moment.
+    /// The agent, or the credential that it used, was suspended or revoked during the mint.
     #[error("the credential was revoked while it was being issued")]
     Revoked,
-    /// This node remembers as many tokens that count once as it can.
+    /// This node has reached its limit of outstanding single-use tokens.
     #[error(
         "this node has reached its limit of single-use tokens that are minted but not yet redeemed"
     )]
@@ -122,7 +122,7 @@ impl From<Stale> for MintError {
     }
 }
 
-/// A token, with the facts about it that the answer contains.
+/// A token, with the facts about it that the response contains.
 pub struct MintedToken {
     pub token: String,
     pub id: TokenId,
@@ -131,8 +131,8 @@ pub struct MintedToken {
     pub expires_in: u64,
     /// The state it was minted from.
     pub revision: Revision,
-    /// Whether it is in a status list: then it may leave the node once its record
-    /// [is synced](Minter::synced), as after a crash the list is made from the records.
+    /// Whether the token is in a status list. If so, return it only once its record [is
+    /// synced](Minter::synced), because the list is rebuilt from the records after a crash.
     pub is_listed: bool,
 }
 
@@ -143,7 +143,7 @@ struct Signed {
     /// The grant that allowed it.
     grant: GrantUsed,
     when_behind: WhenBehind,
-    /// Its place in a status list.
+    /// The token's status list and index.
     place: Option<StatusPlace>,
 }
 
@@ -153,11 +153,11 @@ pub struct Minter<C: Clock + Clone> {
     pub directory: Arc<Directory>,
     pub signer: Arc<Signer>,
     pub records: Arc<Recorder>,
-    /// What the agents with a rate limit have left of it.
+    /// The remaining allowance of each rate-limited agent.
     pub rates: Rates<SpiffeId, C>,
     pub single_use: Arc<SingleUse<C>>,
     pub status_lists: Arc<StatusLists>,
-    /// What the agents that are slowed have left.
+    /// The remaining allowance of each throttled agent.
     pub throttles: Throttles,
     pub clock: C,
 }
@@ -168,15 +168,15 @@ pub struct Minter<C: Clock + Clone> {
 pub struct Requester<'a> {
     pub agent: &'a SpiffeId,
     pub key: KeyThumbprint,
-    /// `None` if the request proved the key by what it contains.
+    /// `None` if the request proved the key with a signed assertion instead of TLS.
     pub certificate: Option<CertificateThumbprint>,
-    /// The certificate that proved the agent in place of `key`.
+    /// The X.509-SVID that authenticated the agent instead of `key`.
     pub certified: Option<&'a CertifiedCaller>,
     /// Where it calls from.
     pub address: Option<IpAddr>,
 }
 
-/// What a credential is issued by, read after the revision that it names.
+/// The state needed to issue a credential. It is read after the credential's revision.
 pub(super) struct IssuingState {
     rev: Revision,
     pub issuer: Arc<ActiveIssuer>,
@@ -225,8 +225,8 @@ impl<C: Clock + Clone> Minter<C> {
     /// revocation that races with a mint is therefore newer than the token's `rev`: the token
     /// is revoked from its first moment, and never outlives the revocation.
     ///
-    /// Its record is handed over last, when nothing else can fail: no token is returned without
-    /// a record (unless the settings say `drop`), and none is recorded that is not returned.
+    /// Its record is enqueued last, when nothing else can fail: no token is returned without a
+    /// record (unless the settings say `drop`), and none is recorded that is not returned.
     ///
     /// If there is a `delegator`, the requester acts for it by the token.
     pub fn mint_for(
@@ -319,12 +319,13 @@ impl<C: Clock + Clone> Minter<C> {
         self.take_from_rate(agent)?;
         let chosen = self.directory.token_form(&wanted.audience);
         let algorithm = match wanted.narrowed.svid {
-            // Libraries for SPIFFE know no EdDSA.
+            // SPIFFE libraries do not support EdDSA.
             true => Algorithm::Es256,
             false => chosen.map_or(wanted.algorithm, |chosen| chosen.algorithm),
         };
         let lasting = match algorithm {
-            // Only the process that minted a token for one use knows whether it was used.
+            // A single-use token needs the in-memory key, because only the minting process knows
+            // whether it was used.
             Algorithm::Es256 if !is_for_one_use(&allowed.narrowed) => self.lasting(ground.rev)?,
             _ => None,
         };
@@ -344,7 +345,7 @@ impl<C: Clock + Clone> Minter<C> {
             claims.jti = token_ids::draw(lasting.number)
                 .map_err(|error| MintError::Entropy(error.to_string()))?;
         }
-        // A token for one request has expired before a list is read again.
+        // A transaction token expires before a verifier would fetch the list again.
         let is_listed = chosen.is_some_and(|chosen| chosen.status_list)
             && allowed.narrowed.transaction.is_none();
         let place = is_listed.then(|| self.status_lists.next_place(ground.issuer.number));
@@ -387,7 +388,7 @@ impl<C: Clock + Clone> Minter<C> {
             claims,
             grant,
             when_behind: match place {
-                // What has no record would be missing in the list after a restart.
+                // A token without a record would be missing from its status list after a restart.
                 Some(_) => WhenBehind::Refuse,
                 None => settings.records_when_behind,
             },
@@ -395,8 +396,8 @@ impl<C: Clock + Clone> Minter<C> {
         })
     }
 
-    /// Makes a token one that was obtained by a certificate: it does not outlive that, and whatever revokes
-    /// the certificate revokes the token, also while it is minted.
+    /// Ties a token to the certificate that authenticated its request. The token expires no later,
+    /// and revoking the certificate revokes the token, even during the mint.
     fn derive(
         &self,
         claims: &mut Claims,
@@ -427,7 +428,8 @@ impl<C: Clock + Clone> Minter<C> {
         Ok(())
     }
 
-    /// Reads what a credential is issued by, in the order that [`mint`](Self::mint) needs.
+    /// Reads the state needed to issue a credential, in the order that [`mint`](Self::mint)
+    /// requires.
     pub(super) fn ground(
         &self,
         serving: &Serving,
@@ -479,8 +481,8 @@ impl<C: Clock + Clone> Minter<C> {
         }
     }
 
-    /// The issuer for tokens whose verifiers may know nothing but the key set, and that seldom. `None`
-    /// if no node has one that they know.
+    /// The persistent signing key, for verifiers that use only a rarely fetched JWKS. `None` if no
+    /// node has one that such verifiers know.
     pub(super) fn lasting(
         &self,
         rev: Revision,

@@ -15,7 +15,7 @@ use super::{Redeemed, SingleUse};
 /// The result of one use of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Redemption {
-    /// The answer of the process that minted the token.
+    /// The response of the process that minted the token.
     pub redeemed: Redeemed,
     /// Whether another node was asked, which takes a round trip.
     pub was_remote: bool,

@@ -13,25 +13,26 @@ use foldhash::quality::RandomState;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The most that are remembered, about 100 MB: those of half a minute at 28,000 a second.
+/// The maximum number of tracked tokens: about 100 MB, or 30 seconds at 28,000 mints a second.
 const MOST: usize = 1 << 20;
-/// Tokens are spread over so many tables, each with a lock of its own.
+/// Tokens are spread over this many tables, each with a lock of its own.
 const SHARDS: usize = 64;
-/// How often a node that stops looks whether the last ones have expired.
+/// During shutdown, how often to check whether the remaining tokens have expired.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
-/// What the process that minted a token says about a use of it.
+/// The minting process's verdict on an attempt to redeem a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Redeemed {
-    /// This is the one use.
+    /// This attempt redeemed the token.
     Accepted,
     /// It was used before.
     Used,
-    /// The process did not mint it, or it is too late: a token whose process is gone is void.
+    /// The token has expired, or another process minted it. A restart invalidates single-use
+    /// tokens.
     Void,
 }
 
-/// The tokens that count once, until they expire.
+/// Tracks single-use tokens until they expire.
 #[derive(Debug)]
 pub struct SingleUse<C> {
     shards: Box<[Mutex<Shard>]>,
@@ -45,7 +46,7 @@ pub struct SingleUse<C> {
 #[derive(Debug, Default)]
 struct Shard {
     tokens: HashMap<TokenId, Entry, RandomState>,
-    /// When they expire.
+    /// The tokens in order of expiry.
     ends: BTreeSet<(BootTime, TokenId)>,
 }
 
@@ -66,8 +67,7 @@ impl<C: Clock> SingleUse<C> {
         }
     }
 
-    /// Remembers a token that is about to be returned, and that can be used for so long. Returns whether
-    /// there was room.
+    /// Tracks a new token for its lifetime `lasts`. Returns false if the table is full.
     pub fn add(&self, token: TokenId, lasts: Duration) -> bool {
         let now = self.clock.now().boot;
         let Some(shard) = self.shard(&token) else {
@@ -125,7 +125,7 @@ impl<C: Clock> SingleUse<C> {
     }
 
     /// Uses a token of this process. `attempt` is the same when a service asks again because the
-    /// answer was lost, and different for every other use.
+    /// response was lost, and different for every other use.
     pub(super) fn redeem(&self, token: &TokenId, attempt: [u8; 32]) -> Redeemed {
         let now = self.clock.now().boot;
         let Some(shard) = self.shard(token) else {
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_used_once_and_a_lost_answer_is_no_second_use() {
+    fn a_token_is_redeemed_once_and_a_retry_is_idempotent() {
         let tokens = SingleUse::new(Seconds::default());
         assert!(tokens.add(token(1), LASTS));
         assert_eq!(tokens.redeem(&token(1), [1; 32]), Redeemed::Accepted);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_token_is_void_and_leaves_nothing() {
+    fn an_expired_token_is_rejected_and_its_entry_is_freed() {
         let tokens = SingleUse::new(Seconds::default());
         for number in 0..100 {
             assert!(tokens.add(token(number), LASTS));
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_limit() {
+    fn the_number_of_single_use_tokens_is_limited() {
         let tokens = SingleUse::new(Seconds::default());
         let same_shard = |number: u32| {
             let [a, b, c, d] = number.to_be_bytes();
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_that_stops_waits_for_the_last_use() {
+    async fn shutdown_waits_until_the_last_token_is_redeemed() {
         let tokens = SingleUse::new(Seconds::default());
         tokens.settled().await;
         tokens.add(token(1), LASTS);
@@ -228,9 +228,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_that_stops_waits_for_the_one_that_lasts_longest() {
+    async fn shutdown_waits_until_the_longest_lived_token_expires() {
         let tokens = SingleUse::new(Seconds::default());
-        // Both are in one table.
+        // Both tokens are in the same shard.
         tokens.add(token(1), 3 * LASTS);
         tokens.add(token(65), LASTS);
         tokens.clock.0.store(11, Ordering::Relaxed);

@@ -66,9 +66,9 @@ fn one_grant_has_to_cover_all_that_is_asked() {
     }
 }
 
-/// A list that was made before has a new token as valid, until something else is revoked.
+/// A cached status list shows a new token as valid until the next revocation.
 #[test]
-fn what_is_revoked_while_it_is_minted_for_a_list_never_leaves() {
+fn a_status_list_token_revoked_during_its_mint_is_not_returned() {
     let mut node = MinterFixture::default();
     node.fixture.order(Command::PutAudience {
         audience: LEDGER.parse().unwrap(),
@@ -86,7 +86,7 @@ fn what_is_revoked_while_it_is_minted_for_a_list_never_leaves() {
 }
 
 #[test]
-fn a_grant_says_for_how_long_and_whether_without_a_binding() {
+fn a_grant_limits_lifetime_and_bearer_tokens() {
     let node = MinterFixture::default();
     let bearer = |audience, scopes| TokenRequest {
         bearer: Bearer::Yes,
@@ -112,7 +112,7 @@ fn a_grant_says_for_how_long_and_whether_without_a_binding() {
 }
 
 #[test]
-fn who_is_suspended_mints_nothing_until_resumed() {
+fn a_suspended_agent_cannot_mint_until_resumed() {
     let mut node = MinterFixture::default();
     let wanted = wanted(LEDGER, "ledger:read");
     let held = node.mint(&wanted).unwrap();
@@ -138,7 +138,7 @@ fn who_is_suspended_mints_nothing_until_resumed() {
     );
 }
 
-/// The request came in with a key that was the agent's then.
+/// The key still belonged to the agent when the request arrived.
 #[test]
 fn a_key_that_was_taken_away_mints_nothing() {
     let mut node = MinterFixture::default();
@@ -171,13 +171,13 @@ fn an_issuer_that_was_revoked_signs_nothing_more() {
 }
 
 #[test]
-fn a_node_that_is_not_fresh_gives_no_token_away() {
+fn a_node_without_a_read_lease_mints_nothing() {
     let mut node = MinterFixture::default();
     node.minter.clock = Now {
         boot: NOW.boot.plus(FRESH),
         ..NOW
     };
-    // A request that it would refuse may have been granted meanwhile.
+    // A stale node cannot deny a request either, because a grant may have been added meanwhile.
     for scope in ["ledger:read", "ledger:write"] {
         let refused = node.mint(&wanted(LEDGER, scope)).unwrap_err();
         assert!(matches!(refused, MintError::Stale), "{scope}: {refused}");
@@ -185,7 +185,7 @@ fn a_node_that_is_not_fresh_gives_no_token_away() {
 }
 
 #[test]
-fn no_token_is_given_without_a_record_of_it_unless_the_cluster_says_so() {
+fn a_mint_fails_without_a_record_unless_dropping_is_allowed() {
     let mut node = MinterFixture::default();
     let wanted = wanted(LEDGER, "ledger:read");
     for _ in 0..ROOM {
@@ -210,7 +210,7 @@ fn no_token_is_given_without_a_record_of_it_unless_the_cluster_says_so() {
 
 /// What is refused after the signature leaves no record either.
 #[test]
-fn what_was_not_given_was_not_recorded() {
+fn a_refused_mint_leaves_no_issuance_record() {
     let mut node = MinterFixture::default();
     let wanted = wanted(LEDGER, "ledger:read");
     node.mint(&wanted).unwrap();
@@ -224,7 +224,7 @@ fn what_was_not_given_was_not_recorded() {
 }
 
 #[test]
-fn a_grant_that_limits_tools_lets_an_agent_prove_itself() {
+fn a_grant_that_limits_tools_still_allows_a_jwt_svid() {
     let mut node = MinterFixture::default();
     let limits = Conditions {
         depth: Some(1),
@@ -270,7 +270,7 @@ fn a_grant_that_limits_tools_lets_an_agent_prove_itself() {
 }
 
 #[test]
-fn a_token_ends_with_what_it_was_requested_by_and_is_refused_after_it() {
+fn a_token_cannot_outlive_the_credential_used_to_request_it() {
     let node = MinterFixture::default();
     let until = |until| TokenRequest {
         until,

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 const WINDOW_S: u64 = 300;
 
-/// What the slowed agents minted here in the present five minutes.
+/// Each throttled agent's mint count on this node in the current five-minute window.
 #[derive(Debug, Default)]
 pub struct Throttles(Mutex<BTreeMap<SpiffeId, (u64, u64)>>);
 
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_gets_what_it_is_allowed_every_five_minutes() {
+    fn the_throttle_allowance_resets_every_five_minutes() {
         let (throttles, agent) = (Throttles::default(), "spiffe://a.b/c".parse().unwrap());
         let slowed = Slowed {
             tokens: 2,

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_ids_are_one_whatever_thread_drew_them() {
+    fn token_ids_are_unique_across_threads() {
         let threads: Vec<_> = (0..4)
             .map(|_| {
                 thread::spawn(|| -> Vec<_> {

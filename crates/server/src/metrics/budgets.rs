@@ -8,7 +8,7 @@ use chancery_consensus::Consensus;
 
 use super::float;
 
-/// The most budgets that have series.
+/// The maximum number of budgets that have series.
 const MAX_SHOWN: usize = 1_000;
 
 pub(super) const LABELS: &str = "connection,subject,unit,period";

@@ -10,7 +10,7 @@ enum Kind {
     /// 0 from the start: otherwise the first event would not show as an increase.
     Counter,
     Gauge,
-    /// Of durations.
+    /// A histogram of durations.
     Histogram,
 }
 

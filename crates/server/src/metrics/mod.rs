@@ -25,17 +25,16 @@ use crate::node::start::broken_rules;
 #[error("metrics cannot be recorded: {0}")]
 pub struct MetricsError(String);
 
-/// The buckets of histograms of durations, seconds: from a write to memory to a disk that
-/// hangs.
+/// The buckets of histograms of durations, in seconds: from a write to memory to a disk that hangs.
 const DURATION_BUCKETS: [f64; 14] = [
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0,
 ];
 
-/// How often samples are summed up into buckets. Until then a histogram keeps each sample, even
-/// if nothing reads the metrics.
+/// How often histogram samples are aggregated into buckets. Until then each sample stays in memory,
+/// even if nothing scrapes the metrics.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// Sums up the recorded samples every [`UPKEEP_EVERY`].
+/// Aggregates the recorded samples every [`UPKEEP_EVERY`].
 pub(crate) async fn run_upkeep(prometheus: PrometheusHandle) {
     loop {
         tokio::time::sleep(UPKEEP_EVERY).await;
@@ -130,7 +129,7 @@ impl Gauges {
         let learners = status.members.len().saturating_sub(voters);
         gauge!("chancery_members", "standing" => "voter").set(float(voters as u64));
         gauge!("chancery_members", "standing" => "learner").set(float(learners as u64));
-        // Former leaders do not know.
+        // Only the current leader knows these values, so other nodes report NaN.
         let unknown = f64::NAN;
         for member in &status.members {
             let node = member.number.to_string();

@@ -82,8 +82,8 @@ fn serve_boxed(
     })
 }
 
-/// Threads of the API's runtime that may block on the disk or on the look-up of a name: up to
-/// four of them at a time read the history.
+/// Threads of the API's runtime that may block on the disk or on the look-up of a name: up to four
+/// of them at a time read the audit log.
 const API_BLOCKING: usize = 16;
 /// Threads of Raft's runtime that may block: a snapshot to each of [`MAX_NODES`] occupies one
 /// for as long as it lasts, and must not delay the syncs of the log.
@@ -184,7 +184,7 @@ mod tests {
     use chancery_records::RecordLimits;
 
     #[tokio::test]
-    async fn nobody_is_served_by_a_configuration_that_was_made_by_hand_and_is_out_of_bounds() {
+    async fn serve_rejects_an_invalid_config_that_was_built_in_code() {
         let config = Config {
             data_dir: "/nonexistent".into(),
             api_listen: ([127, 0, 0, 1], 0).into(),

@@ -56,7 +56,7 @@ use crate::{
 
 /// How long the last records may take to be written. The writer gives up earlier.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long the issuer may take to stop after the listener has drained, and the other tasks
+/// How long the signing key may take to stop after the listener has drained, and the other tasks
 /// after that.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -296,7 +296,8 @@ impl Running {
             let _drained = public.serve(routes, callers, stop).await;
         });
         running.listener.spawn_on(listening, api.handle());
-        // Keys that are replaced from now on have their passphrase in a file.
+        // Disable terminal prompts: keys that are reloaded from now on need their passphrase in a
+        // file.
         chancery_keystore::ask_nobody();
         info!(api = %config.api_listen, peers = %config.peer_listen, "serving");
         Ok(running)
@@ -393,7 +394,8 @@ impl Running {
     /// finish and their records are written, then the key is wiped.
     pub(crate) async fn drain(self) {
         self.draining.begin();
-        // They last half a minute at most, and are void afterwards.
+        // Wait for outstanding single-use tokens, which live at most 30 seconds and are invalid
+        // once this process exits.
         self.single_use.settled().await;
         self.stop_listener.cancel();
         self.listener.close();
@@ -421,8 +423,8 @@ impl Running {
     }
 }
 
-/// Starts the recording of mints, before the node serves any. The issuers of an earlier process
-/// of this node are those that the state still knows.
+/// Starts the recording of mints, before the node serves any. The signing keys of an earlier
+/// process of this node are those that the state still knows.
 fn start_records(
     config: &Config,
     process: u64,

@@ -41,7 +41,7 @@ pub enum ServeError {
         key: &'static str,
         /// Its value.
         address: std::net::SocketAddr,
-        /// The system's error.
+        /// An I/O error.
         source: io::Error,
     },
     /// The system gave no threads or no entropy.
@@ -49,7 +49,7 @@ pub enum ServeError {
     System {
         /// What the node needs.
         what: &'static str,
-        /// The system's error.
+        /// An I/O error.
         source: io::Error,
     },
     /// The file of the checkpoint key holds something else.

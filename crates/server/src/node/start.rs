@@ -62,12 +62,12 @@ pub(crate) fn seeds() -> DrawSeed {
 pub(crate) struct Followers {
     pub(crate) recent: Arc<Recent>,
     pub(crate) subscriptions: Arc<Subscriptions>,
-    /// What its peers ask about, too.
+    /// The single-use tokens of this process, which peers also redeem here.
     pub(crate) single_use: Arc<SingleUse<SystemClock>>,
-    /// Its peers ask for those of its tokens.
+    /// The status lists of this node's tokens, which peers also fetch.
     pub(crate) status_lists: Arc<StatusLists>,
     pub(crate) activity: Arc<AgentsActivity>,
-    /// What its peers have left with it.
+    /// The sealing keys that peers have deposited.
     pub(crate) escrow: Arc<Escrow<SystemClock>>,
     pub(crate) forwarded: Arc<ForwardedRequests>,
     pub(crate) calls: Arc<LocalCalls>,
@@ -172,7 +172,7 @@ fn peer_identity(installed: &InstalledNode) -> Result<PeerIdentity, ServeError> 
         .map_err(|error| ServeError::Start(chancery_consensus::StartError::PeerKey(error)))
 }
 
-/// The peers in the node's admission, and the revision that they were read at.
+/// The peers in the node's join bundle, and the revision at which they were read.
 fn admission(installed: &InstalledNode) -> Admission {
     let peers = installed.admission().peers.iter().map(|peer| {
         let record = PeerRecord {
@@ -189,8 +189,8 @@ fn admission(installed: &InstalledNode) -> Admission {
     }
 }
 
-/// After a snapshot the log keeps a fifth of the entries between two snapshots, so that a node
-/// that was away for a moment needs no snapshot.
+/// After a snapshot the log keeps a fifth of the entries between two snapshots, so that a node that
+/// was down for a moment needs no snapshot.
 fn compaction(snapshot_every: u64) -> Compaction {
     Compaction {
         entries_per_snapshot: snapshot_every,
@@ -232,7 +232,7 @@ async fn bootstrap(installed: &InstalledNode, consensus: &Consensus) -> Result<(
     }
 }
 
-/// Raises a new cluster to the version of this build: no member has a former build to go back to.
+/// Raises a new cluster to the version of this build: no member has a previous build to go back to.
 /// If it fails, the leader does it after a day.
 async fn raise_version(consensus: &Consensus) {
     let Ok(request) = consensus.new_request() else {
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_that_another_build_allowed_are_told_of_rule_by_rule() {
+    fn each_rule_that_stored_settings_violate_is_reported() {
         let domain = "test.example".parse().unwrap();
         let mut settings = Settings::new(domain, "https://chancery.test.example");
         assert_eq!(broken_rules(&settings), []);

@@ -50,8 +50,8 @@ fn room_within(limit: Option<u64>, most: usize) -> usize {
     usize::try_from(room).map_or(most, |room| room.min(most))
 }
 
-/// The bounds for `room` connections: at most a quarter of them can be in the handshake, and at
-/// most half can be strangers'.
+/// The limits for `room` connections: at most a quarter may be in the handshake, and at most half
+/// may be unauthenticated.
 fn bounds_within(room: usize) -> (Limits, Bounds) {
     let limits = Limits::default();
     let bounds = Bounds::default();
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_leave_room_for_the_rest() {
+    fn the_connection_limit_reserves_file_descriptors_for_the_node() {
         assert_eq!(room_within(None, 20_000), 20_000);
         assert_eq!(room_within(Some(1 << 20), 20_000), 20_000);
         assert_eq!(room_within(Some(20_000), 20_000), 18_976);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_leave_room_for_who_is_known() {
+    fn unauthenticated_callers_cannot_use_all_connections() {
         for room in [0, 1, 16, 350, 3_072, 20_000] {
             let (limits, bounds) = bounds_within(room);
             let strangers = usize::try_from(bounds.connections.strangers).unwrap_or(usize::MAX);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_has_as_many_as_it_may() {
+    fn the_open_file_limit_is_raised_to_the_hard_limit() {
         let limit = raise_open_files();
         assert_eq!(limit, getrlimit(Resource::Nofile).maximum);
     }

@@ -1,5 +1,6 @@
 //! Sends finished spans to the collector in the background. Spans that a slow or unreachable
-//! collector does not accept in time are dropped and counted.
+//! collector does not accept in time are dropped and counted. The SDK's `BatchSpanProcessor` is not
+//! used, because its drops could not be counted in `chancery_spans_dropped_total`.
 
 use std::time::Duration;
 
@@ -27,21 +28,21 @@ use tracing::{info, warn};
 
 use super::{headers, transport::Transport};
 
-/// The most spans that wait for the collector: a few MiB.
+/// The maximum number of spans that wait for the collector: a few MiB.
 const WAITING: usize = 8_192;
-/// The most spans in one call.
+/// The maximum number of spans in one call.
 const BATCH: usize = 512;
 const SEND_EVERY: Duration = Duration::from_millis(200);
 /// How long the collector may take to connect and to answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for the last spans of a node that stops.
+/// The timeout for flushing the remaining spans at shutdown.
 const LAST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Takes spans as they end.
+/// A span processor that queues finished spans.
 #[derive(Debug)]
 pub(super) struct Ended(mpsc::Sender<SpanData>);
 
-/// Sends them.
+/// Sends queued spans to the collector.
 pub(crate) struct Exporter {
     collector: String,
     client: TraceServiceClient<Transport>,

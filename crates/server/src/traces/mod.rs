@@ -50,7 +50,7 @@ pub(crate) fn install(settings: &TraceSettings, node: &str) -> Option<Exporter> 
         .with_span_processor(queue)
         .build();
     spans::install(provider.tracer("chancery-server"));
-    // The work in Raft makes its spans by these.
+    // The consensus layer creates its spans through these globals.
     global::set_text_map_propagator(TraceContextPropagator::new());
     global::set_tracer_provider(provider);
     Some(exporter)

@@ -3,7 +3,7 @@
 use http::Uri;
 use serde::Deserialize;
 
-/// Where a node sends the spans of its requests, and of how many.
+/// The trace collector and the sampling ratio.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TraceSettings {
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_collector_is_named_by_its_address_alone() {
+    fn a_collector_url_needs_an_http_scheme_and_no_path() {
         let fault = |collector: &str, ratio| {
             let collector = collector.to_owned();
             let fault = TraceSettings { collector, ratio }.fault();

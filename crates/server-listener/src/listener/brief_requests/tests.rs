@@ -15,8 +15,8 @@ use tokio::task::{self, JoinHandle};
 
 use super::*;
 
-/// A client, and the task of its connection at a server that does `work` for each path. All requests
-/// but `/long` are brief. An answer names the task that gave it.
+/// A client, and the task of its connection at a server that does `work` for each path. All
+/// requests but `/long` are brief. A response names the task that gave it.
 async fn connected<F: Future<Output = ()> + Send + 'static>(
     work: impl Fn(String) -> F + Send + 'static,
 ) -> (SendRequest<String>, JoinHandle<hyper::Result<()>>) {
@@ -55,7 +55,7 @@ async fn only_brief_requests_are_answered_by_the_task_of_their_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_that_wait_hold_up_no_others_and_give_their_places_back() {
+async fn waiting_requests_block_no_others_and_free_their_slots() {
     const AT_ONCE: usize = 3 * PLACES;
     let all_came = Arc::new(Barrier::new(AT_ONCE));
     let (client, server) = connected(move |_| {
@@ -101,7 +101,7 @@ fn a_request_that_yields_lets_other_connections_run_first() {
 }
 
 #[test]
-fn a_request_lets_go_of_what_it_holds_when_its_connection_ends() {
+fn a_request_is_dropped_when_its_connection_closes() {
     let requests = BriefRequests::default();
     let (held, holder) = oneshot::channel::<()>();
     // hyper's requests hold their executor, too.

@@ -95,7 +95,7 @@ impl Client {
         Self::connect_from([127, 0, 0, 1].into(), address, credentials).await
     }
 
-    /// The same, from another address.
+    /// Connects from the local address `from`.
     pub async fn connect_from(
         from: IpAddr,
         address: SocketAddr,
@@ -172,19 +172,19 @@ impl Call {
             .unwrap();
     }
 
-    /// Waits for the head of the answer, the request still open.
+    /// Waits for the head of the response, the request still open.
     pub async fn answer(&mut self) -> Answer {
         Answer::of(soon("an answer", self.response.as_mut()).await.unwrap())
     }
 
-    /// Ends the request, and waits for the head of the answer.
+    /// Ends the request, and waits for the head of the response.
     pub async fn half_close(mut self) -> Answer {
         self.send = None;
         self.answer().await
     }
 }
 
-/// An answer: its head, and then frame by frame.
+/// A response: its head, and then frame by frame.
 pub struct Answer {
     pub code: StatusCode,
     pub headers: HeaderMap,
@@ -224,7 +224,7 @@ impl Answer {
         }
     }
 
-    /// The whole body, of an answer that is not gRPC.
+    /// The whole body, of a response that is not gRPC.
     pub async fn whole(&mut self) -> Vec<u8> {
         let mut whole = Vec::new();
         loop {

@@ -1,4 +1,4 @@
-//! A node's edge and its callers.
+//! A test listener and its clients.
 
 pub mod call;
 mod identities;

@@ -1,4 +1,4 @@
-//! A node's edge.
+//! A node's public listener, for tests.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -92,7 +92,7 @@ impl Node {
             .unwrap()
     }
 
-    /// The same, from 127.0.0.`host`.
+    /// A connection without a certificate, from 127.0.0.`host`.
     pub async fn connect_as_nobody_from(&self, host: u8) -> Client {
         let from = [127, 0, 0, host].into();
         soon(

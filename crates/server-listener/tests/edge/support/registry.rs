@@ -49,7 +49,7 @@ impl Registry for FakeRegistry {
 
     fn catch_up(&self) -> BoxFuture<'_, bool> {
         Box::pin(async {
-            // Not at once, as with a real proof.
+            // Yield, because a real lease renewal is not immediate.
             tokio::task::yield_now().await;
             if self.stale.load(Ordering::Acquire) {
                 return false;
@@ -82,7 +82,7 @@ pub fn operator(name: &str, roles: &[Role]) -> Identity {
 }
 
 impl FakeRegistry {
-    /// From here on the registry cannot prove that it is recent.
+    /// Simulates the loss of the read lease.
     pub fn go_stale(&self) {
         self.stale.store(true, Ordering::Release);
     }

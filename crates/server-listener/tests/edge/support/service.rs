@@ -1,5 +1,5 @@
-//! The service behind the edge: it reports who called it in its answers, and its events to the
-//! test.
+//! The service behind the test listener. Its responses name the caller, and it sends its events to
+//! the test.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -20,13 +20,13 @@ pub enum ServiceEvent {
     Reached(String, String),
     /// The service read this much of a request, and then its end or a refusal.
     Read(Vec<Bytes>, Option<tonic::Code>),
-    /// The body of its answer was dropped before it had ended.
+    /// The body of its response was dropped before it had ended.
     Dropped,
 }
 
 /// The service. Streams send one message and then nothing; `MintStream` echoes what it is sent;
-/// single requests are read to their end and answered; `AgentService/List` waits until the test
-/// lets it answer.
+/// unary requests are read to their end and answered; `AgentService/List` waits until the test lets
+/// it answer.
 #[derive(Clone)]
 pub struct Probe {
     pub events: mpsc::UnboundedSender<ServiceEvent>,
@@ -103,7 +103,7 @@ impl Probe {
     }
 }
 
-/// One message, and then nothing.
+/// A response body that sends one message and then stays open.
 struct Idle {
     has_sent: bool,
     events: mpsc::UnboundedSender<ServiceEvent>,
@@ -139,7 +139,7 @@ impl Drop for Idle {
     }
 }
 
-/// The status in the trailers of an answer, or in its headers.
+/// The status in the trailers of a response, or in its headers.
 pub fn status_of(headers: &HeaderMap) -> Option<tonic::Status> {
     tonic::Status::from_header_map(headers)
 }

@@ -64,7 +64,7 @@ impl CertifierFixture {
         }
     }
 
-    /// Certifies the key of a signing request, DER. Its record is handed over, and dropped.
+    /// Certifies the key of a signing request, DER. Its record is enqueued, and dropped.
     ///
     /// # Panics
     /// When it is refused.

@@ -32,14 +32,14 @@ pub(crate) const NOW: Now = Now {
     wall: NOW_MS / 1000,
     boot: BootTime(1_000_000_000),
 };
-/// How long the node's state is proved to be fresh after [`NOW`].
+/// How long the node's read lease lasts after [`NOW`].
 pub(crate) const FRESH: Duration = Duration::from_secs(2);
 /// An audience whose tokens are signed by ES256.
 const ES256_AUDIENCE: &str = "https://ledger.example/es256";
 /// The number of records that the recorder can queue; none is written here.
 pub(crate) const ROOM: usize = 16;
 
-/// A node with an issuer, just proved fresh, and one agent, `billing`.
+/// A node with a signing key, a new read lease, and one agent, `billing`.
 pub struct MinterFixture {
     pub(crate) fixture: StateFixture,
     pub minter: Minter<Now>,
@@ -129,7 +129,7 @@ impl MinterFixture {
         minted.map(|minted| minted.token)
     }
 
-    /// What a token of this node is judged by.
+    /// The expectations against which this node's tokens are validated.
     pub fn expected(&self) -> Expectations {
         let settings = self.fixture.state.settings().unwrap();
         Expectations {
@@ -152,7 +152,7 @@ impl MinterFixture {
         }
     }
 
-    /// Mints an ordinary token. Its record is handed over, and dropped.
+    /// Mints an ordinary token. Its record is enqueued, and dropped.
     ///
     /// # Panics
     /// When it is refused.
@@ -170,7 +170,7 @@ impl MinterFixture {
         self.token_for(ES256_AUDIENCE)
     }
 
-    /// Mints a token that counts once.
+    /// Mints a single-use token.
     ///
     /// # Panics
     /// When it is refused.
@@ -209,7 +209,7 @@ impl MinterFixture {
         self.accepted(token, Possession::default());
     }
 
-    /// Verifies a token that counts once, and uses it up.
+    /// Verifies and redeems a single-use token.
     ///
     /// # Panics
     /// When it is refused.
