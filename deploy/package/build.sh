@@ -21,7 +21,7 @@ gzip_level=9 deb_compression=xz deb_level=6
 say() { printf 'package: %s\n' "$1" >&2; }
 tests/need.sh dpkg-deb:dpkg apt-ftparchive:apt-utils strip:binutils
 
-version=$("$binary" --version | sed 's/^chancery //')
+version=$("$binary" --version | cut -d ' ' -f 2)
 debian=$(dpkg --print-architecture)
 machine=$(uname -m)-linux
 case $debian in

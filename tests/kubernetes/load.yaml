@@ -15,7 +15,7 @@ spec:
         - { name: tools, mountPath: /tools }
   containers:
     - name: load
-      image: registry.example.org/chancery:0.1.0
+      image: registry.example.org/chancery:client
       command:
         - /tools/sh
         - -c

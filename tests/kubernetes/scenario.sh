@@ -31,7 +31,7 @@ new_directory() {
     mkdir deploy examples
     cp -R "$project/deploy/helm" "$project/deploy/kubernetes" deploy
     cp -R "$project/examples/kubernetes" examples
-    sed -i "s|image: chancery|image: $image:0.1.0|; s|https://chancery.example\"|https://chancery.example.org\"|" \
+    sed -i "s|image: chancery|image: $image:client|; s|https://chancery.example\"|https://chancery.example.org\"|" \
         examples/kubernetes/agent.yaml
     sed -i "s|newTag: .*|newName: $image\n    &|" deploy/kubernetes/kustomization.yaml
     printf 'patches: [{target: {kind: StatefulSet}, patch: "%s"}]\n' \
@@ -40,7 +40,10 @@ new_directory() {
     export CHANCERY_PROFILE="$PWD/chancery-profile"
 }
 ln -s "$CHANCERY_BIN" "$KUBE_STATE/bin/chancery"
-"$project/tests/kubernetes/images.sh" "$CHANCERY_BIN" $image:0.1.0 $image:0.2.0
+installed_tag=$(sed -n 's/^appVersion: //p' "$project/deploy/helm/chancery/Chart.yaml")
+upgraded_tag=$(sed -n 's/^helm upgrade .*image.tag=//p' "$project/$page")
+[ "$installed_tag" != "$upgraded_tag" ] || fail "$page must upgrade to a later tag than $installed_tag"
+"$project/tests/kubernetes/images.sh" "$CHANCERY_BIN" $image:client "$image:$installed_tag" "$image:$upgraded_tag"
 
 # Installs the chart, enrols the example agent, and suspends it.
 install_and_stop_an_agent() {
