@@ -21,17 +21,24 @@ export PATH := $(PATH):$(CHANCERY_TOOLS)/bin
 export PYTHONPYCACHEPREFIX := $(TARGET)/pycache
 unexport PYTHONDONTWRITEBYTECODE
 
-CARGO := deploy/cargo-build.sh
+# Tells the tests that the binary is up to date, so that they do not each run Cargo.
+WITH_BINARY := CHANCERY_BIN="$(TARGET)/debug/chancery"
 BINARIES := --bin chancery --bin demo
 
 help: ## List these commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
 
-setup: ## Check the Rust toolchain, and install a C++ compiler and libclang (or print how)
+setup: rocksdb install-test-tools ## Prepare a clone for Cargo: install the compilers and test tools (or print how), and compile RocksDB
+	@cargo fetch --locked --quiet
+
+compilers:
 	@deploy/setup.sh
 
-build: setup ## Build the binaries
-	@$(CARGO) build --workspace $(BINARIES)
+rocksdb: compilers
+	@deploy/rocksdb.sh
+
+build: rocksdb ## Build the binaries
+	@cargo build --workspace $(BINARIES)
 
 demo: build ## Start three nodes, kill the leader under load, then revoke a token and check that it is refused
 	@"$$CARGO_TARGET_DIR/debug/demo" $(ARGS)
@@ -39,7 +46,7 @@ demo: build ## Start three nodes, kill the leader under load, then revoke a toke
 # The steps of each run, in the notation of tests/steps.sh. Cargo locks the target directory, so
 # compilation overlaps only with downloads and with suites that do not call Cargo. Suites that run in
 # parallel share no port and no directory.
-QUICK_CHECKS := check-format check-scripts check-protos check-dependencies
+QUICK_CHECKS := check-format check-scripts check-workflows check-protos check-dependencies
 SLOW_CHECKS := check-clippy check-docs
 INSTALL := install-test-tools,install-packages
 INSTALL_ALL := $(INSTALL),interop-tools,install-oauth,install-conformance,install-console
@@ -47,24 +54,24 @@ SCRIPTED := beside:handbook beside:typescript python
 BOTH_TIERS := binary released wait idle:build-tests,build-sim-smoke,loom \
 	oauth-clients examples conformance $(SCRIPTED) wait test-rust idle:sim-smoke test-extended demo test-docs
 
-test: setup ## Run the Rust tests, the commands in the docs, and the tests of the Python and TypeScript packages
+test: rocksdb ## Run the Rust tests, the commands in the docs, and the tests of the Python and TypeScript packages
 	@tests/steps.sh binary idle:build-tests install-test-tools $(SCRIPTED) wait test-rust test-docs
 
-test-all: setup ## Run `make test`, plus upgrade, interop, conformance, browser, loom and simulation tests
+test-all: rocksdb ## Run `make test`, plus upgrade, interop, conformance, browser, loom and simulation tests
 	@tests/steps.sh beside:$(INSTALL_ALL) $(BOTH_TIERS)
 
-check: setup ## Check formatting, lints, types, protos, licences and API documentation, without changing files
+check: rocksdb ## Check formatting, lints, types, protos, licences and API documentation, without changing files
 	@tests/steps.sh $(QUICK_CHECKS) beside:check-packages $(SLOW_CHECKS)
 
 # .ci/run runs this target, which combines check, test-all, package-quick, deploy-files and bench-guard.
 ci:
-	@tests/steps.sh setup $(QUICK_CHECKS) beside:$(INSTALL_ALL),check-packages,install-deploy rocksdb $(SLOW_CHECKS) \
+	@tests/steps.sh compilers $(QUICK_CHECKS) beside:$(INSTALL_ALL),check-packages,install-deploy rocksdb $(SLOW_CHECKS) \
 		$(BOTH_TIERS) beside:package-quick deploy-files wait bench-guard
 
 # The drills have deadlines, so they run one at a time. With CI=true, a skipped check is a failure.
-release-check: setup ## Test the packages, the deployment files and Kubernetes, then run the attacks, short fault runs and the drills (needs root)
+release-check: rocksdb ## Test the packages, the deployment files and Kubernetes, then run the attacks, short fault runs and the drills (needs root)
 	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" tests/steps.sh beside:install-test-tools,install-deploy binary released wait \
-		package-quick package-test deploy-check attacks nemesis powercut drill-expiry drill-replace kubernetes
+		check-sdk-rust package-quick package-test deploy-check attacks nemesis powercut drill-expiry drill-replace kubernetes
 
 # Set TEST on the command line. An environment variable named TEST must not deselect tests.
 TEST =
@@ -72,34 +79,31 @@ ONE_CRATE = -p chancery-$(or $(CRATE),$(error name a crate: make test-crate CRAT
 # The programs that the tests of a crate start.
 NEEDS_internals := binary
 NEEDS_workload := binary
-NEEDS_tests := binary sdk-example install-test-tools
+NEEDS_tests := binary sdk-examples install-test-tools
 
 # Doctests are selected by their names: --doc would compile chancery-features, and with it every crate.
-test-crate: $(NEEDS_$(CRATE)) ## Test one crate: CRATE=authority; TEST=text selects tests by name
-	@tests/rust.sh default "$(TEST)" $(ONE_CRATE)
-	@[ -n "$(TEST)" ] || $(CARGO) test --quiet $(ONE_CRATE) -- '(line'
+test-crate: rocksdb $(NEEDS_$(CRATE)) ## Test one crate: CRATE=authority; TEST=text selects tests by name
+	@$(if $(NEEDS_$(CRATE)),$(WITH_BINARY)) tests/rust.sh default "$(TEST)" $(ONE_CRATE)
+	@[ -n "$(TEST)" ] || cargo test --quiet $(ONE_CRATE) -- '(line'
 
 test-rust: binary
-	@tests/rust.sh default "$(TEST)" --workspace
+	@$(WITH_BINARY) tests/rust.sh default "$(TEST)" --workspace
 
 test-extended: binary released interop-tools install-console ## Run the Rust tests that need a released binary, a third-party program or Chromium; TEST=text selects tests by name
-	@tests/rust.sh extended "$(TEST)" --workspace
+	@$(WITH_BINARY) tests/rust.sh extended "$(TEST)" --workspace
 
 # --doc would also run rustdoc on the crates that have `doctest = false`.
-test-docs:
-	@$(CARGO) test --quiet --workspace -- '(line'
+test-docs: rocksdb
+	@cargo test --quiet --workspace -- '(line'
 
 build-tests: build
-	@$(CARGO) test --no-run --workspace
+	@cargo test --no-run --workspace
 
-binary: setup
-	@$(CARGO) build --workspace --bin chancery
+binary: rocksdb
+	@cargo build --workspace --bin chancery
 
-sdk-example:
-	@$(CARGO) build --workspace --example mint_and_verify
-
-rocksdb:
-	@deploy/rocksdb.sh
+sdk-examples:
+	@cargo build --workspace --examples
 
 released:
 	@tests/released/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724 b7da7d17
@@ -121,7 +125,7 @@ install-conformance:
 install-console:
 	@tests/interop/console/install.sh "$(TARGET)/interop/console"
 
-package: setup ## Build a .deb, a tarball, a container image and an apt repository in target/package
+package: rocksdb ## Build a .deb, a tarball, a container image and an apt repository in target/package
 	@binary=$$(deploy/package/binary.sh) && deploy/package/build.sh "$$binary" "$$CARGO_TARGET_DIR/package"
 	@deploy/package/clients.sh "$$CARGO_TARGET_DIR/package/clients"
 
@@ -155,63 +159,63 @@ kubernetes: $(BUILD_DEPLOYED) released ## Run the Kubernetes docs in a real one-
 drill-expiry: $(BUILD_DEPLOYED) install-test-tools ## Step the clocks past day 400 with only the packaged renewal, and check that agents still work (needs root)
 	@deploy/check/expiry.sh "$(DEPLOYED)"
 
-drill-replace: setup ## Replace every node, restart every gateway and rotate all keys and certificates under load
-	@$(CARGO) build --workspace --bin chancery --bin drill-replace
+drill-replace: rocksdb ## Replace every node, restart every gateway and rotate all keys and certificates under load
+	@cargo build --workspace --bin chancery --bin drill-replace
 	@"$$CARGO_TARGET_DIR/debug/drill-replace"
 
-attacks: setup ## Run known attacks against a local three-node cluster, and check that each one fails
-	@$(CARGO) build --workspace --bin chancery --bin attacks
+attacks: rocksdb ## Run known attacks against a local three-node cluster, and check that each one fails
+	@cargo build --workspace --bin chancery --bin attacks
 	@"$$CARGO_TARGET_DIR/debug/attacks"
 
-soak: setup ## Run three nodes for an hour under mixed load, then with abusive clients (see CONTRIBUTING.md)
-	@$(CARGO) build --workspace --bin chancery --bin soak
+soak: rocksdb ## Run three nodes for an hour under mixed load, then with abusive clients (see docs/internals/long-runs.md)
+	@cargo build --workspace --bin chancery --bin soak
 	@CHANCERY_SOAK_OUT="$${CHANCERY_SOAK_OUT:-$$CARGO_TARGET_DIR/soak}" "$$CARGO_TARGET_DIR/debug/soak"
 
-nemesis: setup ## Inject faults into real nodes and check the guarantees: ROUNDS=100; FROM=n continues at round n
-	@$(CARGO) build --workspace --bin chancery --bin nemesis
+nemesis: rocksdb ## Inject faults into real nodes and check the guarantees: ROUNDS=100; FROM=n continues at round n
+	@cargo build --workspace --bin chancery --bin nemesis
 	@CHANCERY_NEMESIS_OUT="$${CHANCERY_NEMESIS_OUT:-$$CARGO_TARGET_DIR/nemesis}" \
 		ROUNDS="$(or $(ROUNDS),100)" FROM="$(or $(FROM),0)" "$$CARGO_TARGET_DIR/debug/nemesis"
 
-powercut: setup ## Simulate power failures on real nodes: ROUNDS=100; FROM=n continues at round n
-	@$(CARGO) build --workspace --bin chancery --bin powercut
+powercut: rocksdb ## Simulate power failures on real nodes: ROUNDS=100; FROM=n continues at round n
+	@cargo build --workspace --bin chancery --bin powercut
 	@CHANCERY_POWERCUT_OUT="$${CHANCERY_POWERCUT_OUT:-$$CARGO_TARGET_DIR/powercut}" \
 		ROUNDS="$(or $(ROUNDS),100)" FROM="$(or $(FROM),0)" "$$CARGO_TARGET_DIR/debug/powercut"
 
 # Benchmarks use a release build. BINARY=… measures another chancery binary, such as a packaged one.
 MEASURED := $(if $(BINARY),CHANCERY_MEASURED="$(abspath $(BINARY))") "$$CARGO_TARGET_DIR/release"
-bench: setup $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes): PART=calls, https, signatures, verifier, reporting, packages, restart, connections, gateway, budgets, cluster, overload, idle, agents or 'call-log [CALLS]'
-	@$(CARGO) build --release --workspace --bin chancery --bin bench-report
+# Like the packages, benchmarks use AWS-LC's default entropy source, which .cargo/config.toml turns off.
+RELEASE_CARGO := AWS_LC_SYS_NO_JITTER_ENTROPY=0 cargo
+bench: rocksdb $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes): PART=calls, https, signatures, verifier, reporting, packages, restart, connections, gateway, budgets, cluster, overload, idle, agents or 'call-log [CALLS]'
+	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-report
 	@$(MEASURED)/bench-report "$$CARGO_TARGET_DIR/bench" $(PART)
 
-bench-growth: setup ## Measure how the cost of a mint, a check and a write grows with the cluster (an hour)
-	@$(CARGO) build --release --workspace --bin chancery --bin bench-growth
+bench-growth: rocksdb ## Measure how the cost of a mint, a check and a write grows with the cluster (an hour)
+	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-growth
 	@$(MEASURED)/bench-growth "$$CARGO_TARGET_DIR/bench"
 
-bench-peers: setup ## Compare Chancery with SPIRE, Vault, nginx, etcd and Redis, if they are installed (8 minutes): PART=tokens, fleet, writes or checks
-	@$(CARGO) build --release --workspace --bin chancery --bin bench-peers
+bench-peers: rocksdb ## Compare Chancery with SPIRE, Vault, nginx, etcd and Redis, if they are installed (8 minutes): PART=tokens, fleet, writes or checks
+	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-peers
 	@$(MEASURED)/bench-peers "$$CARGO_TARGET_DIR/bench" $(PART)
 
-bench-steps: setup ## Benchmark each step of a mint, a check and a write; STEPS=text selects steps by name
-	@$(CARGO) build --release --workspace --bin chancery
-	@$(CARGO) bench --workspace --bench micro -- "$(STEPS)"
+bench-steps: rocksdb ## Benchmark each step of a mint, a check and a write; STEPS=text selects steps by name
+	@$(RELEASE_CARGO) build --release --workspace --bin chancery
+	@$(RELEASE_CARGO) bench --workspace --bench micro -- "$(STEPS)"
 
-bench-guard: setup ## Check the instruction counts of the hot paths against benches/budgets.toml (needs valgrind)
+bench-guard: rocksdb ## Check the instruction counts of the hot paths against benches/budgets.toml (needs valgrind)
 	@if tests/need.sh valgrind:valgrind; then \
-		$(CARGO) build --workspace --bin bench-guard && "$$CARGO_TARGET_DIR/debug/bench-guard"; \
+		cargo build --workspace --bin bench-guard && "$$CARGO_TARGET_DIR/debug/bench-guard"; \
 	else tests/skip.sh "bench-guard: valgrind is not installed"; fi
 
-revoke-report: setup ## Measure how long a revoked token is still accepted, and write docs/reference/revocation-latency.md
-	@$(CARGO) build --workspace --bin chancery --bin revoke-report
+revoke-report: rocksdb ## Measure how long a revoked token is still accepted, and write docs/reference/revocation-latency.md
+	@cargo build --workspace --bin chancery --bin revoke-report
 	@"$$CARGO_TARGET_DIR/debug/revoke-report" --docs docs/reference
-
-WITH_BINARY := CHANCERY_BIN="$(TARGET)/debug/chancery"
 
 handbook: binary ## Run the commands in the docs on real nodes, and check links and samples; REWRITE=1 updates the output shown
 	@REWRITE= python3 tests/handbook/test_handbook.py
 	@python3 tests/handbook "$(TARGET)/debug/chancery" $(or $(PAGES),$$(grep -v '^\#' tests/handbook/pages.txt))
 
 reference: binary ## Regenerate docs/reference from the code
-	@REWRITE=1 tests/rust.sh default reference_is_current --workspace
+	@REWRITE=1 $(WITH_BINARY) tests/rust.sh default reference_is_current --workspace
 
 stubs: ## Regenerate the Go and Python gRPC stubs from proto/
 	@tests/protos/generate.sh "$(TARGET)/protos"
@@ -232,11 +236,11 @@ interop-tools: ## Install the third-party programs that `make test-extended` nee
 	@crates/workload/tests/spiffe_and_envoy/tools.sh "$(TARGET)/interop/workload"
 	@tests/interop/gateway/install.sh "$(TARGET)/interop/gateway"
 
-interop: setup ## Test third-party programs and all examples against real nodes
+interop: rocksdb ## Test third-party programs and all examples against real nodes
 	@tests/steps.sh test-interop clients oauth-clients examples conformance console
 
 test-interop: binary interop-tools
-	@tests/rust.sh extended interop:: --workspace
+	@$(WITH_BINARY) tests/rust.sh extended interop:: --workspace
 
 oauth-clients: binary install-oauth interop-tools ## Test the OAuth clients of docs/reference/compatible-clients.md against a node, and lint the test programs
 	@tests/interop/clients/lint.sh "$(TARGET)/clients/oauth"
@@ -251,7 +255,7 @@ conformance: binary install-conformance ## Run the MCP, FAPI 2.0, JOSE cookbook 
 	@$(WITH_BINARY) tests/interop/conformance/run.sh "$(TARGET)/conformance"
 
 console: binary install-console ## Test the web console in Chromium; PICTURES=docs/operations regenerates the screenshots
-	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" tests/rust.sh extended console:: --workspace
+	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" $(WITH_BINARY) tests/rust.sh extended console:: --workspace
 
 loom: ## Check the order in which revocations are published, under every thread interleaving
 	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/crates/revocation/tests/loom-rustc.sh" \
@@ -266,7 +270,7 @@ SIMULATOR := "$(TARGET)/simulation/chancery-simulation"
 SEED ?= 1
 HOURS ?= 1
 
-simulation: setup
+simulation: rocksdb
 	@$(BUILD_SIMULATOR) --quiet --profile simulation
 
 sim: simulation ## Replay one simulated cluster: SEED=…, ARGS="--trace --mutation …"
@@ -279,7 +283,7 @@ sim-hunt: simulation ## Inject each deliberate bug, and search for a simulation 
 	@$(SIMULATOR) hunt $(ARGS)
 
 # This build is not optimized, so it reuses the third-party crates that the tests compiled.
-build-sim-smoke: setup
+build-sim-smoke: rocksdb
 	@$(BUILD_SIMULATOR) -p chancery-features --bin chancery-simulation --config tests/simulation/smoke.toml
 
 # In seed 67, the log of a node with a slow disk passes the snapshot that the node is receiving.
@@ -294,6 +298,13 @@ check-format:
 check-scripts:
 	@deploy/check-scripts.sh
 
+check-workflows:
+	@if tests/tool.sh actionlint; then actionlint .github/workflows/*.yml; \
+	else tests/skip.sh "GitHub workflows: actionlint is not installed"; fi
+
+check-sdk-rust: ## Compile the Rust SDK with the oldest Rust that it supports
+	@tests/compatibility/oldest-rust.sh
+
 check-protos:
 	@tests/protos/check.sh "$(TARGET)/protos"
 
@@ -305,21 +316,21 @@ check-packages:
 	@python/check.sh "$(TARGET)/clients/python" --lint
 	@typescript/check.sh "$(TARGET)/clients/typescript" --lint
 
-check-clippy:
-	@$(CARGO) clippy --workspace --all-targets -- -D warnings
+check-clippy: rocksdb
+	@cargo clippy --workspace --all-targets -- -D warnings
 
-check-docs:
-	@RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps
+check-docs: rocksdb
+	@RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
 deny: ## Check dependencies for licences, bans, sources and security advisories (needs the network)
 	@tests/tool.sh cargo-deny || { echo "cargo install --locked cargo-deny" >&2; exit 1; }
 	@cargo deny check
 
-mutants: setup ## Run mutation tests on the code that validates tokens and commands: ARGS="-p chancery-revocation"
+mutants: rocksdb ## Run mutation tests on the code that validates tokens and commands: ARGS="-p chancery-revocation"
 	@cargo mutants --version >/dev/null 2>&1 || { echo "cargo install --locked cargo-mutants" >&2; exit 1; }
 	@cargo mutants --output "$$CARGO_TARGET_DIR" $(ARGS)
 
-fix: ## Format the code, and apply lint suggestions
+fix: rocksdb ## Format the code, and apply lint suggestions
 	@cargo fmt --all
-	@$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	@cargo fmt --all

@@ -4,7 +4,7 @@
 # installs the missing packages; otherwise it prints the command to run.
 set -eu
 
-RUST_NEEDED=1.88
+RUST_NEEDED=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$(dirname "$0")/../Cargo.toml")
 fail() {
     printf 'setup: %s\n' "$1" >&2
     exit 1

@@ -10,7 +10,7 @@ shift 2
 
 if tests/tool.sh cargo-nextest; then
     [ "$tier" = default ] || set -- "$@" --run-ignored only
-    exec deploy/cargo-build.sh nextest run --profile "$tier" "$@" ${filter:+"$filter"}
+    exec cargo nextest run --profile "$tier" "$@" ${filter:+"$filter"}
 fi
 echo "cargo-nextest is not installed: using cargo test, which is slower" >&2
 case $tier in
@@ -20,8 +20,8 @@ extended) selection="--ignored ${filter:-upgrades:: interop:: console::}" ;;
 esac
 # shellcheck disable=SC2086
 if [ -n "$filter" ]; then
-    listed=$(deploy/cargo-build.sh test --tests "$@" -- --list $selection)
+    listed=$(cargo test --tests "$@" -- --list $selection)
     case $listed in *": test"*) ;; *) echo "error: no test's name contains \"$filter\"" >&2 && exit 1 ;; esac
 fi
 # shellcheck disable=SC2086
-exec deploy/cargo-build.sh test --tests --no-fail-fast "$@" -- $selection
+exec cargo test --tests --no-fail-fast "$@" -- $selection

@@ -1,11 +1,12 @@
 #!/bin/sh
-# Succeeds if a development tool is available: tool.sh cargo-nextest|cargo-deny|uv
+# Succeeds if a development tool is available: tool.sh actionlint|cargo-nextest|cargo-deny|uv
 #
-# One that is not on the PATH is installed from conda-forge, where micromamba is available. It goes beside
+# A tool that is not on the PATH is installed from conda-forge, where micromamba is available. It goes beside
 # the target directory, into a directory that the Makefile names and adds to the PATH.
 set -eu
 tool=$1
 case $tool in
+actionlint) version=1.7.12 ;;
 cargo-nextest) version=0.9.132 ;;
 cargo-deny) version=0.19.0 ;;
 uv) version=0.12.21 ;;

@@ -12,6 +12,10 @@ target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-targe
 
 say() { printf 'package: %s\n' "$1" >&2; }
 
+deploy/rocksdb.sh
+# Releases use AWS-LC's default entropy source, which .cargo/config.toml turns off.
+export AWS_LC_SYS_NO_JITTER_ENTROPY=0
+
 machine=$(rustc -vV | sed -n 's/^host: //p')
 llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 case $machine in
@@ -30,7 +34,7 @@ binary=$target/package-build/$machine/release/chancery
 # Both builds have the same profile. Cargo hashes its settings into the name of every function, and
 # LLVM silently ignores the counts of names that it does not find.
 build() {
-    env "$flags=$processor $*" deploy/cargo-build.sh build --locked --workspace --bin chancery \
+    env "$flags=$processor $*" cargo build --locked --workspace --bin chancery \
         --target-dir "$target/package-build" --target "$machine" --release >&2
 }
 

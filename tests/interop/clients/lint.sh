@@ -11,12 +11,13 @@ examples=$(cd "$here/../../../examples" && pwd)
 bin="$into/python/bin"
 install_python -r "$here/python/linters.txt"
 cd "$here/python"
-set -- . ../../conformance ../../examples ../../../handbook ../../../released "$examples/python-authlib" \
-    "$examples/python-verifier"
+set -- . ../../conformance ../../examples ../../../handbook ../../../released ../../../compatibility \
+    "$examples/python-authlib" "$examples/python-verifier"
 "$bin/ruff" check --quiet --no-cache --config pyproject.toml "$@"
 "$bin/ruff" format --quiet --no-cache --check --config pyproject.toml "$@"
 "$bin/mypy" --no-error-summary --cache-dir="$into/mypy" ./*.py ../../examples/*.py ../../../handbook/*.py \
-    ../../../released/*.py ../../conformance/ocsf*.py "$examples"/python-authlib/*.py "$examples"/python-verifier/*.py
+    ../../../released/*.py ../../../compatibility/*.py ../../conformance/ocsf*.py \
+    "$examples"/python-authlib/*.py "$examples"/python-verifier/*.py
 "$bin/kubernetes-validate" --strict "$examples/kubernetes/agent.yaml" >"$into/kubernetes.log" ||
     fail "$(cat "$into/kubernetes.log")"
 

@@ -7,3 +7,4 @@ mod fuzz_targets;
 mod parsers;
 mod targets;
 mod tree;
+mod versions;

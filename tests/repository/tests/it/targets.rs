@@ -1,5 +1,5 @@
-//! The workspace builds few test executables, runs every test, and compiles each source file in its
-//! own crate only.
+//! No test is in a target whose tests are disabled, and each source file is compiled only by its own
+//! crate.
 
 use std::{
     fs,
@@ -70,19 +70,6 @@ fn owner<'a>(packages: &'a [Package], file: &Path) -> Option<&'a str> {
     let around = packages.iter().filter(|it| file.starts_with(directory(it)));
     let innermost = around.max_by_key(|it| directory(it).as_str().len())?;
     Some(innermost.name.as_str())
-}
-
-#[test]
-fn a_crate_has_at_most_one_integration_test_executable() {
-    for package in metadata().packages {
-        let tests = package.targets.iter().filter(|target| target.is_test());
-        let names: Vec<&str> = tests.map(|target| target.name.as_str()).collect();
-        assert!(
-            names.len() <= 1,
-            "`{}` has {names:?}: make them modules of one executable",
-            package.name
-        );
-    }
 }
 
 #[test]

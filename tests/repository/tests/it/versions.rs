@@ -1,0 +1,73 @@
+//! The manifests, the deployment files and the README agree on the versions of Chancery and Rust.
+
+use std::fs;
+
+use cargo_metadata::{MetadataCommand, Package};
+
+use crate::tree::{metadata, root};
+
+fn package(name: &str) -> Package {
+    let mut packages = metadata().packages.into_iter();
+    packages.find(|package| package.name == name).unwrap()
+}
+
+/// The `rust-version` of a workspace package, such as `1.95`.
+fn rust_version(name: &str) -> String {
+    let version = package(name).rust_version.unwrap();
+    format!("{}.{}", version.major, version.minor)
+}
+
+#[track_caller]
+fn assert_file_contains(file: &str, expected: &str) {
+    let text = fs::read_to_string(root().join(file)).unwrap();
+    assert!(text.contains(expected), "{file} must contain `{expected}`");
+}
+
+#[test]
+fn no_locked_dependency_needs_a_newer_rust_than_the_workspace() {
+    let supported = package("chancery-cli").rust_version;
+    let resolved = MetadataCommand::new().current_dir(root()).exec().unwrap();
+    for dependency in resolved.packages {
+        assert!(
+            dependency.rust_version <= supported,
+            "`{}` needs Rust {}",
+            dependency.name,
+            dependency.rust_version.unwrap()
+        );
+    }
+}
+
+#[test]
+fn the_readme_and_the_ci_workflow_name_the_rust_versions_of_the_manifests() {
+    let workspace = rust_version("chancery-cli");
+    let sdk = rust_version("chancery-client");
+    assert_file_contains("README.md", &format!("Rust {workspace} or newer"));
+    assert_file_contains("README.md", &format!("SDK needs only Rust {sdk}"));
+    assert_file_contains(".github/workflows/ci.yml", &format!("rust:{workspace}-"));
+}
+
+#[test]
+fn client_packages_and_deployment_files_have_the_version_of_the_binary() {
+    let version = package("chancery-cli").version.to_string();
+    for (file, template) in [
+        ("deploy/compose.yaml", "CHANCERY_VERSION:-%}"),
+        ("deploy/helm/chancery/Chart.yaml", "\nversion: %\n"),
+        ("deploy/helm/chancery/Chart.yaml", "appVersion: %\n"),
+        ("deploy/kubernetes/kustomization.yaml", "newTag: %\n"),
+        ("docs/typescript.md", "chancery-client-%.tgz"),
+        ("package.json", r#""version": "%""#),
+        ("python/pyproject.toml", r#"version = "%""#),
+        ("tests/interop/examples/packages.sh", "client-%.tgz"),
+        ("typescript/package.json", r#""version": "%""#),
+    ] {
+        assert_file_contains(file, &template.replace('%', &version));
+    }
+}
+
+#[test]
+fn sdk_crates_still_satisfy_a_dependency_on_version_0_1() {
+    for name in ["client", "credential", "revocation", "wire", "workload"] {
+        let version = package(&format!("chancery-{name}")).version;
+        assert_eq!((version.major, version.minor), (0, 1), "{name}");
+    }
+}
