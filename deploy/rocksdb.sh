@@ -7,14 +7,14 @@ set -eu
 cd "$(dirname "$0")/.."
 
 say() { printf 'rocksdb: %s\n' "$1" >&2; }
-leave_it_to_the_crate() {
+fall_back_to_cargo() {
     say "$1; Cargo will compile RocksDB instead, which takes 20 to 50 minutes"
     exit 0
 }
 
 CONFIG=.cargo/config.toml
 MARK='# Written by deploy/rocksdb.sh.'
-# Somebody's own library, or own configuration, is theirs.
+# Do nothing if the user has chosen a RocksDB library, or has their own Cargo configuration.
 [ -z "${ROCKSDB_LIB_DIR:-}${ROCKSDB_COMPILE:-}" ] || exit 0
 if [ -e "$CONFIG" ] && [ "$(head -n 1 "$CONFIG")" != "$MARK" ]; then
     say "$CONFIG was not written by this script, so it is left unchanged"
@@ -31,15 +31,15 @@ crate_of() {
 if ! crate_of librocksdb-sys >/dev/null || ! crate_of lz4-sys >/dev/null; then
     cargo fetch --locked --quiet || cargo fetch --locked
 fi
-crate=$(crate_of librocksdb-sys) || leave_it_to_the_crate "RocksDB's sources were not found in Cargo's registry directory"
-lz4=$(crate_of lz4-sys) || leave_it_to_the_crate "lz4's sources were not found in Cargo's registry directory"
+crate=$(crate_of librocksdb-sys) || fall_back_to_cargo "RocksDB's sources were not found in Cargo's registry directory"
+lz4=$(crate_of lz4-sys) || fall_back_to_cargo "lz4's sources were not found in Cargo's registry directory"
 
-# The flags of the crate's build script, for these systems.
+# These compiler flags match those of librocksdb-sys's build script on Linux.
 case "$(uname -s) $(uname -m)" in
 # Without this, RocksDB computes checksums in software.
 "Linux x86_64") processor=-msse4.2 ;;
 "Linux aarch64") processor= ;;
-*) leave_it_to_the_crate "this script supports only Linux on x86-64 or aarch64" ;;
+*) fall_back_to_cargo "this script supports only Linux on x86-64 or aarch64" ;;
 esac
 compiler=${CXX:-c++}
 flags="-O2 -fPIC -ffunction-sections -fdata-sections -std=c++20 -w -include cstdint $processor
@@ -48,16 +48,16 @@ flags="-O2 -fPIC -ffunction-sections -fdata-sections -std=c++20 -w -include cstd
  -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT
  ${CXXFLAGS:-}"
 
-# Beside the target directory, so that `cargo clean` leaves it.
+# The library is cached beside the target directory, so that `cargo clean` does not delete it.
 target=${CARGO_TARGET_DIR:-target}
 mkdir -p "$target"
-shelf=$(cd "$target" && pwd)-rocksdb
+cache=$(cd "$target" && pwd)-rocksdb
 key=$(printf '%s\n' "$(basename "$crate")" "$(basename "$lz4")" "$($compiler --version)" "$flags" |
     sha256sum | cut -c1-16)
-library=$shelf/$key
+library=$cache/$key
 
 compile() {
-    # A process takes up to 3.3 GiB with a quarter of the sources, and 1.5 GiB with a sixteenth.
+    # A compiler process takes up to 3.3 GiB for a quarter of the sources, and 1.5 GiB for a sixteenth.
     cores=$(nproc)
     memory=$(awk '/^MemAvailable:/ { print int($2 / 1048576) }' /proc/meminfo)
     parts=$((cores > 4 ? cores : 4)) jobs=$cores each=4
@@ -82,18 +82,18 @@ compile() {
 }
 
 if [ ! -e "$library/librocksdb.a" ]; then
-    mkdir -p "$shelf"
-    # Another build on this machine may be at it.
+    mkdir -p "$cache"
+    # Wait for any other process that is compiling the same library.
     exec 9>"$library.lock"
     flock 9 2>/dev/null || true
 fi
 if [ ! -e "$library/librocksdb.a" ]; then
-    making=$(mktemp -d "$shelf/making.XXXXXX")
+    making=$(mktemp -d "$cache/making.XXXXXX")
     trap 'rm -rf "$making"' EXIT
     trap 'exit 130' INT
     trap 'exit 143' TERM
-    (cd "$making" && compile) || leave_it_to_the_crate "the unity build failed"
-    # Whole or not at all; of two builds at once the first stays.
+    (cd "$making" && compile) || fall_back_to_cargo "the unity build failed"
+    # Publish the library with an atomic rename. If a concurrent build finished first, keep its result.
     mv -T "$making" "$library" 2>/dev/null || [ -e "$library/librocksdb.a" ]
 fi
 

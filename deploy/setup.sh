@@ -23,7 +23,7 @@ if [ "$major" -lt "${RUST_NEEDED%%.*}" ] ||
   rustup update stable"
 fi
 
-# The compiler that is there may be too old: RocksDB is C++20.
+# RocksDB needs C++20, which an older compiler does not support.
 compiles_cxx20() {
     command -v cc >/dev/null 2>&1 && command -v c++ >/dev/null 2>&1 &&
         printf '#include <string>\n#include <bit>\nint main() { return 0; }\n' |
@@ -74,7 +74,7 @@ fi
 printf 'setup: installing %s\n' "$missing"
 export DEBIAN_FRONTEND=noninteractive
 apt-get update -q
-# Word by word: these are package names.
+# Unquoted, so that each package name is a separate argument.
 # shellcheck disable=SC2086
 apt-get install -y -q --no-install-recommends $missing
 compiles_cxx20 || fail "the C++ compiler of this system cannot compile C++20: install a newer one."

@@ -14,7 +14,7 @@ ok() { printf 'ok: %s\n' "$1"; }
 "$tools/promtool" test rules ../monitoring/alerts.test.yaml >/dev/null
 ok "Prometheus takes the alerts, and each fires for what it names"
 
-# The oldest release that the chart allows, and the newest.
+# Validates manifests against the schemas of the oldest and the newest supported Kubernetes version.
 conforms() {
     cat >"$tools/objects.yaml"
     for release in 1.30 1.37; do
@@ -48,7 +48,7 @@ else
     ../../tests/skip.sh "systemd units: systemd-analyze is not installed"
 fi
 
-# The nodes of the tests have a loopback of their own, and so their usual ports.
+# The tests run in their own network namespace, so their nodes can use the default ports.
 go test -vet=off -c -o "$tools/check.test" .
 DEPLOY_TOOLS=$tools PROMETHEUS_BIN=$tools/prometheus CHANCERY_BIN=$chancery \
     unshare --map-root-user --net sh -c 'ip link set lo up && exec "$0" -test.v' "$tools/check.test"

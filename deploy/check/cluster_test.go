@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// The binary under test. Without it, what needs a cluster is skipped.
+// Returns the path of the binary under test. Skips the test if none is configured.
 func chancery(t *testing.T) string {
 	t.Helper()
 	binary := os.Getenv("CHANCERY_BIN")
@@ -67,7 +67,7 @@ func allServe(binary, directory string) bool {
 	return err == nil && strings.Count(string(listed), `"voter"`) == 3
 }
 
-// Runs a command as the operator, and returns what it printed. Some are meant to be refused.
+// Runs a command as the operator, and returns its output. Ignores failure, because some commands are meant to be refused.
 func (c *cluster) run(arguments ...string) string {
 	command := exec.Command(c.chancery, arguments...)
 	command.Env = append(os.Environ(), "CHANCERY_PROFILE="+c.profile)
@@ -75,7 +75,7 @@ func (c *cluster) run(arguments ...string) string {
 	return string(printed)
 }
 
-// Mints, refused ones too, and changes, so that there is something to count.
+// Sends successful mints, refused mints and registry changes, so that the metrics have samples.
 func (c *cluster) callsOfEveryKind() {
 	c.run("workload-root", "renew", "--ca", filepath.Join(filepath.Dir(c.profile), "ca"))
 	agent := filepath.Join(c.t.TempDir(), "billing")
@@ -91,7 +91,7 @@ func (c *cluster) callsOfEveryKind() {
 	token := filepath.Join(agent, "token")
 	c.run("token", "mint", "--profile", agent, "--audience", "https://ledger.example", "--scope", "ledger:read", "--out", token)
 	c.run("token", "verify", token, "--audience", "https://ledger.example", "--certificate", filepath.Join(agent, "identity.pem"))
-	// An agent is no registrar, and somebody follows what is revoked until it has seen the beginning.
+	// Cause a permission error, since an agent may not add owners. Then subscribe briefly to the revocation feed.
 	c.run("owner", "add", "travel", "--profile", agent)
 	watch := exec.Command(c.chancery, "watch", "--profile", c.profile)
 	if shown, err := watch.StdoutPipe(); err == nil && watch.Start() == nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/cli"
 )
 
-// Read by the parser of `docker compose`, which knows each field.
-func TestComposeKeepsTheRootsKeyFromTheNodes(t *testing.T) {
+// Loads the file with the parser of `docker compose`, which rejects unknown fields.
+func TestComposeDoesNotMountTheRootCAKeyInNodes(t *testing.T) {
 	options, err := cli.NewProjectOptions([]string{"../compose.yaml"}, cli.WithProfiles([]string{"*"}))
 	if err != nil {
 		t.Fatal(err)

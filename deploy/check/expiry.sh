@@ -14,7 +14,7 @@ ip netns exec operator python3 "$checks/../../tests/handbook/mock_github.py" moc
 cc -shared -fPIC -O2 -o clock.so "$checks/../../tests/preload/clock.c" -ldl
 set_ns clock 0
 export LD_PRELOAD="$PWD/clock.so" CHANCERY_TEST_CLOCK="$PWD/clock" TMPDIR="$PWD"
-surroundings() { :; }
+node_environment() { :; }
 found_cluster
 quietly on operator workload-root renew
 
@@ -27,7 +27,7 @@ echo example-token-1 >secret
 quietly on operator connection add github --preset github --secret-file secret --sealing-key gateway/sealing-key.pub
 quietly on operator allow triage 'connection:github GET /repos/acme/'
 
-# The commands of the unit. As under systemd, the second runs even if the first fails.
+# Runs both commands of chancery-renew.service. As under systemd, the second runs even if the first fails.
 timer() {
     sed -n 's|^Exec[A-Za-z]*=/usr/local/bin/chancery \(.*\)|"$0" \1 \|\| failed=1|p' \
         "$checks/../systemd/chancery-renew.service" >timer.sh

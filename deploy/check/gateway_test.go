@@ -20,7 +20,7 @@ func chartWithGateways(t *testing.T, values ...string) map[string]any {
 		"--namespace", "chancery", "--set", strings.Join(append(values, "gateway.enabled=true"), ","))
 }
 
-func TestTheValuesReachTheGateway(t *testing.T) {
+func TestChartValuesAreAppliedToTheGatewayObjects(t *testing.T) {
 	made := chartWithGateways(t, "gateway.replicas=0,gateway.drainSeconds=300,gateway.service.type=LoadBalancer",
 		"gateway.args={--allow-network=10.20.0.0/16},gateway.egressPorts={3128},gateway.upstreamCaConfigMap=roots",
 		"gateway.env[0].name=HTTPS_PROXY,gateway.secret=profile-2,gateway.sealingKeysSecret=keys-2")
@@ -34,7 +34,7 @@ func TestTheValuesReachTheGateway(t *testing.T) {
 	isRestricted(t, "the gateway", pod)
 }
 
-func TestAStoppingGatewayCanFinishATenMinuteAnswer(t *testing.T) {
+func TestGatewayGracePeriodCoversATenMinuteResponse(t *testing.T) {
 	const drain, lastReports = 660, 15
 	contains(t, chartWithGateways(t), fmt.Sprintf("--drain-timeout=%ds", drain))
 	unit, err := os.ReadFile("../systemd/chancery-gateway.service")

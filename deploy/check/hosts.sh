@@ -1,8 +1,8 @@
 #!/bin/sh
-# Three hosts with names, node-1 to node-3.example.org, and a fourth for the operator, for scripts that read
-# this one with `.` and have the binary of chancery as their first argument. As root on Linux.
+# Sets up three hosts, node-1 to node-3.example.org, and a fourth for the operator. Source this file from a
+# script whose first argument is the chancery binary. It needs root on Linux.
 #
-# All of it is in namespaces that end with the script, however it ends: this part starts the script anew in them.
+# The calling script is re-executed in new namespaces, so everything is cleaned up however it exits.
 set -eu
 if [ -z "${CHANCERY_HOSTS:-}" ]; then
     [ "$(id -u)" -eq 0 ] || exec "$(dirname "$0")/../../tests/skip.sh" "${0##*/}: network namespaces need root"
@@ -33,7 +33,7 @@ touch hosts && mount --bind hosts /etc/hosts
 ip link set lo up
 ip link add switch type bridge && ip link set switch up
 
-# What DNS is elsewhere: every host sees a change at once.
+# Sets a host's address in the shared hosts file, which stands in for DNS. Every host sees the change at once.
 name() {
     grep -v " $1\$" hosts >hosts.new || true
     echo "$2 $1" >>hosts.new
@@ -67,7 +67,7 @@ eventually() {
     done
 }
 ok() { printf 'ok: %s\n' "$1"; }
-# set_ns FILE MILLISECONDS: the libraries in tests/preload read a number of 8 bytes.
+# set_ns FILE MILLISECONDS: writes the duration as 8 bytes of nanoseconds, for the libraries in tests/preload.
 set_ns() {
     left=$(($2 * 1000000))
     bytes=
@@ -84,10 +84,10 @@ host operator 10.11.0.100
 export CHANCERY_PROFILE="$PWD/chancery-profile"
 
 # ── The cluster ──────────────────────────────────────────────────────────────
-# `surroundings NODE` of the script prints the variables that the node's process gets.
+# Starts a node. The calling script defines `node_environment NODE`, which prints the node's environment variables.
 serve() {
     # shellcheck disable=SC2046 # one word for each variable
-    ip netns exec "$1" env $(surroundings "$1") "$chancery" serve --config "$1/node.toml" >>"$1.log" 2>&1 &
+    ip netns exec "$1" env $(node_environment "$1") "$chancery" serve --config "$1/node.toml" >>"$1.log" 2>&1 &
     echo $! >"$1.pid"
 }
 is_fresh() {

@@ -36,7 +36,7 @@ func TestTheChartAndKustomizeMakeTheSameObjects(t *testing.T) {
 	}
 }
 
-func TestTheValuesReachTheObjects(t *testing.T) {
+func TestChartValuesAreAppliedToTheRenderedObjects(t *testing.T) {
 	made := objects(t, "helm", "template", "chancery", "../helm/chancery", "--kube-version", "1.30.0", "--namespace", "identity",
 		"--set", "image.repository=registry.example/chancery,image.tag=2,replicas=5,storage.className=fast",
 		"--set", "pod.priorityClassName=system-cluster-critical,service.type=LoadBalancer",
@@ -69,7 +69,7 @@ func contains(t *testing.T, made map[string]any, texts ...string) string {
 	return string(text)
 }
 
-func TestARestrictedNamespaceTakesThePods(t *testing.T) {
+func TestPodsMeetTheRestrictedPodSecurityStandard(t *testing.T) {
 	made := byKustomize(t, true)
 	for _, name := range []string{"StatefulSet chancery", "Deployment chancery-admit"} {
 		isRestricted(t, name, podOf(t, made, name))
@@ -94,7 +94,7 @@ func podOf(t *testing.T, made map[string]any, name string) core.PodTemplateSpec 
 	return owner.Spec.Template
 }
 
-// As the admission of a namespace with `pod-security.kubernetes.io/enforce: restricted` judges a pod.
+// Fails unless a namespace with `pod-security.kubernetes.io/enforce: restricted` would admit the pod.
 func isRestricted(t *testing.T, name string, pod core.PodTemplateSpec) {
 	t.Helper()
 	judge, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
@@ -109,7 +109,7 @@ func isRestricted(t *testing.T, name string, pod core.PodTemplateSpec) {
 	}
 }
 
-// With the component that admits pods, or without, as an operator turns it on.
+// Renders the Kustomize configuration. If `admits` is set, enables the component that admits new nodes.
 func byKustomize(t *testing.T, admits bool) map[string]any {
 	t.Helper()
 	if !admits {
@@ -130,7 +130,7 @@ func byKustomize(t *testing.T, admits bool) map[string]any {
 	return objects(t, "kustomize", "build", filepath.Join(copied, "kubernetes"))
 }
 
-// What a tool prints, by kind and name.
+// Runs Helm or Kustomize, and returns the Kubernetes objects that it prints, keyed by kind and name.
 func objects(t *testing.T, tool string, arguments ...string) map[string]any {
 	t.Helper()
 	tools := os.Getenv("DEPLOY_TOOLS")

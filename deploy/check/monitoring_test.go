@@ -16,10 +16,10 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Every metric and every label that the alerts and the dashboard name is one that a node or a gateway has: a real
-// Prometheus, with the configuration of this repository, finds a series for each selector, and something for each
+// The alerts and the dashboard use only metrics and labels that a node or a gateway exports. A real
+// Prometheus, with this repository's configuration, must find a series for each selector and data for each
 // panel.
-func TestWhatIsWatchedIsWhatNodesReport(t *testing.T) {
+func TestAlertsAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 	cluster := startCluster(t)
 	cluster.startGateway()
 	prometheus := startPrometheus(t, cluster)
@@ -33,7 +33,7 @@ func TestWhatIsWatchedIsWhatNodesReport(t *testing.T) {
 		}
 	}
 	for _, metric := range listed(t) {
-		// Of a histogram there are only its parts.
+		// A histogram has no series under its own name, so also try its `_count` series.
 		if !prometheus.answers(t, metric) && !prometheus.answers(t, metric+"_count") {
 			t.Errorf("docs/reference/metrics.md: no node reports %s", metric)
 		}
@@ -92,9 +92,9 @@ func panels(t *testing.T) map[string]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Grafana's own types, which know each field.
+	// Parse the dashboard with Grafana's own types, which reject unknown fields.
 	var board dashboard.Dashboard
-	// Without a fault it returns an error that is empty.
+	// On success, UnmarshalJSONStrict returns a non-nil error with an empty message.
 	if err := board.UnmarshalJSONStrict(text); err != nil && err.Error() != "" {
 		t.Fatalf("Grafana would not understand the dashboard: %v", err)
 	}
@@ -168,7 +168,7 @@ func startPrometheus(t *testing.T, cluster *cluster) *prometheus {
 	p.waitFor(t, `chancery_gateway_ready == 1`)
 	cluster.callsOfEveryKind()
 	p.waitFor(t, `chancery_budget_limit`)
-	// A rate needs two scrapes, and calls between them.
+	// `rate` has a result only after two scrapes with mints between them.
 	p.waitFor(t, `sum(rate(chancery_mints_total[2m])) and sum(rate(chancery_mint_refusals_total[2m]))`)
 	p.waitFor(t, `chancery_issuing_ca_remaining_seconds`)
 	return p

@@ -9,11 +9,11 @@ set -eu
 . "$(dirname "$0")/hosts.sh"
 tools=$2
 
-# ── Hosts whose clocks and disks go wrong when told to ───────────────────────
+# ── Preloaded libraries that inject clock and disk faults ────────────────────
 for fault in clock sync; do
     cc -shared -fPIC -O2 -o $fault.so "$checks/../../tests/preload/$fault.c" -ldl
 done
-surroundings() {
+node_environment() {
     echo "LD_PRELOAD=$PWD/clock.so:$PWD/sync.so" \
         "CHANCERY_TEST_CLOCK=$PWD/$1.clock" "CHANCERY_TEST_SYNC=$PWD/$1.sync"
 }
@@ -25,7 +25,7 @@ mkdir node-2
 mount -t tmpfs -o size=1400m tmpfs node-2
 found_cluster
 
-# ── Prometheus, with the alerts that ship; they do not wait here ─────────────
+# ── Prometheus, with the packaged alerts changed to fire at once ─────────────
 quietly on operator service key prometheus
 quietly on operator service add prometheus --audience https://prometheus.example.org \
     --public-key prometheus/identity.pub
@@ -43,12 +43,12 @@ alerts() {
 alert_fires() { alerts && grep -q "\"alertname\":\"$1\"" alerts.json; }
 no_alert() { alerts && ! grep -q '"alertname"' alerts.json; }
 
-# ── The night ────────────────────────────────────────────────────────────────
+# ── The faults ───────────────────────────────────────────────────────────────
 doctor_says() { ! on operator doctor >doctor.txt 2>&1 && grep -q "$1" doctor.txt; }
 is_well() { on operator doctor; }
 indented() { sed 's/^/    /' "$1"; }
 
-# notice WHAT SAID ALERT: doctor says SAID, and the alert fires.
+# notice FAULT TEXT ALERT: waits until `chancery doctor` prints TEXT and the alert fires.
 notice() {
     printf '\n%s\n' "$1"
     eventually doctor_says "$2"
@@ -60,39 +60,39 @@ notice() {
     indented top.txt
     printf '  alert: %s\n' "$3"
 }
-# mend COMMAND…: the one command, after which nothing is wrong.
-mend() {
+# fix COMMAND…: runs the command, and waits until no problem is reported.
+fix() {
     printf '  fixed by: %s\n' "$*"
     quietly "$@"
     eventually is_well
     eventually no_alert
 }
 
-# A node asks for the certificate of its CA a moment after it was admitted.
+# A node requests its issuing CA's certificate shortly after it joins, so the renewal is retried.
 evening() { on operator workload-root renew && is_well && no_alert; }
 eventually evening
 ok "a quiet evening"
 
 fallocate --length 1000M node-2/core.1234
 notice 'The disk of node 2 fills.' 'disk' ChanceryDiskFills
-mend rm node-2/core.1234
+fix rm node-2/core.1234
 
 set_ns node-3.clock 90000
 notice 'The clock of node 3 jumps.' 'clock' ChanceryClockWrong
-mend set_ns node-3.clock 0
+fix set_ns node-3.clock 0
 
-# A certificate that was made 80 days ago: the clock of the command that makes it is behind.
+# Issue a certificate that is 80 days old, by setting back the clock of the issuing command.
 set_ns past.clock -6912000000
 long_ago() { env LD_PRELOAD="$PWD/clock.so" CHANCERY_TEST_CLOCK="$PWD/past.clock" "$@"; }
 quietly long_ago "$chancery" node renew node-1.admission.json --san node-1.example.org --admission aged.json
 quietly on node-1 join --dir node-1 aged.json
 notice 'The certificate of node 1 is about to expire.' 'certificate' ChanceryCertificateExpires
-mend on operator node renew --all
+fix on operator node renew --all
 
 ip -n node-2 addr flush dev eth0
 ip -n node-2 addr add 10.11.0.12/24 dev eth0
 notice 'Node 2 gets another address, and DNS is not updated.' 'node-2' ChanceryNodeNotReady
-mend name node-2.example.org 10.11.0.12
+fix name node-2.example.org 10.11.0.12
 
 leader() { on operator node status --output json | sed -n 's/.*"leader": \([0-9]*\).*/\1/p' | head -n 1; }
 another_leads() { [ "$(leader)" != "$slow" ]; }
@@ -102,7 +102,7 @@ notice "The disk of node $slow, the leader, becomes slow." 'disk' ChanceryDiskSl
 printf '  fixed by: on operator node transfer\n'
 quietly on operator node transfer
 eventually another_leads
-# In the morning it gets another disk.
+# Remove the delay from the slow node's disk.
 set_ns "node-$slow.sync" 0
 eventually is_well
 printf '\n'

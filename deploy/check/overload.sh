@@ -6,10 +6,10 @@
 set -eu
 # shellcheck source=deploy/check/hosts.sh
 . "$(dirname "$0")/hosts.sh"
-surroundings() { :; }
+node_environment() { :; }
 found_cluster
 
-# ── 30 % of a processor for all three ────────────────────────────────────────
+# ── Limit the three nodes to 30 % of one CPU in total ────────────────────────
 if [ -d /sys/fs/cgroup/cpu ]; then
     group=/sys/fs/cgroup/cpu/chancery-overload
     mkdir -p $group
@@ -22,7 +22,7 @@ else
 fi
 for n in 1 2 3; do cat node-$n.pid >$group/cgroup.procs; done
 
-# load CALLERS FILE: each of them mints a token, and then the next.
+# load CALLERS FILE: each caller mints tokens back to back. The results go to FILE.
 load() {
     on operator bench mint --connections $(($1 / 16)) --in-flight 16 --warm-up 6s --for 10s --output json >"$2" 2>/dev/null
 }
@@ -37,7 +37,7 @@ began=$(date +%s%3N)
 quietly on operator suspend agent rogue --reason 'a test'
 stopped=$(($(date +%s%3N) - began))
 wait $!
-# The load has just ended. None of these callers may notice that there was one.
+# Right after the overload ends, a light load must be served normally.
 on operator bench mint --connections 4 --in-flight 1 --rate 100 --warm-up 1s --for 3s --output json >after.json
 
 python3 - "$stopped" <<'END'

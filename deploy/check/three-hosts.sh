@@ -1,22 +1,22 @@
 #!/bin/sh
-# Three hosts with names, as docs/operations/join-with-files.md sets them up, and a fourth for the operator. One host gets
-# another address, once while its node runs and once while it is down: the cluster serves on, and the node
-# comes back by itself.
+# Sets up three named hosts as in docs/operations/join-with-files.md, and a fourth for the operator. Changes the IP
+# address of one host, once while its node runs and once while it is down. The cluster must keep serving, and the node
+# must reconnect without help.
 #
 #   deploy/check/three-hosts.sh CHANCERY
 set -eu
 # shellcheck source=deploy/check/hosts.sh
 . "$(dirname "$0")/hosts.sh"
-surroundings() { :; }
+node_environment() { :; }
 found_cluster
 
-# ── Another address ──────────────────────────────────────────────────────────
+# ── Change a host's IP address ───────────────────────────────────────────────
 quietly on operator owner add payments
 quietly on operator agent key billing
 quietly on operator agent register billing --owner payments --public-key billing/identity.pub \
     --grant 'https://ledger.example ledger:read'
 
-# An agent that mints until there is a file `enough`.
+# Mints tokens in a loop until the file `enough` exists.
 mint() {
     while [ ! -e enough ]; do
         on operator token mint --profile billing --audience https://ledger.example --scope ledger:read \
@@ -27,7 +27,7 @@ mint() {
 mint &
 minting=$!
 
-# Whether each node has a change that was made just now.
+# Makes a registry change, and checks that it reaches every node.
 changes=0
 all_follow() {
     changes=$((changes + 1))

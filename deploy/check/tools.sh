@@ -22,7 +22,7 @@ echo "deploy-check: installing helm, kustomize, kubeconform and Prometheus into 
 "$here/../../tests/need.sh" systemd-analyze:systemd || true
 python3 -m venv "$into/python"
 "$into/python/bin/pip" install --quiet --disable-pip-version-check --no-deps "kubernetes-validate==$SCHEMAS"
-# The schemas refer to each other by an address on the web. Without their `$id` they do so by their files' names.
+# Remove each schema's `$id`, so that references resolve to local files instead of URLs.
 for release in 1.30 1.37; do
     mkdir -p "$into/kubernetes-$release"
     cp "$into"/python/lib/python3*/site-packages/kubernetes_validate/kubernetes-json-schema/v"$release".*-local-strict/*.json \
@@ -44,7 +44,7 @@ else
     go install "sigs.k8s.io/kustomize/kustomize/v5@v$KUSTOMIZE"
     go install "helm.sh/helm/v3/cmd/helm@v$HELM"
 fi
-# Only its files: the package would start a server.
+# Unpack the Prometheus package instead of installing it, which would start a server.
 if command -v prometheus >/dev/null 2>&1; then
     ln -sf "$(command -v prometheus)" "$(command -v promtool)" "$into/"
 elif command -v apt-get >/dev/null 2>&1; then

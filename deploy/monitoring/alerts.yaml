@@ -253,7 +253,7 @@ groups:
           summary: No gateway of {{ $labels.job }} is ready. Agents cannot call outside APIs.
           action: Run `chancery doctor`. Gateways stop forwarding when they reach no node that is ready.
 
-      # For each gateway, because failover hides one that cannot reach the API.
+      # Evaluated per gateway, because failover would hide a single gateway that cannot reach the upstream API.
       - alert: ChanceryGatewayUpstreamFailing
         expr: |
           sum by (job, instance, connection) (rate(chancery_gateway_upstream_failures_total[5m]))

@@ -22,7 +22,7 @@ PackageLicenseDeclared: Apache-2.0
 PackageCopyrightText: NOASSERTION
 Relationship: SPDXRef-DOCUMENT DESCRIBES SPDXRef-chancery
 HEAD
-# The libraries that the image brings.
+# The system libraries that the container image includes.
 for library in libc6 libgcc-s1 libstdc++6; do
     id=SPDXRef-$(printf '%s' "$library" | tr -c 'A-Za-z0-9.-' '-')
     cat <<LIBRARY
@@ -39,8 +39,8 @@ ExternalRef: PACKAGE-MANAGER purl pkg:deb/debian/$library
 Relationship: SPDXRef-chancery DYNAMIC_LINK $id
 LIBRARY
 done
-# Crates of this workspace are Chancery; the others come from crates.io with the checksum that
-# the lock file pins.
+# List the third-party crates with their checksums from Cargo.lock. The workspace's own crates are covered by
+# the `chancery` package above.
 cargo tree --locked --package chancery-cli --edges normal,build --prefix none --no-dedupe \
     --format '{p}|{l}' | sed 's/ (proc-macro)//' | sort -u | grep -v ' (/' |
     while IFS='|' read -r crate licence; do
@@ -51,7 +51,7 @@ cargo tree --locked --package chancery-cli --edges normal,build --prefix none --
             /^$/ { named = found = 0 }
             found && /^checksum/ { gsub(/"/, "", $3); print $3; exit }' Cargo.lock)
         id=SPDXRef-$(printf '%s-%s' "$name" "$number" | tr -c 'A-Za-z0-9.\n-' '-')
-        # "MIT/Apache-2.0" is how a choice was written once.
+        # Older crates write "MIT/Apache-2.0" for SPDX's "MIT OR Apache-2.0".
         licence=$(printf '%s' "${licence:-NOASSERTION}" | sed 's|/| OR |g')
         cat <<CRATE
 

@@ -24,14 +24,14 @@ x86_64-*) processor='-C target-cpu=x86-64-v2' ;;
 esac
 flags=CARGO_TARGET_$(printf '%s' "$machine" | tr 'a-z-' 'A-Z_')_RUSTFLAGS
 
-# By default LLVM compiles for size whatever is not among the code with 95 % of all counts, and inlines
-# eagerly only within 99 %. Mints and checks fill both, and leave out writes and OAuth.
+# By default LLVM optimizes for size outside the hottest 95 % of the profile, and inlines eagerly only in the
+# hottest 99 %. Mints and checks alone fill both ranges, so widen them to include writes and OAuth.
 for_speed='-C llvm-args=-pgso-cold-code-only-for-instr-pgo -C llvm-args=-profile-summary-cutoff-hot=999000'
 
 binary=$target/package-build/$machine/release/chancery
 
 # With --target, build scripts and procedural macros are compiled without these flags.
-# Both builds have the same profile. Cargo hashes its settings into the name of every function, and
+# Both builds must use the same Cargo profile. Cargo hashes its settings into every symbol name, and
 # LLVM silently ignores the counts of names that it does not find.
 build() {
     env "$flags=$processor $*" cargo build --locked --workspace --bin chancery \
@@ -40,7 +40,7 @@ build() {
 
 our_functions() { grep -oE '_ZN[0-9]+chancery_\w+h[0-9a-f]{16}E|_R\w+chancery_\w+' | sort -u; }
 
-# Fails unless most of Chancery's functions in the binary were counted under the same name.
+# Fails unless the PGO profile has counts for most of Chancery's functions in the binary.
 check_counts() {
     nm "$binary" | grep -i ' t ' | our_functions >"$counts/built"
     "$merge" show --all-functions "$counts/merged" | our_functions >"$counts/counted"
@@ -53,7 +53,7 @@ check_counts() {
     }
 }
 
-merger() {
+find_llvm_profdata() {
     for found in "$(rustc --print sysroot)/lib/rustlib/$machine/bin/llvm-profdata" \
         "$(command -v "llvm-profdata-$llvm")" "$(command -v llvm-profdata)"; do
         if [ -x "$found" ] && "$found" --version 2>/dev/null | grep -q "LLVM version $llvm\."; then
@@ -64,7 +64,7 @@ merger() {
     return 1
 }
 
-if merge=$(merger); then
+if merge=$(find_llvm_profdata); then
     { curl --version && openssl pkeyutl -help 2>&1 | grep -e -rawin; } >/dev/null ||
         { say "the training run needs curl and OpenSSL 3: install them"; exit 1; }
     counts=$target/package-build/counts

@@ -29,7 +29,7 @@ amd64) architecture=amd64 ;;
 arm64) architecture=arm64 ;;
 *) say "cannot build an image for the architecture $debian" && exit 1 ;;
 esac
-# The same sources make the same files.
+# Use the commit's time for all timestamps, so that the packages are reproducible.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 export SOURCE_DATE_EPOCH
 pack() {
@@ -37,16 +37,16 @@ pack() {
         --format=gnu "$@"
 }
 
-# Former packages stay in the repository, for whoever goes back.
+# Earlier packages stay in the apt repository, so that users can downgrade.
 mkdir -p "$out/apt/pool"
 out=$(cd "$out" && pwd)
 rm -rf "$out"/*.* "$out/SHA256SUMS" "$out/apt/dists"
-# Of two builds with one version the later one is newer for apt too.
+# Append the commit's time, so that apt can order two builds of the same version.
 release=$version+$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-# ── The files, as they stand on a Debian machine ─────────────────────────────
+# ── The installed file tree ──────────────────────────────────────────────────
 root=$work/root
 mkdir -p "$root/usr/bin"
 strip -o "$root/usr/bin/chancery" "$binary"
@@ -73,7 +73,7 @@ for shell in bash/bash-completion/completions/chancery zsh/zsh/vendor-completion
     "$chancery" completions "${shell%%/*}" >"$file"
 done
 
-# ── For other systems ────────────────────────────────────────────────────────
+# ── The tarball, for systems without dpkg ────────────────────────────────────
 name=chancery-$version-$machine
 mkdir "$work/$name"
 cp -R "$root/usr/." "$work/$name"
@@ -85,7 +85,7 @@ pack -C "$work" -c "$name" | gzip -n -$gzip_level >"$out/$name.tar.gz"
 # ── Debian ───────────────────────────────────────────────────────────────────
 mkdir "$root/DEBIAN"
 installed=$(du -sk --exclude=DEBIAN "$root" | cut -f1)
-# What the binary was linked with, and no older.
+# Depend on at least the library versions that the binary was linked with.
 libc=$(dpkg-query -W -f '${Version}' libc6 | sed 's/-.*//')
 cat >"$root/DEBIAN/control" <<CONTROL
 Package: chancery
@@ -107,12 +107,12 @@ CONTROL
 for script in preinst postinst prerm postrm; do install -m 0755 "$here/$script" "$root/DEBIAN/$script"; done
 dpkg-deb --root-owner-group -Z$deb_compression -z$deb_level --build "$root" "$out/chancery_${release}_$debian.deb" >/dev/null
 
-# ── OCI image (image-spec 1.1), with what docker load wants beside it ────────
+# ── The OCI image (image-spec 1.1), which `docker load` also accepts ─────────
 $here/image.sh "$chancery" "$work/image" "$architecture" "$version" \
     "$root/usr/share/doc/chancery"
 pack -C "$work/image" -cf "$out/chancery-$version-image.tar" .
 
-# ── What is in it ────────────────────────────────────────────────────────────
+# ── The software bill of materials ───────────────────────────────────────────
 $here/bill-of-materials.sh "$version" >"$out/chancery-$version.spdx"
 
 # ── A repository for apt ─────────────────────────────────────────────────────

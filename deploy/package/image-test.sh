@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs what is in an image as a container engine does: image-test.sh ROOT
+# Runs chancery from an unpacked image, as a container engine would: image-test.sh ROOT
 set -eu
 root=$1
 unshare --mount --pid --net --fork sh -eu -c '

@@ -1,5 +1,5 @@
 #!/bin/sh
-# An OCI image as a directory: image.sh BINARY DIRECTORY ARCHITECTURE VERSION NOTICES
+# Builds an OCI image layout in a directory: image.sh BINARY DIRECTORY ARCHITECTURE VERSION NOTICES
 #
 # Two layers: the libraries that the binary is linked with and the root certificates, both from this machine,
 # and the binary. It runs as a user of its own and writes nothing outside /var/lib/chancery.
@@ -33,9 +33,9 @@ done
 printf 'root:x:0:0:root:/:/sbin/nologin\nchancery:x:7411:7411::/var/lib/chancery:/sbin/nologin\n' \
     >"$base/etc/passwd"
 printf 'root:x:0:\nchancery:x:7411:\n' >"$base/etc/group"
-# Names are looked up in the machine's own files first.
+# Resolve host names from /etc/hosts before DNS.
 printf 'passwd: files\ngroup: files\nhosts: files dns\n' >"$base/etc/nsswitch.conf"
-# For identity providers, other trust domains and S3.
+# Root certificates, for TLS connections to identity providers, federated trust domains and S3.
 install -D -m 0644 /etc/ssl/certs/ca-certificates.crt "$base/etc/ssl/certs/ca-certificates.crt"
 own=$work/own
 install -D "$binary" "$own/usr/bin/chancery"
@@ -44,7 +44,7 @@ cp -R "$notices" "$own/usr/share/doc/chancery"
 
 layer "$base" >"$work/layers"
 layer "$own" >>"$work/layers"
-# The volume belongs to the user from the start.
+# Create the data directory in the image, so that a new volume is owned by the node's user.
 mkdir -p "$work/data/var/lib/chancery"
 chmod 0700 "$work/data/var/lib/chancery"
 tar --sort=name --owner=7411 --group=7411 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
@@ -61,7 +61,7 @@ manifest=$(printf '{"schemaVersion":2,"mediaType":"application/vnd.oci.image.man
 printf '{"schemaVersion":2,"mediaType":"application/vnd.oci.image.index.v1+json","manifests":[{"mediaType":"application/vnd.oci.image.manifest.v1+json","digest":"sha256:%s","size":%s,"annotations":{"org.opencontainers.image.ref.name":"%s","io.containerd.image.name":"docker.io/library/chancery:%s"}}]}' \
     "${manifest% *}" "${manifest#* }" "$version" "$version" >"$image/index.json"
 printf '{"imageLayoutVersion":"1.0.0"}' >"$image/oci-layout"
-# What `docker load` reads before version 25.
+# Docker before version 25 reads manifest.json instead of the OCI index.
 files=$(awk '{ printf "%s\"blobs/sha256/%s\"", separator, $1; separator = "," }' "$work/layers")
 printf '[{"Config":"blobs/sha256/%s","RepoTags":["chancery:%s"],"Layers":[%s]}]' \
     "${config% *}" "$version" "$files" >"$image/manifest.json"

@@ -1,6 +1,6 @@
 #!/bin/sh
 # `make package-test`: installs each package in a fresh Debian that has no compiler, and uses it
-# there. As root: it makes a root with debootstrap and enters it in namespaces of its own.
+# there. It needs root: it creates a root file system with debootstrap, and enters it in new namespaces.
 set -eu
 packages=$(cd "$1" && pwd)
 [ "$(id -u)" -eq 0 ] || { echo "package-test: this test creates a chroot: run it as root" >&2; exit 1; }
@@ -16,7 +16,7 @@ if [ ! -e "$cache" ]; then
     rm -rf "$work/base"
 fi
 
-# A command in the root, with a network that is only its own.
+# Runs a command in the Debian root file system, in its own network namespace.
 within() {
     root=$1
     shift
@@ -39,7 +39,7 @@ fresh() {
 }
 ok() { printf 'ok: %s\n' "$1"; }
 
-# What a newcomer types, with a node that serves: $1 begins the tour's commands.
+# A script of a new user's first commands, to run against a serving node.
 TOUR='
     eventually() {
         tries=0
@@ -109,7 +109,7 @@ within "$work/debian" '
 '
 ok "a processor that is too old is named before anything is replaced"
 
-# ── The short way, from the package to a refused call ────────────────────────
+# ── `chancery start`, from installation to a refused call ────────────────────
 fresh short
 within "$work/short" '
     apt-get install -y -q --no-install-recommends /packages/chancery_*.deb >/dev/null 2>&1
@@ -148,7 +148,7 @@ within "$work/tarball" '
 '
 ok "the tarball, and chancery dev"
 
-# ── The image: as its user, on a root that cannot be written ─────────────────
+# ── The image, run as its own user on a read-only file system ────────────────
 image=$work/image
 mkdir -p "$image/layout" "$image/root"
 tar -C "$image/layout" -xf "$packages"/chancery-*-image.tar

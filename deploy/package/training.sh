@@ -1,6 +1,6 @@
 #!/bin/sh
-# Three nodes under the load that a release is laid out for: tokens, checks, registrations.
-# What never runs here is compiled to be small, not fast. Needs curl and OpenSSL 3.
+# The training run for profile-guided optimization: three nodes serve mints, checks and registrations.
+# Code that never runs here is optimized for size instead of speed. Needs curl and OpenSSL 3.
 #
 #   training.sh CHANCERY COUNTS    COUNTS gets a file of counts from each node
 set -eu
@@ -26,7 +26,7 @@ until grep -q 'Ctrl-C ends it' "$work/log"; do
     sleep 0.2
 done
 
-# The load generator counts too: agents and the local endpoint run the SDK of this binary.
+# Profile the load generator too, because `agent run` and the workload agent use the same SDK code.
 export LLVM_PROFILE_FILE="$counts/client-%m.profraw" CHANCERY_PROFILE="$work/cluster/profile"
 bench() { "$chancery" bench "$@" --warm-up 1s --output json >/dev/null; }
 bench mint --for 15s
@@ -43,7 +43,7 @@ bench suspend --for 5s
 "$chancery" audience put https://bench.example/orders --algorithm ES256 >/dev/null
 bench mint --for 5s
 
-# What the load generator does not ask for.
+# Exercise the requests that the load generator does not send.
 audience=https://bench.example/orders agent=$work/agent
 quietly() { "$chancery" "$@" >"$work/said" 2>&1 || { cat "$work/said" >&2; exit 1; }; }
 quietly owner add training
@@ -60,7 +60,7 @@ for version in --http1.1 --http2; do
         "https://127.0.0.1:${ports}11/oauth/token#[1-25000]"
 done
 
-# Clients that prove their key by an assertion. Each node accepts an assertion once.
+# OAuth clients that authenticate with `private_key_jwt`. Each node accepts an assertion only once.
 base64url() { openssl base64 -A | tr -d = | tr '+/' '-_'; }
 openssl genpkey -algorithm ed25519 -out "$work/asserting.key"
 openssl pkey -in "$work/asserting.key" -pubout -out "$work/asserting.pub"
@@ -89,7 +89,7 @@ for round in $(seq 15); do
     quietly certificate issue "$work/$round.certificate" --profile "$agent"
 done
 
-# What a node counted is written when it stops: until then its file is empty.
+# A node writes its profile only when it exits.
 kill "$nodes"
 wait "$nodes" || true
 nodes=

@@ -1,4 +1,4 @@
-"""Keeps a released commit for the tests: makes the folder tests/released/COMMIT.
+"""Records a release for the compatibility tests, in the directory tests/released/COMMIT.
 
 usage: "$CARGO_TARGET_DIR/interop/python/bin/python" tests/released/keep.py COMMIT BINARY
 
@@ -23,20 +23,20 @@ from grpc_tools import protoc
 RELEASED = Path(__file__).resolve().parent
 ROOT = RELEASED.parent.parent
 PACKAGES = ("chancery/v1", "chancery/peer/v1")
-# Where the data says that it was made.
+# Replaces the temporary directory's path in the archived node.toml.
 NEUTRAL = "/srv/chancery"
 
 COMMAND = re.compile(r"^  ([a-z][a-z-]*)(?: |$)", re.MULTILINE)
 OPTION = re.compile(r"^ +(?:-\w, )?(--[a-z][a-z-]*)", re.MULTILINE)
 ARGUMENT = re.compile(r"^  ([<\[][A-Z_]+[>\]](?:\.\.\.)?)", re.MULTILINE)
-# Reasons, kinds of commands, variables of the environment, metrics and paths; but not what help texts call
-# the value of an option.
+# Matches reason codes, command kinds, environment variables, metrics and URL paths, but not the
+# placeholders for option values in help texts.
 WORD = re.compile(
     r'(?<!value_name = )"([A-Z][A-Z0-9]*(?:_[A-Z0-9]+)+|chancery_[a-z0-9_]+'
     r'|/(?:livez|readyz|metrics|(?:v1|oauth|\.well-known)/[a-z][a-z0-9./_{}-]*))"'
 )
-# Names that look like these, and mean something to compilers and libraries only.
-FOREIGN = re.compile(r"CARGO_.*|OUT_DIR|CHANCERY_TEST_.*|SETTINGS_.*_SIZE|SETTINGS_MAX_.*")
+# Names that match WORD, but belong to the build, the tests or HTTP/2.
+FOREIGN = re.compile(r"CARGO_.*|OUT_DIR|BUILD_COMMIT|CHANCERY_TEST_.*|SETTINGS_.*_SIZE|SETTINGS_MAX_.*")
 
 
 def section(text: str, title: str) -> str:
@@ -62,8 +62,8 @@ def commands(binary: Path, words: tuple[str, ...] = ()) -> list[str]:
     return lines
 
 
-def spoken(sources: Path) -> list[str]:
-    """The words in the sources by which programs go, without those of tests."""
+def public_identifiers(sources: Path) -> list[str]:
+    """The reason codes, metrics, environment variables and URL paths in the non-test sources."""
     crates = sources / "crates"
     found: set[str] = set()
     for file in crates.glob("*/src/**/*.rs"):
@@ -82,7 +82,7 @@ def write_api(protocol: Path, file: Path) -> None:
 
 
 def pack(home: Path, archive: Path) -> None:
-    """Packs what is in `home`, without the logs of RocksDB and without the place where it was made."""
+    """Archives `home` without RocksDB's info logs, and replaces its absolute path with a neutral one."""
 
     def kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
         if re.search(r"/data/.*/LOG(\.old\.\d+)?$", entry.name):
@@ -109,7 +109,7 @@ def main() -> None:
     arguments = parser.parse_args()
     binary = arguments.binary.resolve()
     folder = RELEASED / arguments.commit
-    # The tests open the data of all releases at the same time.
+    # Each release gets its own ports, because the tests run the nodes of all releases in parallel.
     others = [other for other in RELEASED.glob("*/data.tar.gz") if other.parent != folder]
     port = 18411 + 10 * len(others)
 
@@ -120,7 +120,7 @@ def main() -> None:
         with tarfile.open(fileobj=io.BytesIO(archive)) as packed:
             packed.extractall(sources, filter="data")
         write_api(Path(sources, "proto"), folder / "api.binpb")
-        (folder / "words.txt").write_text("\n".join(spoken(Path(sources))) + "\n")
+        (folder / "words.txt").write_text("\n".join(public_identifiers(Path(sources))) + "\n")
     (folder / "cli.txt").write_text("\n".join(commands(binary)) + "\n")
     with tempfile.TemporaryDirectory() as home:
         story.play(Path(home), binary, port)

@@ -1,4 +1,4 @@
-"""A platform on loopback that signs tokens, where people sign in (RFC 8628), and another trust domain."""
+"""A mock identity provider with device sign-in (RFC 8628), which also serves a SPIFFE trust bundle."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ TRUST_DOMAIN = "other.example"
 
 
 class Provider:
-    """Serves until it is left. Its certificate and key set are `provider.pem` and `.json` in `home`."""
+    """Serves within a `with` block. Writes `provider.pem` and the JWKS `provider.json` to `home`."""
 
     def __init__(self, home: Path, port: int) -> None:
         self._key = ec.generate_private_key(ec.SECP256R1())
@@ -101,7 +101,7 @@ class Provider:
         return files
 
     def token(self, audience: str, **claims: object) -> str:
-        """A token for an hour."""
+        """Signs a token that is valid for an hour."""
         now = int(time.time())
         claims |= {"iss": self.url, "aud": audience, "iat": now, "exp": now + 3600}
         return jwt.encode(claims, self._key, algorithm="ES256", headers={"kid": self._key_id})
@@ -127,7 +127,7 @@ class Provider:
         return {"keys": [authority, self._public | {"use": "jwt-svid"}], "spiffe_refresh_hint": 3600}
 
     def device(self, form: dict[str, str]) -> dict[str, object]:
-        """Begins a sign-in, which nobody has to confirm."""
+        """Starts a device sign-in, which is approved automatically."""
         self._nonce = form["nonce"]
         code = {"device_code": "code", "user_code": "code", "expires_in": 60, "interval": 1}
         return code | {"verification_uri": self.url}

@@ -1,4 +1,4 @@
-"""Creates one of everything that a build can store, and notes what it answers to each reading command."""
+"""Creates one of everything that a build can store, and records the output of each read-only command."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from provider import CLIENT, TRUST_DOMAIN, Provider
 
 LEDGER = "https://ledger.example/v1"
 PAY = "https://pay.example/v1"
-# The tests type these commands again.
-OF_NODE = """
+# Read-only commands whose output is recorded. The tests run them again with the current build.
+ONLINE_COMMANDS = """
 activity
 agent instances billing
 agent list
@@ -41,18 +41,18 @@ whoami
 whoami --profile eva
 whoami --profile instance
 """
-OF_FILES = """
+OFFLINE_COMMANDS = """
 prove check mint.tlog-proof --keys chancery.keys
 records find
 records sums --by grant
 records verify
 """
-PATIENCE_SECONDS = 60
+TIMEOUT_SECONDS = 60
 
 
 def until(said: str, holds: Callable[[], bool]) -> None:
     """Waits until a condition holds."""
-    end = time.monotonic() + PATIENCE_SECONDS
+    end = time.monotonic() + TIMEOUT_SECONDS
     while not holds():
         if time.monotonic() > end:
             sys.exit(f"keep: it never came that {said}")
@@ -60,7 +60,7 @@ def until(said: str, holds: Callable[[], bool]) -> None:
 
 
 class Cluster:
-    """`chancery dev` in a directory, and the commands that operators and agents type there."""
+    """Runs `chancery dev` in a directory, and commands against it."""
 
     def __init__(self, home: Path, binary: Path, port: int) -> None:
         self.home = home
@@ -88,7 +88,7 @@ class Cluster:
         self._log.unlink()
 
     def run(self, *words: str, by: str = "cluster/profile", refused: bool = False) -> str:
-        """Types a command as whoever has the profile, and returns what it prints."""
+        """Runs a command with the profile `by`, and returns its output."""
         environment = self._environment | {"CHANCERY_PROFILE": by}
         answer = subprocess.run(
             [self._binary, *words], cwd=self.home, env=environment, capture_output=True, text=True
@@ -98,17 +98,17 @@ class Cluster:
         return answer.stdout
 
     def type(self, lines: str, by: str = "cluster/profile") -> None:
-        """Types the command on each line; a line that ends with a backslash goes on."""
+        """Runs each line as a command. A trailing backslash continues a line."""
         for line in lines.replace("\\\n", "").strip().splitlines():
             self.run(*shlex.split(line), by=by)
 
     def record(self, *words: str) -> dict[str, Any]:
-        """What a command shows of one thing."""
+        """The single JSON object that a command prints."""
         (shown,) = self.listed(*words)
         return shown
 
     def listed(self, *words: str) -> list[dict[str, Any]]:
-        """What a command lists."""
+        """The JSON objects that a command prints."""
         shown = json.loads(self.run(*words, "--output", "json"))
         return shown if isinstance(shown, list) else [shown]
 
@@ -180,13 +180,13 @@ trust-domain put {TRUST_DOMAIN} --bundle-url {provider.url}/bundle --roots provi
     cluster.run(*run, "--exclusive", "--", "true")
     node = cluster.record("node", "list")["api_address"]
     cluster.run("login", "--device", "--endpoint", node, "--root", "cluster/profile/root.pem", by="eva")
-    # From here on, nodes do not need the provider: it is not there when the tests open the data.
+    # Configure the provider's keys statically, because it is not running when the tests open the data.
     cluster.type(f"platform operators acme {trust} {sign_in}")
     until("the bundle was fetched", lambda: cluster.record("trust-domain", "list")["keys"] > 0)
 
 
 def tokens(cluster: Cluster) -> None:
-    """Mints tokens, and stops some of them."""
+    """Mints tokens, and revokes some of them."""
     mint = f"token mint --audience {LEDGER} --scope ledger:read"
     cluster.type(f"{mint} --out token-bound\n{mint} --out token-revoked", by="billing")
     cluster.type(f"{mint} --bearer --may-act planner --out token-for-planner", by="billing")
@@ -221,7 +221,7 @@ epoch rotate --reason 'kept for later releases'
 
 
 def gateways(cluster: Cluster, port: int) -> None:
-    """A gateway that never runs, a connection with a sealed secret, and budgets."""
+    """Registers a gateway that never runs, a connection with a sealed secret, and budgets."""
     secret = cluster.home / "api.secret"
     secret.touch(0o600)
     secret.write_text("for-tests-only-4f9c2e71b8d05a36")
@@ -238,7 +238,7 @@ gateway add east --public-key east/identity.pub --address 127.0.0.1:{port}
 
 
 def during_suspensions(cluster: Cluster, provider: Provider) -> None:
-    """Changes that leave links and a provider's previous rules behind."""
+    """Makes changes after which the state stores links and an identity provider's previous rules."""
     cluster.type(f"""
 grant-set put writers --grant '{PAY} pay:send ttl=2m depth=1'
 platform put ci --issuer {provider.url} --key-set provider.json \
@@ -253,14 +253,14 @@ def prove(cluster: Cluster) -> None:
 
 
 def second_person(cluster: Cluster) -> None:
-    """From here on, changes of operators wait."""
+    """Enables two-person approval, so that later sensitive changes stay pending."""
     cluster.type(f"settings set --ttl 4m --hold-idle-days 90 --second-person true --sensitive {PAY}")
     add = "operator add late --role admin --public-key gone/identity.pub --reason 'waits for another'"
     cluster.run(*shlex.split(add), refused=True)
 
 
 def judge(cluster: Cluster) -> dict[str, str | None]:
-    """Why each token is refused."""
+    """Records the reason for which each token is refused."""
     verify = ["--audience", LEDGER, "--certificate", "billing/identity.pem", "--output", "json"]
     judged = {}
     for token in sorted(path.name for path in cluster.home.glob("token-*")):
@@ -278,13 +278,13 @@ def read(cluster: Cluster, readings: str) -> None:
         answer = cluster.run(*words, "--output", "json")
         if answer.strip() in ("", "[]"):
             print(f"missing: `chancery {reading}` shows nothing")
-        # How long something still lasts differs each time.
+        # Remove remaining lifetimes, which differ between runs.
         answer = re.sub(r'\n *"ends_in": "[^"]*",', "", answer)
         (expected / f"{reading}.json").write_text(answer)
 
 
 def play(home: Path, binary: Path, port: int) -> None:
-    """Leaves the files of the cluster in `home`, and in `expected` its answers."""
+    """Creates the cluster's files in `home`, and records the commands' output in `expected`."""
     cluster = Cluster(home, binary, port)
     try:
         with Provider(home, port + 3) as provider:
@@ -297,11 +297,11 @@ def play(home: Path, binary: Path, port: int) -> None:
             gateways(cluster, port + 4)
             prove(cluster)
             second_person(cluster)
-            read(cluster, OF_NODE)
+            read(cluster, ONLINE_COMMANDS)
             judged = judge(cluster)
     finally:
         cluster.stop()
-    read(cluster, OF_FILES)
+    read(cluster, OFFLINE_COMMANDS)
     print(f"tokens: {judged}")
     (home / "expected/tokens.json").write_text(json.dumps(judged, indent=2))
     (home / "provider.key").unlink()

@@ -2,11 +2,11 @@
 {{- $gateway := .Values.gateway -}}
 {{- $drain := kindIs "invalid" $gateway.drainSeconds | ternary 660 $gateway.drainSeconds | int -}}
 automountServiceAccountToken: false
-# The variables of the Service `chancery-gateway` would begin with CHANCERY_.
+# Otherwise Kubernetes injects CHANCERY_… variables for the Service, which could be mistaken for settings.
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
-  # Not the nodes' user.
+  # Gateways run as a different user than the nodes.
   runAsUser: 7443
   runAsGroup: 7443
   fsGroup: 7443
@@ -92,7 +92,7 @@ containers:
         readOnly: true
       {{- end }}
 volumes:
-  # For the members' addresses.
+  # The gateway saves the addresses of the cluster's nodes here.
   - name: state
     emptyDir: {}
   # The default mode is world-readable, and Chancery refuses such keys.

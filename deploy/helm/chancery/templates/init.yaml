@@ -77,7 +77,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  # A Job cannot be changed, so other values make another Job.
+  # A Job is immutable, so its name includes a hash of the pod spec: changed values create a new Job.
   name: chancery-init-{{ toYaml $pod | sha256sum | trunc 8 }}
   namespace: {{ .Release.Namespace }}
 spec:
