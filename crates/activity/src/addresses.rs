@@ -7,19 +7,20 @@ use chancery_credential::InstanceNumber;
 
 use crate::Signal;
 
-/// A process that moves does not come back within this time.
+/// Returning to the previous address within this time indicates a copied key rather than a process
+/// that moved.
 const IN_TURN_S: u64 = 600;
-/// The most instances that are remembered.
+/// Maximum number of instances that are remembered.
 const MAX_INSTANCES: usize = 250_000;
 
 #[derive(Debug, Clone, Copy)]
 struct SeenAddress {
     address: IpAddr,
-    /// When it last called from there, seconds since the Unix epoch.
+    /// When it last called from there, in seconds since the Unix epoch.
     last: u64,
 }
 
-/// Where an instance is, and where it was before.
+/// An instance's current and previous addresses.
 #[derive(Debug)]
 struct InstanceAddresses {
     present: SeenAddress,
@@ -31,8 +32,8 @@ struct InstanceAddresses {
 pub(crate) struct Instances(BTreeMap<InstanceNumber, InstanceAddresses>);
 
 impl Instances {
-    /// Notes that an instance got a token. Addresses of different versions of IP are not compared: one program has
-    /// both.
+    /// Records that an instance minted a token. IPv4 and IPv6 addresses are not compared, because
+    /// one process can have both.
     pub(crate) fn add(
         &mut self,
         instance: InstanceNumber,

@@ -9,11 +9,11 @@ use crate::{
     signal::{self, QUIET_S},
 };
 
-/// The most things of one kind that are remembered. Beyond them the one that was used longest ago goes.
+/// Maximum number of resources of one kind tracked per agent. The least recently used is evicted.
 const MAX_THINGS: usize = 32;
 /// More grants than an agent can hold, with its grant sets. An evicted grant would look unused.
 const MAX_GRANTS: usize = 1_024;
-/// Refused requests count together within this time.
+/// The window in which refused requests are counted to detect probing.
 const PROBING_S: u64 = 600;
 
 /// What an agent did. Times are in seconds since the Unix epoch.
@@ -21,15 +21,15 @@ const PROBING_S: u64 = 600;
 pub struct AgentActivity {
     /// When it first asked for a token, as far as is known; 0: never.
     pub first: u64,
-    /// When it last got one; 0: never.
+    /// When the agent last minted a token; 0 means never.
     pub last: u64,
-    /// How many it got.
+    /// How many tokens the agent minted.
     pub minted: u64,
     /// How many requests were refused.
     pub refused: u64,
-    /// What it used, in order.
+    /// The resources that the agent used, sorted.
     pub uses: Vec<Use>,
-    /// How much it mints.
+    /// The agent's mint rate and its peaks.
     pub pace: Pace,
     /// The same figures for the agent's calls, in which `minted` counts accepted calls.
     pub calls: Option<Box<AgentActivity>>,
@@ -59,7 +59,7 @@ impl Probing {
 }
 
 impl AgentActivity {
-    /// Adds what it did, and passes on what it never did before.
+    /// Records the agent's requests, and calls `notice` for each anomaly.
     pub(crate) fn add(&mut self, uses: &Uses, notice: &mut dyn FnMut(Signal)) {
         let requests = u64::from(uses.requests);
         if self.first == 0 {
@@ -72,7 +72,7 @@ impl AgentActivity {
         }
         if uses.refusal.is_some() {
             self.refused = self.refused.saturating_add(requests);
-            // An agent that is slowed or suspended searches for nothing.
+            // Refusals caused by a throttle or a suspension do not indicate probing.
             let is_search = |refusal: &ArcStr| signal::NOT_ALLOWED.contains(&refusal.as_str());
             if uses.refusal.as_ref().is_some_and(is_search) {
                 self.add_refused(uses, requests, notice);
@@ -131,7 +131,7 @@ impl AgentActivity {
         let is_settled = at.saturating_sub(self.first) >= QUIET_S
             && newest.is_some_and(|newest| at.saturating_sub(newest) >= QUIET_S);
         let count = self.of(kind).count();
-        // A fleet's programs run in many places, and a new one says nothing then.
+        // A new network is not suspicious for an agent that already runs in many.
         let is_telling = match kind {
             Kind::Audience | Kind::Grant | Kind::Delegator => is_settled,
             Kind::Network => is_settled && count <= signal::FEW_NETWORKS,
@@ -148,7 +148,7 @@ impl AgentActivity {
         });
     }
 
-    /// How the agent used the things of one kind.
+    /// The agent's use of each resource of one kind.
     pub fn of(&self, kind: Kind) -> impl Iterator<Item = &Use> {
         self.uses
             .iter()
@@ -183,7 +183,7 @@ impl AgentActivity {
         self.last_active().max(self.first)
     }
 
-    /// Drops what a clock said that was ahead.
+    /// Discards timestamps later than `now`, which came from a clock that was ahead.
     pub(crate) fn forget_after(&mut self, now: u64) {
         (self.first, self.last) = (self.first.min(now), self.last.min(now));
         for used in &mut self.uses {
@@ -195,7 +195,7 @@ impl AgentActivity {
         }
     }
 
-    /// Takes over what another node knows better. Both counted the same requests, so the larger number counts.
+    /// Merges another node's figures. Both counted the same requests, so the larger number is kept.
     pub(crate) fn merge(&mut self, other: Self) {
         if self.first == 0 || (other.first != 0 && other.first < self.first) {
             self.first = other.first;

@@ -18,7 +18,7 @@ impl RateWindow {
     /// All of them, the shortest first.
     pub const ALL: [Self; 3] = [Self::Minutes, Self::Hour, Self::Day];
 
-    /// Its length, seconds.
+    /// Its length, in seconds.
     #[must_use]
     pub const fn seconds(self) -> u64 {
         match self {
@@ -28,7 +28,7 @@ impl RateWindow {
         }
     }
 
-    /// In words, after "in".
+    /// The window's length in words, such as "five minutes".
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -40,24 +40,25 @@ impl RateWindow {
 }
 
 const WEEK_S: u64 = 7 * DAY_S;
-/// The present week, and the four before.
+/// The current week, and the four before.
 const WEEKS: usize = 5;
 
-/// The counts of one length of time.
+/// The current count and the weekly peaks for one window length.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Spans {
-    /// Which one is counted now: its number since the Unix epoch.
+    /// The number of the current window, counted from the Unix epoch.
     pub now: u64,
-    /// How many tokens were minted in it.
+    /// How many tokens were minted in the current window.
     pub minted: u64,
-    /// The number of the present week since the Unix epoch.
+    /// The number of the current week since the Unix epoch.
     pub week: u64,
-    /// The most in one span that has ended, for each week; a week's place is its number modulo five.
+    /// Each week's highest count in a completed window, indexed by the week's number modulo five.
     pub busiest: [u32; WEEKS],
 }
 
 impl Spans {
-    /// Moves on to a time. What is counted belongs to its own week.
+    /// Advances to the window that contains `at`. The finished window counts toward the peak of the
+    /// week in which it began.
     fn advance(&mut self, span: RateWindow, at: u64) {
         let now = at / span.seconds();
         if now <= self.now {
@@ -107,18 +108,18 @@ impl Spans {
     }
 }
 
-/// How much an agent mints.
+/// An agent's current and peak rates of mints or calls.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Pace {
-    /// By the length of the span, as in [`RateWindow::ALL`].
+    /// The counts for each window length, in the order of [`RateWindow::ALL`].
     pub spans: [Spans; 3],
-    /// The five-minute peak as it was when the previous span and the present span began, for the
-    /// hour and for the day.
+    /// The five-minute peak as of the start of the previous and the current hour, and likewise for
+    /// the day.
     pub earlier_peaks: [[u32; 2]; 2],
 }
 
 impl Pace {
-    /// Counts tokens that were minted at a time, seconds since the Unix epoch.
+    /// Counts tokens that were minted at a time, in seconds since the Unix epoch.
     pub fn add(&mut self, at: u64, minted: u64) {
         self.earlier_peaks = self.earlier_peaks_at(at);
         for (spans, span) in self.spans.iter_mut().zip(RateWindow::ALL) {
@@ -127,7 +128,7 @@ impl Pace {
         }
     }
 
-    /// How many tokens were minted in the present span, by the time it is.
+    /// How many tokens were minted in the window that contains `now`.
     #[must_use]
     pub fn present(&self, span: RateWindow, now: u64) -> u64 {
         let spans = self.of(span);
@@ -137,7 +138,7 @@ impl Pace {
         }
     }
 
-    /// The most tokens that were minted in such a span of the last four weeks.
+    /// The highest count in any window of this length in the last four weeks.
     #[must_use]
     pub fn busiest(&self, span: RateWindow) -> u64 {
         let busiest = self.of(span).busiest.into_iter().max();
@@ -179,7 +180,7 @@ impl Pace {
         }
     }
 
-    /// Drops spans that have not begun.
+    /// Resets windows that start after `now`, which came from a clock that was ahead.
     pub(crate) fn forget_after(&mut self, now: u64) {
         for (spans, span) in self.spans.iter_mut().zip(RateWindow::ALL) {
             if spans.now > now / span.seconds() || spans.week > now / WEEK_S {
@@ -188,7 +189,7 @@ impl Pace {
         }
     }
 
-    /// Takes over what another node knows better.
+    /// Merges another node's counts into these.
     pub fn merge(&mut self, other: &Self) {
         let hour = |pace: &Self| pace.of(RateWindow::Hour).now;
         let at = hour(self).max(hour(other)).saturating_mul(HOUR_S);

@@ -9,7 +9,7 @@ use crate::DAY_S;
 
 /// After a longer silence, a service is assumed to have stopped reporting.
 const MAX_SILENCE_S: u64 = DAY_S;
-/// The most audiences that are tracked. The others count as not reporting.
+/// Maximum number of audiences that are tracked. The others count as not reporting.
 const MAX_AUDIENCES: usize = 10_000;
 
 /// A series of reports without a long silence. Times are in seconds since the Unix epoch.

@@ -8,46 +8,46 @@ use chancery_credential::InstanceNumber;
 
 use crate::{AgentActivity, DAY_S, RateWindow, UsedResource};
 
-/// An agent that minted nothing for so long has been forgotten.
+/// An agent that mints nothing for this long is considered dormant.
 pub(crate) const DORMANT_S: u64 = 30 * DAY_S;
-/// Something new says little of an agent that had something new a moment ago.
+/// First use of a resource is reported only if the agent has used nothing new for this long.
 pub(crate) const QUIET_S: u64 = 14 * DAY_S;
-/// An agent has to be known for so long before its pace says something.
+/// How much history an agent needs before its rate is checked.
 const KNOWN_S: u64 = 7 * DAY_S;
-/// An agent that calls from more networks calls from everywhere.
+/// New networks are not reported for an agent that already calls from more than this many.
 pub(crate) const FEW_NETWORKS: usize = 4;
-/// So many refused requests, for so many services, are a search for what is allowed.
+/// The numbers of refused requests and of distinct audiences that together indicate probing.
 pub(crate) const MANY_REFUSED: u64 = 20;
 pub(crate) const MANY_AUDIENCES: usize = 3;
-/// The refusal of a key that is registered no more.
+/// The reason code for a key that is no longer registered.
 pub(crate) const UNKNOWN_KEY: &str = "UNKNOWN_KEY";
-/// The refusals of what nobody granted.
+/// The reason codes for requests that no grant allows.
 pub(crate) const NOT_ALLOWED: [&str; 2] = ["NOT_GRANTED", "TOOL_CALLS_NOT_GRANTED"];
 
 const CALL_PACE: &str = "call-pace";
 const REFUSED_CALLS: &str = "refused-calls";
 
-/// How sure a signal is.
+/// A signal's confidence level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Worth a look. Of 10,000 honest agents a few a day are noticed.
+    /// Worth reviewing. Expect a few false positives a day per 10,000 agents.
     Notice,
-    /// Hardly ever wrong.
+    /// High confidence: false positives are rare.
     Alert,
 }
 
-/// What an agent never did before.
+/// An anomaly in an agent's behaviour.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Signal {
-    /// It minted more than in its busiest moment of four weeks.
+    /// The agent's mint rate exceeded its peak of the last four weeks.
     Pace {
-        /// In which time.
+        /// The length of the window.
         span: RateWindow,
-        /// How many tokens.
+        /// The tokens minted in the window.
         minted: u64,
-        /// The most before.
+        /// The previous peak.
         busiest: u64,
-        /// How much more that is.
+        /// How far the peak was exceeded.
         level: Level,
     },
     /// It made more calls than in its busiest period of four weeks.
@@ -66,24 +66,24 @@ pub enum Signal {
         /// How many within ten minutes.
         refused: u64,
     },
-    /// It uses something for the first time, after two weeks without anything new.
+    /// The agent used a resource for the first time, after two weeks without a new one.
     New(UsedResource),
-    /// It asked for what it may not have, for one service after the other.
+    /// The agent repeatedly requested tokens that it is not granted, for several audiences.
     Probing {
-        /// How often within ten minutes.
+        /// The number of refused requests within ten minutes.
         refused: u64,
     },
     /// It got a token after a month without any.
     Woke {
-        /// For how long there was none.
+        /// The number of days without a mint.
         silent_days: u64,
     },
-    /// Somebody called with a key that was its own, and is registered no more.
+    /// A caller used a key that was removed from the agent.
     FormerKey {
-        /// From where.
+        /// The caller's network.
         network: ArcStr,
     },
-    /// An instance got tokens at two addresses in turn: there is a second holder of its key.
+    /// An instance minted from two alternating addresses, so its key was copied.
     TwoPlaces {
         /// The instance.
         instance: InstanceNumber,
@@ -92,15 +92,15 @@ pub enum Signal {
     },
 }
 
-/// For each span: how many times the busiest one is worth a notice and an alert, in halves; and how many tokens more
-/// there have to be.
+/// The thresholds for each window: the multiples of the peak, in halves, that raise a notice and an
+/// alert, and the minimum excess in tokens.
 const RULES: [(RateWindow, u64, u64, u64); 3] = [
     (RateWindow::Minutes, 4, 6, 100),
     (RateWindow::Hour, 4, 6, 300),
     (RateWindow::Day, 3, 4, 1_000),
 ];
 
-/// Whether an agent mints more than it ever did; the surest signal, if there are several.
+/// The highest-level signal that the agent's mint rate exceeds its peak, if any.
 #[must_use]
 pub(crate) fn of_pace(agent: &AgentActivity, now: u64) -> Option<Signal> {
     if agent.first == 0 || now.saturating_sub(agent.first) < KNOWN_S {
@@ -152,7 +152,7 @@ impl Signal {
         matches!(name, CALL_PACE | REFUSED_CALLS)
     }
 
-    /// How sure it is.
+    /// The signal's confidence level.
     #[must_use]
     pub const fn level(&self) -> Level {
         match self {
@@ -162,7 +162,7 @@ impl Signal {
         }
     }
 
-    /// How much of it there is, to tell whether there is more than before.
+    /// The anomaly's magnitude, used to tell whether it has grown since it was last reported.
     #[must_use]
     pub const fn strength(&self) -> u64 {
         match self {
@@ -195,7 +195,7 @@ impl Signal {
         }
     }
 
-    /// What the agent did, in words that follow its name.
+    /// Describes the anomaly as a phrase to follow the agent's name.
     #[must_use]
     pub fn describe(&self) -> String {
         match self {

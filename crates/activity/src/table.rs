@@ -14,33 +14,33 @@ use crate::{
     addresses::Instances, signal,
 };
 
-/// As many requests as one agent made in the same way since the last report.
+/// A count of one agent's token requests with identical attributes since the last report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Uses {
     /// The agent that asked.
     pub agent: SpiffeId,
-    /// For which service.
+    /// The requested audience.
     pub audience: Option<ArcStr>,
-    /// Under which grant.
+    /// The grant that allowed the requests.
     pub grant: Option<ArcStr>,
-    /// By which registered key.
+    /// The registered key that authenticated the requests.
     pub key: Option<ArcStr>,
-    /// From which network.
+    /// The network that the requests came from.
     pub network: Option<ArcStr>,
-    /// For whom it acts by them.
+    /// The agent or person on whose behalf the tokens were requested.
     pub delegator: Option<ArcStr>,
     /// Why they were refused, if they were.
     pub refusal: Option<ArcStr>,
-    /// How many.
+    /// The number of requests.
     pub requests: u32,
-    /// When the last of them came, seconds since the Unix epoch.
+    /// When the last of them came, in seconds since the Unix epoch.
     pub at: u64,
-    /// Set to say only that an instance got tokens, and its address.
+    /// Set if the entry only reports the address from which an instance minted.
     pub instance: Option<(InstanceNumber, IpAddr)>,
 }
 
 impl Uses {
-    /// Says only that an instance got tokens, and its address.
+    /// An entry that only reports the address from which an instance minted.
     #[must_use]
     pub const fn by_instance(
         agent: SpiffeId,
@@ -62,7 +62,7 @@ impl Uses {
         }
     }
 
-    /// Says that somebody called with a key that was the agent's, and is registered no more.
+    /// An entry that reports a call with a key that was removed from the agent.
     #[must_use]
     pub fn by_former_key(agent: SpiffeId, network: ArcStr, at: u64) -> Self {
         Self {
@@ -94,14 +94,14 @@ impl Uses {
     }
 }
 
-/// A signal, and whose it is.
+/// An anomaly, and the agent that caused it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Noticed {
     /// The agent.
     pub agent: SpiffeId,
     /// What it did.
     pub signal: Signal,
-    /// For which service most of it was just now, and how much of it, percent.
+    /// The audience with the largest share of the latest report, and that share in percent.
     pub mostly: Option<(ArcStr, u64)>,
 }
 
@@ -128,7 +128,7 @@ fn calls_by_audience(report: &[Calls], kind: CallKind) -> ByAudience<'_> {
     all
 }
 
-/// The service that an agent got most tokens for, and their part of all, percent.
+/// The audience with the highest count, and its share of the total in percent.
 fn most(sums: &BTreeMap<&ArcStr, u64>) -> Option<(ArcStr, u64)> {
     let all: u64 = sums.values().sum();
     let (audience, most) = sums.iter().max_by_key(|(_, sum)| **sum)?;
@@ -139,29 +139,32 @@ fn most(sums: &BTreeMap<&ArcStr, u64>) -> Option<(ArcStr, u64)> {
 #[derive(Debug, Default)]
 pub struct Activity {
     agents: BTreeMap<SpiffeId, AgentActivity>,
-    /// Every agent that got a token since then is there, seconds since the Unix epoch.
+    /// The time since which the table includes every agent that minted, in seconds since the Unix
+    /// epoch.
     since: u64,
-    /// The revision of the cluster's state at some times: it tells how old a registration is.
+    /// Samples of the cluster's revision by time, used to estimate a registration's age.
     revisions: BTreeMap<u64, u64>,
     instances: Instances,
     /// The audiences whose calls are reported.
     pub reporting: Reporting,
 }
 
-/// 400 days of hours, and the last hour.
+/// Enough revision samples for one per hour over 400 days, plus all of the last hour's.
 const MAX_REVISIONS: usize = 11_000;
-/// The most agents that are remembered, at about a kilobyte each. Beyond them those go that were silent for longest.
+/// Maximum number of tracked agents, at about a kilobyte each. The longest inactive are evicted.
 const MAX_AGENTS: usize = 250_000;
-/// The agents that remain after an eviction. Calls add no agent beyond them, so they cause none.
+/// How many agents remain after an eviction. Reported calls add no agents beyond this, so they
+/// never cause an eviction.
 const KEPT_AGENTS: usize = MAX_AGENTS * 9 / 10;
 
 impl Activity {
-    /// Adds what a node reports, and returns what agents never did before. `now`: seconds since the Unix epoch.
+    /// Adds a node's report, and returns the anomalies in it. `now` is in seconds since the Unix
+    /// epoch.
     pub fn add(&mut self, report: &[Uses], now: u64) -> Vec<Noticed> {
         let mut noticed = Vec::new();
         let mut active = BTreeSet::new();
         for uses in report {
-            // A clock that was ahead must not hide what comes after it.
+            // Clamp future timestamps, which would otherwise mask later activity.
             let uses = &Uses {
                 at: uses.at.min(now),
                 ..uses.clone()
@@ -240,31 +243,34 @@ impl Activity {
         noticed.collect()
     }
 
-    /// Takes over what another node, or a former process, knows better. `now`: seconds since the Unix epoch.
+    /// Merges an agent's activity from another node or a previous process. `now` is in seconds
+    /// since the Unix epoch.
     pub fn merge(&mut self, id: SpiffeId, mut agent: AgentActivity, now: u64) {
         agent.forget_after(now);
         self.agents.entry(id).or_default().merge(agent);
     }
 
-    /// Since when it is known which agents got tokens, seconds since the Unix epoch.
+    /// The time since which the table includes every agent that minted, in seconds since the Unix
+    /// epoch.
     #[must_use]
     pub const fn since(&self) -> u64 {
         self.since
     }
 
-    /// Another node, or a former process, knows it since then.
+    /// Extends the table's coverage back to `since`, after a merge from another node or a previous
+    /// process.
     pub fn known_since(&mut self, since: u64) {
         if self.since == 0 || since < self.since {
             self.since = since;
         }
     }
 
-    /// Notes the revision of the state at a time, seconds since the Unix epoch.
+    /// Notes the revision of the state at a time, in seconds since the Unix epoch.
     pub fn note_revision(&mut self, at: u64, revision: u64) {
-        // What a clock said that was ahead.
+        // Drop later samples, which came from a clock that was ahead.
         self.revisions.split_off(&at);
         self.revisions.insert(at, revision);
-        // Of the time before the last hour, one an hour is enough.
+        // Thin out samples older than an hour to one per hour.
         while let Some(needless) = self.needless_revision(at.saturating_sub(HOUR_S)) {
             self.revisions.remove(&needless);
         }
@@ -273,14 +279,15 @@ impl Activity {
         }
     }
 
-    /// The last time before `end`, if there is another one less than an hour earlier.
+    /// The time of the last sample before `end`, if another one less than an hour earlier makes it
+    /// redundant.
     fn needless_revision(&self, end: u64) -> Option<u64> {
         let mut former = self.revisions.range(..end).rev();
         let ((last, _), (other, _)) = (former.next()?, former.next()?);
         (last - other < HOUR_S).then_some(*last)
     }
 
-    /// Takes over what another node, or a former process, noted.
+    /// Merges revision samples from another node or a previous process.
     pub fn add_revisions(&mut self, revisions: impl Iterator<Item = (u64, u64)>) {
         self.revisions.extend(revisions.take(MAX_REVISIONS));
     }
@@ -291,14 +298,14 @@ impl Activity {
         &self.revisions
     }
 
-    /// Whether something that was registered at a revision is older than a time, as far as is known.
+    /// Whether the samples show that the cluster had reached `revision` by the time `at`.
     #[must_use]
     pub fn was_registered_by(&self, revision: u64, at: u64) -> bool {
         let before = self.revisions.range(..=at).next_back();
         before.is_some_and(|(_, known)| revision <= *known)
     }
 
-    /// When the state had reached a revision, as far as is known, seconds since the Unix epoch.
+    /// When the state had reached a revision, as far as is known, in seconds since the Unix epoch.
     #[must_use]
     pub fn reached_by(&self, revision: u64) -> Option<u64> {
         let mut later = self.revisions.iter().rev();
@@ -306,7 +313,8 @@ impl Activity {
         reached.last().map(|(at, _)| *at)
     }
 
-    /// Makes room: for instances, and if there are too many agents. `now`: seconds since the Unix epoch.
+    /// Evicts inactive instances and audiences and, if the table is over capacity, agents. `now` is
+    /// in seconds since the Unix epoch.
     pub fn make_room(&mut self, now: u64) {
         self.instances.forget(now);
         self.reporting.forget_silent(now);
@@ -327,7 +335,7 @@ impl Activity {
         self.agents.get(id)
     }
 
-    /// What the agents after one did, in the order of their ids.
+    /// The activity of the agents whose ids sort after `id`, for paging.
     pub fn after(
         &self,
         id: Option<&SpiffeId>,
@@ -342,13 +350,13 @@ impl Activity {
         self.agents.len()
     }
 
-    /// Whether none did.
+    /// Whether the table has no agents.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.agents.is_empty()
     }
 
-    /// Drops agents that did nothing since a time, seconds since the Unix epoch.
+    /// Drops agents that did nothing since a time, in seconds since the Unix epoch.
     pub fn forget_before(&mut self, at: u64) {
         self.agents.retain(|_, agent| agent.touched() >= at);
     }

@@ -36,7 +36,7 @@ fn names(noticed: &[Noticed]) -> Vec<&'static str> {
 }
 
 #[test]
-fn more_than_ever_before_is_noticed_and_three_times_as_much_is_an_alert() {
+fn exceeding_the_peak_rate_raises_a_notice_and_tripling_it_an_alert() {
     let mut activity = steady();
     assert_eq!(activity.add(&[uses("a", NOW, 140)], NOW), []);
     let noticed = activity.add(&[uses("a", NOW + 1, 15)], NOW + 1);
@@ -48,7 +48,7 @@ fn more_than_ever_before_is_noticed_and_three_times_as_much_is_an_alert() {
         signal.describe(),
         "minted 155 tokens within five minutes; its peak in the last four weeks was 50"
     );
-    // Five minutes later that is over, and four weeks later it is forgotten.
+    // The signal ends with the five-minute window, and the peak is forgotten after four weeks.
     let later = NOW + 301;
     assert_eq!(activity.add(&[uses("a", later, 1)], later), []);
     let id = uses("a", 0, 0).agent;
@@ -75,7 +75,7 @@ fn more_than_ever_before_is_noticed_and_three_times_as_much_is_an_alert() {
 }
 
 #[test]
-fn what_is_used_for_the_first_time_tells_only_after_a_quiet_time() {
+fn first_use_of_a_resource_is_reported_only_after_a_quiet_period() {
     let mut activity = steady();
     let elsewhere = |at, audience: &str, network: &str| Uses {
         audience: Some(audience.into()),
@@ -91,7 +91,7 @@ fn what_is_used_for_the_first_time_tells_only_after_a_quiet_time() {
 }
 
 #[test]
-fn a_search_for_what_is_allowed_and_a_forgotten_agent_are_noticed() {
+fn probing_and_a_dormant_agent_waking_up_are_detected() {
     let mut activity = steady();
     let refused = |audience: &str, requests| Uses {
         audience: Some(audience.into()),
@@ -111,7 +111,7 @@ fn a_search_for_what_is_allowed_and_a_forgotten_agent_are_noticed() {
 }
 
 #[test]
-fn tables_of_two_nodes_make_one_with_what_either_knows() {
+fn merging_two_nodes_tables_keeps_the_activity_of_both() {
     let (mut one, mut other) = (steady(), Activity::default());
     let id = uses("a", 0, 0).agent;
     other.add(&[uses("a", NOW, 400)], NOW);
@@ -124,7 +124,7 @@ fn tables_of_two_nodes_make_one_with_what_either_knows() {
     assert_eq!(merged.pace.busiest(RateWindow::Hour), 50);
     assert_eq!(merged.pace.present(RateWindow::Hour, NOW), 400);
     let before = merged.clone();
-    // Again, it changes nothing.
+    // Merging again changes nothing.
     for (id, agent) in other.after(None) {
         one.merge(id.clone(), agent.clone(), NOW + DAY_S);
     }
@@ -134,16 +134,16 @@ fn tables_of_two_nodes_make_one_with_what_either_knows() {
 
 /// A clock was 40 days ahead, for a moment.
 #[test]
-fn a_wrong_clock_hides_nothing_later() {
+fn a_future_timestamp_does_not_mask_later_anomalies() {
     let mut activity = steady();
     activity.add(&[uses("a", NOW + 40 * DAY_S, 1)], NOW);
     let noticed = activity.add(&[uses("a", NOW + 60, 900)], NOW + 60);
     assert_eq!(names(&noticed), ["pace"]);
 }
 
-/// The most things are remembered of an agent that invents them.
+/// An agent that requests arbitrarily many audiences must not grow its entry without bound.
 #[test]
-fn an_agent_that_asks_for_everything_takes_no_more_room() {
+fn the_resources_tracked_per_agent_are_bounded() {
     let mut activity = steady();
     for number in 0..1_000 {
         let other = Uses {
@@ -158,7 +158,7 @@ fn an_agent_that_asks_for_everything_takes_no_more_room() {
     assert!(known.of(Kind::Audience).all(|it| it.last > NOW + 900));
 }
 
-/// An agent as there are many: steady with a daily wave, in sessions, or a batch job.
+/// A simulated typical agent: steady with a daily cycle, active in sessions, or a batch job.
 struct Simulated {
     mean: f64,
     wave: (f64, f64),
@@ -194,7 +194,7 @@ impl Simulated {
         let (height, shift) = self.wave;
         let wave = 1.0 + height * (std::f64::consts::TAU * (at - shift) / 1_440.0).sin();
         let rate = match self.kind {
-            // In sessions.
+            // An agent that is active in sessions.
             0..5 => {
                 if self.session.0 == 0 && rng.f64() < wave / 60.0 {
                     let lasts = (rng.f64().max(1e-9).ln() / (1.0 - 1.0 / 15.0_f64).ln()).ceil();
@@ -233,9 +233,9 @@ impl Simulated {
     }
 }
 
-/// Three hundred honest agents and a hundred that are misused from the 30th day on, each with thirty times its mean on top.
+/// Simulates 300 normal agents, and 100 that mint an extra 30 times their mean rate from day 30 on.
 #[test]
-fn honest_agents_are_seldom_noticed_and_misused_ones_soon() {
+fn false_positives_are_rare_and_abuse_is_detected_quickly() {
     const HONEST: usize = 300;
     let mut rng = Rng::with_seed(11);
     let mut agents: Vec<_> = (0..400)
@@ -265,7 +265,7 @@ fn honest_agents_are_seldom_noticed_and_misused_ones_soon() {
             if is_misused {
                 found_after[number].get_or_insert(minute - begin);
             } else if number < HONEST && minute >= 28 * 1_440 {
-                // One a day is enough for whoever reads them.
+                // Count at most one false positive per agent, level and day.
                 let level = signal.level() as usize;
                 let day = minute / 1_440;
                 if noticed_on[number][level] != day {
@@ -275,7 +275,7 @@ fn honest_agents_are_seldom_noticed_and_misused_ones_soon() {
             }
         }
     }
-    // Of 1,800 days of honest agents.
+    // These are the false positives in 1,800 agent-days of normal behaviour.
     let [notices, alerts] = false_ones;
     assert!(
         notices <= 9 && alerts <= 2,
@@ -292,7 +292,7 @@ fn honest_agents_are_seldom_noticed_and_misused_ones_soon() {
 }
 
 #[test]
-fn one_key_in_two_places_has_two_holders() {
+fn an_instance_alternating_between_two_addresses_is_reported_as_copied() {
     let mut known = Activity::default();
     let mut call = |instance: u64, address: &str, at: u64| {
         let (instance, address) = (InstanceNumber(instance), address.parse().unwrap());
@@ -300,7 +300,7 @@ fn one_key_in_two_places_has_two_holders() {
         let noticed = known.add(&[Uses::by_instance(agent, instance, address, at)], at);
         noticed.first().map(|noticed| noticed.signal.describe())
     };
-    // It moves, and has another address for IPv6.
+    // Moving once, and also using an IPv6 address, is not an anomaly.
     for (address, at) in [
         ("10.0.0.1", 100),
         ("10.0.0.2", 110),
@@ -309,20 +309,20 @@ fn one_key_in_two_places_has_two_holders() {
     ] {
         assert_eq!(call(1, address, at), None);
     }
-    // Another instance is there where the first one was.
+    // Another instance may reuse the first one's old address.
     assert_eq!(call(2, "10.0.0.1", 140), None);
     assert!(
         call(1, "10.0.0.1", 150)
             .unwrap()
             .contains("10.0.0.1 and 10.0.0.2")
     );
-    // Back at home in the evening.
+    // Returning to an address after more than ten minutes is not an anomaly.
     assert_eq!(call(2, "10.0.0.9", 1_000), None);
     assert_eq!(call(2, "10.0.0.1", 2_000), None);
 }
 
 #[test]
-fn how_old_a_registration_is_is_known_for_long_and_takes_little_room() {
+fn revision_samples_are_thinned_but_still_date_old_registrations() {
     let mut known = Activity::default();
     // A revision every three seconds, for five hours.
     for tick in 0..6_000 {
@@ -342,7 +342,7 @@ fn how_old_a_registration_is_is_known_for_long_and_takes_little_room() {
         "{reached}"
     );
     assert_eq!(known.reached_by(6_000), None);
-    // The clock was an hour ahead.
+    // The clock steps back by an hour.
     known.note_revision(end - HOUR, 6_001);
     assert_eq!(known.reached_by(6_001), Some(end - HOUR));
 }

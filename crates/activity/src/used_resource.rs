@@ -2,14 +2,14 @@
 
 use arcstr::ArcStr;
 
-/// What kind of thing it is.
+/// A kind of resource that an agent uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// The audience of a token.
     Audience = 1,
     /// The grant that allowed it.
     Grant = 2,
-    /// One of the agent's registered keys. Those of its instances come and go.
+    /// One of the agent's registered keys. Instance keys are short-lived, and not tracked.
     Key = 3,
     /// The network from which it asked.
     Network = 4,
@@ -40,24 +40,24 @@ impl Kind {
     }
 }
 
-/// Something that an agent uses.
+/// A resource that an agent uses.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UsedResource {
-    /// What kind of thing it is.
+    /// The kind of resource.
     pub kind: Kind,
     /// Its name.
     pub name: ArcStr,
 }
 
-/// How an agent used a thing. Times are in seconds since the Unix epoch.
+/// An agent's use of one resource. Times are in seconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Use {
-    /// What it used.
+    /// The resource.
     pub thing: UsedResource,
-    /// When it did so first, as far as is known.
+    /// The first known use.
     pub first: u64,
-    /// When it did so last.
+    /// The most recent use.
     pub last: u64,
-    /// How many tokens it got by it.
+    /// How many tokens were minted with the resource.
     pub minted: u64,
 }

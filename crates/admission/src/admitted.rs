@@ -28,10 +28,10 @@ use super::{
     server_names::host_of,
 };
 
-/// A node's admission.
+/// A node's join bundle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Admission {
-    /// The lineage of the cluster.
+    /// The cluster ID.
     pub lineage: Lineage,
     /// The trust domain of every agent's SPIFFE ID.
     pub trust_domain: TrustDomain,
@@ -57,12 +57,12 @@ pub struct Admission {
     /// For the first node only: the settings and the operators with which it creates the
     /// cluster.
     pub bootstrap: Option<Bootstrap>,
-    /// Whether the node was a member before, with other keys. Its data has to be there then:
-    /// without it, the votes that the node gave would be lost.
+    /// Whether the node was a member before, with other keys. If so, its data directory must still
+    /// exist, or its Raft votes would be lost.
     pub readmitted: bool,
 }
 
-/// Another node, as it was registered when the admission was made.
+/// Another node, as it was registered when the join bundle was made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdmittedPeer {
     /// The node's number.
@@ -78,10 +78,10 @@ pub struct AdmittedPeer {
 }
 
 impl Admission {
-    /// Reads an admission file.
+    /// Reads a join bundle file.
     ///
     /// # Errors
-    /// The file cannot be read, or is not an admission.
+    /// The file cannot be read, or is not a join bundle.
     pub fn read(path: &Path) -> Result<Self, AdmissionError> {
         Self::parse(&path.display().to_string(), &files::read(path)?)
     }
@@ -92,7 +92,7 @@ impl Admission {
             .map_err(|why| AdmissionError::malformed(origin, AdmissionFile::NAME, why))
     }
 
-    /// Writes a new admission file.
+    /// Writes a new join bundle file.
     ///
     /// # Errors
     /// [`AdmissionError::Exists`] and [`AdmissionError::Write`].
@@ -108,8 +108,8 @@ impl Admission {
         document::write(&AdmissionFile::from(self))
     }
 
-    /// Checks that the admission is for the node with these keys, and that clients
-    /// would trust its server certificate at its API address.
+    /// Checks that the join bundle is for the node with these keys, and that clients would trust
+    /// its server certificate at its API address.
     ///
     /// # Errors
     /// [`AdmissionError::OtherKeys`] and [`AdmissionError::Untrusted`].
@@ -209,7 +209,7 @@ impl Admission {
         one.0 == two.0 || one.1 == two.1
     }
 
-    /// The data with which the node creates the cluster, when this is the first node's admission.
+    /// The data with which the node creates the cluster, when this is the first node's join bundle.
     ///
     /// # Errors
     /// [`AdmissionError::Settings`].
@@ -237,8 +237,8 @@ impl Admission {
         }
     }
 
-    /// Whether `later` is an admission of the same node of the same lineage with the same
-    /// key, so that it can replace this one.
+    /// Whether `later` is a join bundle of the same node of the same cluster ID with the same key,
+    /// so that it can replace this one.
     #[must_use]
     pub fn is_same_node(&self, later: &Self) -> bool {
         (self.lineage, self.node) == (later.lineage, later.node) && self.peer_key == later.peer_key

@@ -60,7 +60,7 @@ pub struct FirstOperator {
 
 macro_rules! define {
     ($($(#[$doc:meta])+ $name:ident = $_default:literal,)+) => {
-        /// The settings in the admission file. Their names include the units, and none has a
+        /// The settings in the join bundle file. Their names include the units, and none has a
         /// default.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(deny_unknown_fields)]
@@ -136,7 +136,7 @@ impl BootstrapSettings {
     }
 }
 
-/// A [`Bootstrap`] in the format of the admission file.
+/// A [`Bootstrap`] in the format of the join bundle file.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BootstrapFile {
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_that_do_not_fit_are_refused_with_their_arithmetic() {
+    fn inconsistent_settings_are_refused_with_the_violated_inequality() {
         let mut settings =
             BootstrapSettings::new("example.org", "https://issuer.example.org").unwrap();
         assert!(settings.checked().is_ok());
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_form_loses_no_setting() {
+    fn settings_round_trip_through_the_file_format() {
         let mut settings =
             BootstrapSettings::new("example.org", "https://issuer.example.org").unwrap();
         settings.records_when_behind = "drop".to_owned();

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::error::AdmissionError;
 
-/// A kind of file: a request or an admission.
+/// A kind of file: a request or a join bundle.
 pub(super) trait Document: Serialize + DeserializeOwned {
     /// The value of the member `kind`.
     const KIND: &'static str;

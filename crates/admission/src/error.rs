@@ -8,7 +8,7 @@ use chancery_files::FileError;
 use chancery_keystore::KeyError;
 use thiserror::Error;
 
-/// Why a key, a request or an admission was not made, read or accepted.
+/// Why a key, a request or a join bundle was not made, read or accepted.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum AdmissionError {
@@ -89,7 +89,7 @@ pub enum AdmissionError {
          both sides print"
     )]
     BadProof(&'static str),
-    /// The admission belongs to another node.
+    /// The join bundle belongs to another node.
     #[error(
         "the join bundle is for another node (its {0} key is not this node's): use the join bundle \
          that was created from the request file in this directory"
@@ -104,10 +104,10 @@ pub enum AdmissionError {
     AlreadyJoined {
         /// The number of that node.
         node: u64,
-        /// The lineage of its cluster.
+        /// The ID of that node's cluster.
         lineage: String,
     },
-    /// No admission is installed.
+    /// No join bundle is installed.
     #[error(
         "no node has joined from `{0}` yet: get a join token or a join bundle from the operator, \
          and run `chancery join`"
@@ -127,7 +127,7 @@ pub enum AdmissionError {
         /// The node's number.
         node: u64,
     },
-    /// The data directory belongs to another node than the admission, or to another lineage.
+    /// The data directory belongs to another node than the join bundle, or to another cluster ID.
     #[error(
         "`{path}` holds the data of node {found}, but the join bundle in the same directory is for \
          node {expected}. If one of them was copied from elsewhere, restore the data or the join \
@@ -136,9 +136,9 @@ pub enum AdmissionError {
     OtherData {
         /// The data directory.
         path: String,
-        /// The node and the lineage of the data.
+        /// The node and the cluster ID of the data.
         found: String,
-        /// The node and the lineage of the admission.
+        /// The node and the cluster ID of the join bundle.
         expected: String,
     },
     /// Clients would not trust the server certificate.
@@ -147,7 +147,7 @@ pub enum AdmissionError {
          machine's clock, then ask the operator for a new join bundle"
     )]
     Untrusted(String),
-    /// The file that TLS reads is the admission's certificate with some bits changed.
+    /// The file that TLS reads is the join bundle's certificate with some bits changed.
     #[error(
         "`{certificate}` was damaged or edited, and clients would reject it: restore it from the \
          join bundle with `chancery join --dir {directory} {admission}`"
@@ -157,7 +157,7 @@ pub enum AdmissionError {
         certificate: String,
         /// The node's directory.
         directory: String,
-        /// The admission that has the right certificate.
+        /// The join bundle that has the right certificate.
         admission: String,
     },
     /// The name is not allowed in a certificate.
@@ -178,13 +178,13 @@ pub enum AdmissionError {
     /// The settings violate an inequality that safety depends on.
     #[error("the cluster settings are not valid: {0}")]
     Settings(String),
-    /// A passphrase or a token is missing, or does not fit.
+    /// A passphrase or a hardware token is missing or wrong.
     #[error(transparent)]
     Key(KeyError),
     /// A key or certificate could not be made.
     #[error("a key or certificate could not be generated on this machine: {0}")]
     Crypto(String),
-    /// Another root signed the former admission.
+    /// Another root signed the previous join bundle.
     #[error(
         "this join bundle was not created with this root CA ({0}): use the root CA directory of \
          the bundle's cluster"
@@ -239,7 +239,7 @@ impl AdmissionError {
             io::ErrorKind::AlreadyExists => Self::Exists { path },
             _ => Self::Write {
                 path,
-                // Without the temporary file beside it, whose name is another each time.
+                // Omit the temporary file's path, which differs on every attempt.
                 why: (error.to_string().split(" at path "))
                     .next()
                     .unwrap_or_default()

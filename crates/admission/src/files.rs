@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use super::error::AdmissionError;
 
-/// The maximum size of a file. Chancery writes no larger request, admission, key or certificate.
+/// The maximum size of a file. Chancery writes no larger request, join bundle, key or certificate.
 const MAX_FILE_BYTES: usize = 4 << 20;
 const PUBLIC: u32 = 0o644;
 
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_for_its_owner_alone_and_is_never_overwritten() {
+    fn a_key_file_has_mode_0600_and_is_never_overwritten() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("peer.key");
         write_new_private(&path, b"first").unwrap();
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_file_is_whole_and_leaves_nothing_beside_it() {
+    fn replacing_a_file_leaves_the_new_content_and_no_temporary_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("admission.json");
         write_new_public(&path, b"old").unwrap();

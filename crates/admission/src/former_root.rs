@@ -1,6 +1,6 @@
 //! Root CA rotation that does not interrupt clients.
 //!
-//! The former root certifies the key of the new one, and both have the same name (RFC 5280 calls
+//! The previous root certifies the key of the new one, and both have the same name (RFC 5280 calls
 //! such a certificate self-issued). Nodes present it together with their own certificate:
 //!
 //! ```text
@@ -8,7 +8,7 @@
 //!  trusts the former root:  node ◄── new root's key ◄── former root
 //! ```
 //!
-//! Go counts that intermediate certificate against the former root's path length limit, so Go
+//! Go counts that intermediate certificate against the previous root's path length limit, so Go
 //! clients need the new root before the nodes switch to it.
 
 use std::{
@@ -33,18 +33,18 @@ use super::{
 
 /// The certificate of the new root, until its key is in place.
 const NEXT_FILE: &str = "root-next.pem";
-/// The certificate that the former root gave the new one, then the former root's own.
+/// The file with the new root's cross-certificate, followed by the previous root's certificate.
 pub const FORMER_FILE: &str = "root-former.pem";
 
-/// The root that another one replaces.
+/// The previous root CA, during a rotation.
 pub(super) struct FormerRoot {
     pub(super) certificate: String,
-    /// The certificate that it gave the new root.
+    /// The cross-certificate that it issued for the new root's key.
     link: String,
 }
 
 impl FormerRoot {
-    /// The root that the one with this key replaces.
+    /// Loads the previous root, if it has cross-certified `key`.
     pub(super) fn load(
         directory: &Path,
         key: &CertificateKey,
@@ -66,7 +66,8 @@ impl FormerRoot {
             return Err(malformed());
         };
         let link = pem::encode(link);
-        // An interrupted `Root::replace` leaves one that is for no key.
+        // An interrupted `Root::replace` can leave a cross-certificate for a key that was never
+        // installed.
         let is_linked =
             spki_from_pem(&link).is_ok_and(|spki| spki == key.subject_public_key_info());
         Ok(is_linked.then(|| Self {
@@ -94,11 +95,11 @@ pub(super) fn certificate_file(
 }
 
 impl Root {
-    /// Puts a new root in the place of the one in `directory`. Its key is kept as `keeping` says. Clients
-    /// of the former one trust it until [`Self::retire_former`].
+    /// Replaces the root CA in `directory`, storing the new key as `keeping` specifies. Clients
+    /// that trust only the previous root keep working until [`Self::retire_former`].
     ///
     /// # Errors
-    /// The former root of this one has not been retired, or as [`NewRoot::generate`].
+    /// The previous root of this one has not been retired, or as [`NewRoot::generate`].
     pub fn replace(
         directory: &Path,
         keeping: &KeyStorage,
@@ -125,7 +126,7 @@ impl Root {
         let issuer = present.issuer().map_err(crypto)?;
         let link = params.signed_by(&key, &issuer).map_err(crypto)?.pem();
 
-        // The key comes last: until then the present root stays whole.
+        // Write the key last, so that the current root stays usable if this is interrupted.
         let former = format!("{link}{}", present.certificate);
         replace_public(&directory.join(NEXT_FILE), new.root.certificate.as_bytes())?;
         replace_public(&directory.join(FORMER_FILE), former.as_bytes())?;
@@ -133,8 +134,8 @@ impl Root {
         Self::load(directory)
     }
 
-    /// Forgets the former root: nodes that are certified from now on are trusted only by clients that
-    /// have this one. Returns whether there was one.
+    /// Forgets the previous root: nodes that are certified from now on are trusted only by clients
+    /// that have this one. Returns whether there was one.
     ///
     /// # Errors
     /// [`AdmissionError::Write`].
@@ -147,7 +148,7 @@ impl Root {
         Ok(true)
     }
 
-    /// The certificates that clients should trust now: this root's, and the former one's.
+    /// The certificates that clients should trust now: this root's, and the previous one's.
     #[must_use]
     pub fn trusted_pem(&self) -> String {
         let former = self.former.as_ref();
@@ -155,8 +156,8 @@ impl Root {
         format!("{}{former}", self.certificate)
     }
 
-    /// A node's certificate with what clients of the former root need, and this root's certificate, from
-    /// which the node learns of it.
+    /// During a rotation, appends two certificates to a node's: the cross-certificate for clients
+    /// of the previous root, and the new root's, from which the node learns it.
     pub(super) fn with_former(&self, certificate: String) -> String {
         match &self.former {
             Some(former) => format!("{certificate}{}{}", former.link, self.certificate),
@@ -171,8 +172,8 @@ impl Root {
 }
 
 impl Admission {
-    /// The admission with another server certificate. If a new root signed it, which the present root
-    /// certifies, the node trusts that one from now on, too.
+    /// The join bundle with another server certificate. If a new root signed it, which the current
+    /// root certifies, the node trusts that one from now on, too.
     ///
     /// # Errors
     /// [`AdmissionError::Untrusted`].

@@ -1,4 +1,4 @@
-//! Fuzz targets for the request file and the admission file (`chancery-fuzzing` defines what a
+//! Fuzz targets for the request file and the join bundle file (`chancery-fuzzing` defines what a
 //! target is).
 
 use super::{Admission, JoinToken, NodeRequest, SubjectName, host_of, spki_from_pem, spki_pem};
@@ -19,7 +19,7 @@ pub fn node_request(input: &[u8]) -> bool {
     true
 }
 
-/// An admission file.
+/// A join bundle file.
 pub fn admission(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;

@@ -25,7 +25,7 @@ use super::{
     node_keys::{NodeKeys, SERVER_KEY_FILE},
 };
 
-/// The name of the admission file in a node's directory.
+/// The name of the join bundle file in a node's directory.
 pub const ADMISSION_FILE: &str = "admission.json";
 /// The name of the file with the server certificate, in the same directory.
 pub const SERVER_CERTIFICATE_FILE: &str = "server.pem";
@@ -42,7 +42,7 @@ pub fn data_directory(directory: &Path) -> PathBuf {
     directory.join(DATA_DIRECTORY)
 }
 
-/// The result of installing an admission.
+/// The result of installing a join bundle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Installation {
     /// The node is new, with an empty data directory.
@@ -52,15 +52,15 @@ pub enum Installation {
 }
 
 impl Admission {
-    /// Installs the admission in the directory of the node with these keys. The
-    /// first admission creates the data directory; nothing else ever does. A later
-    /// admission of the same node replaces the former one.
+    /// Installs the join bundle in the directory of the node with these keys. The first join bundle
+    /// creates the data directory; nothing else ever does. A later join bundle of the same node
+    /// replaces the previous one.
     ///
     /// An interrupted installation can be repeated.
     ///
     /// # Errors
-    /// The admission is for other keys, the directory belongs to another node, or
-    /// this node's data is missing.
+    /// The join bundle is for other keys, the directory belongs to another node, or this node's
+    /// data is missing.
     pub fn install(
         &self,
         directory: &Path,
@@ -85,7 +85,7 @@ impl Admission {
         Ok(installed)
     }
 
-    /// Reads the admission that was installed in a node's directory.
+    /// Reads the join bundle that was installed in a node's directory.
     ///
     /// # Errors
     /// The node has not joined, or the file is malformed.
@@ -93,8 +93,8 @@ impl Admission {
         Self::read(&directory.join(ADMISSION_FILE))
     }
 
-    /// Lets the node go on alone, in the lineage of its data directory, with its keys, its addresses and
-    /// its certificate.
+    /// Rewrites the join bundle for disaster recovery, with a new cluster ID and no peers. The node
+    /// keeps its keys, addresses and certificate.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -154,9 +154,9 @@ impl Admission {
         }
     }
 
-    /// Checks that the file that TLS reads is not the admission's certificate with a few bits
-    /// changed, which only clients would notice, by rejecting it. Another certificate, which the
-    /// operator put there, is used as it is.
+    /// Detects a corrupted copy of the join bundle's certificate in the file that TLS reads, which
+    /// otherwise only clients would notice. A different certificate that the operator installed is
+    /// accepted.
     fn check_certificate_file(&self, directory: &Path) -> Result<(), AdmissionError> {
         let path = directory.join(SERVER_CERTIFICATE_FILE);
         let text = chancery_files::read(&path, chancery_files::MAX_KEY_FILE)?;
@@ -198,7 +198,7 @@ fn exists(path: &Path) -> Result<bool, AdmissionError> {
     }
 }
 
-/// The keys and the admission of a node that has joined, read when it starts.
+/// The keys and the join bundle of a node that has joined, read when it starts.
 #[derive(Debug)]
 pub struct InstalledNode {
     directory: PathBuf,
@@ -207,8 +207,8 @@ pub struct InstalledNode {
 }
 
 impl InstalledNode {
-    /// Reads keys and admission from a node's directory, and checks that the keys, the
-    /// admission and the data belong together.
+    /// Reads keys and join bundle from a node's directory, and checks that the keys, the join
+    /// bundle and the data belong together.
     ///
     /// The dates of the server certificate are not checked: a node whose certificate
     /// has expired still votes.
@@ -232,7 +232,7 @@ impl InstalledNode {
         })
     }
 
-    /// The installed admission.
+    /// The installed join bundle.
     #[must_use]
     pub const fn admission(&self) -> &Admission {
         &self.admission

@@ -38,7 +38,7 @@ impl IssuingCaKey {
         Ok(Self { key, public })
     }
 
-    /// Makes another key, in the place of the one that is there.
+    /// Generates a new key that replaces the existing one.
     ///
     /// # Errors
     /// The directory cannot be written to.
@@ -49,7 +49,7 @@ impl IssuingCaKey {
         } else {
             KeyStorage::Plain
         };
-        // A token still has the former key.
+        // Use a new name, because a hardware token still holds the previous key.
         let (serial, _) = random_serial()?;
         let [first, second, third, ..] = serial;
         let name = format!("ca-{}", hex::encode([first, second, third]));
@@ -63,7 +63,7 @@ impl IssuingCaKey {
         Self::load_or_create(directory)
     }
 
-    /// The public half.
+    /// The public key.
     #[must_use]
     pub const fn public(&self) -> &PeerPublicKey {
         &self.public

@@ -8,10 +8,10 @@
 //!  InstalledNode ◄─ install ◄──file── Admission
 //! ```
 //!
-//! Neither file holds a secret, and neither is trusted because of its origin: a
-//! request proves that its maker held the node's private keys, and only the node
-//! with those keys accepts an admission. The cluster serves registered nodes only:
-//! an admission file without its `AddNode` command gives no access.
+//! Neither file holds a secret, and neither is trusted because of its origin: a request proves that
+//! its maker held the node's private keys, and only the node with those keys accepts a join bundle.
+//! The cluster serves registered nodes only: a join bundle file without its `AddNode` command gives
+//! no access.
 //!
 //! With a [`JoinToken`], the request and the bundle travel over the network instead.
 

@@ -35,8 +35,8 @@ impl NodeKeys {
         Self::generate_kept(directory, &KeyStorage::Plain)
     }
 
-    /// Makes both keys, kept as `keeping` says. In a token their names end with `-peer` and
-    /// `-server`.
+    /// Generates both keys, stored as `keeping` specifies. In a hardware token their names end with
+    /// `-peer` and `-server`.
     ///
     /// # Errors
     /// As [`Self::generate_in`], and [`AdmissionError::Key`].
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_nodes_keys_stand_in_two_files_of_its_own_and_come_back_the_same() {
+    fn node_keys_round_trip_through_two_private_files() {
         let directory = tempfile::tempdir().unwrap();
         let node = directory.path().join("node");
         let made = NodeKeys::generate_in(&node).unwrap();
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_made_once() {
+    fn existing_node_keys_are_not_overwritten() {
         let directory = tempfile::tempdir().unwrap();
         let first = NodeKeys::generate_in(directory.path()).unwrap();
         let again = NodeKeys::generate_in(directory.path());

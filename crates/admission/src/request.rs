@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_request_is_called_newer_and_an_unknown_member_is_named() {
+    fn errors_identify_a_newer_format_version_or_an_unknown_member() {
         let directory = tempfile::tempdir().unwrap();
         let text = request_text(directory.path());
         let newer = text.replace("\"version\": 1", "\"version\": 2");

@@ -29,7 +29,7 @@ use super::{
     server_names::{SubjectName, host_of, names_of},
 };
 
-/// The file of the root's private key, or of where that is kept.
+/// The file that holds the root's private key, or a reference to it.
 pub const ROOT_KEY_FILE: &str = "root.key";
 /// The file of the root certificate, which every client needs.
 pub const ROOT_CERTIFICATE_FILE: &str = "root.pem";
@@ -46,11 +46,11 @@ pub(super) const BACKDATED: Duration = Duration::from_secs(60 * 60);
 pub struct Root {
     pub(super) key: CertificateKey,
     pub(super) certificate: String,
-    /// The root that it replaces, while clients trust only that one.
+    /// The previous root, kept during a rotation for clients that trust only that one.
     pub(super) former: Option<FormerRoot>,
 }
 
-/// A root that no directory has yet.
+/// A newly generated root CA that has not been stored yet.
 pub struct NewRoot {
     /// The root.
     pub root: Root,
@@ -58,7 +58,7 @@ pub struct NewRoot {
 }
 
 impl NewRoot {
-    /// Makes the root of a cluster. Its key is kept as `keeping` says.
+    /// Generates a cluster's root CA, whose key is stored as `keeping` specifies.
     ///
     /// # Errors
     /// [`AdmissionError::Crypto`] and [`AdmissionError::Key`].
@@ -188,7 +188,7 @@ impl Root {
         )
     }
 
-    /// The same admission with a new server certificate, valid for another 90 days.
+    /// The same join bundle with a new server certificate, valid for another 90 days.
     ///
     /// # Errors
     /// [`AdmissionError::OtherRoot`], or as [`Self::sign`].
@@ -226,7 +226,8 @@ impl Root {
     /// that is valid for more than `enough`.
     ///
     /// # Errors
-    /// [`AdmissionError::OtherRoot`] when this root did not sign the former one, or as [`Self::sign`].
+    /// [`AdmissionError::OtherRoot`] when this root did not sign the previous one, or as
+    /// [`Self::sign`].
     pub fn renew_chain(
         &self,
         former: &str,
@@ -250,7 +251,8 @@ impl Root {
         let left = certificate.validity().not_after.timestamp()
             - OffsetDateTime::from(now).unix_timestamp();
         let lasts = u64::try_from(left).is_ok_and(|left| left > enough.as_secs());
-        // While a root replaces another one, the chain has more than the certificate.
+        // During a root rotation, the chain must also include the cross-certificate and the new
+        // root.
         let is_complete =
             chancery_files::certificates(former).is_ok_and(|chain| self.fits(chain.len()));
         if lasts && is_own && is_complete {
@@ -344,7 +346,7 @@ mod tests {
     use crate::node_keys::NodeKeys;
 
     #[test]
-    fn a_root_is_made_once_and_signs_again_after_it_was_read() {
+    fn a_root_ca_is_created_once_and_can_sign_after_reloading() {
         let directory = tempfile::tempdir().unwrap();
         let ca = directory.path().join("ca");
         let now = SystemTime::now();

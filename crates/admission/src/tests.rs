@@ -105,7 +105,7 @@ fn a_node_joins_once_and_starts_from_what_was_installed() {
 }
 
 impl Operator {
-    /// Writes the admission to a file and reads it back.
+    /// Writes the join bundle to a file and reads it back.
     fn through_file(&self, admission: &Admission) -> Admission {
         let path = self.home.path().join("again.json");
         admission.write_new(&path).unwrap();
@@ -114,7 +114,7 @@ impl Operator {
 }
 
 #[test]
-fn an_admission_for_other_keys_is_refused_and_leaves_nothing() {
+fn a_join_bundle_for_other_keys_is_refused_and_installs_nothing() {
     let operator = Operator::new();
     let (_, _, first) = operator.node("node-1");
     let (directory, keys, second) = operator.node("node-2");
@@ -177,7 +177,7 @@ fn a_certificate_that_clients_would_not_trust_is_refused() {
 }
 
 #[test]
-fn a_fresh_admission_renews_and_another_nodes_does_not() {
+fn only_the_same_nodes_join_bundle_renews_its_certificate() {
     let operator = Operator::new();
     let (directory, keys, request) = operator.node("node-1");
     let former = operator.admit(&request, 1);
@@ -223,7 +223,7 @@ fn a_fresh_admission_renews_and_another_nodes_does_not() {
 }
 
 #[test]
-fn a_member_whose_data_is_gone_is_not_made_anew() {
+fn a_joined_nodes_missing_data_directory_is_not_recreated() {
     let operator = Operator::new();
     let (directory, keys, request) = operator.node("node-1");
     let admission = operator.admit(&request, 1);
@@ -284,7 +284,7 @@ fn joining_that_was_interrupted_can_be_done_again() {
 }
 
 #[test]
-fn a_node_does_not_start_with_keys_that_were_exchanged() {
+fn a_node_does_not_start_with_another_nodes_keys() {
     let operator = Operator::new();
     let (directory, keys, request) = operator.node("node-1");
     operator
@@ -301,7 +301,7 @@ fn a_node_does_not_start_with_keys_that_were_exchanged() {
 }
 
 #[test]
-fn both_files_are_in_the_corpus_of_their_parsers() {
+fn the_fuzz_corpus_has_sample_requests_and_join_bundles() {
     let operator = Operator::new();
     let (_, _, request) = operator.node("node-1");
     let text = request.text().unwrap();

@@ -54,15 +54,15 @@ pub struct IssuingCa {
     pub certificate: Vec<u8>,
     /// The serial numbers of the certificates that the key was given before.
     pub serials: Vec<[u8; 16]>,
-    /// Those of the node's former keys.
+    /// The certificate serial numbers of the node's previous keys.
     pub revoked: Vec<[u8; 16]>,
     /// Whether the node was revoked or removed.
     pub is_gone: bool,
 }
 
 impl WorkloadRoot {
-    /// Reads the root from its directory, or makes one there. Its key is kept as that of the other
-    /// root in the directory is: with a passphrase, or in the same token.
+    /// Loads the workload root from its directory, or creates it. Its key is stored like the server
+    /// root's: with a passphrase, or in the same hardware token.
     ///
     /// # Errors
     /// The key or the certificate is malformed, or other users can read the key.
@@ -83,7 +83,8 @@ impl WorkloadRoot {
         let KeptKey { key, file } = keeping.generate()?;
         let root = Self::certified(key.for_certificates()?, trust_domain, now)?;
         create_private_directory(directory)?;
-        // The certificate first: without a key beside it, it is made again.
+        // Write the certificate first. After a crash before the key is written, both are generated
+        // again.
         let certificate = directory.join(WORKLOAD_ROOT_CERTIFICATE_FILE);
         replace_public(&certificate, root.certificate.as_bytes())?;
         write_new_private(&directory.join(WORKLOAD_ROOT_KEY_FILE), file.as_bytes())?;
@@ -131,8 +132,8 @@ impl WorkloadRoot {
         der_of(&self.certificate)
     }
 
-    /// Certifies the issuing CAs of all nodes that are not gone, for 90 days, and revokes the
-    /// certificates of the others and of former keys.
+    /// Certifies the issuing CAs of current nodes for 90 days. Revokes the certificates of revoked
+    /// or removed nodes, and of replaced keys.
     ///
     /// # Errors
     /// [`AdmissionError::Crypto`].
@@ -148,7 +149,7 @@ impl WorkloadRoot {
             let name = format!("Chancery node {} ({})", ca.node, ca.name);
             let mut params = ca_params(&name, trust_domain, 0, ISSUING_CA_DAYS, now)?;
             params.use_authority_key_identifier_extension = true;
-            // Verifiers read the node from it.
+            // Verifiers read the node's number from this attribute.
             let number = PrintableString::try_from(ca.node.to_string()).map_err(crypto)?;
             (params.distinguished_name).push(
                 DnType::CustomDnType(SERIAL_NUMBER.into()),
@@ -297,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn the_root_certifies_present_nodes_and_revokes_what_the_others_had() {
+    fn the_root_certifies_current_nodes_and_revokes_departed_nodes_certificates() {
         let directory = tempfile::tempdir().unwrap();
         let domain: TrustDomain = "example.org".parse().unwrap();
         let now = SystemTime::now();

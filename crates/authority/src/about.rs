@@ -85,7 +85,7 @@ impl Command {
         "LEASE_BUDGETS",
     ];
 
-    /// `UPPER_SNAKE`, stable.
+    /// The command's stable `UPPER_SNAKE` name in the audit log.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -263,7 +263,7 @@ impl Command {
             | Self::CompareState { .. }
             | Self::RaiseVersion(_)
             | Self::LeaseBudgets(_)
-            // The actor is the agent, the platform, or the operator.
+            // These commands concern only their sender, which the audit log records separately.
             | Self::SignOut
             | Self::Enrol { .. }
             | Self::EnrolByPlatform(_)

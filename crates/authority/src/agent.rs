@@ -26,7 +26,7 @@ use crate::transition::{Transition, check_description, check_expiry, check_grant
 use crate::trust_domain::{BUNDLE_ENDPOINT, TRUST_DOMAINS_SINCE};
 use crate::validate::{Broken, ensure, within};
 
-/// The cluster version from which on grants have conditions.
+/// The first cluster version in which grants have conditions.
 pub(crate) const CONDITIONS_SINCE: u32 = 5;
 
 /// Whether one of the grants has conditions.
@@ -37,7 +37,7 @@ pub(crate) fn have_conditions(grants: &[Grant]) -> bool {
 /// Limits on the requests of an agent.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Limits {
-    /// Mints a second on each node; 0: unlimited.
+    /// Maximum mints per second on each node; 0 means unlimited.
     pub rate: u32,
 }
 
@@ -59,11 +59,12 @@ pub struct AgentTerms {
 pub struct AgentSpec {
     /// In the cluster's trust domain.
     pub id: SpiffeId,
-    /// At most 8, and 1 at least until cluster version 3, none of them registered for another principal or node.
+    /// The agent's keys: at most 8, and at least 1 before cluster version 3. No other principal or
+    /// node may have them.
     pub keys: Box<[KeyThumbprint]>,
     /// Shared in memory by the agents of a state that have the same terms.
     pub terms: Arc<AgentTerms>,
-    /// When the registration ends, seconds since the Unix epoch; 0: never.
+    /// When the registration expires, in seconds since the Unix epoch; 0: never.
     pub expires_at: u64,
     /// Human-readable, at most 256 bytes.
     pub description: ArcStr,
@@ -184,8 +185,8 @@ impl AgentSpec {
         self.tightens(&former, version)
     }
 
-    /// The details that the history shows of a registration. The id, the owners and the grant sets
-    /// are listed apart, by [`Command::about`](crate::Command::about).
+    /// The details that the audit log shows of a registration. The id, the owners and the grant
+    /// sets are listed apart, by [`Command::about`](crate::Command::about).
     pub(crate) fn describe(&self, details: &mut Details) {
         let Self {
             id: _,
@@ -230,7 +231,7 @@ impl Transition<'_> {
         if self.state.version() >= TRUST_DOMAINS_SINCE && id.path() == BUNDLE_ENDPOINT {
             return refuse(Reason::AgentIdReserved, id);
         }
-        // An agent that was there before keeps its name.
+        // An agent that was registered before the rule for people keeps its id.
         if self.state.is_person(id) && self.state.agent(id).is_none() {
             return refuse(Reason::AgentIsPerson, id);
         }
@@ -304,7 +305,7 @@ impl AgentRecord {
         out.text(description);
         out.u64(registered_at.0);
         out.u64(changed_at.0);
-        // Other agents have the bytes that released builds know.
+        // Omitted when absent, so that the digest matches older builds.
         if !templates.is_empty() {
             out.list(templates, |out, template| out.text(template.as_str()));
         }
@@ -453,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_nothing_away() {
+    fn widening_or_cosmetic_changes_do_not_tighten_a_registration() {
         assert!(!tightened_by(|_| ()));
         assert!(!tightened_by(|next| next.description = "other".into()));
         assert!(!tightened_by(|next| next.expires_at = 1_001));
@@ -469,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_something_away() {
+    fn narrowing_access_or_changing_owners_tightens_a_registration() {
         let owners = |owners: &[&str]| {
             let owners = names(owners);
             tightened_by(|next| next.terms_mut().owners = owners)
@@ -486,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn any_limit_tightens_what_had_none() {
+    fn adding_a_rate_or_expiry_tightens_an_unlimited_registration() {
         let mut unlimited = agent();
         unlimited.terms_mut().limits.rate = 0;
         unlimited.expires_at = 0;
@@ -495,7 +496,7 @@ mod tests {
         assert!(slower.tightens(&unlimited, GATEWAYS_SINCE));
         let mut shorter = unlimited.clone();
         shorter.expires_at = u64::MAX;
-        // `u64::MAX` is as good as no end.
+        // An expiry of `u64::MAX` is equivalent to no expiry.
         assert!(!shorter.tightens(&unlimited, GATEWAYS_SINCE));
         shorter.expires_at = u64::MAX - 1;
         assert!(shorter.tightens(&unlimited, GATEWAYS_SINCE));

@@ -104,7 +104,7 @@ impl State {
         Ok(outcome)
     }
 
-    /// Drops what waits for a second operator and would undo what was done since.
+    /// Drops the pending changes that would undo `command` if they were approved later.
     fn drop_overtaken(&mut self, command: &Command) {
         for number in self.overtaken_by(command) {
             self.erase(RowKey::Pending(number));
@@ -133,7 +133,7 @@ impl State {
         }
     }
 
-    /// Moves the calendar, forward or back, to the time by most clocks.
+    /// Sets the cluster wall clock, forward or back, to the time that most nodes' clocks show.
     fn move_calendar(&mut self, clocks_ms: Option<u64>) {
         let log_ms = self.log_time_ms();
         let calendar = self.tables.calendar.as_ref().zip(clocks_ms);
@@ -143,7 +143,7 @@ impl State {
         }
     }
 
-    /// The events of an outcome, with the calendar time if its second changed.
+    /// The events of an outcome, with the wall clock time if its second changed.
     fn publishable_events(&mut self, at: Revision, outcome: Outcome) -> Vec<Event> {
         let Outcome {
             revision,

@@ -21,33 +21,34 @@ use crate::stamped::{Actor, Meta, Stamped};
 use crate::state::State;
 use crate::validate::{Broken, ensure};
 
-/// The cluster version from which on commands can wait for a second operator.
+/// The first cluster version with two-person approval.
 pub const APPROVALS_SINCE: u32 = 10;
-/// Commands that wait at a time.
+/// Maximum number of commands that await approval.
 pub const MAX_PENDING: usize = 64;
 /// Teams add no pending change beyond this number, so that they cannot crowd out other operators.
 pub const MAX_TEAM_PENDING: usize = 48;
 /// Removals of other operators that each admin can have pending even when the queue is full.
 pub const RESERVED_REMOVALS: usize = 8;
-/// Longest description of a command that waits, in bytes: an approver has to read it.
+/// Maximum size in bytes of a pending command's description, so that an approver can read it.
 pub const MAX_PENDING_BYTES: usize = 65_536;
-/// Audiences that can be called sensitive.
+/// Maximum number of patterns for sensitive audiences.
 pub const MAX_SENSITIVE: usize = 64;
-/// Admins that a cluster needs before commands can wait: whoever loses a key, or has to be removed, leaves two.
+/// The number of admins required to enable two-person approval, so that two remain if one loses a
+/// key or must be removed.
 pub const ADMINS_TO_APPROVE: usize = 3;
-/// How long a command waits: a week.
+/// How long a pending command can be approved: a week.
 const PENDING_MS: u64 = 7 * 24 * 3_600_000;
 
 /// A command that waits for approval.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingRecord {
-    /// The key of the table: the revision at which it was sent. Never after the applied revision.
+    /// The primary key: the revision at which it was sent. Never after the applied revision.
     pub number: Revision,
     /// The command.
     pub command: Command,
     /// Who sent it, and why.
     pub meta: Meta,
-    /// When it was sent, by the calendar, milliseconds since the Unix epoch.
+    /// When it was sent, by the cluster wall clock, in milliseconds since the Unix epoch.
     pub asked_ms: u64,
 }
 
@@ -58,7 +59,7 @@ impl PendingRecord {
         now_ms.saturating_sub(self.asked_ms) >= PENDING_MS
     }
 
-    /// The digest in the metadata stands for the command.
+    /// Writes the record's canonical bytes. The command is represented by its digest in `meta`.
     pub(crate) fn encode(&self, out: &mut Canonical) {
         let Self {
             number,
@@ -98,7 +99,7 @@ impl State {
         self.tables.pending.values()
     }
 
-    /// Whether an operator's command has to wait for a second operator.
+    /// Whether an operator's command has to await approval.
     pub(crate) fn needs_approval(&self, stamped: &Stamped) -> bool {
         let (actor, command) = (&stamped.meta.actor, &stamped.command);
         if !self.has_two_person_approval() || !matches!(actor, Actor::Operator(_)) {
@@ -129,8 +130,9 @@ impl State {
         self.settings().is_some_and(|it| it.second_person)
     }
 
-    /// One stolen key must not remove those who could approve its own removal. Before cluster
-    /// version 12 that protects only admins without an expiry date.
+    /// Whether the command removes or restricts another admin. That needs approval, or one stolen
+    /// key could remove everyone who can approve its removal. Before cluster version 12 only admins
+    /// with no expiry date are protected.
     fn changes_other_admin(&self, stamped: &Stamped, now_ms: u64) -> bool {
         let (actor, command) = (&stamped.meta.actor, &stamped.command);
         let named = match command {
@@ -232,7 +234,7 @@ impl State {
                 return (self.pending(*number))
                     .map_or(Ok(()), |it| self.check_may_decline(actor, it, now_ms));
             }
-            // Stopping an agent never waits for anybody.
+            // Suspending or removing an agent is never blocked by a pending change.
             Command::Suspend(_) | Command::RemoveAgent(_) => return Ok(()),
             _ => self.overtaken_by(command),
         };
@@ -267,7 +269,7 @@ impl State {
         }
     }
 
-    /// The commands that wait, and would undo what this one has changed.
+    /// The pending commands that `command` supersedes, because approving them would undo it.
     pub(crate) fn overtaken_by(&self, command: &Command) -> Vec<Revision> {
         if self.tables.pending.is_empty() {
             return Vec::new();
@@ -288,8 +290,8 @@ impl State {
         overtaken.map(|pending| pending.number).collect()
     }
 
-    /// Whether a command that was sent before the subject was suspended would take an agent out of the
-    /// suspension, or keep a way in for the time after it.
+    /// Whether a pending command, sent before `suspended` was suspended, would move an agent out of
+    /// the suspension or give it a credential that works after the resumption.
     fn gets_around(&self, earlier: &PendingRecord, suspended: &Subject) -> bool {
         let gets_around = |grantee: &Grantee, gain: &Gain| match (grantee, gain, suspended) {
             (_, Gain::LeavesOwner(left), Subject::Owner(owner)) => left == owner,
@@ -299,7 +301,8 @@ impl State {
             }
             _ => false,
         };
-        // Its agent need not be registered at the moment.
+        // An enrolment secret is matched by the agent's id, because the agent may be unregistered
+        // now.
         let is_own_secret = matches!((&earlier.command, suspended),
             (Command::AddEnrolment(spec), Subject::Agent(id)) if spec.agent == *id);
         let effects = self.gains(&earlier.meta.actor, &earlier.command);
@@ -309,7 +312,7 @@ impl State {
                     .any(|it| it.gains.iter().any(|gain| gets_around(&it.grantee, gain))))
     }
 
-    /// Admins whose registration has no end.
+    /// Admins with no expiry date.
     pub(crate) fn lasting_admins(&self) -> impl Iterator<Item = &Arc<OperatorRecord>> {
         self.operators().filter(|it| it.is_lasting_admin())
     }

@@ -6,23 +6,24 @@ use crate::encoding::Canonical;
 use crate::state::State;
 use crate::validate::{Broken, ensure};
 
-/// The cluster version from which on there are records of audiences, and issuers with two keys.
+/// The first cluster version with per-audience settings and ES256 signing keys.
 pub const ALGORITHMS_SINCE: u32 = 4;
-/// The cluster version from which on tokens can be in status lists.
+/// The first cluster version in which tokens can be in status lists.
 pub const STATUS_LISTS_SINCE: u32 = 8;
 
 /// How tokens for an audience are made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AudienceRecord {
-    /// The key of the table: the `aud` of its tokens.
+    /// The primary key: the `aud` of its tokens.
     pub audience: Audience,
     /// The algorithm of the signature.
     pub algorithm: Algorithm,
-    /// Whether each token names a status list, for verifiers that know nothing but the key set.
+    /// Whether each token names a status list, for verifiers that know nothing but the JWKS.
     pub status_list: bool,
     /// Never after the applied revision.
     pub changed_at: Revision,
-    /// Requests made before this time do not change the record, milliseconds since the Unix epoch.
+    /// Requests made before this time do not change the record, in milliseconds since the Unix
+    /// epoch.
     pub asked_ms: u64,
 }
 
@@ -42,7 +43,7 @@ impl AudienceRecord {
         });
         out.u64(changed_at.0);
         out.u64(*asked_ms);
-        // Builds that know no status lists write nothing here.
+        // Omitted when unset, so that the digest matches builds without status lists.
         if *status_list {
             out.flag(true);
         }

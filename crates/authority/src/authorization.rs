@@ -20,7 +20,7 @@ use crate::stamped::{Actor, Meta, Stamped};
 use crate::state::State;
 
 impl State {
-    /// Checks the actor and the metadata of a command. `now_ms` is the calendar time.
+    /// Checks the actor and the metadata of a command. `now_ms` is the wall clock time.
     ///
     /// # Errors
     /// Why the actor is not authorized, or what is wrong with the metadata.
@@ -47,7 +47,7 @@ impl State {
         self.check_barred(stamped)
     }
 
-    /// Checks that an actor with these roles may send the command, as the state is.
+    /// Checks that an actor with these roles may send the command in the current state.
     pub(crate) fn check_may_send(
         &self,
         command: &Command,
@@ -102,7 +102,8 @@ impl State {
         }
     }
 
-    /// The operation that a command belongs to. Whoever changes where operators sign in, manages operators.
+    /// The operation that a command belongs to. Changing an identity provider that is used for
+    /// operator SSO counts as managing operators.
     fn operation_of(&self, command: &Command) -> Operation {
         let platform = match command {
             Command::RemovePlatform(name) => self.platform(name),
@@ -116,8 +117,8 @@ impl State {
     }
 
     /// Checks that requests are accepted through the node that the command came by. An attacker may
-    /// control a barred node, and send requests from it in any caller's name. Such requests are
-    /// accepted only while there is no other node to use: otherwise an operator who revokes the
+    /// control a quarantined node, and send requests from it in any caller's name. Such requests
+    /// are accepted only while there is no other node to use: otherwise an operator who revokes the
     /// only node could never readmit it. A leader that an attacker controls can name another node
     /// here; only a change of the membership takes the lead from it.
     ///
@@ -133,7 +134,8 @@ impl State {
         let Some(via) = self.node(meta.via).filter(member) else {
             return Err(Rejection::new(Reason::ViaUnknown, meta.via));
         };
-        // A node that never opened an issuer may never have started.
+        // A node that never registered a signing key may never have started, so it is no
+        // alternative.
         let stands = |node: &Arc<NodeRecord>| node.stands() && node.newest_issuer.is_some();
         if via.barred && self.nodes().any(stands) {
             return Err(Rejection::new(Reason::ViaBarred, meta.via));
@@ -141,10 +143,10 @@ impl State {
         Ok(())
     }
 
-    /// Rejects every command of a barred node but ticks. An attacker may control the node, and
-    /// could invalidate the tokens of others by expiring issuers or raising the floor. A tick
-    /// grants nothing, and its stamp is one that any command would have. Without ticks log time
-    /// would stand still for as long as such a node leads.
+    /// Rejects every command of a quarantined node but ticks. An attacker may control the node, and
+    /// could invalidate the tokens of others by expiring signing keys or raising the
+    /// garbage-collection horizon. A tick grants nothing, and its stamp is one that any command
+    /// would have. Without ticks log time would stand still for as long as such a node leads.
     fn check_barred(&self, stamped: &Stamped) -> Result<(), Rejection> {
         let keeps_time = matches!(stamped.command, Command::Tick);
         match &stamped.meta.actor {
@@ -193,7 +195,7 @@ impl State {
                 if meta.via != *number {
                     return Err(Rejection::new(Reason::NotYourNode, meta.via));
                 }
-                // A leader that proposes to itself proves no key.
+                // A command that the leader proposes locally carries no key as evidence.
                 match meta.evidence.key() {
                     Some(key) if *key != record.peer_key.thumbprint() => {
                         Err(refuse(Reason::ActorKeyNotTheirs))
@@ -213,7 +215,7 @@ impl State {
                     _ => Err(refuse(Reason::ActorKeyNotTheirs)),
                 }
             }
-            // Only creates the cluster, and that command is not judged.
+            // This actor may only create the cluster, and that command skips authorization.
             Actor::Bootstrap => Err(refuse(Reason::ActorUnknown)),
         }
     }
@@ -241,7 +243,7 @@ impl State {
         let holder = meta.evidence.key().and_then(|key| self.holder(key));
         let Some(Holder::Instance(number)) = holder else {
             return match (&stamped.command, enrols) {
-                // Its instances are for others to end.
+                // Only an instance's own key may remove the instance or start its run.
                 (
                     Command::EndInstance(number)
                     | Command::BeginRun {

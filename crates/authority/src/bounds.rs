@@ -9,69 +9,71 @@ pub const MAX_REASON_BYTES: usize = 512;
 pub const MAX_DESCRIPTION_BYTES: usize = 256;
 /// Longest address of a node, in bytes.
 pub const MAX_ADDRESS_BYTES: usize = 256;
-/// Keys of a principal.
+/// Maximum number of keys per principal.
 pub const MAX_KEYS: usize = 8;
-/// Agents that one command registers, so that no single command does unbounded work.
+/// Maximum number of agents that one command registers, which bounds the command's work.
 pub const MAX_AGENTS_AT_ONCE: usize = 256;
-/// Owners of an agent. Tokens carry no more.
+/// Maximum number of owners per agent, which is as many as a token can carry.
 pub const MAX_AGENT_OWNERS: usize = chancery_credential::MAX_OWNERS;
-/// Grant sets of an agent. Tokens carry no more.
+/// Maximum number of grant sets per agent, which is as many as a token can carry.
 pub const MAX_AGENT_GRANT_SETS: usize = chancery_credential::MAX_GRANT_SETS;
-/// Grants of an agent, and of a grant set.
+/// Maximum number of grants per agent or grant set.
 pub const MAX_GRANTS: usize = 64;
-/// Scope patterns of a grant.
+/// Maximum number of scope patterns of a grant.
 pub const MAX_GRANT_SCOPES: usize = 64;
-/// All patterns of an agent's grants, or of a grant set's, in bytes.
+/// Maximum total size in bytes of the patterns in the grants of an agent or a grant set.
 pub const MAX_GRANTS_BYTES: usize = 16 * 1_024;
-/// Audiences of a service.
+/// Maximum number of audiences of a service.
 pub const MAX_AUDIENCES: usize = 64;
-/// Operators that a cluster is created with.
+/// Maximum number of operators that a cluster is created with.
 pub const MAX_FIRST_OPERATORS: usize = 16;
-/// Operators at any time. The check that an admin is left walks all of them.
+/// Maximum number of operators. It bounds the scan that checks that an admin remains.
 pub const MAX_OPERATORS: usize = 4_096;
-/// Nodes on record, removed ones included. When the table is full, the node that was removed first
-/// makes room.
+/// Maximum number of node records, including removed nodes. When the table is full, the earliest
+/// removed node is evicted.
 pub const MAX_NODES: usize = 256;
-/// Issuers of a node that have not expired.
+/// Maximum number of unexpired signing keys per node.
 pub const MAX_NODE_ISSUERS: usize = 32;
-/// Epochs whose issuers have not expired, the newest included. Half of
-/// [`MAX_NODE_ISSUERS`], so that rotation leaves a node room to restart.
+/// Maximum number of epochs with unexpired signing keys, including the newest. Half of
+/// [`MAX_NODE_ISSUERS`], so that a node can still register keys after restarts.
 pub const MAX_LIVE_EPOCHS: usize = 16;
-/// How many of these the leader's maintenance uses: the others are for operators in an emergency.
+/// How many of [`MAX_LIVE_EPOCHS`] scheduled rotation may use. The rest are reserved for emergency
+/// rotations.
 pub const KEPT_EPOCHS: usize = MAX_LIVE_EPOCHS - 2;
-/// Revoked tokens of an issuer. Three nodes can then have more than ten million at any time, at
-/// about 100 MB for an issuer that has reached the limit.
+/// Maximum number of revoked token ids per signing key, which take about 100 MB. Three nodes can
+/// then have more than ten million.
 pub const MAX_REVOKED_TOKENS: usize = 1 << 22;
-/// How many of these only operators can fill, so that agents that revoke their own tokens leave
-/// room for a responder.
+/// The part of [`MAX_REVOKED_TOKENS`] that is reserved for operators, so that agents revoking their
+/// own tokens cannot block a responder.
 pub const RESERVED_REVOKED_TOKENS: usize = MAX_REVOKED_TOKENS / 8;
-/// The longest time for which an enrolment secret can be used: a week, milliseconds.
+/// The longest time for which an enrolment secret can be used: a week, in milliseconds.
 pub const LONGEST_ENROLMENT_MS: u64 = 7 * 24 * 3_600 * 1_000;
-/// The shortest time that an instance lasts after it was last renewed, milliseconds.
+/// The shortest time that an instance lasts after it was last renewed, in milliseconds.
 pub const SHORTEST_INSTANCE_MS: u64 = 5 * 60 * 1_000;
-/// The longest time that an instance lasts after it was last renewed: 90 days, milliseconds.
+/// The longest time that an instance lasts after it was last renewed: 90 days, in milliseconds.
 pub const LONGEST_INSTANCE_MS: u64 = 90 * 24 * 3_600 * 1_000;
-/// Instances that one command renews.
+/// Maximum number of instances that one command renews.
 pub const MAX_RENEWED_AT_ONCE: usize = 4_096;
-/// Audiences that have a record.
+/// Maximum number of audiences that have a record.
 pub const MAX_KNOWN_AUDIENCES: usize = 4_096;
-/// Platforms whose tokens enrol instances.
+/// Maximum number of identity providers whose tokens enrol instances.
 pub const MAX_PLATFORMS: usize = 64;
-/// Rules of a platform.
+/// Maximum number of rules of an identity provider.
 pub const MAX_PLATFORM_RULES: usize = 64;
-/// Agents that may act for the people of a rule.
+/// Maximum number of agents that may act for the people of a rule.
 pub const MAX_RULE_ACTORS: usize = 16;
-/// Claims that a rule compares.
+/// Maximum number of claims that a rule compares.
 pub const MAX_RULE_CLAIMS: usize = 8;
-/// Claims in an enrolment by a platform's token.
+/// Maximum number of claims in an enrolment by an identity provider's token.
 pub const MAX_PLATFORM_CLAIMS: usize = 64;
 /// Longest name and longest value of a claim, in bytes.
 pub const MAX_CLAIM_BYTES: usize = 512;
-/// Longest URL, and longest audience, of a platform, in bytes.
+/// Longest URL, and longest audience, of an identity provider, in bytes.
 pub const MAX_PLATFORM_URL_BYTES: usize = 512;
-/// Largest key set, and longest list of certificates, of a platform, in bytes.
+/// Largest JWKS, and longest list of certificates, of an identity provider, in bytes.
 pub const MAX_PLATFORM_KEYS_BYTES: usize = 64 * 1_024;
-/// Other trust domains whose bundles the cluster has. All bundles together fit into one message of gRPC.
+/// Maximum number of other trust domains whose bundles the cluster has. All bundles together fit
+/// into one message of gRPC.
 pub const MAX_TRUST_DOMAINS: usize = 64;
 /// Largest bundle of a trust domain: its certificates (DER) and keys (JWKS) together, in bytes.
 pub const MAX_TRUST_BUNDLE_BYTES: usize = 48 * 1_024;
@@ -81,49 +83,50 @@ pub const MAX_REFRESH_FAILURE_BYTES: usize = 512;
 pub const MAX_CA_CERTIFICATE_BYTES: usize = 4 * 1_024;
 /// Longest revocation list of the workload root, in bytes of DER.
 pub const MAX_CRL_BYTES: usize = 1_024 * 1_024;
-/// Serial numbers that are kept of an issuing CA's certificates.
+/// Maximum number of serial numbers that are kept of an issuing CA's certificates.
 pub const MAX_CA_SERIALS: usize = 64;
-/// The cluster version from which on issuers can outlive the process that opened them.
+/// The first cluster version with persistent signing keys, which survive a restart.
 pub const LASTING_ISSUERS_SINCE: u32 = 7;
-/// The longest that such an issuer stays open, by log time, milliseconds: two days. Its node replaces
-/// it after one.
+/// The longest that a persistent signing key stays active, in milliseconds of log time: two days.
+/// Its node replaces it after one day.
 pub const LASTING_ISSUER_MS: u64 = 2 * 24 * 3_600 * 1_000;
-/// The cluster version from which on a suspension drops what would get around it later: an agent's
-/// enrolment secrets, and changes that wait for a second operator.
+/// The first cluster version in which a suspension drops the enrolment secrets and pending changes
+/// that could later bypass it.
 pub(crate) const SUSPENSIONS_DROP_SINCE: u32 = 11;
-/// The cluster version from which on commands are authorized by their effect (`gains`), and a
-/// suspension follows what it covers.
+/// The first cluster version that authorizes commands by their effect (`gains`), and keeps a
+/// suspension attached to agents and keys that are moved or removed.
 pub const EFFECTS_SINCE: u32 = 12;
-/// The cluster version from which on budgets, throttles and pending changes cannot be bypassed
+/// The first cluster version in which budgets, throttles and pending changes cannot be bypassed
 /// (`limits`), and a suspension reaches streams that outlive their tokens.
 pub const LIMITS_SINCE: u32 = 14;
 /// How long a stream may outlive its token at a gateway that does not authorize it again, in
 /// milliseconds: the default of `--max-stream-age`.
 pub const LONGEST_STREAM_MS: u64 = 3_600_000;
-/// Agents that may have kept their tokens on coming to one owner, at a time. Suspending the owner
-/// revokes the tokens of each of them in one command.
+/// Maximum number of agents that joined one owner and still hold tokens from before. Suspending the
+/// owner revokes all of those tokens in one command.
 pub const MAX_KEPT_TOKEN_LINKS: usize = 1_024;
-/// Instances of one pod or job. They are suspended together, in one command.
+/// Maximum number of instances of one pod or job. They are suspended together, in one command.
 pub const MAX_WORKLOAD_INSTANCES: usize = 1_024;
-/// Templates of an agent: its own, and those that its template was created from.
+/// Maximum number of templates of an agent: its own, and those that its template was created from.
 pub const MAX_TEMPLATES: usize = 3;
-/// Senders whose reasons a suspension keeps.
+/// Maximum number of senders whose reasons a suspension keeps.
 pub const MAX_SUSPENDED_BY: usize = 8;
-/// Claims in an enrolment from cluster version 12 on, which includes those that former rules name.
+/// Maximum number of claims in an enrolment from cluster version 12 on, which includes those that
+/// previous rules name.
 pub const MAX_ENROLMENT_CLAIMS: usize = 1_024;
-/// Recorded requests. An id stays for at most two windows.
+/// Maximum number of request outcomes kept for retries. Each is kept for at most twice
+/// [`REQUEST_WINDOW_MS`].
 pub const MAX_REQUESTS: usize = 1 << 20;
-/// How many of these only operators and nodes can fill, so that any number of agents leaves room
-/// for a responder.
+/// The part of [`MAX_REQUESTS`] that is reserved for operators and nodes, so that agents cannot
+/// block a responder.
 pub const RESERVED_REQUESTS: usize = MAX_REQUESTS / 16;
-/// Ended registrations that one command drops.
+/// Maximum number of expired registrations that one command drops.
 pub const EXPIRED_REGISTRATIONS: usize = 1_024;
-/// How far a request id may lie behind log time, and how far ahead of it,
-/// milliseconds.
+/// How far a request id may lie behind log time, and how far ahead of it, in milliseconds.
 pub const REQUEST_WINDOW_MS: u64 = 60_000;
 /// How far a client's clock may be behind log time for its request still to count as later than the
-/// latest change, milliseconds: as much as the clocks of nodes may differ.
+/// latest change, in milliseconds: as much as the clocks of nodes may differ.
 pub const ASKED_BEHIND_MS: u64 = 2_000;
-/// Unreachable rows that one command drops (old requests, ids of tokens of expired issuers,
-/// watermarks below the floor), so that no single command does unbounded work.
+/// Maximum number of obsolete rows that one command drops, which bounds its work: old requests,
+/// revoked ids of expired signing keys, and watermarks below the garbage-collection horizon.
 pub const SWEPT_ROWS: usize = 4_096;

@@ -15,19 +15,20 @@ use chancery_credential::Revision;
 use crate::bounds::REQUEST_WINDOW_MS;
 use crate::record::{CalendarRecord, FormerCalendar};
 
-/// How far the clocks may be from the calendar before it follows them, milliseconds.
+/// How far the nodes' clocks may differ from the cluster wall clock before it is adjusted, in
+/// milliseconds.
 const TOLERANCE_MS: u64 = 1_000;
-/// How far the calendar may go back without an event, milliseconds: consumers that were sent a
-/// later time wait until the calendar reaches it.
+/// How far the cluster wall clock may go back without an event, in milliseconds: consumers that
+/// were sent a later time wait until the cluster wall clock reaches it.
 const SILENT_STEP_BACK_MS: u64 = 10_000;
-/// Former offsets that are kept.
+/// Maximum number of previous offsets that are kept.
 const MAX_FORMER: usize = 8;
-/// How long a former offset still counts when registrations expire, milliseconds of log time. A
-/// registration is dropped only once it has ended by every offset that counts, so that a calendar
-/// that runs ahead for days removes nothing for good.
+/// How long a previous clock offset delays the deletion of expired registrations, in milliseconds
+/// of log time. A registration is deleted only once it has expired under every recent offset, so a
+/// wall clock that runs ahead for days deletes nothing early.
 const GRACE_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
-/// Log time, and how far it is ahead of the calendar.
+/// Log time, and how far it is ahead of the cluster wall clock.
 #[derive(Copy, Clone, Debug)]
 pub(crate) struct Now {
     pub(crate) log_ms: u64,
@@ -35,12 +36,12 @@ pub(crate) struct Now {
 }
 
 impl Now {
-    /// The calendar time.
+    /// The wall clock time.
     pub(crate) const fn calendar_ms(self) -> u64 {
         shifted(self.log_ms, self.ahead_ms.saturating_neg())
     }
 
-    /// The log time at which the calendar says `calendar_ms`.
+    /// The log time at which the cluster wall clock says `calendar_ms`.
     pub(crate) const fn log_time_of(self, calendar_ms: u64) -> u64 {
         shifted(calendar_ms, self.ahead_ms)
     }
@@ -59,7 +60,7 @@ fn ahead(log_ms: u64, calendar_ms: u64) -> i64 {
 impl CalendarRecord {
     /// The first record: at log time `log_ms` most clocks say `calendar_ms`.
     pub(crate) fn beginning(log_ms: u64, calendar_ms: u64) -> Self {
-        // Until now log time was the calendar.
+        // Until now log time was the cluster wall clock.
         let former = FormerCalendar {
             ahead_ms: 0,
             until_ms: log_ms,
@@ -71,9 +72,9 @@ impl CalendarRecord {
         }
     }
 
-    /// The next record when most clocks say `clocks_ms` at log time `log_ms`; none if the calendar
-    /// stays as it is. It stays, too, while there are too many former offsets and all are still
-    /// needed to recognize retries.
+    /// The updated record when most clocks show `clocks_ms` at log time `log_ms`. Returns `None` if
+    /// no adjustment is needed, or if the list of previous offsets is full and all are still needed
+    /// to recognize retries.
     pub(crate) fn following(&self, clocks_ms: u64, log_ms: u64) -> Option<Self> {
         let now = Now {
             log_ms,
@@ -108,8 +109,8 @@ impl CalendarRecord {
         })
     }
 
-    /// The latest calendar time that has passed by every offset of the last days, at log time
-    /// `log_ms`, milliseconds since the Unix epoch.
+    /// The wall clock time that has passed under every offset of the last week, at log time
+    /// `log_ms`, in milliseconds since the Unix epoch.
     pub(crate) fn ended_ms(&self, log_ms: u64) -> u64 {
         let recent = |former: &&FormerCalendar| log_ms.saturating_sub(former.until_ms) < GRACE_MS;
         let former = self.former.iter().filter(recent);
@@ -118,8 +119,8 @@ impl CalendarRecord {
         Now { log_ms, ahead_ms }.calendar_ms()
     }
 
-    /// The least offset of the last two minutes, `ahead_ms` included. With it no request counts as
-    /// made later than it was.
+    /// The smallest offset of the last two minutes, including `ahead_ms`. Converting with it never
+    /// dates a request later than it was made.
     pub(crate) fn least_ahead_ms(&self, ahead_ms: i64, log_ms: u64) -> i64 {
         let recent = |former: &&FormerCalendar| {
             log_ms.saturating_sub(former.until_ms) <= 2 * REQUEST_WINDOW_MS
@@ -136,8 +137,8 @@ impl CalendarRecord {
     }
 }
 
-/// Whether the calendar went back so far, from `sent_s` to `now_s`, that consumers have to discard
-/// the later time.
+/// Whether the cluster wall clock went back so far, from `sent_s` to `now_s`, that consumers have
+/// to discard the later time.
 pub(crate) const fn has_stepped_back(sent_s: u64, now_s: u64) -> bool {
     sent_s.saturating_sub(now_s) > SILENT_STEP_BACK_MS / 1_000
 }
@@ -153,7 +154,7 @@ mod tests {
         CalendarRecord::beginning(NOON_MS, NOON_MS)
     }
 
-    /// The calendar after the clocks said `clocks_ms`, which it has to follow.
+    /// The record after it is adjusted to clocks that show `clocks_ms`.
     fn followed(calendar: &CalendarRecord, clocks_ms: u64, log_ms: u64) -> CalendarRecord {
         calendar
             .following(clocks_ms, log_ms)
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_calendar_follows_clocks_either_way_and_leaves_small_differences_alone() {
+    fn wall_clock_follows_node_clocks_in_both_directions_but_ignores_small_drift() {
         let calendar = right();
         assert_eq!(calendar.following(NOON_MS + 900, NOON_MS), None);
         let later = followed(&calendar, NOON_MS + HOUR_MS, NOON_MS);
@@ -175,19 +176,19 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_run_ahead_for_days_end_nothing_for_good() {
+    fn clocks_running_ahead_do_not_advance_the_deletion_cutoff_for_a_week() {
         let ahead = followed(&right(), NOON_MS + 90 * 24 * HOUR_MS, NOON_MS);
         let after = |days: u64| NOON_MS + days * 24 * HOUR_MS;
         assert_eq!(ahead.ended_ms(after(6)), after(6));
-        // After a week the new time is believed.
+        // After a week the new offset applies to deletions too.
         assert_eq!(ahead.ended_ms(after(8)), after(98));
-        // A calendar that goes back counts at once.
+        // A backward step applies immediately.
         let back = followed(&right(), NOON_MS - HOUR_MS, NOON_MS);
         assert_eq!(back.ended_ms(NOON_MS), NOON_MS - HOUR_MS);
     }
 
     #[test]
-    fn a_calendar_that_changes_all_the_time_waits_until_a_former_one_can_be_forgotten() {
+    fn wall_clock_is_not_adjusted_while_all_offset_slots_are_needed_for_retries() {
         let mut calendar = right();
         for time in 1..=7 {
             calendar = followed(&calendar, NOON_MS + time * 2_000, NOON_MS + time);

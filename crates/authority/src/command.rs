@@ -35,8 +35,9 @@ use crate::workload_ca::{CERTIFICATES_SINCE, WorkloadCertification};
 /// command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Creates the cluster: its lineage, settings, first node (number 1), first operators and epoch
-    /// 1. Accepted once, and before every other command.
+    /// Creates the cluster with its ID, settings, first node (number 1), first operators and first
+    /// epoch.
+    /// Accepted once, before any other command.
     Bootstrap(Bootstrap),
     /// Advances log time and changes nothing else.
     Tick,
@@ -60,7 +61,7 @@ pub enum Command {
     /// Removes a registration and revokes the agent's tokens. The id may be registered again; its
     /// watermark and its suspension stay.
     RemoveAgent(SpiffeId),
-    /// Revokes the subject's tokens for good, and refuses minting until it is resumed.
+    /// Revokes the subject's tokens permanently, and refuses minting until it is resumed.
     Suspend(Subject),
     /// Allows minting again. Revoked tokens stay revoked.
     Resume(Subject),
@@ -99,40 +100,40 @@ pub enum Command {
     AddOperator(OperatorSpec),
     /// Adds a service.
     AddService(ServiceSpec),
-    /// Changes an operator. Roles and keys that it removes stop counting at once.
+    /// Changes an operator. Removed roles and keys stop working immediately.
     UpdateOperator(OperatorChange),
-    /// Changes a service. Audiences and keys that it removes stop counting at once.
+    /// Changes a service. Removed audiences and keys stop working immediately.
     UpdateService(ServiceChange),
-    /// Removes an operator, but never the last admin whose registration has no end.
+    /// Removes an operator, but never the last admin with no expiry date.
     RemoveOperator(PrincipalName),
     /// Removes a service.
     RemoveService(PrincipalName),
 
     /// Opens the next key epoch.
     OpenEpoch {
-        /// Sign with the new issuers at once, without the rotation lead.
+        /// Use the new signing keys immediately, without waiting for verifiers to learn them.
         emergency: bool,
     },
-    /// Opens an issuer for a process of a node.
+    /// Registers a signing key for a process of a node.
     OpenIssuer(OpenIssuer),
-    /// Retires an issuer: it signs no more, and the tokens that it signed until now stay valid.
+    /// Retires a signing key: it signs no more, and the tokens that it signed until now stay valid.
     RetireIssuer(IssuerNumber),
-    /// Removes a retired or revoked issuer from the state, with the ids of its revoked tokens.
+    /// Removes a retired or revoked signing key from the state, with the ids of its revoked tokens.
     ExpireIssuer(IssuerNumber),
-    /// Revokes an issuer for good: all of its tokens are invalid, whatever their `rev`.
+    /// Revokes a signing key permanently: all of its tokens are invalid, whatever their `rev`.
     RevokeIssuer(IssuerNumber),
-    /// Revokes every issuer of an epoch. For the newest epoch, also opens the next one.
+    /// Revokes every signing key of an epoch. For the newest epoch, also opens the next one.
     RevokeEpoch(EpochNumber),
-    /// Revokes every issuer of a node and bars the node: it opens no issuer, ticks are the only
-    /// commands that it may still send, and requests through it are rejected as long as another
-    /// node can be used.
+    /// Revokes all signing keys of a node and quarantines it. The node cannot register keys or send
+    /// commands other than ticks. Requests through it are rejected while another node is usable.
     RevokeNode(NodeNumber),
     /// Admits a node; the answer is its number.
     AdmitNode(NodeSpec),
-    /// Begins a node's removal: the node opens no more issuers, and its open ones are retired.
+    /// Begins a node's removal: its active signing keys are retired, and it cannot register new
+    /// ones.
     RetireNode(NodeNumber),
-    /// Undoes [`RevokeNode`](Self::RevokeNode) or [`RetireNode`](Self::RetireNode). Revoked issuers
-    /// stay revoked.
+    /// Undoes [`RevokeNode`](Self::RevokeNode) or [`RetireNode`](Self::RetireNode). Revoked signing
+    /// keys stay revoked.
     ReadmitNode {
         /// The node.
         node: NodeNumber,
@@ -140,16 +141,16 @@ pub enum Command {
         /// so that requests signed with the old one are rejected.
         peer_key: PeerPublicKey,
     },
-    /// Drops agents and operators whose registration has ended, a bounded number at a time. The
+    /// Drops agents and operators whose registration has expired, a bounded number at a time. The
     /// answer is how many.
     ExpireRegistrations,
-    /// Records which place in the membership an admin wants a node to have. The leader changes the
-    /// membership only as recorded here, because the log's membership entries do not name a
-    /// requester. Rejected for a node that may not have that place.
+    /// Records the Raft role that an admin requests for a node. The leader changes the membership
+    /// only as recorded here, because Raft's membership entries do not name a requester. Rejected
+    /// if the node may not have that role.
     SeatNode {
         /// The node.
         node: NodeNumber,
-        /// Its place in the membership.
+        /// The requested Raft role.
         seat: Seat,
     },
     /// Completes a removal that [`RetireNode`](Self::RetireNode) or
@@ -163,14 +164,14 @@ pub enum Command {
         /// readmitted with another key since is not removed.
         key: KeyThumbprint,
     },
-    /// Raises the floor: tokens below it are refused, watermarks at or below it
-    /// are dropped.
+    /// Raises the garbage-collection horizon: tokens below it are refused, watermarks at or below
+    /// it are dropped.
     RaiseFloor(Revision),
     /// Changes some of the replicated settings.
     SetSettings(SettingsChange),
-    /// Drops the former settings of the change at this revision, once no proof, verifier or cached
-    /// JWKS uses their spans any more. No effect unless this is the latest change that shortened a
-    /// span.
+    /// Drops the longer durations that the settings change at this revision replaced, once no read
+    /// lease, verifier or cached JWKS relies on them. Has no effect unless that was the latest
+    /// change to shorten a duration.
     ForgetFormer(Revision),
     /// Announces the digest that most voters have for their state at a revision. A node that had
     /// another digest there has to stop. Does not change the state.
@@ -193,18 +194,18 @@ pub enum Command {
         /// Where it runs. At most 256 bytes.
         description: ArcStr,
     },
-    /// Puts off the ends of instances that a node has heard of. At most 4096.
+    /// Extends the expiry of up to 4096 instances that have called a node.
     RenewInstances(Vec<InstanceNumber>),
     /// Removes an instance and revokes its tokens.
     EndInstance(InstanceNumber),
-    /// Says that a program goes on with an instance's key. If it does not name the last run that
-    /// began with that key, there are two copies, and the instance is suspended.
+    /// Records that a process has started with an instance's key. If it does not name that key's
+    /// last run, the key was copied, and the instance is suspended.
     BeginRun {
         /// The instance, which sends the command itself.
         instance: InstanceNumber,
-        /// The number of the run before, as the program has kept it.
+        /// The number of the previous run, as the process stored it.
         former: u64,
-        /// The number of this run, which the program drew.
+        /// The number of this run, chosen at random by the process.
         number: u64,
         /// Where the program called from.
         from: IpAddr,
@@ -212,28 +213,28 @@ pub enum Command {
         /// From cluster version 5 on.
         exclusive: Option<SecretHash>,
     },
-    /// Drops instances, enrolment secrets and platforms' tokens that have ended, a bounded number at
-    /// a time. The answer is how many.
+    /// Drops instances, enrolment secrets and identity providers' tokens that have expired, a
+    /// bounded number at a time. The answer is how many.
     ExpireInstances,
 
-    /// Says how tokens for an audience are made from now on.
+    /// Sets the signature algorithm and status list option for an audience's future tokens.
     PutAudience {
         /// The `aud` of the tokens.
         audience: Audience,
-        /// The algorithm of their signatures. `None`, from cluster version 8 on: it stays as it is, and
-        /// is ES256 if nothing was said about the audience.
+        /// The signature algorithm. From cluster version 8 on, `None` keeps the current one, or
+        /// selects ES256 if the audience has no record.
         algorithm: Option<Algorithm>,
         /// Whether they name a status list, from cluster version 8 on. `None`: it stays as it is.
         status_list: Option<bool>,
     },
-    /// Removes what was said about an audience: the defaults apply again.
+    /// Removes an audience's token settings, so that the defaults apply again.
     RemoveAudience(Audience),
-    /// Adds a platform whose tokens enrol instances, or replaces all that was said about it.
+    /// Adds an identity provider whose tokens enrol instances, or replaces its whole configuration.
     PutPlatform(PlatformSpec),
-    /// Removes a platform: its tokens enrol nobody any more.
+    /// Removes an identity provider: its tokens enrol nobody any more.
     RemovePlatform(PrincipalName),
-    /// Enrols an instance for a process that showed a token of the actor, which is a platform. Its
-    /// agent is registered if a rule says like which.
+    /// Enrols an instance for a process that presented a token of the actor, an identity provider.
+    /// Also registers the agent if the matching rule names a template.
     EnrolByPlatform(PlatformEnrolment),
 
     /// Makes the key of a node's issuing CA known, for an admin to certify.
@@ -250,48 +251,47 @@ pub enum Command {
     /// TLS handshakes can be checked.
     KeepPublicKey(Arc<[u8]>),
 
-    /// Adds another trust domain whose workloads the agents' programs can verify, or replaces what was said
-    /// about it.
+    /// Adds or replaces a federated trust domain, whose workloads the agents can verify.
     PutTrustDomain(TrustDomainSpec),
     /// Removes another trust domain: its workloads are verified no more.
     RemoveTrustDomain(TrustDomain),
     /// Records the bundle of another trust domain that the leader fetched, or why it could not.
     RenewTrustBundle(BundleRenewal),
 
-    /// Notes how far the records of the node's mints reach. Does not change the state.
+    /// Anchors the head of a node's issuance log in the audit log. Does not change the state.
     NoteRecords(RecordsHead),
 
-    /// Raises what nodes noticed of agents.
+    /// Records a finding of anomaly detection.
     RaiseFinding(FindingSpec),
-    /// Closes a finding: somebody has looked.
+    /// Closes a finding that an operator has reviewed.
     CloseFinding {
         /// The finding.
         number: Revision,
-        /// Whether it was nothing to worry about. Then the same is not raised again for a week.
+        /// Whether it was a false alarm. If so, the same finding is suppressed for a week.
         safe: bool,
     },
-    /// Slows an agent for a time.
+    /// Throttles an agent for a time.
     SlowAgent {
         /// The agent.
         agent: SpiffeId,
-        /// How, and for how long.
+        /// The throttle's rate and duration.
         slow: Slowing,
     },
 
-    /// Carries out a command that waits for a second operator, as its sender sent it.
+    /// Carries out a command that awaits approval, as its sender sent it.
     Approve(Revision),
-    /// Drops a command that waits for a second operator.
+    /// Drops a command that awaits approval.
     Decline(Revision),
-    /// Registers a person who showed an ID token of the actor, which is a platform, as an operator for some
-    /// hours.
+    /// Registers a person who showed an ID token of the actor, which is an identity provider, as an
+    /// operator for some hours.
     SignIn(SignIn),
     /// Ends the actor's own sign-in.
     SignOut,
-    /// Says to the agents of which owners a team may give a grant set.
+    /// Sets the owners whose teams may assign a grant set to their agents.
     ShareGrantSet {
         /// The grant set.
         name: GrantSetName,
-        /// All of these owners; those that are not named any more keep what their agents have.
+        /// The complete list of owners. Agents of an owner that is no longer listed keep the set.
         owners: Vec<OwnerName>,
     },
 
@@ -336,10 +336,10 @@ impl Command {
     }
 
     /// Whether the outcome is recorded under the request id, so that a retry gets the same answer.
-    /// A tick's is not: repeating a tick does no harm, and ticks have to work when the table of
-    /// requests is full, since they make room there. That of raising the version is not either: a
-    /// repetition has no effect, and the command has to work when log time is so far ahead that
-    /// every request id is rejected. Leases are ordered by their own sequence numbers.
+    /// Ticks are not recorded: they are idempotent, and must work when the request table is full,
+    /// because they free space in it. Raising the version is idempotent too, and must work when log
+    /// time is so far ahead that every request id is rejected. Budget leases have their own
+    /// sequence numbers.
     pub(crate) const fn is_remembered(&self) -> bool {
         !matches!(
             self,
@@ -347,8 +347,8 @@ impl Command {
         )
     }
 
-    /// The cluster version from which on the command may enter the log. Builds that know only lower
-    /// versions stop at it.
+    /// The first cluster version in which the command may enter the log. Builds that know only
+    /// lower versions stop at it.
     #[must_use]
     pub fn needs_version(&self) -> u32 {
         match self {
@@ -414,9 +414,9 @@ impl Command {
         }
     }
 
-    /// Whether the command is a stop: it only suspends or revokes, and does no harm when it is
-    /// carried out twice. A stop is never rejected for the time in its request id, goes before
-    /// other commands, and is retried until it is carried out.
+    /// Whether the command only suspends or revokes, and is therefore safe to repeat. Such a
+    /// command is never rejected for the time in its request id, has priority over others, and is
+    /// retried until it is applied.
     #[must_use]
     pub const fn is_stop(&self) -> bool {
         matches!(
@@ -431,8 +431,8 @@ impl Command {
         )
     }
 
-    /// Whether the command adds rows and can wait until the disk has room: large fleets fill disks,
-    /// suspensions do not.
+    /// Whether the command adds rows and can be refused while the disk is nearly full.
+    /// Registrations fill disks; suspensions do not.
     #[must_use]
     pub const fn needs_room(&self) -> bool {
         matches!(
@@ -453,7 +453,7 @@ impl Command {
     }
 }
 
-/// A place in the membership.
+/// A node's role in the Raft membership.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub enum Seat {
     /// Replicates, and has no vote.
@@ -485,21 +485,21 @@ pub struct Bootstrap {
     pub settings: Settings,
     /// Becomes node 1.
     pub node: NodeSpec,
-    /// At least one is an admin whose registration has no end.
+    /// At least one is an admin with no expiry date.
     pub operators: Vec<OperatorSpec>,
 }
 
-/// A request for an issuer, signed with the node's peer key and with the new signing key.
+/// A request to register a signing key, signed with the node's peer key and with the new key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenIssuer {
-    /// The node that the issuer is for.
+    /// The node that the signing key is for.
     pub node: NodeNumber,
     /// The newest epoch.
     pub epoch: EpochNumber,
-    /// Identifies the node's process: a random number chosen when the process started. Issuers of
-    /// another process of the node are retired, except lasting ones.
+    /// A random number that identifies the node's process, chosen at startup. Signing keys of the
+    /// node's other processes are retired, unless they are persistent.
     pub process: u64,
-    /// The node's newest issuer, even if it has expired; absent for the first.
+    /// The node's newest signing key, even if it has expired; absent for the first.
     pub former: Option<IssuerNumber>,
     /// The issuer's public key; exactly one.
     pub keys: Vec<Ed25519PublicKey>,
@@ -510,8 +510,8 @@ pub struct OpenIssuer {
     pub key_signatures: Vec<Vec<u8>>,
     /// The issuer's key for ES256. From cluster version 4 on.
     pub p256: Option<ProvedP256Key>,
-    /// Whether later processes of the node may sign with the key, too. Such an issuer has a key for
-    /// ES256. From cluster version 7 on.
+    /// Whether the key is persistent, so that the node may still sign with it after a restart.
+    /// Requires `p256`. From cluster version 7 on.
     pub lasting: bool,
 }
 

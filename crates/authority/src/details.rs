@@ -16,7 +16,7 @@ pub(crate) struct Details {
     pub(crate) quoting: usize,
 }
 
-/// Stands for a long text that nobody reads.
+/// A hash to display in place of a long text.
 pub(crate) fn hash_of(text: &str) -> impl fmt::Display {
     KeyThumbprint::of_spki(text.as_bytes())
 }
@@ -99,7 +99,7 @@ impl Details {
         }
     }
 
-    /// `+until=1798761600+depth=0+tool=payments.send`.
+    /// Formats as `+until=1798761600+depth=0+tool=payments.send`.
     fn conditions(&mut self, conditions: &Conditions) -> String {
         let Conditions {
             from,

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_does_not_matter_and_the_count_does() {
+    fn hash_ignores_row_order_but_not_duplicates() {
         let (mut forth, mut back) = (RowSetHash::default(), RowSetHash::default());
         for byte in 0..100 {
             forth.add(&row(byte));
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_out_leaves_no_trace() {
+    fn subtracting_added_rows_restores_the_hash() {
         let mut sum = RowSetHash::default();
         for byte in 0..100 {
             sum.add(&row(byte));

@@ -53,12 +53,12 @@ struct Tables {
     suspended_templates: HashMap<SpiffeId, ()>,
     owners: HashMap<OwnerName, OwnerEntry>,
     grant_sets: HashMap<GrantSetName, GrantSetEntry>,
-    /// Of the audiences that an operator said something about.
+    /// The token settings of audiences that do not use the defaults.
     token_forms: HashMap<Audience, TokenForm>,
     connections: ArcSwap<Connections>,
     has_gateways: AtomicBool,
     everything_suspended: AtomicBool,
-    /// The agents that are slowed.
+    /// The agents that are throttled.
     slowed: ArcSwap<BTreeMap<SpiffeId, Vec<Slowed>>>,
     settings: ArcSwapOption<Settings>,
     lineage: ArcSwapOption<Lineage>,
@@ -75,11 +75,12 @@ pub struct TokenForm {
 
 struct PublishedInstance {
     entry: InstanceEntry,
-    /// Whether its key was looked up since it was published, which it is again when it is renewed.
+    /// Whether the instance's key was looked up since this entry was published. A renewal publishes
+    /// a new entry, which resets the flag.
     was_heard: AtomicBool,
 }
 
-/// For readers.
+/// Lookups, which any number of threads may call.
 impl Directory {
     /// The directory of a cluster that is not created yet.
     #[must_use]
@@ -145,7 +146,7 @@ impl Directory {
         }
     }
 
-    /// The same for an agent.
+    /// Checks that an agent is authorized at `now_s`.
     ///
     /// # Errors
     /// Why it is not authorized.
@@ -192,7 +193,7 @@ impl Directory {
         self.tables.load().grant_sets.pin().get(name).cloned()
     }
 
-    /// How tokens for an audience are made, if an operator said it.
+    /// The token settings of an audience, if an operator has configured any.
     #[must_use]
     pub fn token_form(&self, audience: &Audience) -> Option<TokenForm> {
         let tables = self.tables.load();
@@ -243,7 +244,7 @@ impl Directory {
         tables.everything_suspended.load(Ordering::Acquire)
     }
 
-    /// How an agent is slowed, if it is. `now_ms`: by the calendar.
+    /// The strictest active throttle of an agent, if any. `now_ms` is the cluster wall clock.
     #[must_use]
     pub fn slowed(&self, agent: &SpiffeId, now_ms: u64) -> Option<Slowed> {
         let (tables, mut least) = (self.tables.load(), None::<Slowed>);
@@ -268,7 +269,7 @@ impl Directory {
         self.tables.load().settings.load_full()
     }
 
-    /// The lineage; none before the cluster was created.
+    /// The cluster ID; none before the cluster was created.
     #[must_use]
     pub fn lineage(&self) -> Option<Lineage> {
         self.tables.load().lineage.load().as_deref().copied()
@@ -283,7 +284,7 @@ impl Directory {
     }
 }
 
-/// For the one writer.
+/// Updates, which only the single writer may call.
 impl Directory {
     /// Publishes the records that `events` name, as they are in `state` now.
     pub fn publish(&self, state: &State, events: &[Event]) {
@@ -418,7 +419,7 @@ impl Tables {
         let instance = self.instances.pin().get(key).cloned()?;
         let entry = instance.entry.clone();
         let agent = self.instanced.pin().get(&entry.record.agent).cloned()?;
-        // An agent that was registered since has nothing to do with the instance.
+        // An instance does not belong to a later registration of the same agent id.
         if agent.registered_at.0 > entry.record.number.0 {
             return None;
         }

@@ -34,7 +34,7 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
             out.u64(meta.next_node);
             out.u64(meta.floor.0);
             out.u64(meta.view_revision.0);
-            // Without it, the record has the bytes that released builds know.
+            // Omitted when unset, so that the digest matches released builds.
             if let Some(revision) = meta.gateway_removed_at {
                 out.u64(revision.0);
             }
@@ -61,7 +61,7 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
             out.subject(subject);
             out.u64(record.since.0);
             out.u64(record.asked_ms);
-            // Without any, the record has the bytes that released builds know.
+            // Omitted when absent, so that the digest matches older builds.
             for SuspendedBy { actor, reason } in &record.by {
                 out.display(actor);
                 out.text(reason);
@@ -134,7 +134,7 @@ impl Canonical {
         self.u8(u8::from(flag));
     }
 
-    /// Bytes of a fixed number.
+    /// Writes a fixed-size byte string, without a length prefix.
     pub(crate) fn fixed(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
@@ -201,7 +201,7 @@ impl Canonical {
         self.text(&settings.issuer_url);
         for (name, number) in settings.numbers() {
             self.u64(number);
-            // Released builds have it at this place in their digests.
+            // Released builds hash `rho_percent` at this position.
             if name == "freshness_ms" {
                 self.u64(settings.rho_percent);
             }
@@ -219,7 +219,7 @@ impl Canonical {
         ] {
             self.u64(number);
         }
-        // Settings without it have the bytes that released builds know.
+        // Omitted when absent, so that the digest matches older builds.
         if settings.slow_on_alert {
             self.flag(true);
         }
@@ -240,7 +240,7 @@ impl Canonical {
             out.list(&grant.scopes, |out, scope| out.display(scope));
             out.u32(grant.max_ttl_seconds);
             out.flag(grant.bearer);
-            // Grants without conditions have the bytes that released builds know.
+            // Omitted when absent, so that the digest matches older builds.
             if let Some(conditions) = &grant.limited {
                 out.conditions(conditions);
             }
@@ -293,7 +293,7 @@ impl Canonical {
         self.grants(&set.grants);
         self.u64(set.changed_at.0);
         self.u64(set.asked_ms);
-        // Other sets have the bytes that released builds know.
+        // Omitted when absent, so that the digest matches older builds.
         if !set.shared_with.is_empty() {
             self.list(&set.shared_with, |out, owner| out.text(owner.as_str()));
         }
@@ -314,7 +314,7 @@ impl Canonical {
         };
         self.u8(standing);
         self.u64(since);
-        // Issuers without one have the bytes that released builds know.
+        // Omitted when absent, so that the digest matches older builds.
         if let Some(key) = &issuer.keys.p256 {
             self.fixed(key.as_bytes());
         }

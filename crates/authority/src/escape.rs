@@ -26,7 +26,8 @@ use crate::state::State;
 /// A grant, and the grant set through which an agent has it.
 type HeldGrant<'a> = (Option<&'a GrantSetName>, &'a Grant);
 
-/// A command would give an agent, or one of its keys, something that a suspension took.
+/// A suspension bypass: a command would give an agent, or one of its keys, access that a suspension
+/// removed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Escape {
     /// The suspended subject.
@@ -49,8 +50,8 @@ impl State {
         .collect()
     }
 
-    /// The suspended grant sets that come to an agent with its id or a key, although it is not in
-    /// those sets. Linking them keeps a later command from giving it their audiences.
+    /// The suspended grant sets that an agent inherits through its id or a key, without being a
+    /// member. They are linked to the agent, so that no later command can grant it their audiences.
     pub(crate) fn inherited_sets(
         &self,
         actor: &Actor,
@@ -90,7 +91,8 @@ impl State {
         }
         if gains.contains(&Gain::Registration) {
             all.extend(self.suspensions_of_agent(id));
-            // The registration takes the place of those that any other template would make.
+            // This registration pre-empts those that other templates would create, so it inherits
+            // their suspensions.
             let own = self
                 .rule_of(actor, command)
                 .and_then(|rule| rule.like.as_ref());
@@ -121,7 +123,8 @@ impl State {
             && !self.may_resume(actor, &subject)
     }
 
-    /// The escapes of a command, if its actor may resume all of those suspensions.
+    /// The suspension bypasses of a command. Fails unless the actor may resume all of those
+    /// suspensions.
     pub(crate) fn check_escapes(
         &self,
         actor: &Actor,
@@ -269,7 +272,8 @@ impl State {
         grants.any(|(through, grant)| through != Some(set) && self.took(set, &grant.audience))
     }
 
-    /// The same for all grants of an agent.
+    /// Whether any of an agent's grants reaches an audience of the suspended `set` without going
+    /// through that set.
     pub(crate) fn terms_bypass(&self, set: &GrantSetName, terms: &AgentTerms) -> bool {
         let own = terms.grants.iter().map(|grant| (None, grant));
         let of_sets = (terms.grant_sets.iter()).flat_map(|set| self.grants_through(set));

@@ -14,7 +14,7 @@ use crate::rejection::{Reason, Rejection};
 /// The changed records are read from the [`State`](crate::State).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// What is in force changed.
+    /// A change to the revocation view, which decides whether tokens are valid.
     View(Change),
     /// An agent was registered, changed, suspended, resumed or removed, or one of its instances
     /// enrolled or ended.
@@ -33,22 +33,22 @@ pub enum Event {
     ConnectionsChanged,
     /// A key belongs to another principal or node, or to none.
     KeyChanged(KeyThumbprint),
-    /// A node was admitted, barred, retired, readmitted or removed.
+    /// A node was admitted, quarantined, retired, readmitted or removed.
     NodeChanged(NodeNumber),
-    /// A finding was raised or closed, or an agent slowed.
+    /// A finding was raised or closed, or an agent throttled.
     FindingsChanged,
     /// The settings changed.
     SettingsChanged,
-    /// An epoch was opened, and every process that signs has to open an issuer in it.
+    /// A new epoch began, so every minting process must register a new signing key.
     EpochOpened {
         /// The epoch.
         epoch: EpochNumber,
-        /// Whether its issuers sign at once, without the rotation lead.
+        /// Whether the new keys sign immediately, without waiting for verifiers to learn them.
         emergency: bool,
     },
     /// Minting is refused everywhere, or allowed again.
     EverythingSuspended(bool),
-    /// The calendar went back: consumers have to discard the time that they were sent.
+    /// The cluster wall clock went back: consumers have to discard the time that they were sent.
     TimeWentBack,
     /// A caller may have lost its authorization: open streams have to check theirs again.
     StandingLost,
@@ -73,30 +73,30 @@ pub enum Answer {
     Agent(SpiffeId),
     /// The number of the node admitted.
     Node(NodeNumber),
-    /// The number of the issuer opened.
+    /// The number of the signing key that was registered.
     Issuer(IssuerNumber),
     /// The number of the epoch opened.
     Epoch(EpochNumber),
-    /// The issuers revoked or retired.
+    /// The signing keys revoked or retired.
     Issuers(Vec<IssuerNumber>),
     /// For an update: whether tokens were revoked.
     TokensRevoked(bool),
     /// For a resumption, and for the revocation of a subject's tokens: whether the subject can mint
-    /// again at once. It cannot while something that covers it is suspended. Its former tokens stay
-    /// revoked either way.
+    /// again at once. It cannot while something that covers it is suspended. Its previous tokens
+    /// stay revoked either way.
     MayMintAnew(bool),
     /// How many registrations had ended and were dropped.
     Expired(u32),
     /// The number of the instance that enrolled.
     Instance(InstanceNumber),
-    /// For the run of an instance: another one has the same key, and began from this address.
+    /// The instance's key was copied: another run with the same key began from this address.
     KeyCopied(IpAddr),
-    /// The command waits for a second operator, under this number.
+    /// The command awaits approval, under this number.
     Pending(Revision),
 }
 
 impl Answer {
-    /// Why the command was not carried out, although it was accepted: it waits for a second operator.
+    /// Why the command was not carried out, although it was accepted: it awaits approval.
     #[must_use]
     pub fn pending(&self) -> Option<Rejection> {
         match self {

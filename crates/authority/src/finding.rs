@@ -13,70 +13,73 @@ use crate::rejection::{Reason, Rejection};
 use crate::state::State;
 use crate::validate::{Broken, ensure};
 
-/// The cluster version from which on there are findings.
+/// The first cluster version with findings.
 pub const FINDINGS_SINCE: u32 = 9;
-/// The cluster version from which on nodes can suspend agents that nobody uses.
+/// The first cluster version in which nodes can suspend idle agents.
 pub const HOLDS_SINCE: u32 = 10;
-/// Findings that are kept. The oldest make room, closed ones first.
+/// Maximum number of stored findings. The oldest are evicted, closed ones first.
 pub const MAX_FINDINGS: usize = 1_024;
 /// Longest sentence of a finding, in bytes.
 pub const MAX_FINDING_BYTES: usize = 1_024;
-/// Agents that nodes slow within an hour. Whoever has more to slow is asked: it may be a false alarm.
+/// Maximum number of agents that are throttled automatically per hour. More may be a false alarm,
+/// so they are left to an operator.
 pub const MAX_SLOWED_AN_HOUR: usize = 5;
-/// Idle agents that are suspended within a day: so many at least, and at most.
+/// Lower and upper bounds of the daily limit on suspensions of idle agents.
 const FEWEST_HELD_A_DAY: usize = 5;
 const MOST_HELD_A_DAY: usize = 50;
-/// Shortest time for which an agent is slowed, milliseconds: a minute.
+/// Shortest time for which an agent is throttled, in milliseconds: a minute.
 pub const SHORTEST_SLOWING_MS: u64 = 60_000;
-/// Longest time for which an agent is slowed, milliseconds: a week.
+/// Longest time for which an agent is throttled, in milliseconds: a week.
 pub const LONGEST_SLOWING_MS: u64 = 7 * DAY_MS;
-/// The signal of an agent that an operator slowed.
+/// The signal name of the finding that records an operator's manual throttle.
 pub const SLOWED_BY_OPERATOR: &str = "slowed";
-/// The signal of an agent that nobody uses.
+/// The signal name of findings about idle agents.
 pub const IDLE: &str = "idle";
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
-/// What was called safe is not raised again for so long, unless it is twice as strong.
+/// How long a finding that was closed as safe is suppressed, unless it recurs with twice the
+/// strength.
 const SAFE_MS: u64 = 7 * DAY_MS;
-/// A fleet's finding takes the place of those that were raised for single agents just before.
+/// A fleet-wide finding replaces the single-agent findings raised within this time before it.
 const TOGETHER_MS: u64 = 600_000;
 const KEPT_MS: u64 = 90 * DAY_MS;
-/// Whoever says that an idle agent is safe knows that it works once a year.
+/// How long an idle finding that was closed as safe is suppressed. Over a year, for agents that run
+/// annually.
 const SEASONAL_MS: u64 = 400 * DAY_MS;
 
-/// What a node noticed.
+/// An anomaly that a node detected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FindingSpec {
-    /// The agent; `None`: many at once.
+    /// The agent, or `None` for a finding about many agents.
     pub agent: Option<SpiffeId>,
-    /// The rule that it broke, such as `pace`.
+    /// The name of the detector that fired, such as `pace`.
     pub signal: ArcStr,
-    /// Whether somebody should look now.
+    /// Whether the finding needs an operator's immediate attention.
     pub is_alert: bool,
     /// One sentence with the evidence.
     pub what: ArcStr,
-    /// How much of it there is, compared with other findings of the signal.
+    /// The anomaly's magnitude, comparable between findings with the same signal.
     pub strength: u64,
-    /// How the agent is to be slowed, if the settings have it.
+    /// The throttle to apply, if automatic throttling is enabled.
     pub slow: Option<Slowing>,
-    /// Whether the agent is to be suspended, if the settings have it, because nobody uses it.
+    /// Whether to suspend the agent as idle, if the settings enable that.
     pub hold: bool,
 }
 
-/// How an agent is slowed.
+/// The rate and duration of a requested throttle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slowing {
-    /// The most tokens within five minutes, at each node.
+    /// Maximum tokens per five minutes on each node.
     pub tokens: u64,
-    /// For how long, milliseconds.
+    /// For how long, in milliseconds.
     pub lasts_ms: u64,
 }
 
-/// A finding. Times are by the calendar, milliseconds since the Unix epoch.
+/// A finding. Times are by the cluster wall clock, in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FindingRecord {
-    /// The key of the table: the revision at which it was raised. Never after the applied revision.
+    /// The primary key: the revision at which it was raised. Never after the applied revision.
     pub number: Revision,
     /// See [`FindingSpec::agent`].
     pub agent: Option<SpiffeId>,
@@ -92,7 +95,8 @@ pub struct FindingRecord {
     pub raised_ms: u64,
     /// How many tokens the agent may mint within five minutes at each node, and until when.
     pub slowed: Option<Slowed>,
-    /// When nodes slowed the agent for it, whatever became of that since.
+    /// When this finding throttled the agent automatically, even if the throttle has since been
+    /// lifted.
     pub slowed_by_nodes_ms: Option<u64>,
     /// When it was closed.
     pub closed: Option<ClosedFinding>,
@@ -100,21 +104,21 @@ pub struct FindingRecord {
     pub held_ms: Option<u64>,
 }
 
-/// An agent that is slowed.
+/// A throttle that has been applied to an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slowed {
-    /// The most tokens within five minutes, at each node.
+    /// Maximum tokens per five minutes on each node.
     pub tokens: u64,
-    /// Until when, by the calendar, milliseconds since the Unix epoch.
+    /// Until when, by the cluster wall clock, in milliseconds since the Unix epoch.
     pub until_ms: u64,
 }
 
 /// How a finding was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClosedFinding {
-    /// When, by the calendar, milliseconds since the Unix epoch.
+    /// When, by the cluster wall clock, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Whether it was nothing to worry about.
+    /// Whether the finding was closed as a false alarm.
     pub safe: bool,
 }
 
@@ -143,7 +147,7 @@ impl FindingRecord {
         !is_exempt && (spec.is_alert && !self.is_alert || spec.strength / 2 > self.strength)
     }
 
-    /// How long the same is not raised again after it was closed.
+    /// How long the same finding is suppressed after this one was closed.
     fn quiet_ms(&self, closed: ClosedFinding) -> u64 {
         match (&*self.signal, closed.safe) {
             (IDLE, true) => SEASONAL_MS,
@@ -153,7 +157,7 @@ impl FindingRecord {
         }
     }
 
-    /// Whether the nodes need not keep it any more.
+    /// Whether the finding's retention period is over.
     pub(crate) fn is_past(&self, now_ms: u64) -> bool {
         let age_ms = now_ms.saturating_sub(self.raised_ms);
         match self.closed {
@@ -164,7 +168,7 @@ impl FindingRecord {
         }
     }
 
-    /// Whether a finding of many agents says it, too.
+    /// Whether the fleet-wide finding `fleet` supersedes this single-agent finding.
     pub(crate) fn is_covered_by(&self, fleet: &FindingSpec, now_ms: u64) -> bool {
         fleet.agent.is_none()
             && self.agent.is_some()
@@ -214,7 +218,7 @@ impl FindingRecord {
             out.u64(closed.at_ms);
             out.flag(closed.safe);
         }
-        // Others have the bytes that builds without it know.
+        // Omitted when absent, so that the digest matches older builds.
         if let Some(held_ms) = held_ms {
             out.u64(*held_ms);
         }
@@ -240,7 +244,7 @@ impl State {
         self.tables.findings.values()
     }
 
-    /// The findings that are kept no longer, or that have to make room for another one.
+    /// The findings to drop: those past their retention period, or evicted to fit a new one.
     pub(crate) fn findings_over(&self, now_ms: u64) -> Vec<Revision> {
         // Dropping a finding lifts its throttle.
         let is_needed =
@@ -250,7 +254,8 @@ impl State {
             .filter(|it| it.is_past(now_ms) && !is_needed(it));
         let mut over: Vec<Revision> = over.map(|known| known.number).collect();
         if self.findings().len() >= MAX_FINDINGS + over.len() {
-            // Those of seasonal agents go late: they keep the agents from being suspended.
+            // Evict closed idle findings late, because they keep rarely used agents from being
+            // suspended.
             let worth = |known: &&Arc<FindingRecord>| match (known.closed, &*known.signal) {
                 _ if is_needed(known) => (3, known.number),
                 (Some(_), IDLE) => (2, known.number),
@@ -274,7 +279,7 @@ impl State {
         (is_quiet && !known.is_surpassed_by(spec)).then_some(known.number)
     }
 
-    /// How many idle agents may be suspended now: one in a hundred a day.
+    /// How many more idle agents may be suspended now. The daily limit is 1% of all agents.
     #[must_use]
     pub fn idle_suspensions_left(&self, now_ms: u64) -> usize {
         let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < DAY_MS;
@@ -283,14 +288,15 @@ impl State {
         most.saturating_sub(held.count())
     }
 
-    /// Whether programs are registered like this agent, so that it gets no tokens itself.
+    /// Whether the agent is a template for other agents, and so is not expected to mint tokens
+    /// itself.
     #[must_use]
     pub fn is_template(&self, agent: &SpiffeId) -> bool {
         let mut rules = self.platforms().flat_map(|platform| &platform.spec.rules);
         self.derived_from(agent) > 0 || rules.any(|rule| rule.like.as_ref() == Some(agent))
     }
 
-    /// How agents are slowed, perhaps in several ways.
+    /// The throttles of open findings, by agent. An agent can have several.
     #[must_use]
     pub fn slowed(&self) -> BTreeMap<SpiffeId, Vec<Slowed>> {
         let mut all = BTreeMap::<_, Vec<Slowed>>::new();

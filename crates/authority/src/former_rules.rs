@@ -26,8 +26,9 @@ impl State {
         names.map(str::to_owned).collect()
     }
 
-    /// Whether no agent may act for a person at an audience: the person is suspended, under this name
-    /// or a former one, or `platform` was changed since it checked the token with these claims.
+    /// Whether no agent may act for a person at an audience: the person is suspended, under this
+    /// name or a previous one, or `platform` was changed since it checked the token with these
+    /// claims.
     #[must_use]
     pub fn is_person_barred(
         &self,
@@ -63,7 +64,8 @@ impl State {
         })
     }
 
-    /// All such suspensions, whatever the holder would get.
+    /// All suspensions that covered a token's holder under the provider's previous rules, whatever
+    /// access the holder would get.
     pub(crate) fn suspensions_under_former_rules(
         &self,
         platform: &PlatformRecord,
@@ -80,7 +82,7 @@ impl State {
         self.other_rules(platform).flat_map(of_rules).collect()
     }
 
-    /// All present and former rules for the same issuer, each with the revision before which a
+    /// All present and previous rules for the same issuer, each with the revision before which a
     /// suspension must have begun for them to matter. A provider whose rules are older than a
     /// suspension is not affected by the names that other rules give.
     fn other_rules<'a>(
@@ -120,7 +122,7 @@ impl State {
         subjects
     }
 
-    /// The suspensions of the templates, other than `own`, from which former rules would have
+    /// The suspensions of the templates, other than `own`, from which previous rules would have
     /// registered an agent.
     pub(crate) fn suspensions_of_former_templates(
         &self,
@@ -139,7 +141,8 @@ impl State {
         all
     }
 
-    /// When the suspensions began that these rules may lead to.
+    /// The suspensions that may cover a token under these rules, each with the revision at which it
+    /// began.
     pub(crate) fn suspensions_named_by<'a>(
         &'a self,
         spec: &'a PlatformSpec,

@@ -207,10 +207,11 @@ impl State {
                 let gains = entries.map(|(name, values)| setting(name, values.join(" ")));
                 one(Grantee::Cluster, gains.collect())
             }
-            // Restores what was granted before; `escape` and the permissions decide who may.
+            // These restore earlier access. `bypass` and the permission table decide who may send
+            // them.
             Command::Resume(_)
             | Command::CloseFinding { number: _, safe: _ }
-            // Continues what a rule or a secret allowed.
+            // These only continue access that a rule or a secret already allowed.
             | Command::SignIn(_)
             | Command::RenewInstances(_)
             | Command::LeaseBudgets(_)
@@ -225,7 +226,7 @@ impl State {
             | Command::SeatNode { node: _, seat: _ }
             | Command::OpenEpoch { emergency: _ }
             | Command::RaiseVersion(_)
-            // Takes something away.
+            // These only remove access.
             | Command::Suspend(_)
             | Command::RevokeTokens(_)
             | Command::RevokeToken { .. }
@@ -265,7 +266,7 @@ impl State {
         effect.into_iter().collect()
     }
 
-    /// Somebody else can act as an agent whose registration stays as it is.
+    /// The effect of a new key or secret that can act as an agent, whose registration is unchanged.
     fn new_holder(&self, id: &SpiffeId, gain: Gain) -> Option<Effect> {
         let agent = &self.agent(id)?.spec;
         let mut effect = self.on_agent(Some(agent), agent);

@@ -9,11 +9,11 @@ use crate::details::Details;
 use crate::service::ServiceRecord;
 use crate::state::State;
 
-/// The cluster version from which on there are gateways and connections.
+/// The first cluster version with gateways and connections.
 pub const GATEWAYS_SINCE: u32 = 13;
-/// Registered gateways. Any number of processes can share a registration.
+/// Maximum number of registered gateways. Any number of processes can share a registration.
 pub const MAX_GATEWAYS: usize = 64;
-/// Addresses of a gateway.
+/// Maximum number of addresses of a gateway.
 pub const MAX_GATEWAY_ADDRESSES: usize = 8;
 
 /// What a gateway is registered with.

@@ -7,9 +7,9 @@ use crate::settings::{FormerSpans, Settings};
 
 /// Longest issuer URL, in bytes.
 const MAX_ISSUER_URL_BYTES: usize = 256;
-/// The shortest silence after which an election may begin, milliseconds.
+/// Lower bound of the election timeout, in milliseconds.
 const MIN_ELECTION_MS: u64 = 150;
-/// No span of the settings is longer, milliseconds: a year.
+/// Upper bound of every duration in the settings, in milliseconds: a year.
 const MAX_SPAN_MS: u64 = 366 * 24 * 3_600 * 1_000;
 
 /// A rule for the settings, with its arithmetic.
@@ -19,7 +19,7 @@ pub struct Inequality {
     pub setting: &'static str,
     /// The setting's value, the bound, and how the bound is computed.
     pub arithmetic: String,
-    /// Whether the settings keep it.
+    /// Whether the settings satisfy the rule.
     pub holds: bool,
 }
 
@@ -75,8 +75,8 @@ impl Settings {
         }
     }
 
-    /// All rules, kept and broken, with their arithmetic. They show an operator which other setting
-    /// prevents a change.
+    /// All rules, satisfied or not, with their arithmetic. They show an operator which other
+    /// setting prevents a change.
     #[must_use]
     pub fn rules(&self) -> Vec<Inequality> {
         let mut rules = Rules::default();
@@ -105,8 +105,8 @@ impl Settings {
         rules.push("issuer_url", is_one, arithmetic.to_owned());
     }
 
-    /// No span is longer than a year, and none in milliseconds is zero, so that sums, products and
-    /// divisions of them are safe.
+    /// No duration is longer than a year, and none in milliseconds is zero, so that sums, products
+    /// and divisions of them are safe.
     fn check_spans(&self, rules: &mut Rules) {
         for (setting, number) in self.numbers() {
             if setting.ends_with("_ms") {
@@ -195,8 +195,8 @@ impl Settings {
 
     fn check_epochs(&self, rules: &mut Rules) {
         let epoch = self.epoch_s.saturating_mul(1_000);
-        // One lead until the new issuers sign, and another until the leader's maintenance retires
-        // the old issuers of processes that did not follow. Only then may the next epoch begin.
+        // An epoch must last two rotation lead times: one until the new keys sign, and another
+        // until the leader retires the old keys of processes that did not rotate.
         let followed = self.followed_ms();
         let arithmetic = format!(
             "is {}, and must be at least 2*max(v_max_ms*kappa, W + jwks_max_age_s*kappa) = \
@@ -220,7 +220,7 @@ impl Settings {
     }
 }
 
-/// Explains why a span is longer than its setting.
+/// Explains why a duration is longer than its setting.
 const fn former_note(counts: bool) -> &'static str {
     if counts {
         " (the previous, longer settings still apply for a while: set this later)"

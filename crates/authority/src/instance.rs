@@ -14,58 +14,58 @@ use crate::rejection::{Reason, Rejection};
 use crate::state::State;
 use crate::validate::{Broken, ensure};
 
-/// The cluster version from which on there are instances.
+/// The first cluster version with instances.
 pub(crate) const INSTANCES_SINCE: u32 = 3;
-/// The cluster version from which on their runs are counted.
+/// The first cluster version that tracks the runs of instances, to detect copied keys.
 pub(crate) const RUNS_SINCE: u32 = 4;
-/// The cluster version from which on a run can keep others from using its key.
+/// The first cluster version in which a run can keep others from using its key.
 pub(crate) const EXCLUSIVE_RUNS_SINCE: u32 = 5;
 
 /// An instance: one process of an agent, with a key of its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceRecord {
-    /// The revision at which it enrolled. If the agent was registered later, the instance belongs
-    /// to a former registration and counts for nothing. One command can do both.
+    /// The revision at which the instance enrolled. If the agent was registered later, the instance
+    /// belongs to a previous registration and is ignored. One command can both register and enrol.
     pub number: InstanceNumber,
     /// Its agent, which may have been removed since.
     pub agent: SpiffeId,
     /// Its key. No principal and no other instance has it.
     pub key: KeyThumbprint,
-    /// Where it runs, in its own words. At most 256 bytes.
+    /// Where the instance says that it runs. At most 256 bytes.
     pub description: ArcStr,
-    /// How long it lasts after it was last renewed, milliseconds.
+    /// How long it lasts after it was last renewed, in milliseconds.
     pub lifetime_ms: u64,
-    /// The log time at which it ends unless it is renewed, milliseconds.
+    /// The log time at which it expires unless it is renewed, in milliseconds.
     pub ends_ms: u64,
-    /// The platform's token by which it enrolled, if it was one.
+    /// The identity provider's token by which it enrolled, if it was one.
     pub platform_token: Option<Box<SecretHash>>,
     /// A hash that identifies its pod or job, if that token names one. From cluster version 12 on.
     pub workload: Option<Box<SecretHash>>,
-    /// The last run that began with its key; none before the second, and after it was resumed. Few
-    /// instances have one.
+    /// The last run that started with the instance's key. `None` until the second run, and after a
+    /// resumption. Boxed because few instances have one.
     pub run: Option<Box<Run>>,
 }
 
-/// A run of the program that keeps an instance's key in a directory. Each names the run before it.
-/// Two that name the same one have two copies of the key.
+/// One start of the process that stores an instance's key on disk. Each run names its predecessor,
+/// so two runs with the same predecessor reveal a copied key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// Drawn by the program.
+    /// Chosen at random by the process.
     pub number: u64,
     /// Where it called from.
     pub from: IpAddr,
-    /// When the request was made, milliseconds since the Unix epoch: a request that was made before
-    /// it, and was delayed, is no second run.
+    /// When the run was requested, in milliseconds since the Unix epoch. It keeps a delayed earlier
+    /// request from being mistaken for a copy of the key.
     pub asked_ms: u64,
-    /// The hash of a secret that the program has in its memory alone. Whoever calls with the key, and
-    /// without the secret, has a copy of the key.
+    /// The hash of a secret that the process keeps only in memory. A caller with the key but
+    /// without the secret has copied the key.
     pub exclusive: Option<SecretHash>,
 }
 
 impl InstanceRecord {
-    /// Whether it is time at log time `log_ms` to renew an instance that has called. That is so after
-    /// an eighth of its life: it ends at most that much earlier or later than if each call renewed
-    /// it.
+    /// Whether an active instance should be renewed at log time `log_ms`. Renewal is due after an
+    /// eighth of its lifetime, so its expiry is within that much of what renewing on every call
+    /// would give.
     #[must_use]
     pub const fn is_renewal_due(&self, log_ms: u64) -> bool {
         self.ends_ms.saturating_sub(log_ms) < self.lifetime_ms / 8 * 7
@@ -89,7 +89,7 @@ impl InstanceRecord {
         out.text(description);
         out.u64(*lifetime_ms);
         out.u64(*ends_ms);
-        // Instances without one have the bytes that builds of cluster version 3 know.
+        // Omitted when absent, so that the digest matches older builds.
         if let Some(token) = platform_token {
             out.fixed(token.as_bytes());
         }
@@ -122,13 +122,14 @@ impl InstanceRecord {
 /// An enrolment secret that was not used yet. Whoever has it can enrol one instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnrolmentRecord {
-    /// The key of the table.
+    /// The primary key.
     pub secret: SecretHash,
     /// The agent that an instance can enrol for.
     pub agent: SpiffeId,
-    /// The revision at which it was made. It counts for no later registration of the agent.
+    /// The revision at which the secret was created. It is not valid for a later registration of
+    /// the agent.
     pub made_at: Revision,
-    /// The log time at which it ends, milliseconds.
+    /// The log time at which it expires, in milliseconds.
     pub ends_ms: u64,
     /// The instance's [`lifetime_ms`](InstanceRecord::lifetime_ms).
     pub lifetime_ms: u64,
@@ -165,13 +166,14 @@ impl EnrolmentRecord {
 /// An enrolment secret to make.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnrolmentSpec {
-    /// Whoever asks for the secret draws it and keeps it: the cluster learns only its hash.
+    /// The secret's hash. The requester generates the secret, and the cluster never sees it.
     pub secret: SecretHash,
     /// A registered agent.
     pub agent: SpiffeId,
-    /// How long the secret can be used, milliseconds: at most a week.
+    /// How long the secret can be used, in milliseconds: at most a week.
     pub valid_ms: u64,
-    /// How long the instance lasts after it was last renewed, milliseconds: 5 minutes to 90 days.
+    /// How long the instance lasts after it was last renewed, in milliseconds: 5 minutes to 90
+    /// days.
     pub lifetime_ms: u64,
 }
 
@@ -192,7 +194,7 @@ pub(crate) const fn is_instance_lifetime(lifetime_ms: u64) -> bool {
 }
 
 impl State {
-    /// An instance, also one that belongs to a former registration of its agent.
+    /// An instance, also one that belongs to a previous registration of its agent.
     #[must_use]
     pub fn instance(&self, number: InstanceNumber) -> Option<&Arc<InstanceRecord>> {
         self.tables.instances.get(&number)
@@ -203,7 +205,7 @@ impl State {
         self.tables.instances.values()
     }
 
-    /// An instance that belongs to the present registration of its agent.
+    /// An instance that belongs to the current registration of its agent.
     #[must_use]
     pub fn present_instance(&self, number: InstanceNumber) -> Option<&Arc<InstanceRecord>> {
         let instance = self.instance(number)?;
@@ -211,7 +213,7 @@ impl State {
         (agent.registered_at.0 <= number.0).then_some(instance)
     }
 
-    /// Whether there are instances or enrolment secrets that have ended and can be dropped.
+    /// Whether there are instances or enrolment secrets that have expired and can be dropped.
     #[must_use]
     pub fn has_ended_instances(&self) -> bool {
         let mut ended = self.tables.ended_by_log_time(self.log_time_ms());
@@ -251,7 +253,7 @@ impl State {
             .then_some(agent)
     }
 
-    /// Whether agents can enrol instances, or this one or everything is suspended.
+    /// Whether enrolment is blocked because the agent or the whole cluster is suspended.
     #[must_use]
     pub fn is_enrolling_suspended(&self, agent: &SpiffeId) -> bool {
         self.is_agent_suspended(agent) || self.is_suspended(&Subject::Everything)

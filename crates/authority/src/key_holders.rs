@@ -24,7 +24,7 @@ impl KeyHolders {
             .or_else(|| self.others.get(key).cloned())
     }
 
-    /// Replaces the former holder of the key, if there is one.
+    /// Replaces the previous holder of the key, if there is one.
     pub(crate) fn insert(&mut self, key: KeyThumbprint, holder: Holder) {
         match holder {
             // The largest map is searched once.

@@ -9,13 +9,13 @@ use crate::record::{IssuerRecord, IssuerStanding};
 use crate::state::State;
 
 impl IssuerRecord {
-    /// Whether later processes of the node may sign with its key.
+    /// Whether the key is persistent, so that the node may still sign with it after a restart.
     #[must_use]
     pub const fn is_lasting(&self) -> bool {
         self.lasts_until_ms.is_some()
     }
 
-    /// How long ago a lasting issuer was opened, by log time, milliseconds.
+    /// How long ago a persistent signing key was registered, by log time, in milliseconds.
     #[must_use]
     pub fn age_ms(&self, log_time_ms: u64) -> Option<u64> {
         let opened_ms = self.lasts_until_ms?.saturating_sub(LASTING_ISSUER_MS);
@@ -24,7 +24,7 @@ impl IssuerRecord {
 }
 
 impl State {
-    /// A node's open lasting issuers, in order.
+    /// A node's active persistent signing keys, in order.
     pub fn lasting_issuers_of(
         &self,
         node: NodeNumber,
@@ -35,7 +35,8 @@ impl State {
         })
     }
 
-    /// The newest open issuer of a node that is not lasting: it says which process of the node signs.
+    /// A node's newest active signing key that is not persistent. It identifies the node's current
+    /// process.
     #[must_use]
     pub fn present_issuer(&self, node: NodeNumber) -> Option<&Arc<IssuerRecord>> {
         let open = |issuer: &&Arc<IssuerRecord>| issuer.standing == IssuerStanding::Open;

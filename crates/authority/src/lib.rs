@@ -1,5 +1,5 @@
-//! The replicated state machine: the agents, operators, services, nodes and issuers that there are,
-//! and what was suspended, revoked or removed.
+//! The replicated state machine: the agents, operators, services, nodes and signing keys that there
+//! are, and what was suspended, revoked or removed.
 //!
 //! It is deterministic: it uses no clock, no randomness, no IO and no iteration order that differs
 //! between nodes. The same log gives the same state on every node.

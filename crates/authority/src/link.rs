@@ -40,7 +40,8 @@ pub enum Linked {
     /// The operator who restored the cluster, and who alone may resume it.
     Restorer(PrincipalName),
     /// An agent that came under the subject and kept tokens that do not name the subject. The link
-    /// lasts until those tokens have expired and, from cluster version 14 on, their streams have ended.
+    /// lasts until those tokens have expired and, from cluster version 14 on, their streams have
+    /// ended.
     Tokens(SpiffeId),
     /// A key that an operator took from the subject, an agent, during a suspension. It may be stolen.
     /// The link lasts until an agent gets that key again.
@@ -75,7 +76,7 @@ impl Linked {
     }
 }
 
-/// `key:<thumbprint>`: different for any two targets.
+/// Formats as `key:<thumbprint>`: different for any two targets.
 impl fmt::Display for Linked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = |hash: &SecretHash| KeyThumbprint::from_bytes(*hash.as_bytes());

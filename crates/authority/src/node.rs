@@ -18,7 +18,7 @@ pub struct NodeSpec {
     pub peer_address: String,
     /// The key that it proves to its peers. No other node or principal has it.
     pub peer_key: PeerPublicKey,
-    /// A check-only node: it checks tokens and never mints, so it opens no issuer.
+    /// A check-only node: it checks tokens and never mints, so it registers no signing key.
     pub check_only: bool,
 }
 
@@ -29,9 +29,10 @@ pub struct NodeRecord {
     pub number: NodeNumber,
     /// What it was admitted with; its key changes when it is readmitted.
     pub spec: NodeSpec,
-    /// Revoked: each of its issuers is revoked, and it opens none.
+    /// Whether the node is quarantined: its signing keys are revoked, and it cannot register new
+    /// ones.
     pub barred: bool,
-    /// Being removed: none of its issuers is open, and it opens none.
+    /// Whether the node is being removed: it has no active signing key, and cannot register one.
     pub retiring: bool,
     /// Whether an admin wants it to vote. The leader makes voters of such nodes, and of no others.
     /// Of the check-only nodes, only node 1 can vote.
@@ -39,13 +40,12 @@ pub struct NodeRecord {
     /// The revision at which an admin last asked that the node lead. Only the leader of that time
     /// acts on it. Never after the applied revision.
     pub lead_asked_at: Option<Revision>,
-    /// The last issuer that it opened, even if it has expired. None of its issuers has a
-    /// greater number.
+    /// The highest-numbered signing key that the node registered, even if it has expired.
     pub newest_issuer: Option<IssuerNumber>,
     /// Never after the applied revision.
     pub admitted_at: Revision,
-    /// The revision at which it was removed from the cluster for good; such a node is retiring or
-    /// barred too. Its name is free for another node; its number and its key are not.
+    /// The revision at which it was removed from the cluster permanently; such a node is retiring
+    /// or quarantined too. Its name is free for another node; its number and its key are not.
     pub removed_at: Option<Revision>,
 }
 

@@ -14,7 +14,7 @@ use crate::role::{Role, Roles};
 use crate::sign_in::SignedIn;
 use crate::validate::within;
 
-/// Owners that an operator can be limited to.
+/// Maximum number of owners that an operator can be limited to.
 pub const MAX_OPERATOR_OWNERS: usize = 64;
 
 /// What an operator is registered with.
@@ -26,7 +26,7 @@ pub struct OperatorSpec {
     pub roles: Roles,
     /// 1 to 8, none of them registered for another principal or node.
     pub keys: Vec<KeyThumbprint>,
-    /// When the registration ends, seconds since the Unix epoch; 0: never.
+    /// When the registration expires, in seconds since the Unix epoch; 0: never.
     pub expires_at: u64,
     /// The only owners whose agents it manages; empty: all. At most 64, none for an admin. From cluster
     /// version 10 on.
@@ -42,20 +42,21 @@ pub struct OperatorChange {
     pub roles: Option<Roles>,
     /// Keys to add and to remove.
     pub keys: KeyChange,
-    /// When the registration ends, seconds since the Unix epoch; 0: never.
+    /// When the registration expires, in seconds since the Unix epoch; 0: never.
     pub expires_at: Option<u64>,
     /// All owners whose agents it manages afterwards; empty: no limit. From cluster version 10 on.
     pub owners: Option<Vec<OwnerName>>,
 }
 
-/// A registered operator. At least one of them is an admin whose registration has no end.
+/// A registered operator. At least one of them is an admin with no expiry date.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperatorRecord {
     /// Its keys are sorted and without duplicates.
     pub spec: OperatorSpec,
     /// Never after the applied revision.
     pub added_at: Revision,
-    /// Requests made before this time do not change the record, milliseconds since the Unix epoch.
+    /// Requests made before this time do not change the record, in milliseconds since the Unix
+    /// epoch.
     pub asked_ms: u64,
     /// How it signed in; `None` for a registration that an admin made.
     pub signed_in: Option<Box<SignedIn>>,
@@ -70,7 +71,7 @@ impl Deref for OperatorRecord {
 }
 
 impl OperatorSpec {
-    /// Whether the operator is an admin whose registration has no end.
+    /// Whether the operator is an admin with no expiry date.
     pub(crate) fn is_lasting_admin(&self) -> bool {
         self.roles.contains(Role::Admin) && self.expires_at == 0
     }
@@ -160,7 +161,7 @@ impl OperatorRecord {
         out.u64(*expires_at);
         out.u64(added_at.0);
         out.u64(*asked_ms);
-        // Other operators have the bytes that released builds know.
+        // Omitted when absent, so that the digest matches older builds.
         if !owners.is_empty() {
             out.text("owners");
             out.list(owners, |out, owner| out.text(owner.as_str()));

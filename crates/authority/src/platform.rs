@@ -21,22 +21,23 @@ use crate::rejection::{Reason, Rejection};
 use crate::state::State;
 use crate::validate::{Broken, ensure};
 
-/// The cluster version from which on there are platforms.
+/// The first cluster version with identity providers.
 pub(crate) const PLATFORMS_SINCE: u32 = 4;
-/// The cluster version from which on tokens of a platform can stand for people.
+/// The first cluster version in which an identity provider's tokens can identify people.
 pub(crate) const PEOPLE_SINCE: u32 = 5;
 
-/// The cluster version from which on a platform can stop the agents that its tokens enrol.
+/// The first cluster version in which an identity provider can suspend the agents that its tokens
+/// enrol.
 pub const PASSED_STOPS_SINCE: u32 = 8;
 
 /// The claims that identify one pod or job across its tokens: those of Kubernetes, GitHub Actions and
 /// GitLab CI.
 pub(crate) const WORKLOAD_CLAIMS: [&str; 3] = ["/kubernetes.io/pod/uid", "check_run_id", "job_id"];
 
-/// A platform, and which of its tokens enrol an instance of which agent.
+/// An identity provider, and which of its tokens enrol an instance of which agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlatformSpec {
-    /// Not taken by another platform.
+    /// Not taken by another identity provider.
     pub name: PrincipalName,
     /// The `iss` of its tokens, octet for octet.
     pub issuer: String,
@@ -44,60 +45,63 @@ pub struct PlatformSpec {
     pub audience: String,
     /// Where its public keys come from.
     pub keys: PlatformKeys,
-    /// Where a Kubernetes API server reviews each token, so that those of deleted pods enrol
-    /// nobody; empty: nowhere.
+    /// The Kubernetes TokenReview URL, used to reject the tokens of deleted pods. Empty disables
+    /// the review.
     pub review_url: String,
-    /// 1 to 64. The first one that a token matches counts.
+    /// 1 to 64 rules. The first one that matches a token applies.
     pub rules: Vec<PlatformRule>,
 }
 
-/// Where the public keys of a platform come from.
+/// Where the public keys of an identity provider come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlatformKeys {
     /// Each node fetches them over HTTPS.
     Fetched {
         /// The URL of the JWKS; empty: the one that the issuer's metadata names.
         url: String,
-        /// The certificates that the server is trusted by, PEM; empty: those of the node's system.
+        /// The root certificates for verifying the server, as PEM. Empty means the node's system
+        /// roots.
         roots: String,
     },
-    /// A registrar gave them: a JWKS.
+    /// A static JWKS that a registrar supplied.
     Given(String),
 }
 
-/// A platform on record.
+/// An identity provider on record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlatformRecord {
-    /// Checked when it was put.
+    /// The configuration, which was validated before it was stored.
     pub spec: PlatformSpec,
     /// Never after the applied revision.
     pub changed_at: Revision,
-    /// Requests made before this time do not change the record, milliseconds since the Unix epoch.
+    /// Requests made before this time do not change the record, in milliseconds since the Unix
+    /// epoch.
     pub asked_ms: u64,
 }
 
-/// A platform's token that enrolled an instance.
+/// An identity provider's token that enrolled an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlatformTokenRecord {
-    /// The key of the table.
+    /// The primary key.
     pub token: SecretHash,
     /// The last instance that it enrolled.
     pub instance: InstanceNumber,
-    /// The log time at which the token has certainly expired, milliseconds.
+    /// The log time at which the token has certainly expired, in milliseconds.
     pub ends_ms: u64,
-    /// Whether it enrols nobody any more, because somebody else than the instance ended it.
+    /// Whether the token is blocked from enrolling again, because another caller removed its
+    /// instance.
     pub barred: bool,
 }
 
-/// An enrolment by a platform's token. The token's hash is the evidence of the actor.
+/// An enrolment by an identity provider's token. The token's hash is the evidence of the actor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlatformEnrolment {
     /// The [`changed_at`](PlatformRecord::changed_at) of the record by which the token was checked.
     pub platform_changed_at: Revision,
-    /// The claims of the token that the platform's rules or [`State::further_claims`] name, as far as it
-    /// has them, in order of their names.
+    /// The claims of the token that the identity provider's rules or [`State::further_claims`]
+    /// name, as far as it has them, in order of their names.
     pub claims: Vec<PlatformClaim>,
-    /// After how long the token has certainly expired, milliseconds: at most a week.
+    /// After how long the token has certainly expired, in milliseconds: at most a week.
     pub valid_ms: u64,
     /// The instance's key, which the caller proved.
     pub key: chancery_credential::KeyThumbprint,
@@ -155,7 +159,7 @@ impl PlatformSpec {
         self.rules.iter().any(|rule| rule.people.is_some())
     }
 
-    /// Checks the values; whether the agents exist is for the transition.
+    /// Validates the fields. The transition checks that the named agents exist.
     pub(crate) fn check(&self) -> Result<(), Rejection> {
         let refuse = |why: &str| Err(Rejection::new(Reason::PlatformInvalid, why));
         if !is_https(&self.issuer) {
@@ -327,21 +331,22 @@ impl PlatformEnrolment {
 }
 
 impl State {
-    /// A platform.
+    /// An identity provider.
     #[must_use]
     pub fn platform(&self, name: &PrincipalName) -> Option<&Arc<PlatformRecord>> {
         self.tables.platforms.get(name)
     }
 
-    /// Whether a rule of a platform gives this name to people, so that no agent can have it.
+    /// Whether a rule of an identity provider gives this name to people, so that no agent can have
+    /// it.
     pub(crate) fn is_person(&self, id: &SpiffeId) -> bool {
         let platforms = self.tables.platforms.values();
         let mut rules = platforms.flat_map(|platform| &platform.spec.rules);
         rules.any(|rule| rule.people.is_some() && rule.may_name(id))
     }
 
-    /// Whether a platform that has stopped one of its own programs can stop this subject: an agent that the
-    /// program could enrol as.
+    /// Whether an identity provider may suspend this subject, which must be an agent that the
+    /// provider's tokens can enrol as.
     pub(crate) fn may_stop(&self, platform: &PlatformRecord, subject: &Subject) -> bool {
         let Subject::Agent(id) = subject else {
             return false;
@@ -356,12 +361,12 @@ impl State {
         rules.filter_map(|rule| rule.like.as_ref().filter(|_| rule.may_name(id)))
     }
 
-    /// Every platform, in order.
+    /// Every identity provider, in order.
     pub fn platforms(&self) -> impl Iterator<Item = &Arc<PlatformRecord>> {
         self.tables.platforms.values()
     }
 
-    /// What is known about a platform's token that enrolled an instance.
+    /// What is known about an identity provider's token that enrolled an instance.
     #[must_use]
     pub fn platform_token(&self, token: &SecretHash) -> Option<&PlatformTokenRecord> {
         self.tables

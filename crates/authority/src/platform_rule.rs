@@ -27,13 +27,13 @@ pub struct PlatformRule {
     pub claims: Vec<PlatformClaim>,
     /// The SPIFFE ID of the agent. `{name}` stands for the value of that claim.
     pub agent: String,
-    /// An agent like which one is registered when the token's agent is not: with the same owners,
-    /// grants and limits. Without it, the agent has to be registered.
+    /// The template: if the token's agent is not registered, it is created with this agent's
+    /// owners, grants and limits. Without a template, the agent must already exist.
     pub like: Option<SpiffeId>,
-    /// How long an instance lasts after it was last renewed, milliseconds: 5 minutes to 90 days.
+    /// How long an instance lasts after it was last renewed, in milliseconds: 5 minutes to 90 days.
     pub lifetime_ms: u64,
-    /// If the tokens are those of people, what agents may do in their names. `agent` then says the names
-    /// of the people. Such a token enrols nothing.
+    /// Set if the tokens identify people: what agents may do on their behalf. `agent` is then the
+    /// pattern for the person's id, and the tokens enrol no instance.
     pub people: Option<Box<People>>,
     /// If the tokens are those of people who sign in as operators, what they may do. `agent` then is the
     /// operator's name. From cluster version 10 on.
@@ -43,9 +43,11 @@ pub struct PlatformRule {
 /// What agents may do in the name of a person whose token they have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct People {
-    /// What the person may do. The agent gets no more than its own grants allow, too.
+    /// The grant set that defines the person's access. The acting agent's own grants limit it
+    /// further.
     pub grant_set: GrantSetName,
-    /// The agents. Others need a token that names them in its claim `may_act`. At most 16.
+    /// The agents that may act for the person, at most 16. Any other agent must be named in the
+    /// token's `may_act` claim.
     pub agents: Vec<SpiffeId>,
 }
 
@@ -104,7 +106,7 @@ impl PlatformRule {
             if self.people.is_some() && !value.is_empty() {
                 return Ok(SpiffeId::segment_of(value));
             }
-            // A slash would make an agent of another rule of it.
+            // A slash in the value could produce the id of another rule's agent.
             let is_segment =
                 |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
             if value.is_empty() || !value.bytes().all(is_segment) {
@@ -139,7 +141,7 @@ impl PlatformRule {
 
     pub(crate) fn check(&self) -> Result<(), Rejection> {
         let refuse = |why: &str| Err(Rejection::new(Reason::PlatformRule, why));
-        // The issuer and the audience say enough about people.
+        // A rule for people needs no claims, because matching the issuer and audience is enough.
         let too_few = self.claims.is_empty() && self.people.is_none();
         if too_few || self.claims.len() > MAX_RULE_CLAIMS {
             return refuse("it must match on 1 to 8 claims");
@@ -185,7 +187,7 @@ impl PlatformRule {
         if !is_instance_lifetime(self.lifetime_ms) {
             return Err(Rejection::new(Reason::InstanceLifetime, self.lifetime_ms));
         }
-        // With values that fit, the id has to be one.
+        // Substituting valid claim values must produce a valid SPIFFE ID.
         let example = self.names().map(|name| PlatformClaim {
             name: name.to_owned(),
             value: "x".to_owned(),
@@ -206,7 +208,7 @@ impl PlatformRule {
         })
     }
 
-    /// Whether the rule can lead to this name.
+    /// Whether some claim values make the rule produce `id`.
     #[must_use]
     pub fn may_name(&self, id: &SpiffeId) -> bool {
         let prefix = self.agent.split('{').next().unwrap_or_default();
@@ -231,7 +233,7 @@ impl PlatformRule {
             .collect()
     }
 
-    /// An agent that stands for those of the rule, to see whether they are in the trust domain.
+    /// A sample agent id of the rule, for checking that its agents are in the trust domain.
     pub(crate) fn example(&self) -> Result<SpiffeId, Rejection> {
         let claims = self.names().map(|name| PlatformClaim {
             name: name.to_owned(),
@@ -241,7 +243,7 @@ impl PlatformRule {
     }
 }
 
-/// Whether two texts have the same number of parts between slashes, and all of these are alike.
+/// Whether two paths have the same number of segments, and `is_alike` accepts every pair.
 fn are_alike(one: &str, other: &str, is_alike: fn(&str, &str) -> bool) -> bool {
     let (mut one, mut other) = (one.split('/'), other.split('/'));
     loop {
@@ -253,7 +255,7 @@ fn are_alike(one: &str, other: &str, is_alike: fn(&str, &str) -> bool) -> bool {
     }
 }
 
-/// Whether one text can be made from both parts, with at most one claim in each.
+/// Whether some text matches both segment patterns, each of which has at most one `{}` placeholder.
 fn overlap(one: &str, other: &str) -> bool {
     match (one.split_once("{}"), other.split_once("{}")) {
         (None, _) => fits(one, other),
@@ -265,7 +267,8 @@ fn overlap(one: &str, other: &str) -> bool {
     }
 }
 
-/// Whether the part of an id between two slashes can be made from this text, with one claim at most.
+/// Whether the path segment `named` matches the pattern `expected`, which has at most one `{}`
+/// placeholder.
 fn fits(named: &str, expected: &str) -> bool {
     let Some((before, after)) = expected.split_once("{}") else {
         return named == expected;
@@ -300,7 +303,7 @@ impl PlatformRule {
         out.text(agent);
         out.text(like.as_ref().map_or("", SpiffeId::as_str));
         out.u64(*lifetime_ms);
-        // Rules for instances have the bytes that released builds know.
+        // Omitted when absent, so that the digest matches older builds.
         if let Some(People { grant_set, agents }) = people.as_deref() {
             out.text("people");
             out.text(grant_set.as_str());
@@ -312,7 +315,7 @@ impl PlatformRule {
     }
 }
 
-/// `repository_id="42"`.
+/// Formats as `repository_id="42"`.
 impl std::fmt::Display for PlatformClaim {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}={:?}", self.name, self.value)
@@ -397,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_whose_agent_can_never_be_one_is_refused() {
+    fn a_rule_with_a_malformed_agent_id_pattern_is_refused() {
         for agent in [
             "spiffe://example.org/{a",
             "spiffe://example.org/a}",
@@ -414,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn two_people_cannot_have_one_name() {
+    fn rules_that_could_give_two_people_the_same_id_are_detected() {
         let people = |agent: &str| PlatformRule {
             people: Some(Box::new(People {
                 grant_set: "staff".parse().unwrap(),

@@ -91,7 +91,7 @@ impl State {
         Ok(())
     }
 
-    /// Log time and the calendar once `stamped` has been applied.
+    /// Log time and the cluster wall clock once `stamped` has been applied.
     pub(crate) fn now_with(&self, stamped: &Stamped) -> Now {
         let log_ms = self.log_time_ms().max(stamped.stamp.time_ms);
         let calendar = self.tables.calendar.as_ref();

@@ -124,7 +124,7 @@ impl Principal {
         }
     }
 
-    /// When its registration ends, seconds since the Unix epoch; 0: never.
+    /// When its registration expires, in seconds since the Unix epoch; 0: never.
     #[must_use]
     pub fn expires_at(&self) -> u64 {
         match self {
@@ -134,14 +134,14 @@ impl Principal {
         }
     }
 
-    /// Whether its registration has ended at `now_s`.
+    /// Whether its registration has expired at `now_s`.
     #[must_use]
     pub fn has_ended(&self, now_s: u64) -> bool {
         has_ended(self.expires_at(), now_s)
     }
 }
 
-/// Whether something that ends at `expires_at` (0: never) has ended at `now_s`.
+/// Whether something that ends at `expires_at` (0: never) has expired at `now_s`.
 pub(crate) const fn has_ended(expires_at: u64, now_s: u64) -> bool {
     expires_at != 0 && expires_at <= now_s
 }
@@ -152,7 +152,7 @@ pub enum AccessDenial {
     /// The key is not registered.
     #[error("the key is not registered")]
     Unknown,
-    /// The registration has ended.
+    /// The registration has expired.
     #[error("the registration has expired")]
     Expired,
     /// The agent itself is suspended.

@@ -11,15 +11,16 @@ use crate::record::Holder;
 use crate::state::State;
 use crate::validate::{Broken, ensure};
 
-/// The cluster version from which on there are public keys.
+/// The first cluster version with public keys.
 pub(crate) const PUBLIC_KEYS_SINCE: u32 = 6;
 /// The largest public key, bytes of its SubjectPublicKeyInfo.
 pub(crate) const MAX_PUBLIC_KEY: usize = 1024;
 
-/// A public key. Its fingerprint names it, so that whoever sends it cannot send another.
+/// A stored public key. It is looked up by its own hash, so the sender cannot substitute another
+/// key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKeyRecord {
-    /// The key of the table: the SHA-256 of `spki`. A principal or an instance has it.
+    /// The primary key: the SHA-256 of `spki`. A principal or an instance has it.
     pub key: KeyThumbprint,
     /// SubjectPublicKeyInfo (RFC 5280 §4.1), DER.
     pub spki: Box<[u8]>,

@@ -13,7 +13,7 @@ use crate::stamped::{Actor, RequestId};
 /// An owner: responsible for agents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnerRecord {
-    /// The key of the table.
+    /// The primary key.
     pub name: OwnerName,
     /// At most 256 bytes.
     pub description: Box<str>,
@@ -24,15 +24,16 @@ pub struct OwnerRecord {
 /// Grants that many agents share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GrantSetRecord {
-    /// The key of the table.
+    /// The primary key.
     pub name: GrantSetName,
     /// At most 64.
     pub grants: Box<[Grant]>,
     /// Never after the applied revision.
     pub changed_at: Revision,
-    /// Requests made before this time do not change the record, milliseconds since the Unix epoch.
+    /// Requests made before this time do not change the record, in milliseconds since the Unix
+    /// epoch.
     pub asked_ms: u64,
-    /// The owners to whose agents their own teams may give the set. From cluster version 10 on.
+    /// The owners whose teams may assign this set to their agents. From cluster version 10 on.
     pub shared_with: Box<[OwnerName]>,
 }
 
@@ -43,7 +44,7 @@ pub struct SuspensionRecord {
     /// applied revision.
     pub since: Revision,
     /// Requests to resume the subject that were made before this time do not lift the suspension,
-    /// milliseconds since the Unix epoch. Set by the last suspension.
+    /// in milliseconds since the Unix epoch. Set by the last suspension.
     pub asked_ms: u64,
     /// The latest request of each of the last 8 senders, the oldest first. From cluster version 12 on.
     pub by: Vec<SuspendedBy>,
@@ -67,28 +68,29 @@ pub struct IssuerRecord {
     pub node: NodeNumber,
     /// Not after the newest epoch.
     pub epoch: EpochNumber,
-    /// The process that opened it. The open issuers of a node that are not lasting have the same
+    /// The process that registered the key. A node's active, non-persistent keys all have the same
     /// process and different epochs.
     pub process: u64,
-    /// No other unexpired issuer has any of them.
+    /// The public keys, which no other unexpired record shares.
     pub keys: IssuerKeys,
     /// Tokens with an earlier `rev` are refused.
     pub opened_at: Revision,
-    /// How long after its retirement all tokens that it signed have expired, milliseconds by the
+    /// How long after its retirement all tokens that it signed have expired, in milliseconds by the
     /// clock of the leader's maintenance: the longest time that the settings have demanded since it
     /// was opened.
     pub expiry_ms: u64,
     /// Its present status.
     pub standing: IssuerStanding,
-    /// Set for a lasting issuer, with whose key later processes of the node sign, too: the log time
-    /// until which only the node itself retires it, milliseconds. A lasting issuer has a key for ES256.
+    /// Set for a persistent signing key: the log time in milliseconds until which only its own node
+    /// may retire it. A persistent key always supports ES256.
     pub lasts_until_ms: Option<u64>,
 }
 
-/// The status of an issuer. It only moves down this list, and then the issuer leaves the table.
+/// The status of a signing key. It only advances through the variants in order, until the key
+/// expires and is deleted.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub enum IssuerStanding {
-    /// Its process signs.
+    /// The key is active and signs tokens.
     Open,
     /// Its tokens with a `rev` up to this revision are valid. Not before `opened_at`.
     Retired(Revision),
@@ -103,13 +105,14 @@ pub struct EpochRecord {
     pub number: EpochNumber,
     /// Never after the applied revision.
     pub opened_at: Revision,
-    /// Log time at that revision, milliseconds. Never after log time.
+    /// Log time at that revision, in milliseconds. Never after log time.
     pub opened_at_ms: u64,
-    /// Whether nodes sign with its issuers at once, without the rotation lead.
+    /// Whether nodes use this epoch's keys immediately, without waiting for verifiers to learn
+    /// them.
     pub emergency: bool,
 }
 
-/// The lineage, and what is counted in it.
+/// The cluster ID and the cluster-wide counters.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct MetaRecord {
     /// Fixed when the cluster is created.
@@ -121,10 +124,10 @@ pub struct MetaRecord {
     /// Tokens with an earlier `rev` are refused. Only rises; never after
     /// `view_revision`, so that a token minted now is above it.
     pub floor: Revision,
-    /// The last revision that changed what is in force, time aside. Never after
-    /// the applied revision.
+    /// The last revision that changed the revocation view, other than its time. Never after the
+    /// applied revision.
     pub view_revision: Revision,
-    /// The last revision of this lineage that removed a gateway. From cluster version 13 on.
+    /// The last revision under this cluster ID that removed a gateway. From cluster version 13 on.
     pub gateway_removed_at: Option<Revision>,
 }
 
@@ -138,24 +141,24 @@ pub struct VersionRecord {
     pub raised_at: Revision,
 }
 
-/// The offset between log time and the calendar. There is one from cluster version 2 on.
+/// The offset between log time and the cluster wall clock. There is one from cluster version 2 on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CalendarRecord {
-    /// Log time minus the calendar, milliseconds.
+    /// Log time minus the cluster wall clock, in milliseconds.
     pub ahead_ms: i64,
-    /// The recent former offsets, in the order in which they ended.
+    /// The recent previous offsets, in the order in which they ended.
     pub former: Box<[FormerCalendar]>,
-    /// The revision at which the calendar last went back so far that consumers have to discard the
-    /// time that they were sent before; 0: never. Never after the applied revision.
+    /// The revision at which the cluster wall clock last went back so far that consumers have to
+    /// discard the time that they were sent before; 0: never. Never after the applied revision.
     pub back_at: Revision,
 }
 
-/// An offset that the calendar had.
+/// An offset that the cluster wall clock had.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct FormerCalendar {
-    /// Log time minus the calendar, milliseconds.
+    /// Log time minus the cluster wall clock, in milliseconds.
     pub ahead_ms: i64,
-    /// The log time at which it ended, milliseconds.
+    /// The log time at which it ended, in milliseconds.
     pub until_ms: u64,
 }
 
@@ -164,9 +167,9 @@ pub struct FormerCalendar {
 pub struct ClockRecord {
     /// The last entry applied.
     pub applied: Revision,
-    /// The greatest stamp so far, milliseconds since the Unix epoch.
+    /// The greatest stamp so far, in milliseconds since the Unix epoch.
     pub log_time_ms: u64,
-    /// The calendar time that consumers were last sent, seconds since the Unix epoch.
+    /// The wall clock time that consumers were last sent, in seconds since the Unix epoch.
     pub announced_time_s: u64,
 }
 

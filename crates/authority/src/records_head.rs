@@ -8,41 +8,42 @@ use crate::event::Answer;
 use crate::rejection::{Reason, Rejection};
 use crate::transition::Transition;
 
-/// The cluster version from which on nodes note the heads of their records.
+/// The first cluster version in which nodes anchor the heads of their issuance logs.
 pub const RECORDS_HEADS_SINCE: u32 = 9;
 
-/// The end of the synced part of a node's records.
+/// The end of the synced part of a node's issuance log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordsHead {
     /// The node.
     pub node: NodeNumber,
-    /// The lineage in which it wrote them. In another one a node begins its records anew.
+    /// The cluster ID under which the log was written. After a restore, the node starts a new log.
     pub lineage: Lineage,
     /// The segment that is being written. Segments count from 1.
     pub segment: u64,
-    /// This many of its bytes are synced. A frame ends there.
+    /// The segment's synced length in bytes, which is at a frame boundary.
     pub length: u64,
     /// How many records the node has written, those of all segments.
     pub records: u64,
-    /// The hash of the last frame, which follows from every frame before it.
+    /// The hash of the last frame, which is chained to all earlier frames.
     pub hash: [u8; 32],
-    /// The newest file of hourly sums; `None` before there is one.
+    /// The newest file of hourly rollups; `None` before there is one.
     pub sums: Option<SumsHead>,
-    /// The tree over the records since the head before; `None` when the node could not read them again.
+    /// The Merkle tree over the records since the previous head; `None` if the node could not read
+    /// them back.
     pub tree: Option<RecordsTree>,
 }
 
-/// The end of a node's hourly sums.
+/// The end of a node's hourly rollups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SumsHead {
     /// The number of the file, from 1.
     pub file: u64,
-    /// The hash of its last frame, which follows from every file before it.
+    /// The hash of the file's last frame, which is chained to all earlier files.
     pub hash: [u8; 32],
 }
 
 impl Transition<'_> {
-    /// Changes nothing: the history has the command.
+    /// Only checks that the node exists. The head is preserved by the command's audit log entry.
     pub(super) fn note_records(&self, head: &RecordsHead) -> Result<Answer, Rejection> {
         match self.state.node(head.node) {
             Some(_) => Ok(Answer::Nothing),

@@ -83,7 +83,7 @@ pub enum Kind {
     AlreadyExists,
     /// The actor is not allowed to do this.
     PermissionDenied,
-    /// Not possible in the present state: another command has to come first.
+    /// Not possible in the current state: another command has to come first.
     FailedPrecondition,
     /// Invalid whatever the state.
     InvalidArgument,
@@ -651,7 +651,7 @@ mod tests {
             let rejection = Rejection::new(*reason, "this");
             for text in [&*rejection.fault(), rejection.remedy()] {
                 assert!(text.len() > 5 && !text.contains("{}"), "{reason:?}: {text}");
-                // Both are parts of one sentence.
+                // The message and the remedy are joined into one sentence.
                 assert!(
                     !text.contains(": ") && !text.ends_with('.'),
                     "{reason:?}: {text}"
@@ -661,7 +661,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejection_says_what_it_is_about() {
+    fn a_rejection_message_includes_the_offending_value() {
         let rejection = Rejection::new(Reason::OwnerUnknown, "treasury");
         assert_eq!(
             rejection.to_string(),

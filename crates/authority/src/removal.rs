@@ -84,9 +84,9 @@ impl State {
         }
     }
 
-    /// Rejects the removal or restriction of a permanent admin by an operator whose own is pending:
-    /// it could leave too few admins for that one. The admin who asked for it is the exception, or
-    /// a stolen key could disable every approver by asking for their removal.
+    /// Stops an operator whose own removal is pending from removing or restricting a permanent
+    /// admin, which could leave too few admins to complete that removal. The admin who requested it
+    /// is not protected, or a stolen key could disable every approver by requesting their removal.
     pub(crate) fn check_leaves_approvers(
         &self,
         operator: &Actor,

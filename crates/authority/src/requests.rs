@@ -20,7 +20,7 @@ pub(crate) const fn request_floor_ms(now_ms: u64) -> u64 {
 
 impl State {
     /// The record of a request that was decided before. Its key has the time of the request id
-    /// converted to log time, with the calendar's offset at that time.
+    /// converted to log time, with the cluster wall clock's offset at that time.
     ///
     /// # Errors
     /// The request is too old to know whether it was decided, or too far ahead; or there is no room

@@ -25,18 +25,19 @@ use crate::stamped::Actor;
 use crate::state::State;
 use crate::workload_ca::IssuingCaRecord;
 
-/// How far the numbers of the new lineage are ahead of those that the former one is known to have
-/// assigned, since it may have assigned more.
+/// How far a restore advances each counter, because the previous cluster may have assigned more
+/// numbers after the backup.
 const REVISIONS: u64 = 1 << 32;
 const ISSUERS: u32 = 1 << 20;
 const EPOCHS: u64 = 1 << 20;
 const NODES: u64 = 100;
-/// Of so many former nodes the issuing CAs are revoked, the newest first. New nodes need room, too.
+/// Maximum number of the previous cluster's nodes, newest first, that stay on record so that their
+/// issuing CAs are revoked. The rest of the table is left for new nodes.
 const MOST_FORMER_NODES: usize = MAX_NODES / 2;
 
 impl Table {
-    /// Whether a new lineage goes on with the rows of the table. The others are about credentials,
-    /// secrets and requests that count in the former lineage alone.
+    /// Whether a restore keeps this table's rows. The other tables describe credentials, secrets
+    /// and requests that are valid only in the previous cluster.
     #[must_use]
     pub const fn is_inherited(self) -> bool {
         !matches!(
@@ -46,8 +47,7 @@ impl Table {
     }
 }
 
-/// The number of a new lineage's first node, if the next node of the former lineage would have had the
-/// number `next_node`.
+/// The number of a restored cluster's first node, given the previous cluster's `next_node`.
 #[must_use]
 pub const fn first_node_after(next_node: u64) -> NodeNumber {
     NodeNumber(next_node.saturating_add(NODES))
@@ -60,11 +60,11 @@ impl State {
         self.tables.meta.map_or(1, |meta| meta.next_node)
     }
 
-    /// Begins a new lineage with the rows that it inherits. Of the nodes only the survivor
-    /// stands, as a voter.
+    /// Turns the inherited rows into a restored cluster with a new cluster ID. Only the `survivor`
+    /// node remains a member, as a voter.
     ///
     /// # Errors
-    /// The state is of no cluster, or the survivor was removed or barred from it.
+    /// The state was never bootstrapped, or the survivor was removed or quarantined.
     pub fn succeed(
         &mut self,
         lineage: Lineage,
@@ -106,8 +106,8 @@ impl State {
         self.leave_alone(survivor, began);
         self.forget_runs();
         self.settle_budgets();
-        // Log time stands still until a node runs again. So all that was asked of the former lineage was
-        // asked before this, and does not lift the suspension.
+        // Log time does not advance until a node runs again. Every request to the previous cluster
+        // is therefore older than this, and cannot lift the suspension.
         let asked_ms = self.log_time_ms();
         let former = self.suspension(&Subject::Everything);
         let record = SuspensionRecord {
@@ -209,8 +209,8 @@ impl State {
         }
     }
 
-    /// Lets each instance begin its next run as its first: it may have begun others since, of which
-    /// this state does not know.
+    /// Clears each instance's last run. Runs that started after the backup would otherwise look
+    /// like copied keys.
     fn forget_runs(&mut self) {
         let instances = self.tables.instances.values();
         let running = instances.filter(|instance| instance.run.is_some());
@@ -233,10 +233,10 @@ impl State {
         }
     }
 
-    /// Adds the first node of a lineage in which none has survived.
+    /// Adds the first node of a restored cluster that has no surviving node.
     ///
     /// # Errors
-    /// The state is of no cluster, or the node's key is somebody else's.
+    /// The state was never bootstrapped, or the node's key is already registered.
     pub fn admit_first(&mut self, spec: &NodeSpec) -> Result<NodeNumber, Rejection> {
         let key = spec.peer_key.thumbprint();
         if self.holder(&key).is_some() {

@@ -55,7 +55,7 @@ impl Roles {
     /// No role.
     pub const NONE: Self = Self(0);
 
-    /// As the command line calls them.
+    /// The role names as the CLI spells them.
     #[must_use]
     pub fn as_typed(self) -> String {
         self.to_string().replace("keeper", "admin")

@@ -36,7 +36,7 @@ use crate::workload_ca::{IssuingCaRecord, WorkloadRootRecord};
 pub enum Table {
     /// One row: how far the log has been applied. Changes with every entry.
     Clock = 1,
-    /// One row: the lineage, and what is counted in it.
+    /// One row: the cluster ID and the cluster-wide counters.
     Meta = 2,
     /// One row: the replicated settings.
     Settings = 3,
@@ -54,7 +54,7 @@ pub enum Table {
     Service = 9,
     /// Nodes.
     Node = 10,
-    /// Issuers that have not expired.
+    /// Signing keys that have not expired.
     Issuer = 11,
     /// Suspended subjects.
     Suspension = 12,
@@ -66,7 +66,7 @@ pub enum Table {
     Request = 15,
     /// One row, once the cluster version was raised: the version.
     Version = 16,
-    /// One row, from cluster version 2 on: the offset of the calendar.
+    /// One row, from cluster version 2 on: the offset of the cluster wall clock.
     Calendar = 17,
     /// Instances of agents, from cluster version 3 on.
     Instance = 18,
@@ -74,13 +74,13 @@ pub enum Table {
     Enrolment = 19,
     /// Audiences that do not have the defaults, from cluster version 4 on.
     Audience = 20,
-    /// Platforms whose tokens enrol instances, from cluster version 4 on.
+    /// Identity providers whose tokens enrol instances, from cluster version 4 on.
     Platform = 21,
-    /// Platforms' tokens that enrolled an instance, from cluster version 4 on.
+    /// Identity providers' tokens that enrolled an instance, from cluster version 4 on.
     PlatformToken = 22,
     /// The CAs of the nodes that certify workloads, from cluster version 4 on.
     IssuingCa = 23,
-    /// One row, once an admin has made it: the root of these CAs.
+    /// One row, once an admin has created it: the root of the nodes' issuing CAs.
     WorkloadRoot = 24,
     /// [`PublicKeyRecord`], by [`KeyThumbprint`].
     PublicKey = 25,
@@ -88,9 +88,9 @@ pub enum Table {
     TrustDomain = 26,
     /// Findings, from cluster version 9 on.
     Finding = 27,
-    /// Commands that wait for a second operator, from cluster version 10 on.
+    /// Commands that await approval, from cluster version 10 on.
     Pending = 28,
-    /// What suspensions reach outside the registry, from cluster version 12 on.
+    /// Links that keep suspensions attached to removed agents and keys, from cluster version 12 on.
     Link = 29,
     /// Providers' rules that were replaced during a suspension, from cluster version 12 on.
     FormerPlatform = 30,
@@ -313,7 +313,7 @@ pub enum Row {
     Finding(Arc<FindingRecord>),
     /// A row of [`Table::Pending`].
     Pending(Arc<PendingRecord>),
-    /// A row of [`Table::Link`], with the log time at which it expires, milliseconds; 0: never.
+    /// A row of [`Table::Link`], with the log time at which it expires, in milliseconds; 0: never.
     Link(Box<Link>, u64),
     /// A row of [`Table::FormerPlatform`]. Its `changed_at` is when the rules were replaced.
     FormerPlatform(Arc<PlatformRecord>),

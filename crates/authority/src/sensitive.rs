@@ -11,7 +11,7 @@ use crate::gains::{Gain, Grantee};
 use crate::platform_rule::PlatformRule;
 use crate::state::State;
 
-/// The state as two-person approval sees it. From cluster version 12 on, that is the present state
+/// The state as two-person approval sees it. From cluster version 12 on, that is the current state
 /// together with every pending change: otherwise one operator could join a grant set while its
 /// sensitive grant waits, and gain it when somebody else approves.
 pub struct Sensitivity<'a> {
@@ -21,7 +21,7 @@ pub struct Sensitivity<'a> {
 }
 
 impl State {
-    /// The view by which gains are classified at the calendar time `now_ms`.
+    /// The view by which gains are classified at the wall clock time `now_ms`.
     #[must_use]
     pub fn sensitivity(&self, now_ms: u64) -> Sensitivity<'_> {
         let pending = self.all_pending().filter(|it| !it.has_ended(now_ms));
@@ -76,7 +76,8 @@ impl<'a> Sensitivity<'a> {
             | Gain::Rate(_)
             | Gain::Expiry(_) => match grantee {
                 Grantee::Agent { id, after, .. } => {
-                    // An update drops the agent's pending updates; a secret leaves them.
+                    // An update drops the agent's pending updates, but a new enrolment secret does
+                    // not, so their grants count for it.
                     let pending = self.pending_terms(id);
                     let pending = pending.filter(|_| *gain == Gain::EnrolmentSecret);
                     let terms = std::iter::once(after).chain(pending);

@@ -42,7 +42,8 @@ pub struct ServiceRecord {
     pub spec: ServiceSpec,
     /// Never after the applied revision.
     pub added_at: Revision,
-    /// Requests made before this time do not change the record, milliseconds since the Unix epoch.
+    /// Requests made before this time do not change the record, in milliseconds since the Unix
+    /// epoch.
     pub asked_ms: u64,
     /// Set for a gateway, which has no audiences. From cluster version 13 on.
     pub gateway: Option<GatewayTerms>,
@@ -116,7 +117,7 @@ impl ServiceRecord {
         out.keys(keys);
         out.u64(added_at.0);
         out.u64(*asked_ms);
-        // Services have the bytes that released builds know.
+        // Omitted when absent, so that the digest matches older builds.
         if let Some(GatewayTerms { addresses }) = gateway {
             out.list(addresses, |out, address| out.text(address));
         }

@@ -134,8 +134,8 @@ macro_rules! define {
                 *self == Self::default()
             }
 
-            /// The settings with the change made, and the former spans that still count. The result
-            /// may break a rule.
+            /// Applies the change to `present`, and keeps the previous durations that may still be
+            /// in use. The result is not validated.
             #[must_use]
             pub fn made_to(&self, present: &Settings) -> Settings {
                 let mut made = Settings {
@@ -157,7 +157,7 @@ macro_rules! define {
                 made
             }
 
-            /// Whether it says something about second operators.
+            /// Whether the change affects two-person approval.
             pub(crate) const fn is_about_approval(&self) -> bool {
                 self.second_person.is_some() || self.sensitive.is_some()
             }
@@ -173,20 +173,19 @@ macro_rules! define {
 
 number_settings!(define);
 
-/// The longest spans of former settings that may still be in use: by a proof of freshness, a
-/// verifier or a cached JWKS. Each is 0, or longer than the present one. They count until the
-/// leader's maintenance has waited for them to run out
-/// ([`ForgetFormer`](crate::Command::ForgetFormer)). They are replicated, so that a later leader
-/// waits for them too.
+/// The longest durations of previous settings that may still be in use: by a read lease, a verifier
+/// or a cached JWKS. Each is 0, or longer than the current one. They count until the leader's
+/// maintenance has waited for them to run out ([`ForgetFormer`](crate::Command::ForgetFormer)).
+/// They are replicated, so that a later leader waits for them too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FormerSpans {
     /// The last change that shortened one of them; 0: none did, or all have run out.
     pub since: Revision,
-    /// Of [`Settings::freshness_ms`].
+    /// The previous value of [`Settings::freshness_ms`].
     pub freshness_ms: u64,
-    /// Of [`Settings::v_max_ms`].
+    /// The previous value of [`Settings::v_max_ms`].
     pub v_max_ms: u64,
-    /// Of [`Settings::jwks_max_age_s`].
+    /// The previous value of [`Settings::jwks_max_age_s`].
     pub jwks_max_age_s: u64,
 }
 
@@ -239,25 +238,25 @@ impl FromStr for WhenBehind {
 }
 
 impl Settings {
-    /// The longest freshness (F) that may still apply to a proof, milliseconds.
+    /// The longest read lease duration (F) that may still be in use, in milliseconds.
     #[must_use]
     pub fn longest_freshness_ms(&self) -> u64 {
         self.freshness_ms.max(self.former.freshness_ms)
     }
 
-    /// The longest max age (V) that a verifier may still have, milliseconds.
+    /// The longest max age (V) that a verifier may still have, in milliseconds.
     #[must_use]
     pub fn longest_v_max_ms(&self) -> u64 {
         self.v_max_ms.max(self.former.v_max_ms)
     }
 
-    /// The longest max-age that a cached JWKS may still have, seconds.
+    /// The longest max-age that a cached JWKS may still have, in seconds.
     #[must_use]
     pub fn longest_jwks_max_age_s(&self) -> u64 {
         self.jwks_max_age_s.max(self.former.jwks_max_age_s)
     }
 
-    /// Keeps the spans of the settings before that are longer than the present ones.
+    /// Remembers the durations in `before` that are longer than the current ones.
     pub(crate) fn keep_longer_spans(&mut self, before: &Self) {
         let left = |present: u64, longest: u64| if longest > present { longest } else { 0 };
         let former = FormerSpans {
@@ -275,8 +274,8 @@ impl Settings {
         };
     }
 
-    /// Whether a span is shorter than before. The time until the former spans have run out then
-    /// begins again.
+    /// Whether any duration is shorter than in `before`. That restarts the wait for the previous
+    /// durations to elapse.
     pub(crate) fn shortens(&self, before: &Self) -> bool {
         self.freshness_ms < before.freshness_ms
             || self.v_max_ms < before.v_max_ms
@@ -293,45 +292,42 @@ impl Settings {
         u64::try_from(product).unwrap_or(u64::MAX)
     }
 
-    /// Freshness expiry (W = F·κ, with the longest F that still counts), milliseconds: after this
-    /// time no node answers from an older proof.
+    /// The time after which every existing read lease has expired, in milliseconds: W = F·κ, with
+    /// the longest F still in use.
     #[must_use]
     pub fn w_ms(&self) -> u64 {
         self.times_kappa(self.longest_freshness_ms())
     }
 
-    /// How long verifiers that know keys only by a cached JWKS may lack a key that is
-    /// in force, milliseconds: a node may serve a JWKS without it until its last proof
-    /// has run out (W), and a cache keeps that for its max-age, by a clock that may be
-    /// slow (κ).
+    /// How long a cached JWKS may lack an active key, in milliseconds. A node may serve the old
+    /// JWKS until its read lease expires (W), and a cache with a slow clock (κ) then keeps it for
+    /// its max-age.
     #[must_use]
     pub fn jwks_lag_ms(&self) -> u64 {
         let max_age_ms = self.longest_jwks_max_age_s().saturating_mul(1_000);
         self.w_ms().saturating_add(self.times_kappa(max_age_ms))
     }
 
-    /// How long a new issuer of a planned rotation waits before it signs, in
-    /// milliseconds: until every verifier with a live feed (V_max·κ) and every
-    /// cache of the JWKS knows it.
+    /// How long a new signing key of a planned rotation waits before it signs, in milliseconds:
+    /// until every verifier with a live feed (V_max·κ) and every cache of the JWKS knows it.
     #[must_use]
     pub fn rotation_lead_ms(&self) -> u64 {
         self.times_kappa(self.longest_v_max_ms())
             .max(self.jwks_lag_ms())
     }
 
-    /// How long after an epoch was opened every working process signs in it, milliseconds: twice
-    /// the lead. After the same time no former setting is in use any more, not even by a process
-    /// that waits for a former lead.
+    /// How long after an epoch begins every healthy process signs with its new key, in
+    /// milliseconds: twice the rotation lead time. By then no previous setting is in use either,
+    /// even by a process that waits for a previous lead time.
     #[must_use]
     pub fn followed_ms(&self) -> u64 {
         self.rotation_lead_ms().saturating_mul(2)
     }
 
-    /// How long after its retirement an issuer expires, milliseconds by the monotonic clock of the
-    /// leader's maintenance: W + κ·(TTL cap + leeway). A node may sign until its last proof has run
-    /// out, and the tokens that it signed then last their lifetime by a clock that may be as slow
-    /// as the leader's is fast. The same time has to pass between a revision and a floor that is
-    /// raised to it.
+    /// How long after its retirement a signing key expires, in milliseconds on the leader's
+    /// monotonic clock: W + κ·(TTL cap + leeway). A node may sign until its read lease expires, and
+    /// those tokens' lifetimes may be measured by a slow clock. A revision must be equally old
+    /// before the garbage-collection horizon advances to it.
     #[must_use]
     pub fn issuer_expiry_ms(&self) -> u64 {
         let lives = self

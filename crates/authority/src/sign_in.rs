@@ -17,11 +17,11 @@ use crate::role::{Role, Roles};
 use crate::stamped::Actor;
 use crate::state::State;
 
-/// The cluster version from which on operators sign in, and can be limited to owners.
+/// The first cluster version in which operators sign in, and can be limited to owners.
 pub const SIGN_INS_SINCE: u32 = 10;
-/// The shortest time for which somebody signs in, milliseconds.
+/// The shortest time for which somebody signs in, in milliseconds.
 pub const SHORTEST_SIGN_IN_MS: u64 = 60_000;
-/// The longest time for which somebody signs in: 12 hours, milliseconds.
+/// The longest time for which somebody signs in: 12 hours, in milliseconds.
 pub const LONGEST_SIGN_IN_MS: u64 = 12 * 3_600_000;
 /// The claim that binds an ID token to the key of the person who signs in (OpenID Connect Core 1.0 §2):
 /// its value is the key's thumbprint.
@@ -41,34 +41,35 @@ pub struct Operators {
     pub owners: Vec<OwnerName>,
 }
 
-/// A person signs in. The hash of the ID token is the evidence of the actor, which is the platform.
+/// A person signs in. The hash of the ID token is the evidence of the actor, which is the identity
+/// provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignIn {
-    /// The operator's name, as the platform's rules make it from the claims.
+    /// The operator's name, as the identity provider's rules make it from the claims.
     pub name: PrincipalName,
     /// The [`changed_at`](crate::PlatformRecord::changed_at) of the record by which the token was checked.
     pub platform_changed_at: Revision,
     /// As in [`PlatformEnrolment`](crate::PlatformEnrolment). A claim with several values is there several
     /// times.
     pub claims: Vec<PlatformClaim>,
-    /// After how long the token has certainly expired, milliseconds: at most a week.
+    /// After how long the token has certainly expired, in milliseconds: at most a week.
     pub valid_ms: u64,
     /// The person's new key, which the caller proved.
     pub key: KeyThumbprint,
-    /// The longest that the person wants to stay signed in, milliseconds.
+    /// The longest that the person wants to stay signed in, in milliseconds.
     pub lasts_ms: u64,
 }
 
 /// How an operator signed in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedIn {
-    /// The platform, which is there for as long as the operator is.
+    /// The identity provider. Removing it also removes the operator.
     pub platform: PrincipalName,
-    /// What its token showed.
+    /// The claims of the operator's ID token.
     pub claims: Vec<PlatformClaim>,
 }
 
-/// What the rules that a token matches give together.
+/// The combined result of all SSO rules that a token matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignInTerms {
     /// The operator's name.
@@ -78,18 +79,19 @@ pub struct SignInTerms {
     /// The owners of all rules; empty: no limit. From cluster version 12 on each role has its own limit
     /// ([`State::owner_limit`]).
     pub owners: Vec<OwnerName>,
-    /// The shortest time of any rule, milliseconds.
+    /// The shortest time of any rule, in milliseconds.
     pub lifetime_ms: u64,
 }
 
 impl PlatformSpec {
-    /// Whether operators sign in here. Then all rules are for them.
+    /// Whether the provider is used for operator SSO. If so, all its rules are SSO rules.
     #[must_use]
     pub fn has_operators(&self) -> bool {
         self.rules.iter().any(|rule| rule.operators.is_some())
     }
 
-    /// What a token with these claims makes of a person; `None` if it matches no rule.
+    /// The operator name, roles and limits for a token with these claims; `None` if no rule
+    /// matches.
     ///
     /// # Errors
     /// [`Reason::SignInName`]: the claims make no operator's name.
@@ -113,7 +115,7 @@ impl PlatformSpec {
         };
         let (limited, free) = (joined(true), joined(false));
         let roles: Roles = limited.iter().chain(free.iter()).collect();
-        // A rule with a limit takes nothing from somebody who has its roles without one.
+        // A rule's owner limit is ignored if other rules give the same roles without a limit.
         let is_free = roles.contains(Role::Admin) || limited.iter().all(|it| free.contains(it));
         let owners = matching
             .iter()
@@ -129,7 +131,7 @@ impl PlatformSpec {
         }))
     }
 
-    /// Checks what holds for the rules together.
+    /// Checks that the provider's SSO rules are consistent with each other.
     pub(crate) fn check_operators(&self) -> Result<(), Rejection> {
         if !self.has_operators() {
             return Ok(());
@@ -236,7 +238,7 @@ impl SignIn {
             let why = "the node forwarded token claims that are too many, too long or unsorted";
             return Err(Rejection::new(Reason::PlatformInvalid, why));
         }
-        // Whoever has stolen the token has another key.
+        // The nonce binds the ID token to the caller's key, so a stolen token is useless.
         let key = self.key.to_string();
         let mut nonces = self.claims.iter().filter(|claim| claim.name == NONCE);
         if nonces.next().is_none_or(|nonce| nonce.value != key) || nonces.next().is_some() {
@@ -302,7 +304,7 @@ impl State {
 }
 
 impl SignedIn {
-    /// Whether the operator would be the same by these rules.
+    /// Whether the rules in `spec` still give the operator the same name, roles and owners.
     fn stands_by(&self, spec: &PlatformSpec, operator: &OperatorRecord) -> bool {
         let terms = spec.sign_in_terms(&self.claims).ok().flatten();
         terms.is_some_and(|terms| {

@@ -29,7 +29,7 @@ pub struct Meta {
     pub via: NodeNumber,
     /// The revision at which that node authorized the actor.
     pub authorised_at: Revision,
-    /// The reason given for the change, for the history. At most 512 bytes.
+    /// The reason given for the change, for the audit log. At most 512 bytes.
     pub reason: String,
     /// Identifies the request, so that a retry is not carried out again.
     pub request: RequestId,
@@ -47,11 +47,11 @@ pub enum Actor {
     Service(PrincipalName),
     /// An agent, for its own tokens.
     Agent(SpiffeId),
-    /// A node, for its own issuers; the leader also for maintenance.
+    /// A node, for its own signing keys; the leader also for maintenance.
     Node(NodeNumber),
     /// `chancery init`, which creates the cluster when there are no principals yet.
     Bootstrap,
-    /// A platform, for a process that showed a token of it, to enrol that process.
+    /// An identity provider, for a process that showed a token of it, to enrol that process.
     Platform(PrincipalName),
 }
 
@@ -79,7 +79,7 @@ impl fmt::Display for Actor {
 /// Names one request of one actor.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId {
-    /// When it was first sent, milliseconds since the Unix epoch.
+    /// When it was first sent, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// Chosen at random by the client.
     pub random: [u8; 16],
@@ -88,11 +88,11 @@ pub struct RequestId {
 /// What the leader adds to a command. Public: nothing secret may be derived from it.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct Stamp {
-    /// Log time, milliseconds since the Unix epoch.
+    /// Log time, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// The time by most nodes' clocks, milliseconds since the Unix epoch. Absent in cluster version
-    /// 1, where log time is that, and when the leader does not know it.
+    /// The time that most nodes' clocks show, in milliseconds since the Unix epoch. Absent if the
+    /// leader does not know it, and in cluster version 1, where log time is the wall clock.
     pub calendar_ms: Option<u64>,
-    /// The same on every node that applies the command.
+    /// Random bytes from the leader, identical on every node that applies the command.
     pub entropy: [u8; 32],
 }

@@ -93,8 +93,8 @@ impl State {
         digest::combined(Table::ALL.into_iter().zip(&self.tables.sums()))
     }
 
-    /// [`digest`](Self::digest) without the clock, the calendar and the requests: it changes only
-    /// when a command changed something, or when unreachable rows were dropped.
+    /// [`digest`](Self::digest) without the clock, the cluster wall clock and the requests: it
+    /// changes only when a command changed something, or when unreachable rows were dropped.
     #[must_use]
     pub fn registry_digest(&self) -> [u8; 32] {
         let counted =
@@ -115,7 +115,7 @@ impl State {
     }
 }
 
-/// The tables that have one row, and registrations that have ended.
+/// The tables that have one row, and registrations that have expired.
 impl State {
     /// Whether the cluster was created.
     #[must_use]
@@ -123,7 +123,7 @@ impl State {
         self.tables.meta.is_some()
     }
 
-    /// The lineage, which is fixed when the cluster is created.
+    /// The cluster ID, which is fixed when the cluster is created.
     #[must_use]
     pub fn lineage(&self) -> Option<Lineage> {
         self.tables.meta.map(|meta| meta.lineage)
@@ -135,7 +135,7 @@ impl State {
         self.clock().applied
     }
 
-    /// The last revision that changed what is in force.
+    /// The last revision that changed the revocation view.
     #[must_use]
     pub fn view_revision(&self) -> Revision {
         self.tables
@@ -149,38 +149,38 @@ impl State {
         self.tables.meta.map_or(Revision(0), |meta| meta.floor)
     }
 
-    /// The greatest stamp so far, milliseconds since the Unix epoch.
+    /// The greatest stamp so far, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn log_time_ms(&self) -> u64 {
         self.clock().log_time_ms
     }
 
-    /// The cluster version: commands, rows and outcomes are of no newer kind.
+    /// The cluster version, which determines the commands, rows and outcomes that are allowed.
     #[must_use]
     pub fn version(&self) -> u32 {
         self.tables.version.map_or(1, |version| version.number)
     }
 
-    /// The calendar time, milliseconds since the Unix epoch.
+    /// The wall clock time, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn calendar_ms(&self) -> u64 {
         self.now().calendar_ms()
     }
 
-    /// How far log time is ahead of the calendar, milliseconds.
+    /// How far log time is ahead of the cluster wall clock, in milliseconds.
     #[must_use]
     pub fn ahead_ms(&self) -> i64 {
         self.now().ahead_ms
     }
 
-    /// The calendar time that consumers were last sent, in seconds.
+    /// The wall clock time that consumers were last sent, in seconds.
     #[must_use]
     pub fn announced_time_s(&self) -> u64 {
         self.clock().announced_time_s
     }
 
-    /// The revision at which the calendar last went back so far that consumers have to discard the
-    /// time that they were sent before.
+    /// The revision at which the cluster wall clock last went back so far that consumers have to
+    /// discard the time that they were sent before.
     #[must_use]
     pub fn went_back_at(&self) -> Revision {
         (self.tables.calendar.as_ref()).map_or(Revision(0), |calendar| calendar.back_at)
@@ -211,13 +211,13 @@ impl State {
         self.tables.epoch
     }
 
-    /// Whether there are registrations that have ended and can be dropped.
+    /// Whether there are registrations that have expired and can be dropped.
     #[must_use]
     pub fn has_ended_registrations(&self) -> bool {
         self.ended().next().is_some()
     }
 
-    /// The registrations that have ended and can be dropped, the first to end first.
+    /// The registrations that have expired and can be dropped, the earliest first.
     pub(crate) fn ended(&self) -> impl Iterator<Item = &Holder> {
         let log_ms = self.log_time_ms();
         let calendar = self.tables.calendar.as_ref();
@@ -226,8 +226,8 @@ impl State {
         ended.filter(|holder| !self.is_retained(holder))
     }
 
-    /// Whether a registration stays although it has ended: that of an agent with a suspended owner,
-    /// which could otherwise be registered again under another owner. From version 2 on.
+    /// Whether a registration stays although it has expired: that of an agent with a suspended
+    /// owner, which could otherwise be registered again under another owner. From version 2 on.
     fn is_retained(&self, holder: &Holder) -> bool {
         let Holder::Agent(id) = holder else {
             return false;
@@ -237,14 +237,14 @@ impl State {
             && (self.agent(id)).is_some_and(|agent| agent.terms.owners.iter().any(suspended))
     }
 
-    /// Whether a registration has ended and another one may take its name or its keys. Never in
+    /// Whether a registration has expired and another one may take its name or its keys. Never in
     /// version 1, where it has to be dropped first.
     pub(crate) fn is_replaceable(&self, holder: &Holder, now_ms: u64) -> bool {
         let expires_at = match holder {
             Holder::Agent(id) => self.agent(id).map(|agent| agent.expires_at),
             Holder::Operator(name) => self.operator(name).map(|operator| operator.expires_at),
             Holder::Service(_) | Holder::Node(_) => None,
-            // An instance of a former registration.
+            // An instance of a previous registration.
             Holder::Instance(number) => return self.present_instance(*number).is_none(),
         };
         self.version() > 1
@@ -405,7 +405,7 @@ impl State {
     }
 }
 
-/// Nodes, issuers and what was revoked.
+/// Nodes, signing keys and what was revoked.
 impl State {
     /// A node.
     #[must_use]
@@ -429,24 +429,24 @@ impl State {
         asked.max_by_key(|(_, at)| *at)
     }
 
-    /// An issuer that has not expired.
+    /// A signing key that has not expired.
     #[must_use]
     pub fn issuer(&self, number: IssuerNumber) -> Option<&Arc<IssuerRecord>> {
         self.tables.issuers.get(&number)
     }
 
-    /// Every issuer that has not expired, in order.
+    /// Every signing key that has not expired, in order.
     pub fn issuers(&self) -> impl Iterator<Item = &Arc<IssuerRecord>> {
         self.tables.issuers.values()
     }
 
-    /// A node's issuers that have not expired, in order.
+    /// A node's signing keys that have not expired, in order.
     pub fn issuers_of(&self, node: NodeNumber) -> impl Iterator<Item = &Arc<IssuerRecord>> {
         self.issuers().filter(move |issuer| issuer.node == node)
     }
 
-    /// How many epochs have issuers that have not expired, the newest included. Lasting issuers do not
-    /// count: there are few, and each is open for many epochs.
+    /// The number of epochs with unexpired signing keys, including the newest. Persistent keys are
+    /// excluded, because they are few and each spans many epochs.
     #[must_use]
     pub fn live_epochs(&self) -> usize {
         let newest = self.epoch().map(|epoch| epoch.number);
@@ -455,9 +455,9 @@ impl State {
         live.len()
     }
 
-    /// How long it takes until every token that was signed before has expired, milliseconds by the
-    /// clock of the leader's maintenance: the longest expiry by the present settings and of any
-    /// issuer that has not expired.
+    /// How long it takes until every token that was signed before has expired, in milliseconds by
+    /// the clock of the leader's maintenance: the longest expiry by the current settings and of any
+    /// signing key that has not expired.
     #[must_use]
     pub fn longest_expiry_ms(&self) -> u64 {
         let present = self.settings().map(|settings| settings.issuer_expiry_ms());
@@ -466,20 +466,20 @@ impl State {
     }
 
     /// The revision at which the subject's tokens were last revoked, as long as it is above the
-    /// floor.
+    /// garbage-collection horizon.
     #[must_use]
     pub fn watermark(&self, subject: &Subject) -> Option<Revision> {
         let revision = self.tables.watermarks.get(subject).copied();
         revision.filter(|revision| *revision > self.floor())
     }
 
-    /// Whether the token was revoked by its id. Always `false` once its issuer has expired.
+    /// Whether the token was revoked by its id. Always `false` once its signing key has expired.
     #[must_use]
     pub fn is_revoked(&self, token: &TokenId) -> bool {
         self.tables.issuers.contains_key(&token.issuer()) && self.tables.is_revoked(token)
     }
 
-    /// How many tokens of an issuer were revoked by their id.
+    /// How many tokens of a signing key were revoked by their id.
     #[must_use]
     pub fn revoked_tokens(&self, issuer: IssuerNumber) -> usize {
         self.tables.revoked.get(&issuer).map_or(0, BTreeSet::len)

@@ -7,8 +7,8 @@ use crate::row::RowKey;
 use crate::state::State;
 
 impl State {
-    /// Drops requests below the request floor, then revoked ids of expired
-    /// issuers, then watermarks at or below the floor: at most [`SWEPT_ROWS`].
+    /// Drops up to [`SWEPT_ROWS`] rows: first requests too old to retry, then revoked ids of
+    /// expired signing keys, then watermarks at or below the garbage-collection horizon.
     pub(crate) fn sweep(&mut self) {
         for _ in 0..SWEPT_ROWS {
             let unreachable = (self.old_request())

@@ -51,7 +51,7 @@ pub(crate) struct Tables {
     pub(crate) issuers: BTreeMap<IssuerNumber, Arc<IssuerRecord>>,
     pub(crate) suspensions: BTreeMap<Subject, SuspensionRecord>,
     pub(crate) watermarks: BTreeMap<Subject, Revision>,
-    /// By issuer; never an empty set.
+    /// By signing key; never an empty set.
     pub(crate) revoked: BTreeMap<IssuerNumber, BTreeSet<TokenId>>,
     pub(crate) requests: BTreeMap<RequestKey, Arc<RequestRecord>>,
     pub(crate) version: Option<VersionRecord>,
@@ -86,10 +86,10 @@ pub(crate) struct Tables {
     pub(crate) keys: KeyHolders,
     /// Index: the watermarks by revision. Never an empty set.
     pub(crate) watermark_at: BTreeMap<Revision, BTreeSet<Subject>>,
-    /// Index: the registrations that end, ordered by when, seconds since the Unix epoch.
+    /// Index: the registrations that expire, ordered by expiry in seconds since the Unix epoch.
     pub(crate) ends: BTreeSet<(u64, Holder)>,
-    /// Index: the instances, enrolment secrets, platforms' tokens and links, ordered by the log time
-    /// at which they end.
+    /// Index: the instances, enrolment secrets, identity providers' tokens and links, ordered by
+    /// the log time at which they end.
     pub(crate) log_time_ends: BTreeSet<(u64, RowKey)>,
     /// Index: the instances of each agent.
     pub(crate) agent_instances: BTreeSet<(SpiffeId, InstanceNumber)>,
@@ -105,7 +105,7 @@ pub(crate) struct Tables {
     pub(crate) set_pairs: BTreeMap<(GrantSetName, GrantSetName), u64>,
     /// Index: how many agents have the same terms. Never 0.
     pub(crate) agents_with_terms: BTreeMap<Arc<AgentTerms>, u64>,
-    /// The sum of every table but the clock's, for the digest.
+    /// The hash of each table except the clock, for the state digest.
     pub(crate) sums: [RowSetHash; Table::ALL.len()],
 }
 
@@ -124,7 +124,8 @@ impl Tables {
         self.insert(row);
     }
 
-    /// Adds a new row to the sums and to every index but that of the keys. Returns the row to store.
+    /// Adds a new row to its table's hash and to every index except the key index. Returns the row
+    /// to store.
     pub(crate) fn count_in(&mut self, row: Row) -> Row {
         self.sum(row.key().table(), |sum| sum.add(&row));
         let row = self.with_shared_terms(row);
@@ -132,7 +133,7 @@ impl Tables {
         row
     }
 
-    /// The same row. An agent shares the allocation of its terms with agents that have the same.
+    /// Interns an agent row's terms, so that agents with equal terms share one allocation.
     fn with_shared_terms(&self, mut row: Row) -> Row {
         if let Row::Agent(agent) = &mut row
             && let Some((terms, _)) = self.agents_with_terms.get_key_value(&agent.terms)
@@ -298,14 +299,14 @@ impl Tables {
             .is_some_and(|tokens| tokens.contains(token))
     }
 
-    /// The registrations that have ended by `now_s`, the first to end first.
+    /// The registrations that have expired by `now_s`, the earliest first.
     pub(crate) fn ended(&self, now_s: u64) -> impl Iterator<Item = &Holder> {
         let ended = self.ends.iter().take_while(move |(at, _)| *at <= now_s);
         ended.map(|(_, holder)| holder)
     }
 
-    /// The instances, enrolment secrets and platforms' tokens that have ended by log time, the first
-    /// to end first.
+    /// The instances, enrolment secrets and identity providers' tokens that have expired by log
+    /// time, the earliest first.
     pub(crate) fn ended_by_log_time(&self, log_ms: u64) -> impl Iterator<Item = &RowKey> {
         let ended = (self.log_time_ends.iter()).take_while(move |(at, _)| *at <= log_ms);
         ended.map(|(_, key)| key)
@@ -333,7 +334,7 @@ impl Tables {
         own.map(|(_, secret)| *secret)
     }
 
-    /// The sums of the tables, in the order of [`Table::ALL`].
+    /// The hashes of the tables, in the order of [`Table::ALL`].
     pub(crate) fn sums(&self) -> [RowSetHash; Table::ALL.len()] {
         let mut sums = self.sums;
         if let (Some(sum), Some(clock)) = (sums.get_mut(sum_index(Table::Clock)), self.clock) {
@@ -628,7 +629,7 @@ const fn sum_index(table: Table) -> usize {
     (table as usize).saturating_sub(1)
 }
 
-/// When the registration in a row ends, and the principal; none if it has no end.
+/// When the registration in a row ends, and the principal; none if it has no expiry.
 fn end_of(row: &Row) -> Option<(u64, Holder)> {
     let (at, holder) = match row {
         Row::Agent(agent) => (agent.expires_at, Holder::Agent(agent.id.clone())),
@@ -638,7 +639,8 @@ fn end_of(row: &Row) -> Option<(u64, Holder)> {
     (at != 0).then_some((at, holder))
 }
 
-/// The log time at which an instance, an enrolment secret, a platform's token or a link ends.
+/// The log time at which an instance, an enrolment secret, an identity provider's token or a link
+/// ends.
 fn log_time_end_of(row: &Row) -> Option<(u64, RowKey)> {
     match row {
         Row::Instance(instance) => Some((instance.ends_ms, row.key())),

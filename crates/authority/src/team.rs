@@ -19,7 +19,7 @@ use crate::role::{Role, Roles};
 use crate::stamped::Actor;
 use crate::state::State;
 
-/// A team, as one of its operators sends a command in one role.
+/// The owner limit of an operator in one role, against which a command is checked.
 struct Team<'a> {
     state: &'a State,
     role: Role,
@@ -141,10 +141,10 @@ impl Team<'_> {
             Command::PutBudget { key, limit } => self.check_budget(key, *limit),
             Command::SignOut => Ok(()),
             Command::Approve(number) | Command::Decline(number) => {
-                // One that waits is never one of these.
+                // A pending command is never an approval or a decline, so this recursion ends.
                 (self.state.pending(*number)).map_or(Ok(()), |pending| self.check(&pending.command))
             }
-            // Everything else that registrars and responders do concerns others, too.
+            // All other registrar and responder commands affect more than one team.
             other
                 if other
                     .operation()
@@ -177,7 +177,7 @@ impl Team<'_> {
         !owners.is_empty() && owners.iter().all(|owner| self.has(owner))
     }
 
-    /// An agent is the team's to change if all of its owners are.
+    /// Checks that the team has all of the agent's owners, which is required to change it.
     fn check_whole(&self, id: &SpiffeId) -> Result<(), Rejection> {
         let agent = self.state.agent(id);
         match agent.is_some_and(|agent| self.has_all(&agent.terms.owners)) {
@@ -186,7 +186,7 @@ impl Team<'_> {
         }
     }
 
-    /// An agent is the team's to stop if one of its owners is.
+    /// Checks that the team has at least one of the agent's owners, which is enough to suspend it.
     fn check_shared(&self, id: &SpiffeId) -> Result<(), Rejection> {
         let agent = self.state.agent(id);
         match agent.is_some_and(|agent| agent.terms.owners.iter().any(|it| self.has(it))) {
@@ -195,7 +195,8 @@ impl Team<'_> {
         }
     }
 
-    /// What registrars may do, too.
+    /// Checks a command that both roles may send: a responder needs one of the agent's owners, a
+    /// registrar all of them.
     fn check_stop(&self, id: &SpiffeId) -> Result<(), Rejection> {
         match self.role == Role::Responder {
             true => self.check_shared(id),
@@ -246,7 +247,8 @@ impl Team<'_> {
         if !self.has_all(&spec.terms.owners) {
             return Err(self.outside(format_args!("agent:{}", spec.id)));
         }
-        // What an agent has was given to its owners. Others get nothing of it.
+        // Existing grants were given for the current owners. If the owners change, all grants are
+        // checked as new.
         let kept = former.filter(|former| former.terms.owners == sorted(&spec.terms.owners));
         let refuse = |what: &str| Err(Rejection::new(Reason::GrantNotShared, what));
         let effect = self.state.on_agent(kept.map(|kept| &kept.spec), spec);

@@ -20,7 +20,7 @@ use crate::rejection::{Reason, Rejection};
 use crate::state::State;
 use crate::validate::{Broken, ensure};
 
-/// The cluster version from which on there are other trust domains.
+/// The first cluster version with federated trust domains.
 pub const TRUST_DOMAINS_SINCE: u32 = 8;
 
 /// The path of the SPIFFE ID by which nodes prove themselves when they serve this trust domain's bundle
@@ -35,18 +35,19 @@ pub struct TrustDomainSpec {
     pub name: TrustDomain,
     /// An https URL of at most 512 bytes.
     pub bundle_url: String,
-    /// How the server of that URL proves itself.
+    /// How the server at `bundle_url` is authenticated.
     pub profile: BundleProfile,
-    /// The bundle as an admin has it, until one was fetched. If there is none, the present one stays.
+    /// An admin-supplied bundle, used until one is fetched. `None` keeps the current bundle.
     pub bundle: Option<TrustBundle>,
 }
 
-/// How the server of a bundle proves itself (SPIFFE Federation §5.2).
+/// How a bundle endpoint is authenticated (SPIFFE Federation §5.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BundleProfile {
     /// `https_web`: by a certificate for the host in the URL.
     Web {
-        /// The certificates that the server is trusted by, PEM; empty: those of the node's system.
+        /// The root certificates for verifying the server, as PEM. Empty means the node's system
+        /// roots.
         roots: String,
     },
     /// `https_spiffe`: by an X.509-SVID.
@@ -56,7 +57,7 @@ pub enum BundleProfile {
     },
 }
 
-/// What verifies the workloads of one trust domain.
+/// The CA certificates and JWT keys that verify the workloads of one trust domain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TrustBundle {
     /// The certificates of its CAs, DER.
@@ -68,11 +69,12 @@ pub struct TrustBundle {
 /// Another trust domain on record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrustDomainRecord {
-    /// Checked when it was put.
+    /// The configuration, which was validated before it was stored.
     pub spec: TrustDomainSpec,
     /// When an admin last changed it. Never after the applied revision.
     pub changed_at: Revision,
-    /// Requests made before this time do not change the record, milliseconds since the Unix epoch.
+    /// Requests made before this time do not change the record, in milliseconds since the Unix
+    /// epoch.
     pub asked_ms: u64,
     /// The last bundle that was fetched.
     pub fetched: Option<FetchedBundle>,
@@ -87,9 +89,10 @@ pub struct FetchedBundle {
     pub bundle: TrustBundle,
     /// The node that fetched it. If that node is revoked, the bundle does not count any more.
     pub node: NodeNumber,
-    /// The revision since which it has been this one.
+    /// The revision at which the bundle last changed.
     pub since: Revision,
-    /// The same by the calendar, milliseconds since the Unix epoch.
+    /// When the bundle last changed, by the cluster wall clock, in milliseconds since the Unix
+    /// epoch.
     pub since_ms: u64,
 }
 
@@ -98,7 +101,7 @@ pub struct FetchedBundle {
 pub struct RefreshFailure {
     /// The node that tried last.
     pub node: NodeNumber,
-    /// Since when no attempt has succeeded, milliseconds since the Unix epoch.
+    /// Since when no attempt has succeeded, in milliseconds since the Unix epoch.
     pub since_ms: u64,
     /// Human-readable, at most 512 bytes.
     pub why: String,
@@ -164,7 +167,8 @@ impl TrustDomainSpec {
         self.bundle.as_ref().map_or(Ok(()), TrustBundle::check)
     }
 
-    /// Whether its bundle verifies the server that it comes from, so that the first one has to be given.
+    /// Whether the bundle endpoint is verified by the bundle that it serves, so that an admin must
+    /// supply the first one.
     pub(crate) fn serves_itself(&self) -> bool {
         match &self.profile {
             BundleProfile::Web { .. } => false,
@@ -233,7 +237,7 @@ impl BundleRenewal {
 }
 
 impl TrustDomainRecord {
-    /// What its workloads are verified by now; `None` until there is something.
+    /// The current bundle: the last one fetched, or else the admin's, if any.
     #[must_use]
     pub fn bundle(&self) -> Option<&TrustBundle> {
         let fetched = self.fetched.as_ref().map(|fetched| &fetched.bundle);

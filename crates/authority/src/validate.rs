@@ -134,7 +134,7 @@ impl State {
 
     fn validate_clock(&self, meta: &MetaRecord) -> Result<(), Broken> {
         let clock = self.clock();
-        // From version 2 on the calendar may have gone back since.
+        // From cluster version 2 on, the wall clock may have stepped back after it was announced.
         let told = self.version() > 1 || clock.announced_time_s <= clock.log_time_ms / 1_000;
         ensure(
             told,
@@ -258,7 +258,7 @@ impl State {
         )
     }
 
-    /// Checks the index of the registrations that end.
+    /// Checks the index of registrations by expiry.
     fn validate_ends(&self) -> Result<(), Broken> {
         let agents = (self.tables.agents.values())
             .map(|agent| (agent.expires_at, Holder::Agent(agent.id.clone())));
@@ -470,7 +470,7 @@ impl State {
         Ok(())
     }
 
-    /// Checks that the sums which were kept up to date are those of the rows.
+    /// Checks that the incrementally updated table hashes match the rows.
     fn validate_sums(&self) -> Result<(), Broken> {
         let mut fresh = [RowSetHash::default(); Table::ALL.len()];
         for row in self.tables.rows() {

@@ -11,9 +11,10 @@ use crate::state::State;
 /// A position in the ordered list of changes that build a view.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ViewCursor {
-    /// After this issuer. Number 0: before the first issuer, after the changes that occur once.
+    /// After this signing key. Number 0: before the first signing key, after the changes that occur
+    /// once.
     Issuer(IssuerNumber),
-    /// After all issuers and this subject's watermark.
+    /// After all signing keys and this subject's watermark.
     Watermark(Subject),
     /// After all watermarks and this revoked token.
     Token(TokenId),
@@ -37,10 +38,10 @@ impl State {
     /// The changes that build the view, each with the position to continue from after it. With
     /// `place`, only the changes after that position.
     ///
-    /// A part has to have at least two changes, because an issuer can take two. Parts that are read
-    /// from successive states are not the view of any one state: a change that was dropped in
-    /// between is in none of them. They become a view once the log's own changes since before the
-    /// first part have been applied over them.
+    /// A page must hold at least two changes, because one signing key can need two. Pages read from
+    /// successive states are not a consistent view, because they omit whatever was dropped in
+    /// between. They become consistent once the log's changes since before the first page are
+    /// applied on top.
     pub fn view_after(
         &self,
         place: Option<&ViewCursor>,
@@ -52,7 +53,8 @@ impl State {
             .chain(self.revoked_after(place))
     }
 
-    /// The changes that occur once in a view: the time, the floor and the newest issuer number.
+    /// The changes that occur once in a view: the time, the garbage-collection horizon and the
+    /// newest signing key number.
     fn head(&self) -> Vec<Change> {
         let Some(meta) = self.tables.meta else {
             return Vec::new();
@@ -61,8 +63,8 @@ impl State {
             Change::Time(self.clock().announced_time_s),
             Change::Floor(meta.floor),
         ];
-        // The newest issuer number has to appear even if that issuer has expired: it separates the
-        // numbers of expired issuers from those that are still to be assigned.
+        // The newest signing key number has to appear even if that signing key has expired: it
+        // separates the numbers of expired signing keys from those that are still to be assigned.
         let newest = IssuerNumber(meta.next_issuer.saturating_sub(1));
         if newest > IssuerNumber(0) && self.issuer(newest).is_none() {
             head.push(Change::IssuerExpired(newest));
@@ -125,8 +127,8 @@ impl State {
     }
 }
 
-/// An issuer that is not open takes two changes. A reader that continues after the first one gets
-/// that one again.
+/// The changes that describe a signing key: two if it is retired or revoked. A reader that resumes
+/// after the first gets it again.
 fn changes_of(issuer: &IssuerRecord) -> impl Iterator<Item = (ViewCursor, Change)> + use<> {
     let number = issuer.number;
     let opened = Change::IssuerOpened {

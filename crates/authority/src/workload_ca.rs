@@ -12,13 +12,13 @@ use crate::rejection::{Reason, Rejection};
 use crate::state::State;
 use crate::validate::{Broken, ensure};
 
-/// The cluster version from which on nodes certify workloads.
+/// The first cluster version in which nodes certify workloads.
 pub const CERTIFICATES_SINCE: u32 = 4;
 
 /// The issuing CA of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuingCaRecord {
-    /// The key of the table. In the table of nodes, removed ones included.
+    /// The primary key. In the table of nodes, removed ones included.
     pub node: NodeNumber,
     /// Its key, which the node made itself.
     pub key: PeerPublicKey,
@@ -27,9 +27,11 @@ pub struct IssuingCaRecord {
     /// The serial numbers of all certificates that the key was given, the newest last: if the node is
     /// revoked, the root revokes them. At most 64.
     pub serials: Box<[[u8; 16]]>,
-    /// Those of the node's former keys, which the root revokes in any case. At most 64.
+    /// The certificate serial numbers of the node's previous keys, which the root always revokes.
+    /// At most 64.
     pub revoked: Box<[[u8; 16]]>,
-    /// Whether the key is never certified again, because the node was revoked since it made it.
+    /// Whether the key may never be certified again, because its node was revoked after creating
+    /// it.
     pub is_void: bool,
 }
 

@@ -46,7 +46,7 @@ impl fmt::Display for Algorithm {
     }
 }
 
-/// As people type it: capitals do not count.
+/// Parses the algorithm's name, ignoring case.
 impl FromStr for Algorithm {
     type Err = AlgorithmError;
 

@@ -96,7 +96,7 @@ impl Audience {
     }
 }
 
-/// `None` for anything but an HTTP URL without user information.
+/// Normalizes an HTTP URL. Returns `None` for other text, and for URLs with user information.
 fn normalized_url(text: &str) -> Option<String> {
     let (scheme, rest) = text.split_once("://")?;
     let scheme = scheme.to_ascii_lowercase();
@@ -117,13 +117,13 @@ fn normalized_url(text: &str) -> Option<String> {
 pub struct AudiencePattern(Pattern);
 
 impl AudiencePattern {
-    /// `*`.
+    /// The pattern `*`, which matches every audience.
     #[must_use]
     pub const fn any() -> Self {
         Self(Pattern::Any)
     }
 
-    /// Whether `audience` is one of them.
+    /// Whether the pattern matches `audience`.
     #[must_use]
     pub fn matches(&self, audience: &Audience) -> bool {
         self.0.matches(audience.as_str())
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_same_url_is_respelt_and_a_near_miss_gets_a_hint() {
+    fn equivalent_urls_use_the_granted_spelling_and_near_misses_get_a_hint() {
         let granted = [
             "https://a",
             "https://b/v1",

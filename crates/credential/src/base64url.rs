@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::Simd;
 use base64::engine::general_purpose::{NO_PAD, URL_SAFE_NO_PAD};
 
-/// Writes the same texts with vector instructions, where the processor has them.
+/// An encoder that uses SIMD instructions where the processor has them.
 static ENCODER: LazyLock<Simd> = LazyLock::new(|| Simd::url_safe(NO_PAD));
 
 /// The text is not the canonical encoding of a value of the expected size.
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_text_for_each_value() {
+    fn non_canonical_encodings_are_rejected() {
         assert_eq!(decode(b"AQ"), Some(vec![1]));
         assert_eq!(decode(b"AR"), None, "trailing bits");
         assert_eq!(decode(b"AQ=="), None, "padding");
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn arrays_have_their_own_length() {
+    fn decoding_an_array_requires_the_exact_length() {
         for text in ["", "AAAAAAAAAAAAAAAAAAAAA", "AAAAAAAAAAAAAAAAAAAAAAA"] {
             assert_eq!(decode_array::<16>(text.as_bytes()), None);
         }
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_length_is_known_before() {
+    fn encoded_len_matches_the_actual_encoding() {
         for length in 0..1_000 {
             let bytes: Vec<u8> = (0..length).map(|at| (at * 7 % 256) as u8).collect();
             let mut out = b"before".to_vec();

@@ -9,22 +9,22 @@ use crate::public_key::Ed25519PublicKey;
 use crate::signing_key::SigningKey;
 use crate::thumbprint::KeyThumbprint;
 
-/// The object identifier of the extension: a comment (`nsComment`). One made from a random number
-/// would be ours alone, and Go refuses every certificate that has one so long.
+/// The extension's object identifier, `nsComment`. A UUID-based OID would be unique to Chancery,
+/// but Go rejects certificates with such large OID components.
 pub const CERTIFICATE_STATEMENT: [u64; 7] = [2, 16, 840, 1, 113_730, 1, 13];
 
 /// The tag of an ASCII text in DER (X.690 §8.23).
 const IA5_STRING: u8 = 0x16;
 
-/// The claims of a certificate, and the signature of the issuer that its id names, over the claims and
-/// the certified key. The key of the CA that signs certificates is on a disk; that of the issuer is
-/// not. So whoever has the disk cannot certify anybody in the eyes of these verifiers.
+/// A certificate's claims, signed together with the certified key by the signing key that the
+/// certificate's id names. The issuing CA's key is on disk but the signing key is not, so a stolen
+/// disk cannot produce certificates that Chancery's verifiers accept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateStatement {
     /// The claims.
     pub claims: Claims,
-    /// The registered key by which the agent obtained the certificate. It counts for no longer than
-    /// that key.
+    /// The registered key with which the agent obtained the certificate. The certificate is valid
+    /// only as long as that key.
     pub obtained_by: KeyThumbprint,
     /// The claims as they were signed.
     json: Vec<u8>,
@@ -56,7 +56,8 @@ impl CertificateStatement {
         }
     }
 
-    /// Whether the issuer with this key signed it, for a certificate of the key `certified`.
+    /// Whether the signing key `issuer` signed this statement for a certificate of the key
+    /// `certified`.
     #[must_use]
     pub fn is_signed_by(&self, issuer: &Ed25519PublicKey, certified: &KeyThumbprint) -> bool {
         let message = message(&self.json, certified, &self.obtained_by);
@@ -102,7 +103,7 @@ impl CertificateStatement {
         };
         let text = text.filter(|(length, text)| *length == text.len());
         let (_, text) = text.ok_or(Malformed::Json(Part::Payload))?;
-        // The last dots: base64url has none.
+        // Split at the last two dots, because the JSON may contain dots but base64url cannot.
         let mut parts = text.rsplitn(3, |byte| *byte == b'.');
         let mut part = || parts.next().ok_or(Malformed::Parts);
         let (signature, obtained_by, json) = (part()?, part()?, part()?);

@@ -10,13 +10,13 @@ use crate::spiffe::SpiffeId;
 use crate::thumbprint::CertificateThumbprint;
 use crate::token_id::TokenId;
 
-/// Most owners that a token names: those of `sub` and of every actor together.
+/// Maximum number of owners that a token names: those of `sub` and of every actor together.
 pub const MAX_OWNERS: usize = 8;
-/// Most grant sets that a token names.
+/// Maximum number of grant sets that a token names.
 pub const MAX_GRANT_SETS: usize = 8;
-/// Most tokens that a token names as its ancestors.
+/// Maximum number of tokens that a token names as its ancestors.
 pub const MAX_ANCESTORS: usize = 8;
-/// Most actors of a token, nested one inside the other.
+/// Maximum number of actors of a token, nested one inside the other.
 pub const MAX_ACTORS: usize = 8;
 
 const MAX_ISSUER_BYTES: usize = 512;
@@ -67,7 +67,7 @@ impl Claims {
         self.act.first().unwrap_or(&self.sub)
     }
 
-    /// What narrows the token, beside its scopes.
+    /// The token's restrictions other than its scopes.
     #[must_use]
     pub fn restrictions(&self) -> &Restrictions {
         self.narrowed.as_deref().unwrap_or(Restrictions::NONE)

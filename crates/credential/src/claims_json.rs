@@ -77,7 +77,7 @@ fn restrictions(out: &mut Vec<u8>, restrictions: &Restrictions) {
         depth,
         tool_calls: allowed,
         transaction: request,
-        // The header says it.
+        // The header's `typ` marks a JWT-SVID, so no claim is needed.
         svid: _,
     } = restrictions;
     if let Some(key) = key {
@@ -217,9 +217,10 @@ fn quoted(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 mod tests {
     use super::*;
 
-    /// Both characters may be part of an issuer's URL and of an audience, and neither ends a text.
+    /// Quotation marks and backslashes may occur in an issuer URL or an audience, and must not end
+    /// the JSON string.
     #[test]
-    fn quotation_marks_and_backslashes_are_part_of_a_text() {
+    fn quotation_marks_and_backslashes_are_escaped() {
         for text in [r#"https://a.example/","sub":"x"#, r"c:\n\", "plain"] {
             let mut json = Vec::new();
             string(&mut json, text);

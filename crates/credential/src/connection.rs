@@ -62,7 +62,8 @@ impl Audience {
     #[must_use]
     pub fn is_for_assertions(&self) -> bool {
         let (text, prefix) = (self.as_str().as_bytes(), ASSERTION_PREFIX.as_bytes());
-        // Every mint asks, and the first byte settles it for nearly all of them.
+        // This runs on every mint, so check the first byte first: it rules out nearly all
+        // audiences.
         matches!(text, [b'u' | b'U', ..])
             && (text.get(..prefix.len())).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
     }

@@ -11,11 +11,11 @@ number! {
     Revision(u64)
 }
 
-/// One history of a cluster's log: the first begins when the cluster is created, another one with
-/// every restore.
+/// The cluster ID, which identifies one Raft log. It is chosen when the cluster is created, and
+/// changes on every restore.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lineage {
-    /// Counts the lineages of the cluster, from 1.
+    /// Starts at 1, and increases with every restore.
     pub generation: u64,
     /// Tells two restores of the same backup apart.
     pub random: u64,
@@ -27,11 +27,11 @@ impl fmt::Display for Lineage {
     }
 }
 
-/// A revision with its lineage, opaque to clients: 24 bytes big-endian
-/// (generation, random, revision), in base64url.
+/// A revision with its cluster ID, opaque to clients: 24 bytes big-endian (generation, random,
+/// revision), in base64url.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ConsistencyToken {
-    /// The lineage that the revision belongs to.
+    /// The cluster ID that the revision belongs to.
     pub lineage: Lineage,
     /// The position in its log.
     pub revision: Revision,

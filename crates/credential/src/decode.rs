@@ -21,7 +21,7 @@ use crate::thumbprint::CertificateThumbprint;
 pub(crate) struct Header {
     pub(crate) algorithm: Algorithm,
     pub(crate) key_id: KeyId,
-    /// By its `typ`.
+    /// The kind of token, from `typ`.
     pub(crate) kind: Kind,
 }
 
@@ -66,7 +66,7 @@ fn header_member<T>(
     Err(Malformed::Header { member, defect })
 }
 
-/// A media type (RFC 7515 §4.1.9): case does not count, `application/` may be left out.
+/// Parses `typ` as a media type (RFC 7515 §4.1.9): case is ignored, and `application/` is optional.
 fn kind(typ: &str) -> Option<Kind> {
     let typ = match typ.split_once('/') {
         Some((kind, typ)) if kind.eq_ignore_ascii_case("application") => typ,
@@ -213,7 +213,7 @@ fn actors(value: Value<'_>) -> Result<Vec<SpiffeId>, Malformed> {
     Ok(actors)
 }
 
-/// The one agent that may act: no other member, and no chain.
+/// Parses an actor claim that must name exactly one agent, with no nested actors.
 fn only_actor(value: Value<'_>) -> Result<SpiffeId, Malformed> {
     let actors = actors(value)?;
     match <[SpiffeId; 1]>::try_from(actors) {

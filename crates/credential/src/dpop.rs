@@ -18,10 +18,10 @@ use crate::token_key::TokenKey;
 
 /// Longest proof, in bytes.
 const MAX_PROOF_BYTES: usize = 4096;
-/// How far the clocks of caller and service may be apart, and how old a proof may be, seconds.
+/// How far the clocks of caller and service may be apart, and how old a proof may be, in seconds.
 const MAX_AGE: u64 = 60;
 
-/// Why a proof proves nothing.
+/// Why a DPoP proof is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DpopError {
     /// Not a JWT of this type, or a claim is missing.
@@ -39,10 +39,10 @@ pub enum DpopError {
     /// It is too old, or from the future.
     #[error("the DPoP proof's `iat` is more than a minute from the verifier's clock")]
     Time,
-    /// It came before.
+    /// The proof was already used.
     #[error("the DPoP proof was already used: create a new proof for each request")]
     Replayed,
-    /// More proofs came within two minutes than can be remembered.
+    /// The replay cache is full, because too many proofs arrived within two minutes.
     #[error("the DPoP replay cache is full: try again in a minute")]
     TooMany,
 }
@@ -52,13 +52,13 @@ pub enum DpopError {
 pub struct DpopProof {
     /// The key, as a token's `cnf.jkt` names it.
     pub key: KeyId,
-    /// `jti`: drawn by the caller for this proof.
+    /// The `jti` claim, which the caller chose at random for this proof.
     pub id: String,
-    /// `nonce`: what it was asked to put into it.
+    /// The `nonce` claim, which echoes the server's challenge.
     pub nonce: Option<String>,
     method: String,
     target: DpopTarget,
-    /// `iat`, seconds since the Unix epoch.
+    /// `iat`, in seconds since the Unix epoch.
     issued_at: u64,
     /// `ath`: SHA-256 of the token that it goes with.
     token_sha256: Option<[u8; 32]>,
@@ -124,11 +124,11 @@ impl DpopProof {
         })
     }
 
-    /// Checks what the proof was made for. `token`: the one that came with it, if one did. `now_s`:
-    /// seconds since the Unix epoch.
+    /// Checks that the proof matches the request and its `token`, if any, and is recent. `now_s` is
+    /// in seconds since the Unix epoch.
     ///
     /// # Errors
-    /// The first that does not fit.
+    /// The first mismatch.
     pub fn check(
         &self,
         method: &str,
@@ -148,8 +148,8 @@ impl DpopProof {
         Ok(())
     }
 
-    /// How long after it was made a proof counts, at most, in seconds. A service remembers the proofs
-    /// of this time.
+    /// The longest time for which one proof can be accepted, in seconds. A replay cache must keep
+    /// proofs for this long.
     #[must_use]
     pub const fn longest_life() -> u64 {
         2 * MAX_AGE
@@ -167,7 +167,7 @@ fn text_of<'a>(members: &'a Members<'_>, name: &str) -> Option<&'a str> {
     }
 }
 
-/// The public key in the header, if that is one of a proof.
+/// Validates a DPoP proof's header, and returns the public key in it.
 fn key_in(header: &[u8]) -> Result<TokenKey, DpopError> {
     let malformed = DpopError::Malformed;
     let members = json::object(header, Part::Header)
@@ -212,8 +212,8 @@ fn key_in(header: &[u8]) -> Result<TokenKey, DpopError> {
     key.ok_or(malformed("the proof's jwk is not a valid public key"))
 }
 
-/// The URL of a request, without query and fragment (RFC 9449 §4.3). The scheme and the host are the
-/// same in any case, and a port that is the scheme's own can be left out.
+/// The URL of a request, without query and fragment (RFC 9449 §4.3). The scheme and host are
+/// case-insensitive, and a default port is optional.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DpopTarget {
     scheme: String,
@@ -256,7 +256,7 @@ impl FromStr for DpopTarget {
     }
 }
 
-/// For callers.
+/// The client side of DPoP.
 impl P256SigningKey {
     /// Makes a proof of this key for one request (RFC 9449 §4.2). `token` is the one that is sent with
     /// it, and `nonce` what the receiver asked for. `random`: drawn for this proof.
@@ -313,7 +313,7 @@ mod tests {
 
     /// The proof of RFC 9449 §4.1, for `POST https://server.example.com/token`.
     #[test]
-    fn rfc_9449_figure_2() {
+    fn the_example_proof_of_rfc_9449_verifies() {
         let text = "eyJ0eXAiOiJkcG9wK2p3dCIsImFsZyI6IkVTMjU2IiwiandrIjp7Imt0eSI6IkVDIiwieCI6Imw4dEZyaHgtMzR0VjNoUklDUkRZOXpDa0RscEJoRjQyVVFVZldWQVdCRnMiLCJ5IjoiOVZFNGpmX09rX282NHpiVFRsY3VOSmFqSG10NnY5VERWclUwQ2R2R1JEQSIsImNydiI6IlAtMjU2In19.eyJqdGkiOiItQndDM0VTYzZhY2MybFRjIiwiaHRtIjoiUE9TVCIsImh0dSI6Imh0dHBzOi8vc2VydmVyLmV4YW1wbGUuY29tL3Rva2VuIiwiaWF0IjoxNTYyMjYyNjE2fQ.2-GxA6T8lP4vfrg8v-FdWP0A0zdrj8igiMLvqRMUvwnQg4PtFLbdLXiOSsX0x7NVY-FNyJK70nfbV37xRZT3Lg";
         let proof = DpopProof::verify(text).unwrap();
         // RFC 9449 §6.1 has the thumbprint.
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_is_for_one_request_one_token_and_one_minute() {
+    fn a_proof_is_valid_for_one_request_one_token_and_one_minute() {
         let proof = DpopProof::verify(&proof()).unwrap();
         assert_eq!(proof.key, key().public().key_id());
         assert_eq!(proof.nonce.as_deref(), Some("n"));
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_proof_proves_nothing() {
+    fn a_tampered_proof_is_rejected() {
         let good = proof();
         let (input, signature) = good.rsplit_once('.').unwrap();
         let (header, payload) = input.split_once('.').unwrap();

@@ -6,13 +6,14 @@ use crate::number::IssuerNumber;
 use crate::public_key::Ed25519PublicKey;
 use crate::signing_key::SigningKey;
 
-/// Issuer (4 bytes), time (8) and signature (64).
+/// A nonce's size: signing key number (4 bytes), time (8) and signature (64).
 const BYTES: usize = 76;
 
-/// A nonce, as a proof names it. It says when it was made, so that a proof with it is no older.
+/// A signed DPoP nonce. It carries its creation time, which bounds the age of any proof that
+/// includes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DpopNonce {
-    /// The issuer whose key signed it.
+    /// The number of the signing key that signed the nonce.
     pub issuer: IssuerNumber,
     /// Seconds since the Unix epoch.
     pub made_at: u64,
@@ -35,7 +36,7 @@ impl DpopNonce {
         }
     }
 
-    /// Whether its issuer, which has this key, made it.
+    /// Whether `key` signed the nonce.
     #[must_use]
     pub fn is_signed_by(&self, key: &Ed25519PublicKey) -> bool {
         key.verify(&message(self.issuer, self.made_at), &self.signature)
@@ -58,7 +59,7 @@ impl DpopNonce {
     }
 }
 
-/// The text that a proof names.
+/// Formats the nonce as it appears in a proof's `nonce` claim.
 impl std::fmt::Display for DpopNonce {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (issuer, made_at) = (self.issuer.0.to_be_bytes(), self.made_at.to_be_bytes());
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_nonce_is_that_of_its_issuer_and_time() {
+    fn a_nonces_signature_covers_its_key_number_and_time() {
         let (key, other) = (
             SigningKey::from_seed(&[1; 32]),
             SigningKey::from_seed(&[2; 32]),

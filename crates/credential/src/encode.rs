@@ -14,17 +14,17 @@ use crate::token::MAX_TOKEN_BYTES;
 pub(crate) const ACCESS_TOKEN: &str = "at+jwt";
 /// The `typ` of tokens for one request.
 pub(crate) const TRANSACTION_TOKEN: &str = "transaction+jwt";
-/// The `typ` of JWT-SVIDs, which allows no other.
+/// The `typ` of JWT-SVIDs, whose specification allows no custom type.
 pub(crate) const SVID: &str = "JWT";
 
 /// What a token is for, by its `typ`: nobody may accept it for another (RFC 8725 §3.11).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Any number of requests.
+    /// An access token, usable for any number of requests.
     Access,
-    /// One request.
+    /// A transaction token, bound to one request.
     Transaction,
-    /// Proves who somebody is, and allows nothing.
+    /// A JWT-SVID, which proves identity but grants no access.
     Svid,
 }
 
@@ -41,7 +41,7 @@ impl Kind {
     }
 }
 
-/// `base64url(header).` for the tokens of one key.
+/// The precomputed `base64url(header).` prefix for each kind of token that one key signs.
 pub(crate) struct Headers {
     access: Box<[u8]>,
     transaction: Box<[u8]>,

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use crate::*;
 
-/// A text that is read as `T` is written back as the same text.
+/// Parses the input as `T`, and asserts that formatting it gives the same text.
 fn has_one_form<T: FromStr + Display + PartialEq + Debug>(input: &[u8]) -> Option<T> {
     let text = std::str::from_utf8(input).ok()?;
     let read: T = text.parse().ok()?;
@@ -13,7 +13,7 @@ fn has_one_form<T: FromStr + Display + PartialEq + Debug>(input: &[u8]) -> Optio
     Some(read)
 }
 
-/// What is read as `T` is read again from the text that is written of it.
+/// Parses the input as `T`, and asserts that the value survives formatting and parsing again.
 fn reads_back<T: FromStr + Display + PartialEq + Debug>(input: &[u8]) -> Option<T> {
     let text = std::str::from_utf8(input).ok()?;
     let read: T = text.parse().ok()?;
@@ -26,7 +26,7 @@ fn signing_key() -> SigningKey {
     SigningKey::from_seed(&[7; 32])
 }
 
-/// What a certificate says, as the content of its extension.
+/// Fuzzes the parser of the certificate extension that carries claims.
 pub fn certificate_statement(input: &[u8]) -> bool {
     let Ok(statement) = CertificateStatement::from_extension(input) else {
         return false;
@@ -37,7 +37,7 @@ pub fn certificate_statement(input: &[u8]) -> bool {
     true
 }
 
-/// A token in compact form (RFC 7515 §7.1): signed again, it has the same claims.
+/// Fuzzes the token parser (RFC 7515 §7.1), and checks that re-signing preserves the claims.
 pub fn token(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -63,7 +63,7 @@ pub fn claims(input: &[u8]) -> bool {
 
 fn assert_same_claims(claims: &Claims) {
     let key = signing_key();
-    // A text may become longer as we write it, and the token too long.
+    // Re-encoding can make the token too long to sign.
     let Ok(text) = key.token(claims) else {
         return;
     };
@@ -87,7 +87,7 @@ pub fn header(input: &[u8]) -> bool {
     true
 }
 
-/// A proof of possession (RFC 9449).
+/// Fuzzes the parser of DPoP proofs (RFC 9449).
 pub fn dpop_proof(input: &[u8]) -> bool {
     let proof = std::str::from_utf8(input).map(DpopProof::verify);
     let Ok(Ok(proof)) = proof else {
@@ -97,7 +97,7 @@ pub fn dpop_proof(input: &[u8]) -> bool {
     true
 }
 
-/// A nonce for such a proof.
+/// Fuzzes the parser of DPoP nonces.
 pub fn dpop_nonce(input: &[u8]) -> bool {
     let Some((text, nonce)) = std::str::from_utf8(input)
         .ok()
@@ -110,7 +110,7 @@ pub fn dpop_nonce(input: &[u8]) -> bool {
     true
 }
 
-/// The URL that such a proof is for.
+/// Fuzzes the parser of a DPoP proof's target URL.
 pub fn dpop_target(input: &[u8]) -> bool {
     let target = std::str::from_utf8(input).map(str::parse::<DpopTarget>);
     matches!(target, Ok(Ok(_)))
@@ -134,7 +134,7 @@ pub fn spiffe_id(input: &[u8]) -> bool {
     true
 }
 
-/// Scopes as `scope` has them: in any order, written in one.
+/// Fuzzes the parser of `scope`, which accepts any order and formats the scopes sorted.
 pub fn scopes(input: &[u8]) -> bool {
     let Some(scopes) = reads_back::<Scopes>(input) else {
         return false;
@@ -144,7 +144,8 @@ pub fn scopes(input: &[u8]) -> bool {
     true
 }
 
-/// A pattern of scopes: covers itself, and the scope that is written alike.
+/// Fuzzes the scope pattern parser. A pattern must cover itself, and match a scope with the same
+/// text.
 pub fn scope_pattern(input: &[u8]) -> bool {
     let Some(pattern) = has_one_form::<ScopePattern>(input) else {
         return false;
@@ -156,7 +157,7 @@ pub fn scope_pattern(input: &[u8]) -> bool {
     true
 }
 
-/// An audience, which is matched by the pattern that is written alike.
+/// Fuzzes the audience parser. An audience must match a pattern with the same text.
 pub fn audience(input: &[u8]) -> bool {
     let Some(audience) = has_one_form::<Audience>(input) else {
         return false;
@@ -213,7 +214,7 @@ pub fn key_thumbprint(input: &[u8]) -> bool {
     has_one_form::<KeyThumbprint>(input).is_some()
 }
 
-/// A position in a log.
+/// Fuzzes the parser of consistency tokens.
 pub fn consistency_token(input: &[u8]) -> bool {
     let Some(token) = has_one_form::<ConsistencyToken>(input) else {
         return false;

@@ -12,30 +12,31 @@ pub struct Grant {
     pub audience: AudiencePattern,
     /// The scopes that may be requested: each has to match one of these patterns.
     pub scopes: Vec<ScopePattern>,
-    /// Longest lifetime of a token, seconds; 0 means the cluster's cap.
+    /// Longest lifetime of a token, in seconds; 0 means the cluster's cap.
     pub max_ttl_seconds: u32,
     /// Whether bearer tokens may be minted, which are bound to no key.
     pub bearer: bool,
-    /// What else limits the grant; few have any. Read it with [`conditions`](Self::conditions).
+    /// The grant's optional conditions, boxed because they are rare. Read them with
+    /// [`conditions`](Self::conditions).
     pub limited: Option<Box<Conditions>>,
 }
 
-/// When a grant counts, and what its tokens may lead to.
+/// A grant's validity period, and its limits on delegation and tool calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Conditions {
     /// Seconds since the Unix epoch. Nothing is minted before; 0: no limit.
     pub from: u64,
     /// Nothing is minted from then on, and no token lasts longer; 0: no limit.
     pub until: u64,
-    /// How many agents may act one after the other by a token of the grant, which they exchange; 0:
-    /// nobody may exchange it. `None`: as many as a token can name.
+    /// The maximum delegation depth of the grant's tokens. 0 forbids token exchange, and `None`
+    /// allows as many actors as a token can name.
     pub depth: Option<u8>,
-    /// The only calls of tools that its tokens allow; empty: the scopes decide alone.
+    /// The tool calls that the grant's tokens allow. If empty, only the scopes apply.
     pub tool_calls: Vec<ToolCalls>,
 }
 
 impl Conditions {
-    /// None.
+    /// No conditions.
     pub const NONE: &Self = &Self {
         from: 0,
         until: 0,
@@ -43,13 +44,13 @@ impl Conditions {
         tool_calls: Vec::new(),
     };
 
-    /// `None` if nothing is limited.
+    /// Boxes the conditions, or returns `None` if there are none.
     #[must_use]
     pub fn boxed(self) -> Option<Box<Self>> {
         (self != *Self::NONE).then(|| Box::new(self))
     }
 
-    /// Whether the values are within their limits, and leave something.
+    /// Whether the values are within their limits, and the validity period is not empty.
     #[must_use]
     pub fn are_sound(&self) -> bool {
         (self.until == 0 || self.from < self.until)
@@ -60,13 +61,13 @@ impl Conditions {
             && self.tool_calls.iter().all(ToolCalls::is_sound)
     }
 
-    /// Whether the grant counts at `now_s`, seconds since the Unix epoch.
+    /// Whether the grant is active at `now_s`, in seconds since the Unix epoch.
     #[must_use]
     pub const fn count_at(&self, now_s: u64) -> bool {
         self.from <= now_s && (self.until == 0 || now_s < self.until)
     }
 
-    /// Whether a token of the grant allows less than its scopes say.
+    /// Whether the conditions restrict the grant's tokens beyond their scopes.
     #[must_use]
     pub const fn narrow_tokens(&self) -> bool {
         self.depth.is_some() || !self.tool_calls.is_empty()
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn narrowing_is_seen() {
+    fn a_narrowed_grant_does_not_cover_the_original() {
         let before = Grant {
             max_ttl_seconds: 300,
             bearer: true,
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_star_stands_at_the_end_after_a_separator() {
+    fn a_wildcard_is_allowed_only_at_the_end_after_a_separator() {
         for text in ["*", "https://a/*", "urn:x:*", "exact"] {
             assert_eq!(text.parse::<AudiencePattern>().unwrap().to_string(), text);
         }

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_instance_is_found_by_the_name_in_its_tokens() {
+    fn an_instance_number_round_trips_through_its_grant_set_name() {
         let instance = InstanceNumber(48_213);
         assert_eq!(instance.set_name().as_str(), "instance@48213");
         assert_eq!(

@@ -1,15 +1,15 @@
-//! The public keys of an issuer.
+//! The public keys under one signing key number.
 
 use crate::p256_key::P256PublicKey;
 use crate::public_key::{Ed25519PublicKey, KeyId};
 use crate::token_key::TokenKey;
 
-/// The public keys of an issuer, one for each algorithm that it signs with.
+/// The public keys under one signing key number, one for each algorithm.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct IssuerKeys {
-    /// For EdDSA. Every issuer has one.
+    /// The key for EdDSA, which is always present.
     pub ed25519: Ed25519PublicKey,
-    /// For ES256. Issuers that were opened before cluster version 4 have none.
+    /// The key for ES256. Absent if the signing key was registered before cluster version 4.
     pub p256: Option<P256PublicKey>,
 }
 

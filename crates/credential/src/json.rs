@@ -14,7 +14,7 @@ use crate::malformed::{Malformed, Part};
 
 /// Deepest nesting of objects and arrays; eight actors need nine.
 const MAX_DEPTH: usize = 16;
-/// Most members of one object, so that looking for a repetition stays cheap.
+/// Maximum number of members of one object, so that looking for a repetition stays cheap.
 const MAX_MEMBERS: usize = 64;
 
 /// A JSON value, as far as claims need it. Every other kind of value is `Other`.

@@ -55,12 +55,12 @@ impl From<TokenKey> for Jwk {
     }
 }
 
-/// A key set, `application/jwk-set+json`.
+/// A JWKS, `application/jwk-set+json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Jwks(Vec<Jwk>);
 
 impl Jwks {
-    /// In the order given.
+    /// A JWKS with these keys, in the given order.
     pub fn of(keys: impl Iterator<Item = TokenKey>) -> Self {
         Self(keys.map(Jwk).collect())
     }
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn rfc_8037_appendix_a_2_and_a_3() {
+    fn jwk_and_thumbprint_match_rfc_8037_appendix_a() {
         let jwk: serde_json::Value = serde_json::from_str(&Jwk::from(rfc_key()).to_json()).unwrap();
         assert_eq!(
             jwk,
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_may_have_none_or_many() {
+    fn a_jwks_serializes_with_zero_or_several_keys() {
         assert_eq!(Jwks::default().to_json(), r#"{"keys":[]}"#);
         let one = Jwk::from(rfc_key()).to_json();
         let two = Jwks::of([rfc_key(), rfc_key()].into_iter());

@@ -15,7 +15,8 @@ pub trait KeyMemory: Send + Sync {
     fn write(&mut self) -> &mut KeyBytes;
 }
 
-/// The heap, which may be swapped out and dumped: for keys that protect nothing.
+/// Ordinary heap memory, which may be swapped out or included in core dumps. Use it only for keys
+/// that need no protection.
 impl KeyMemory for Box<KeyBytes> {
     fn read(&self) -> &KeyBytes {
         self

@@ -23,7 +23,7 @@
 //! - what narrows it: [`Restrictions`], [`ToolCalls`], [`Transaction`];
 //! - proofs that come with it: [`DpopProof`], [`DpopNonce`].
 
-// Calls into C: `raw_signature` and `raw_p256_signature`.
+// Only `raw_signature` and `raw_p256_signature` allow unsafe code, to call into C.
 #![deny(unsafe_code)]
 
 mod algorithm;

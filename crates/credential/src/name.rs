@@ -39,7 +39,7 @@ pub(crate) fn check(text: &str) -> Result<(), NameError> {
     Ok(())
 }
 
-/// Defines a checked, shared, immutable text with its own rule, `$check`.
+/// Defines a cheaply cloned, immutable string type that `$check` validates.
 macro_rules! checked_text {
     ($(#[$doc:meta])* $name:ident, $check:path, $error:ty) => {
         $(#[$doc])*
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_plain() {
+    fn names_allow_only_a_restricted_character_set_and_length() {
         for good in ["a", "payments@example.com", "Team_7-x.y", &"x".repeat(128)] {
             assert_eq!(good.parse::<OwnerName>().unwrap().as_str(), good);
         }

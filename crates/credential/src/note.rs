@@ -15,7 +15,7 @@ fn is_note(text: &str) -> bool {
 }
 
 impl SigningKey {
-    /// Signs a note; `None` for a text that can be none.
+    /// Signs a note. Returns `None` if the text is not a valid note.
     #[must_use]
     pub fn sign_note(&self, text: &str) -> Option<[u8; 64]> {
         is_note(text).then(|| self.sign_bytes(text.as_bytes()))
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_note_is_signed_as_one() {
+    fn only_well_formed_notes_can_be_signed() {
         let key = SigningKey::from_seed(&[7; 32]);
         let signature = key.sign_note("a log\n7\n").unwrap();
         assert!(key.public().verify_note("a log\n7\n", &signature));

@@ -39,18 +39,17 @@ macro_rules! number {
 pub(crate) use number;
 
 number! {
-    /// A signing key's number: handed out in order by the replicated log, never
-    /// reused within a lineage. It is the first 32 bits of every [`TokenId`](crate::TokenId)
-    /// that the issuer signs.
+    /// A signing key's number, assigned in order by the replicated log and never reused under one
+    /// cluster ID. It is the first 32 bits of every [`TokenId`](crate::TokenId) that the key signs.
     IssuerNumber(u32)
 }
 
 number! {
-    /// A node's number: handed out when it is admitted, never reused.
+    /// A node's number: assigned when it is admitted, never reused.
     NodeNumber(u64)
 }
 
 number! {
-    /// A key epoch's number: a generation of issuers.
+    /// The number of an epoch, which is one generation of signing keys.
     EpochNumber(u64)
 }

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn rfc_7515_appendix_a_3() {
+    fn the_example_signature_of_rfc_7515_verifies() {
         let key = P256PublicKey::parse(&rfc_point()).unwrap();
         let input = b"eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ";
         let signature = "DtEhU3ljbEg8L38VWAfUAqOyKAM6-Xx-F4GawxaepmXFCgfTjDxw5djxLa8ISlSApmWQxfKTUJqPP3-Kg6NU1Q";

@@ -17,12 +17,12 @@ use crate::statement;
 use crate::status_list::StatusReference;
 use crate::wiped_stack::with_wiped_stack;
 
-/// What a cluster tells another about agents that are stopped.
+/// The kind of a message that federated clusters exchange about suspended agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SuspensionMessageKind {
-    /// Which of them are stopped there?
+    /// Asks the other cluster which agents it has suspended.
     Question,
-    /// These.
+    /// Lists the suspended agents.
     Answer,
 }
 
@@ -37,11 +37,11 @@ impl SuspensionMessageKind {
     }
 }
 
-/// How often a scalar is drawn. One in 2^32 is no key: a source that gives none in so many is
-/// broken.
+/// How many random scalars to try. Only one in 2^32 is not a valid key, so this many failures mean
+/// that the random source is broken.
 const DRAWS: usize = 8;
 
-/// An issuer's P-256 private key. It is as well protected as a
+/// A node's token-signing P-256 private key. It is as well protected as a
 /// [`SigningKey`](crate::SigningKey), except while it signs: the library then has a copy on the
 /// heap, and wipes it.
 pub struct P256SigningKey {
@@ -50,13 +50,13 @@ pub struct P256SigningKey {
     headers: Headers,
 }
 
-/// Why there is no key.
+/// Why key generation failed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoKey<E> {
-    /// The source gave nothing.
+    /// The random source returned an error.
     #[error("{0}")]
     Source(E),
-    /// The source gave no number that is a private key.
+    /// The random source produced no valid private scalar.
     #[error("the random number generator did not produce a usable key")]
     NotRandom,
 }
@@ -99,11 +99,11 @@ impl P256SigningKey {
         Self::from_seed(&scalar).ok()
     }
 
-    /// Makes a key from a known number, on the heap.
+    /// Creates a key on the heap from a known private scalar.
     ///
     /// # Errors
     ///
-    /// [`NoKey::NotRandom`] when the number is none.
+    /// [`NoKey::NotRandom`] if `seed` is not a valid private scalar.
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, NoKey<std::convert::Infallible>> {
         Self::draw(Box::new(Box::new(KeyBytes::default())), |scalar| {
             scalar.copy_from_slice(seed);
@@ -111,7 +111,7 @@ impl P256SigningKey {
         })
     }
 
-    /// The public half.
+    /// The public key.
     #[must_use]
     pub const fn public(&self) -> &P256PublicKey {
         &self.public
@@ -121,7 +121,7 @@ impl P256SigningKey {
     ///
     /// # Errors
     ///
-    /// The same.
+    /// The claims would make a malformed token.
     pub fn token(&self, claims: &Claims) -> Result<String, Malformed> {
         self.token_with(claims, None)
     }
@@ -130,7 +130,7 @@ impl P256SigningKey {
     ///
     /// # Errors
     ///
-    /// The same.
+    /// The claims would make a malformed token.
     pub fn listed_token(
         &self,
         claims: &Claims,
@@ -164,7 +164,7 @@ impl P256SigningKey {
         self.jwt("statuslist+jwt", claims)
     }
 
-    /// What this cluster tells another about agents that are stopped, a JSON object, signed.
+    /// Signs a message to a federated cluster about suspended agents. `claims` is a JSON object.
     #[must_use]
     pub fn stops(&self, statement: SuspensionMessageKind, claims: &str) -> String {
         self.jwt(statement.typ(), claims)
@@ -189,15 +189,15 @@ impl P256SigningKey {
         with_wiped_stack(|| self.sign_unwiped(bytes))
     }
 
-    /// Leaves traces on the stack.
+    /// Signs without wiping key material from the stack.
     pub(crate) fn sign_unwiped(&self, bytes: &[u8]) -> [u8; 64] {
         let [scalar, _] = self.memory.0.read();
         raw_p256_signature(scalar, bytes)
     }
 }
 
-/// The uncompressed point that belongs to a private key; none if the number is not one. Leaves
-/// traces on the stack.
+/// The uncompressed public point of a private scalar, or `None` if the scalar is invalid. Leaves
+/// key material on the stack.
 pub(crate) fn public_point(scalar: &[u8; 32]) -> Option<[u8; 65]> {
     let secret = p256::SecretKey::from_slice(scalar).ok()?;
     let point = secret.public_key().to_sec1_point(false);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_it_signs_is_verified_with_its_public_key_only() {
+    fn a_signature_verifies_only_with_its_key_and_message() {
         let key = key_of([7; 32]).unwrap();
         let other = key_of([8; 32]).unwrap();
         let signature = key.sign(b"a statement");
@@ -231,11 +231,11 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_is_no_key_is_drawn_again_and_not_for_ever() {
+    fn key_generation_retries_invalid_scalars_a_bounded_number_of_times() {
         let draws = std::cell::Cell::new(0_u8);
         let key = P256SigningKey::draw(Box::new(Box::new(KeyBytes::default())), |scalar| {
             let first = draws.replace(1) == 0;
-            // Zero, and a number above the order of the curve.
+            // The first scalar exceeds the order of the curve, so it is invalid.
             *scalar = if first { [0xff; 32] } else { [7; 32] };
             Ok::<(), ()>(())
         });

@@ -81,8 +81,8 @@ pub struct PeerSigningKey {
     public: PeerPublicKey,
 }
 
-/// Signs bytes with a key that this process cannot read: ECDSA with SHA-256, in ASN.1 DER. Without
-/// an answer of its keeper it returns nothing.
+/// Signs bytes with a key in an external key store: ECDSA with SHA-256, in ASN.1 DER. Returns
+/// `None` if the store does not respond.
 pub type RemoteKey = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
 
 enum Key {
@@ -104,21 +104,21 @@ impl PeerSigningKey {
         Ok(Self { key, public })
     }
 
-    /// The key whose public half is `public`, and which `key` signs with.
+    /// A key in an external key store, with the public key `public` and the signing callback `key`.
     #[must_use]
     pub fn elsewhere(public: PeerPublicKey, key: RemoteKey) -> Self {
         let key = Key::Elsewhere(key);
         Self { key, public }
     }
 
-    /// The public half.
+    /// The public key.
     #[must_use]
     pub fn public(&self) -> &PeerPublicKey {
         &self.public
     }
 
-    /// Signs a statement: ECDSA with SHA-256 (deterministic, RFC 6979, if the key is here), ASN.1
-    /// DER, at most 72 bytes. Empty when the key is elsewhere and its keeper does not answer.
+    /// Signs a statement: ECDSA with SHA-256 (deterministic for a local key, RFC 6979), ASN.1 DER,
+    /// at most 72 bytes. Empty if the external key store does not respond.
     #[must_use]
     pub fn sign(&self, message: &[u8]) -> Vec<u8> {
         self.sign_bytes(&statement::signed_bytes(message))
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn rfc_6979_appendix_a_2_5() {
+    fn signatures_match_the_rfc_6979_test_vector() {
         let key = rfc_key();
         assert_eq!(key.public().spki(), spki());
         assert_eq!(
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_is_verified_as_a_statement_only() {
+    fn statement_signatures_are_domain_separated() {
         let key = rfc_key();
         let public = PeerPublicKey::from_spki(&spki()).unwrap();
         let signature = key.sign(b"open issuer 7");
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn one_key_has_one_encoding() {
+    fn only_the_canonical_public_key_encoding_is_accepted() {
         let good = spki();
         assert!(PeerPublicKey::from_spki(&good).is_ok());
         let compressed = format!(
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_private_key_is_not_shown() {
+    fn debug_output_omits_the_private_key() {
         assert_eq!(format!("{:?}", rfc_key()), "PeerSigningKey(..)");
         let wrong = PeerSigningKey::from_pkcs8_der(b"-----BEGIN PRIVATE KEY-----");
         assert_eq!(wrong.err(), Some(KeyError::Pkcs8));

@@ -36,7 +36,7 @@ pub enum KeyError {
     Pkcs8,
 }
 
-/// Why a signature does not prove anything.
+/// Why signature verification failed.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadSignature {
     /// The token names another key than the one it was to be verified with.
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn nobodys_keys_are_refused() {
+    fn small_order_public_keys_are_refused() {
         let mut weak = vec![
             "0100000000000000000000000000000000000000000000000000000000000000".to_owned(),
             "ecffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f".to_owned(),

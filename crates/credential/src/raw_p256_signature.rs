@@ -22,7 +22,7 @@ use sha2::{Digest as _, Sha256};
 
 /// Signs `message` with a private key: r and s, 32 bytes each (RFC 7518 §3.4). The nonce is random,
 /// and depends on the key and the message too, so that two processes with one random state give
-/// nothing away. Leaves traces on the stack.
+/// nothing away. Leaves key material on the stack.
 pub(crate) fn raw_p256_signature(scalar: &[u8; 32], message: &[u8]) -> [u8; 64] {
     let digest: [u8; 32] = Sha256::digest(message).into();
     quick_signature(scalar, &digest).unwrap_or_else(|| slower_signature(scalar, &digest))
@@ -83,7 +83,7 @@ fn slower_signature(scalar: &[u8; 32], digest: &[u8; 32]) -> [u8; 64] {
     let signed = p256::ecdsa::SigningKey::from_slice(scalar)
         .and_then(|key| key.sign_prehash(digest))
         .map(|signature: p256::ecdsa::Signature| signature.to_bytes().into());
-    // A key of this crate was checked when it was made: there is always a signature.
+    // The scalar was validated when the key was created, so signing cannot fail.
     signed.unwrap_or([0; 64])
 }
 

@@ -14,7 +14,8 @@ use ed25519_dalek::Signer as _;
 use crate::key_memory::KeyBytes;
 
 /// Signs `message` (RFC 8032 §5.1.6) with a seed and the public key that belongs to it: with
-/// another public key, the signature would reveal the private key. Leaves traces on the stack.
+/// another public key, the signature would reveal the private key. Leaves key material on the
+/// stack.
 pub(crate) fn raw_signature(key: &KeyBytes, message: &[u8]) -> [u8; 64] {
     let mut signature = [0; 64];
     // SAFETY: the function writes 64 bytes to its first argument, reads `message.len()` bytes of

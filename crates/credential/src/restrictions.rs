@@ -5,8 +5,8 @@ use crate::spiffe::SpiffeId;
 use crate::tool_call::{MAX_TOOL_CALLS, ToolCalls};
 use crate::transaction::Transaction;
 
-/// How a token is narrower than its scopes say. A verifier that was built before there were any sees
-/// the same scopes, and refuses the tokens that are bound to a key or are for one request.
+/// A token's restrictions beyond its scopes. A verifier that predates them sees only the scopes,
+/// and refuses tokens that are bound to a DPoP key or to one request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restrictions {
     /// The thumbprint of the DPoP key that the token is bound to (`cnf.jkt`, RFC 9449 §6.1). A
@@ -28,7 +28,7 @@ pub struct Restrictions {
 }
 
 impl Restrictions {
-    /// None.
+    /// No restrictions.
     pub const NONE: &Self = &Self {
         key: None,
         may_act: None,
@@ -38,13 +38,13 @@ impl Restrictions {
         svid: false,
     };
 
-    /// `None` if nothing is narrower.
+    /// Boxes the restrictions, or returns `None` if there are none.
     #[must_use]
     pub fn boxed(self) -> Option<Box<Self>> {
         (self != *Self::NONE).then(|| Box::new(self))
     }
 
-    /// A JWT-SVID has nothing that narrows an access token.
+    /// Whether `svid` is the only restriction, as a JWT-SVID requires.
     fn is_only_svid(&self) -> bool {
         let svid = Self {
             svid: true,

@@ -57,7 +57,7 @@ checked_text! {
 pub struct ScopePattern(Pattern);
 
 impl ScopePattern {
-    /// Whether `scope` is one of them.
+    /// Whether the pattern matches `scope`.
     #[must_use]
     pub fn matches(&self, scope: &Scope) -> bool {
         self.0.matches(scope.as_str())
@@ -96,7 +96,7 @@ impl fmt::Display for ScopePattern {
 pub struct Scopes(Vec<Scope>);
 
 impl Scopes {
-    /// The most scopes in one set.
+    /// Maximum number of scopes in one set.
     pub const MAX: usize = 64;
 
     /// Sorts them and drops repetitions.
@@ -114,18 +114,18 @@ impl Scopes {
         Ok(Self(set))
     }
 
-    /// In order.
+    /// Iterates over the scopes in sorted order.
     pub fn iter(&self) -> std::slice::Iter<'_, Scope> {
         self.0.iter()
     }
 
-    /// In order.
+    /// The scopes in sorted order.
     #[must_use]
     pub fn as_slice(&self) -> &[Scope] {
         &self.0
     }
 
-    /// How many.
+    /// The number of scopes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_scope() {
+    fn malformed_scopes_are_rejected() {
         for (text, error) in [
             (" ", ScopeError::Empty),
             ("a  b", ScopeError::Empty),
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn at_most_64_go_together() {
+    fn a_set_has_at_most_64_distinct_scopes() {
         let many = |count: usize| (0..count).map(|at| format!("s{at}").parse().unwrap());
         assert_eq!(Scopes::new(many(64)).unwrap().len(), 64);
         assert_eq!(Scopes::new(many(65)), Err(ScopeError::TooMany));

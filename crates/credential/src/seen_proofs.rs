@@ -6,28 +6,29 @@ use sha2::{Digest as _, Sha256};
 
 use crate::dpop::{DpopError, DpopProof};
 
-/// The most proofs that are remembered of each of two spans, about 40 MB.
+/// Maximum number of proofs in each of the cache's two time windows, about 40 MB.
 const MOST: usize = 1 << 20;
 
 /// Remembers each proof for as long as it could be accepted again, and for twice that at most.
 #[derive(Debug, Default)]
 pub struct SeenProofs {
-    /// When the present span began, seconds.
+    /// When the current time window began, in seconds.
     began_s: u64,
     present: HashSet<[u8; 16]>,
     former: HashSet<[u8; 16]>,
 }
 
 impl SeenProofs {
-    /// Takes a proof in. `now_s`: seconds on a clock that is never set back.
+    /// Records a proof as used. `now_s` is in seconds on a monotonic clock.
     ///
     /// # Errors
-    /// [`DpopError::Replayed`] if it came before, and [`DpopError::TooMany`].
+    /// [`DpopError::Replayed`] if the proof was already used, and [`DpopError::TooMany`].
     pub fn take(&mut self, proof: &DpopProof, now_s: u64) -> Result<(), DpopError> {
         self.take_signed(proof.key.as_bytes(), proof.id.as_bytes(), now_s)
     }
 
-    /// The same for another statement of a key that is accepted for as long as a proof.
+    /// Like [`take`](Self::take), for any other signed message with an id and the same lifetime as
+    /// a proof.
     ///
     /// # Errors
     /// As [`take`](Self::take).
@@ -72,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_counts_once_for_as_long_as_it_is_valid() {
+    fn a_replayed_proof_is_rejected_throughout_its_lifetime() {
         let mut seen = SeenProofs::default();
         let began = 5_000;
         assert_eq!(seen.take(&proof(1), began), Ok(()));

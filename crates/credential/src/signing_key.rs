@@ -16,9 +16,9 @@ use crate::statement;
 use crate::status_list::StatusReference;
 use crate::wiped_stack::with_wiped_stack;
 
-/// An issuer's private key. It exists only in the memory that it was made in: it cannot be copied,
-/// printed or written anywhere, signing leaves nothing of it on the stack, and it is wiped when
-/// dropped.
+/// A node's token-signing private key. It exists only in the memory that it was made in: it cannot
+/// be copied, printed or written anywhere, signing leaves nothing of it on the stack, and it is
+/// wiped when dropped.
 pub struct SigningKey {
     memory: WipedMemory,
     public: Ed25519PublicKey,
@@ -72,7 +72,7 @@ impl SigningKey {
         }
     }
 
-    /// Writes the public half behind the seed, and returns it. Leaves traces on the stack.
+    /// Writes the public key behind the seed, and returns it. Leaves key material on the stack.
     pub(crate) fn complete_unwiped(bytes: &mut KeyBytes) -> VerifyingKey {
         let [seed, public] = bytes;
         let key = ed25519_dalek::SigningKey::from_bytes(seed).verifying_key();
@@ -80,7 +80,7 @@ impl SigningKey {
         key
     }
 
-    /// The public half.
+    /// The public key.
     #[must_use]
     pub fn public(&self) -> Ed25519PublicKey {
         self.public
@@ -101,18 +101,18 @@ impl SigningKey {
     ///
     /// # Errors
     ///
-    /// The same.
+    /// The claims would make a malformed token.
     pub fn token(&self, claims: &Claims) -> Result<String, Malformed> {
         let mut out = Vec::with_capacity(2048);
         self.sign_token(claims, &mut out)?;
         String::from_utf8(out).map_err(|_| Malformed::Parts)
     }
 
-    /// [`token`](Self::token) that says where its status can be read.
+    /// Like [`token`](Self::token), with a `status` claim that refers to a status list.
     ///
     /// # Errors
     ///
-    /// The same.
+    /// The claims would make a malformed token.
     pub fn listed_token(
         &self,
         claims: &Claims,
@@ -144,7 +144,7 @@ impl SigningKey {
         with_wiped_stack(|| self.sign_unwiped(bytes))
     }
 
-    /// RFC 8032 §5.1.6. Leaves traces on the stack.
+    /// Signs as in RFC 8032 §5.1.6, without wiping key material from the stack.
     pub(crate) fn sign_unwiped(&self, bytes: &[u8]) -> [u8; 64] {
         raw_signature(self.memory.0.read(), bytes)
     }
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn rfc_8037_appendix_a_key_and_thumbprint() {
+    fn public_key_and_thumbprint_match_rfc_8037() {
         let public = rfc_key().public();
         assert_eq!(base64url::encode(public.as_bytes()), X);
         assert_eq!(
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn rfc_8037_appendix_a_signature() {
+    fn signature_matches_rfc_8037() {
         let input = b"eyJhbGciOiJFZERTQSJ9.RXhhbXBsZSBvZiBFZDI1NTE5IHNpZ25pbmc";
         let signature = "hgyY0il_MGCjP0JzlnLWG1PPOt7-09PGcvMg3AIbQR6dWbhijcNR4ki4iylGjg5BhVsPt9g7sVvpAr_MuM0KAg";
         let key = rfc_key();
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn rfc_8032_section_7_1() {
+    fn signatures_match_the_rfc_8032_test_vectors() {
         let cases = [
             (
                 "9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60",
@@ -226,8 +226,8 @@ mod tests {
         }
     }
 
-    /// Both equations of RFC 8032 hold for these two; a check that is not strict
-    /// takes the first, one that does not bound `S` the second.
+    /// Both signatures satisfy RFC 8032's verification equations. A verifier that allows a
+    /// small-order `R` accepts the first, and one that does not bound `S` the second.
     #[test]
     fn verification_is_strict() {
         let key = SigningKey::from_seed(&std::array::from_fn(|at| at as u8));
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_is_verified_as_a_statement_only() {
+    fn statement_signatures_are_domain_separated() {
         let key = rfc_key();
         let signature = key.sign(b"open issuer 7");
         assert!(key.public().verify(b"open issuer 7", &signature));
@@ -258,8 +258,8 @@ mod tests {
         assert!(!key.public().verify(b"open issuer 7", &token_like));
     }
 
-    /// Names an implementation of `$absent` twice for a type that has it, which
-    /// does not compile.
+    /// Fails to compile if `$type` implements the trait `$absent`, by making a method call
+    /// ambiguous.
     macro_rules! assert_has_no {
         ($type:ty: $absent:path) => {{
             trait Ambiguous<Marker> {
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_wiped_when_it_is_dropped_and_when_it_never_came_to_be() {
+    fn key_memory_is_wiped_on_drop_and_when_generation_fails() {
         let left = Arc::new(Mutex::new(Vec::new()));
         let memory = || Watched {
             bytes: [[1; 32]; 2],

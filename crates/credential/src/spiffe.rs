@@ -32,13 +32,13 @@ pub enum SpiffeIdError {
     /// There is only a trust domain, which does not name an agent.
     #[error("the path is missing: expected spiffe://<trust domain>/<path>")]
     NoPath,
-    /// `//`.
+    /// The path has an empty segment (`//`).
     #[error("the path has an empty segment")]
     EmptySegment,
     /// The path ends in `/`.
     #[error("the path ends in a slash")]
     TrailingSlash,
-    /// `.` or `..`.
+    /// The path has a `.` or `..` segment.
     #[error("the path has a relative segment")]
     RelativeSegment,
     /// A query, a fragment, percent-encoding, …
@@ -96,8 +96,9 @@ checked_text! {
 pub struct SpiffeId(ArcStr);
 
 impl SpiffeId {
-    /// A text as a part of a path, another one for each text: `_` and two digits stand for what a path
-    /// cannot have. `ann@example.com` is `ann_40example.com`.
+    /// Escapes text as a path segment, so that different texts give different segments. A
+    /// disallowed byte becomes `_` and two hex digits: `ann@example.com` becomes
+    /// `ann_40example.com`.
     #[must_use]
     pub fn segment_of(value: &str) -> String {
         let mut segment = String::with_capacity(value.len());
@@ -203,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_of_an_id() {
+    fn an_id_splits_into_trust_domain_and_path() {
         let id: SpiffeId = "spiffe://example.org/Team_7/build-9.x".parse().unwrap();
         assert_eq!(id.as_str(), "spiffe://example.org/Team_7/build-9.x");
         assert_eq!(id.trust_domain(), "example.org");
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_standard_allows() {
+    fn ids_that_the_spiffe_standard_allows_are_accepted() {
         for text in [
             "spiffe://a/b",
             "spiffe://1.2.3.4/b",
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_standard_refuses() {
+    fn ids_that_the_spiffe_standard_forbids_are_rejected() {
         use SpiffeIdError as E;
         for (text, error) in [
             ("", E::Scheme),

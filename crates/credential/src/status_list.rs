@@ -10,8 +10,8 @@ use crate::token_id::TokenId;
 /// The name of a status list. Text: both numbers, as in `17-3`.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StatusListId {
-    /// The issuer that the minting process had for itself. It signed the tokens, or a lasting one of
-    /// the same node did.
+    /// The minting process's own signing key. The tokens were signed by this key, or by a
+    /// persistent key of the same node.
     pub issuer: IssuerNumber,
     /// The number of the list among those of the process.
     pub number: u32,
@@ -38,15 +38,14 @@ impl FromStr for StatusListId {
             issuer: IssuerNumber(read(issuer)?),
             number: read(number)?,
         };
-        // One list has one URL.
+        // Accept only the canonical spelling, so that each list has exactly one URL.
         (id.to_string() == text)
             .then_some(id)
             .ok_or(StatusListIdError)
     }
 }
 
-/// The place of a token in a status list. The id of such a token has it, so whoever knows the id
-/// knows the place.
+/// A token's position in a status list. It is encoded in the token's id.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct StatusPlace {
     /// The list.
@@ -59,7 +58,7 @@ impl StatusPlace {
     /// Tokens in a list, which has 16 KiB before it is compressed.
     pub const LIST_LENGTH: u32 = 1 << 17;
 
-    /// The place of a process's token number `count`.
+    /// The position of the `count`th token that a process mints.
     #[must_use]
     pub const fn new(issuer: IssuerNumber, count: u32) -> Self {
         Self {
@@ -71,7 +70,7 @@ impl StatusPlace {
         }
     }
 
-    /// The place of a token that is in a list.
+    /// Extracts the position from the id of a token that is in a status list.
     #[must_use]
     pub const fn of(id: &TokenId) -> Self {
         let [_, _, _, _, a, b, c, d, e, f, g, h, ..] = *id.as_bytes();
@@ -79,7 +78,7 @@ impl StatusPlace {
         Self::new(issuer, u32::from_be_bytes([e, f, g, h]))
     }
 
-    /// A random id, with the place in it. 32 bits stay random.
+    /// Embeds the position in a random token id, leaving 32 bits random.
     #[must_use]
     pub const fn put_into(self, id: TokenId) -> TokenId {
         let before = self.list.number.wrapping_mul(Self::LIST_LENGTH);
@@ -96,7 +95,7 @@ impl StatusPlace {
 pub struct StatusReference {
     /// The URL of the list.
     pub uri: String,
-    /// The token's place in it.
+    /// The token's index in the list.
     pub index: u32,
 }
 
@@ -105,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_tells_its_place_and_its_signer() {
+    fn a_token_id_encodes_its_status_list_position_and_signing_key() {
         let random = TokenId::new(IssuerNumber(9), [0xab; 12]);
         for count in [0, 1, StatusPlace::LIST_LENGTH, u32::MAX] {
             let place = StatusPlace::new(IssuerNumber(17), count);

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_names_the_kind() {
+    fn a_subject_round_trips_and_requires_a_kind_prefix() {
         for text in [
             "agent:spiffe://example.org/a",
             "owner:agent",

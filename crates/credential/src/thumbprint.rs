@@ -13,8 +13,8 @@ use crate::base64url::{self, EncodingError};
 #[derive(Copy, Clone, PartialEq, Eq, Hash)]
 pub struct KeyThumbprint([u8; 32]);
 
-/// The order of the bytes. The first eight nearly always decide, and are compared as one number: a
-/// search among millions of keys makes dozens of comparisons.
+/// Lexicographic byte order. The first eight bytes nearly always decide, so they are compared as
+/// one integer, which speeds up searches among millions of keys.
 impl Ord for KeyThumbprint {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_in_hexadecimal() {
+    fn a_key_thumbprint_round_trips_as_lowercase_hex() {
         let thumbprint = KeyThumbprint::of_spki(b"abc");
         assert_eq!(thumbprint.to_string(), ABC);
         assert_eq!(ABC.parse::<KeyThumbprint>().unwrap(), thumbprint);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_in_base64url() {
+    fn a_certificate_thumbprint_round_trips_as_base64url() {
         let thumbprint = CertificateThumbprint::of_certificate(b"abc");
         let text = "ungWv48Bz-pBQUDeXa4iI7ADYaOWF3qctBD_YfIAFa0";
         assert_eq!(thumbprint.to_string(), text);

@@ -6,8 +6,8 @@ use std::str::FromStr;
 use crate::base64url::{self, EncodingError};
 use crate::number::IssuerNumber;
 
-/// 128 bits: the issuer's number (32, big-endian), then 96 random bits. So the id alone tells which
-/// issuer its revocation is stored with. Text: 22 characters of base64url.
+/// A 128-bit token id: the signing key's number (32 bits, big-endian), then 96 random bits. The id
+/// alone thus tells under which key its revocation is stored. Text: 22 characters of base64url.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TokenId([u8; 16]);
 
@@ -36,7 +36,7 @@ impl TokenId {
         &self.0
     }
 
-    /// The issuer that signed the token, if the token verifies.
+    /// The number of the key that signed the token, if the token verifies.
     #[must_use]
     pub fn issuer(&self) -> IssuerNumber {
         let [a, b, c, d, ..] = self.0;
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_issuer_comes_first() {
+    fn a_token_id_starts_with_the_signing_key_number() {
         let id = TokenId::new(IssuerNumber(0x0102_0304), [9; 12]);
         assert_eq!(
             hex::encode(id.as_bytes()),
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_character_has_no_second_spelling() {
+    fn non_zero_trailing_bits_are_rejected() {
         // 22 characters carry 132 bits; the last four have to be zero.
         assert!("AAAAAAAAAAAAAAAAAAAAAA".parse::<TokenId>().is_ok());
         assert!("AAAAAAAAAAAAAAAAAAAAAB".parse::<TokenId>().is_err());

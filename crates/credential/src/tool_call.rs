@@ -6,24 +6,24 @@ use serde_json::{Map, Number, Value};
 use crate::audience::Audience;
 use crate::scope::{Scope, ScopePattern};
 
-/// Most of them in one token, and in one grant.
+/// Maximum number of tool call rules in a token or a grant.
 pub const MAX_TOOL_CALLS: usize = 8;
-/// Most entries of each of their lists.
+/// Maximum length of each list in a tool call rule.
 const MAX_ENTRIES: usize = 16;
 /// Longest name of an argument, and longest value, in bytes.
 const MAX_TEXT_BYTES: usize = 128;
 
-/// Calls of tools that are allowed.
+/// A rule that allows certain tool calls.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ToolCalls {
     /// The tools.
     pub tool: ScopePattern,
-    /// What may be done with them; empty: anything.
+    /// The allowed actions. Empty allows any.
     pub actions: Vec<Scope>,
-    /// Where; empty: anywhere.
+    /// The allowed locations. Empty allows any.
     pub locations: Vec<Audience>,
-    /// At most one for each argument, in order of their names. A call has to have these arguments. All
-    /// others are free.
+    /// Limits on arguments, sorted by name, at most one per argument. A call must include these
+    /// arguments. Others are unrestricted.
     pub arguments: Vec<ArgumentLimit>,
 }
 
@@ -41,7 +41,7 @@ pub struct ArgumentLimit {
 pub enum ArgumentValues {
     /// One of these texts. A number matches a text with the same value, and a Boolean its name.
     OneOf(Vec<String>),
-    /// A number from the first to the second.
+    /// A number in this inclusive range.
     Between(u64, u64),
 }
 
@@ -50,27 +50,27 @@ pub enum ArgumentValues {
 pub struct ToolCall<'a> {
     /// The tool's name.
     pub tool: &'a str,
-    /// What it is to do, if the service tells that apart.
+    /// The call's action, if the service distinguishes actions.
     pub action: Option<&'a str>,
-    /// Where, if the service tells that apart.
+    /// The call's location, if the service distinguishes locations.
     pub location: Option<&'a str>,
     /// The arguments.
     pub arguments: &'a Map<String, Value>,
 }
 
-/// What keeps a call from being allowed.
+/// Why a tool call is refused.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum ToolCallRefusal {
-    /// The tool itself.
+    /// The tool is not allowed.
     #[error("the tool `{0}` is not allowed")]
     Tool(String),
-    /// The action.
+    /// The action is not allowed.
     #[error("this action is not allowed for the tool")]
     Action,
-    /// The location.
+    /// The location is not allowed.
     #[error("the tool is not allowed at this location")]
     Location,
-    /// An argument.
+    /// The named argument is missing, or its value is not allowed.
     #[error("the argument `{0}` is missing, or is not limited to the allowed values")]
     Argument(String),
 }
@@ -108,7 +108,7 @@ impl ToolCalls {
         self.excess(other).is_none()
     }
 
-    /// What keeps `other` from being covered.
+    /// The first way in which `other` allows more than `self`, if any.
     fn excess(&self, other: &Self) -> Option<ToolCallRefusal> {
         let exceeds = |limit: &&ArgumentLimit| {
             let mut others = other.arguments.iter();
@@ -150,13 +150,13 @@ impl ToolCalls {
 /// Whether one of `allowed` allows the call. An empty list sets no limits.
 ///
 /// # Errors
-/// What keeps the call from the one that comes closest.
+/// Why the closest matching rule refuses the call.
 pub fn check_tool_call(allowed: &[ToolCalls], call: &ToolCall<'_>) -> Result<(), ToolCallRefusal> {
     let mut refusal = None;
     for calls in allowed {
         match calls.check(call) {
             Ok(()) => return Ok(()),
-            // Another tool's limits say nothing about this one.
+            // Keep the earlier refusal: a rule for a different tool is less informative.
             Err(ToolCallRefusal::Tool(_)) if refusal.is_some() => {}
             Err(why) => refusal = Some(why),
         }
@@ -170,7 +170,8 @@ pub fn covers_tool_calls(wide: &[ToolCalls], narrow: &[ToolCalls]) -> bool {
     wide.is_empty() || !narrow.is_empty() && excess_tool_calls(wide, narrow).is_none()
 }
 
-/// What keeps the first of `narrow` that no one of `wide` covers from the one that comes closest.
+/// Finds the first rule in `narrow` that no rule in `wide` covers, and returns how it exceeds the
+/// closest one.
 #[must_use]
 pub fn excess_tool_calls(wide: &[ToolCalls], narrow: &[ToolCalls]) -> Option<ToolCallRefusal> {
     let excess = |it: &ToolCalls| -> Option<ToolCallRefusal> {
@@ -186,7 +187,8 @@ pub fn excess_tool_calls(wide: &[ToolCalls], narrow: &[ToolCalls]) -> Option<Too
     narrow.iter().find_map(excess)
 }
 
-/// What both allow; `None` if that is nothing, or cannot be said by what is in one of them.
+/// The intersection of two rule lists. `None` if it is empty, or cannot be expressed with rules
+/// from either list.
 #[must_use]
 pub fn common_tool_calls(one: &[ToolCalls], other: &[ToolCalls]) -> Option<Vec<ToolCalls>> {
     if one.is_empty() || other.is_empty() {
@@ -216,7 +218,8 @@ impl ArgumentLimit {
     }
 }
 
-/// Without control characters, so that it needs few escapes in JSON.
+/// Whether the text is within the length limit and has no control characters, which JSON would have
+/// to escape.
 fn is_text(text: &str) -> bool {
     text.len() <= MAX_TEXT_BYTES && !text.chars().any(char::is_control)
 }
@@ -253,7 +256,7 @@ impl ArgumentValues {
             },
             Self::Between(least, most) => match value.as_u64() {
                 Some(number) => (*least..=*most).contains(&number),
-                // Also 12.5. A limit above 2^53 is compared as the nearest number of that kind.
+                // Fractions such as 12.5 are compared as `f64`, so a limit above 2^53 is rounded.
                 None => value
                     .as_f64()
                     .is_some_and(|number| *least as f64 <= number && number <= *most as f64),
@@ -315,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payment_has_to_be_small() {
+    fn argument_limits_are_enforced_on_a_tool_call() {
         let sent = |amount: Value| json!({ "amount": amount, "currency": "EUR", "note": "x" });
         assert_eq!(call("payments.send", &sent(json!(100))), Ok(()));
         assert_eq!(call("payments.send", &sent(json!(99.5))), Ok(()));
@@ -341,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_narrower_in_each_part_is_covered() {
+    fn a_rule_covers_only_rules_that_are_no_wider_in_any_field() {
         let wide = payments(100);
         assert!(wide.covers(&payments(50)) && !wide.covers(&payments(101)));
         let changed = |change: &dyn Fn(&mut ToolCalls)| {

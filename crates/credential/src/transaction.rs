@@ -35,7 +35,7 @@ impl Transaction {
         }
     }
 
-    /// The same, for a token that counts once.
+    /// Makes the token for this request single-use.
     #[must_use]
     pub fn once(self) -> Self {
         Self {
@@ -44,7 +44,7 @@ impl Transaction {
         }
     }
 
-    /// The first part in which another request differs, however often their tokens count.
+    /// The name of the first field in which `other` differs, ignoring `single_use`.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Option<&'static str> {
         let Self {
@@ -64,7 +64,7 @@ impl Transaction {
         }
     }
 
-    /// Whether its texts can be in a token.
+    /// Whether the method and target have valid lengths and characters.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         let is_visible = |text: &str, most: usize| {
@@ -74,7 +74,7 @@ impl Transaction {
     }
 }
 
-/// `POST https://ledger.example/v1/transfers`.
+/// Formats as `POST https://ledger.example/v1/transfers`.
 impl fmt::Display for Transaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.method, self.target)

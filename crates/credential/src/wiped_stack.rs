@@ -7,7 +7,7 @@
 
 use std::hint::black_box;
 
-/// More than twice as much stack as any `work` below uses, which a test measures.
+/// How many bytes of stack are wiped: more than twice what signing uses, which a test checks.
 const DEPTH: usize = 8 << 10;
 /// How far below its caller `work` begins, so that the frame of the function that overwrites the
 /// stack, with saved registers and alignment, ends above it.

@@ -6,14 +6,14 @@ use chancery_credential::{
 
 /// One change of a view.
 ///
-/// A change only ever adds something, raises a value or closes an issuer, so to apply one again, or
-/// one that is older than the view, does nothing. Within a lineage changes are applied in log
-/// order: the opening of an issuer comes before every other change of it.
+/// A change only adds something, raises a value or deactivates a signing key, so applying a
+/// repeated or outdated change has no effect. Changes are applied in log order, so a key's
+/// registration comes before its other changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// An issuer was opened: it may sign, and its tokens verify.
+    /// A signing key was registered: it may sign, and its tokens verify.
     IssuerOpened {
-        /// Handed out in ascending order, never reused.
+        /// Assigned in ascending order, never reused.
         number: IssuerNumber,
         /// The node whose process holds its private key.
         node: NodeNumber,
@@ -24,16 +24,18 @@ pub enum Change {
         /// Boxed, so that the other changes stay small: there can be millions.
         keys: Box<IssuerKeys>,
     },
-    /// An issuer was retired: it no longer signs, and its tokens up to `retired_at` still verify.
+    /// A signing key was retired: it no longer signs, and its tokens up to `retired_at` still
+    /// verify.
     IssuerRetired {
-        /// The issuer's number.
+        /// The signing key's number.
         number: IssuerNumber,
         /// The highest `rev` of its tokens.
         retired_at: Revision,
     },
-    /// Every token of the issuer has expired; its revoked ids are dropped with it.
+    /// Every token of the signing key has expired; its revoked ids are dropped with it.
     IssuerExpired(IssuerNumber),
-    /// Every token of the issuer, and every token derived from one of them, is revoked for good.
+    /// Every token of the signing key, and every token derived from one of them, is revoked
+    /// permanently.
     IssuerRevoked(IssuerNumber),
     /// The subject's tokens from before `revision` are revoked.
     Watermark {
@@ -43,18 +45,18 @@ pub enum Change {
         revision: Revision,
     },
     /// One token, and every token derived from it, is revoked. A view stores the id with its
-    /// issuer.
+    /// signing key.
     TokenRevoked(TokenId),
     /// Tokens with a lower `rev` are refused, whatever their subject, so watermarks at or below it
     /// can be dropped.
     Floor(Revision),
-    /// The cluster wall clock, seconds since the Unix epoch.
+    /// The cluster wall clock, in seconds since the Unix epoch.
     Time(u64),
 }
 
 impl Change {
-    /// Whether it changes which tokens are in force, and so the `rev` that the next token needs:
-    /// true for everything but [`Change::Time`].
+    /// Whether it changes which tokens are valid, and so the `rev` that the next token needs: true
+    /// for everything but [`Change::Time`].
     #[must_use]
     pub const fn changes_the_view(&self) -> bool {
         !matches!(self, Self::Time(_))
@@ -80,11 +82,10 @@ pub struct Snapshot {
     /// It includes every change up to this revision.
     pub revision: Revision,
     /// The last revision that changed the view, at most `revision`. A sender that does not know it
-    /// may give `revision`: tokens are then minted with a `rev` that is safe, but higher than
-    /// necessary.
+    /// may use `revision`: tokens then get a `rev` that is safe, but higher than necessary.
     pub view_revision: Revision,
-    /// In any order. An expired issuer appears only if its number is the highest
-    /// that was ever handed out; those below it that do not appear have expired.
+    /// The changes, in any order. An expired signing key appears only if it has the highest number
+    /// ever assigned. Lower numbers that are absent have expired.
     pub changes: Vec<Change>,
 }
 
@@ -104,15 +105,15 @@ pub struct Gap {
 /// Why a snapshot was not installed. The view is unchanged.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InstallError {
-    /// The snapshot is of another lineage, so its revisions are those of another log.
+    /// The snapshot is of another cluster ID, so its revisions are those of another log.
     #[error(
         "the snapshot has cluster ID {snapshot} and the local revocation state has {view}, \
          because the cluster was restored: discard this view and create a new one"
     )]
     OtherLineage {
-        /// The view's lineage.
+        /// The view's cluster ID.
         view: Lineage,
-        /// The snapshot's lineage.
+        /// The snapshot's cluster ID.
         snapshot: Lineage,
     },
     /// The snapshot is older than the view, and a view never goes back.

@@ -15,14 +15,14 @@ impl BootTime {
         self.0.checked_sub(earlier.0).map(Duration::from_nanos)
     }
 
-    /// `duration` later, at most the largest time.
+    /// Adds `duration`, saturating at the maximum.
     #[must_use]
     pub fn plus(self, duration: Duration) -> Self {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(nanos))
     }
 
-    /// `duration` earlier, at least the boot.
+    /// Subtracts `duration`, saturating at boot time.
     #[must_use]
     pub fn minus(self, duration: Duration) -> Self {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
@@ -35,12 +35,12 @@ impl BootTime {
 pub struct Now {
     /// Seconds since the Unix epoch: for `iat` and `exp` only.
     pub wall: u64,
-    /// For freshness only.
+    /// Time since boot, used only to check the read lease.
     pub boot: BootTime,
 }
 
-/// The source of the time. A judgement reads it once, after everything else, so that a thread that
-/// was held up notices that its view has become stale.
+/// The source of the time. Validation reads it once, last, so that a thread that was paused notices
+/// that its view has become stale.
 pub trait Clock {
     /// Reads both clocks.
     fn now(&self) -> Now;
@@ -58,8 +58,8 @@ impl<C: Clock + ?Sized> Clock for std::sync::Arc<C> {
     }
 }
 
-/// A fixed clock: a reading that was taken before. A judgement by a reading from before the view
-/// was read proves no freshness.
+/// A fixed clock. If the reading was taken before the view was read, validation with it does not
+/// guarantee that the view is fresh.
 impl Clock for Now {
     fn now(&self) -> Now {
         *self

@@ -5,17 +5,16 @@ use chancery_credential::{
     Malformed, OwnerName, Revision, SpiffeId, TokenId,
 };
 
-/// Every fact of a token that revocation depends on: a judgement without one of them could miss a
-/// suspension.
+/// All the claims of a token that revocation depends on. Omitting one could miss a suspension.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct Facts<'a> {
-    /// `kid`.
+    /// The `kid` header, which identifies the signing key.
     pub key_id: KeyId,
-    /// `jti`.
+    /// The `jti` claim.
     pub token_id: TokenId,
-    /// `rev`.
+    /// The `rev` claim: the revision at which the token was minted.
     pub revision: Revision,
-    /// `sub`.
+    /// The `sub` claim.
     pub subject: &'a SpiffeId,
     /// `act`, the outermost first. At most 8.
     pub actors: &'a [SpiffeId],
@@ -25,9 +24,9 @@ pub struct Facts<'a> {
     pub grant_sets: &'a [GrantSetName],
     /// `anc`. At most 8.
     pub ancestors: &'a [TokenId],
-    /// `iat`, seconds since the Unix epoch.
+    /// `iat`, in seconds since the Unix epoch.
     pub issued_at: u64,
-    /// `exp`, seconds since the Unix epoch.
+    /// `exp`, in seconds since the Unix epoch.
     pub expires_at: u64,
 }
 
@@ -50,7 +49,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Those of a certificate, which names its issuer by its id alone.
+    /// The facts of a certificate. It has no `kid`, so only its id identifies the signing key.
     #[must_use]
     pub fn of_certificate(claims: &'a Claims) -> Self {
         Self::of(KeyId::from_bytes([0; 32]), claims)

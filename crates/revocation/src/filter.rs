@@ -3,13 +3,12 @@
 
 use crate::memory::Published;
 
-/// Only the view's one writer may call the methods that change something.
+/// A Bloom filter with concurrent readers. Only the view's single writer may modify it.
 #[derive(Debug)]
 pub(crate) struct Filter(Box<[Published]>);
 
 impl Filter {
-    /// An empty filter, which nothing passes. With one word for every five entries, a few in a
-    /// hundred others pass by mistake.
+    /// An empty filter. With one word per five entries, the false positive rate is a few percent.
     pub(crate) fn with_words(words: usize) -> Self {
         Self((0..words).map(|_| Published::new(0)).collect())
     }
@@ -36,8 +35,8 @@ impl Filter {
         }
     }
 
-    /// Drops all entries but these, given by their hashes. Each of them was added before, and
-    /// passes during the change too.
+    /// Rebuilds the filter with only these previously added hashes. Concurrent readers never miss
+    /// one of them.
     pub(crate) fn narrow(&self, hashes: Vec<u64>) {
         let mut words = vec![0; self.0.len()];
         for hash in hashes {

@@ -1,15 +1,15 @@
-//! The latest read lease (proof of freshness), in one word that is read and replaced atomically.
+//! The latest read lease, packed into one word that is read and replaced atomically.
 
 use std::time::Duration;
 
 use crate::clock::BootTime;
 use crate::memory::Published;
 
-/// A proof of freshness: the view included at `as_of` everything that was committed then, and may
-/// be used for less than `bound` after it.
+/// A read lease: the view included at `as_of` everything that was committed then, and may be used
+/// for less than `bound` after it.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct Freshness {
-    /// When the proof was requested, rounded down to a millisecond.
+    /// When the lease was requested, rounded down to a millisecond.
     pub as_of: BootTime,
     /// How long it lasts, rounded down to a millisecond.
     pub bound: Duration,
@@ -28,8 +28,8 @@ impl Freshness {
     ///
     /// # Errors
     ///
-    /// [`Stale`] from `as_of + bound` on, and before `as_of`: a clock that went
-    /// back proves nothing.
+    /// [`Stale`] from `as_of + bound` on, and also before `as_of`, because a clock that went back
+    /// cannot be trusted.
     #[inline]
     pub fn age(&self, now: BootTime) -> Result<Duration, Stale> {
         let age = now.since(self.as_of).ok_or(Stale)?;
@@ -43,12 +43,12 @@ impl Freshness {
     const BOUND_BITS: u32 = 24;
     const MAX_AS_OF_MS: u64 = u64::MAX >> Self::BOUND_BITS;
     const BOUND_MASK: u64 = (1 << Self::BOUND_BITS) - 1;
-    /// One less than fits, so that no proof is stored as [`LatestProof::WITHDRAWN`].
+    /// One less than the field can hold, so that no lease is encoded as [`LatestProof::WITHDRAWN`].
     const MAX_BOUND_MS: u64 = Self::BOUND_MASK - 1;
 
     /// 40 bits of `as_of` in milliseconds (34 years since boot), then 24 of the bound (four and a
-    /// half hours). Rounding and limits only ever make a proof older or shorter. Both are in one
-    /// word, because a new `as_of` with the former bound could last longer than the leader
+    /// half hours). Rounding and limits only ever make a lease older or shorter. Both are in one
+    /// word, because a new `as_of` with the previous bound could last longer than the leader
     /// recorded.
     fn packed(as_of: BootTime, bound: Duration) -> u64 {
         let as_of = (as_of.0 / 1_000_000).min(Self::MAX_AS_OF_MS);
@@ -58,7 +58,7 @@ impl Freshness {
 
     fn unpacked(packed: u64) -> Option<Self> {
         let bound = packed & Self::BOUND_MASK;
-        // A bound of 0 means that there is no proof, or none that can be used.
+        // A bound of 0 means that there is no lease, or none that can be used.
         (bound > 0 && bound <= Self::MAX_BOUND_MS).then(|| Self {
             as_of: BootTime((packed >> Self::BOUND_BITS).saturating_mul(1_000_000)),
             bound: Duration::from_millis(bound),
@@ -66,13 +66,13 @@ impl Freshness {
     }
 }
 
-/// The latest proof. Only a proof that was requested later replaces it, in whatever order the
+/// The latest lease. Only a lease that was requested later replaces it, in whatever order the
 /// answers arrive.
 #[derive(Debug)]
 pub(crate) struct LatestProof(Published);
 
 impl LatestProof {
-    /// No proof is stored as this value, and none replaces it.
+    /// No lease is stored as this value, and none replaces it.
     const WITHDRAWN: u64 = u64::MAX;
 
     pub(crate) fn none() -> Self {
@@ -80,7 +80,7 @@ impl LatestProof {
     }
 
     pub(crate) fn withdraw(&self) {
-        // Atomic with the proofs that are being stored; replaces every value.
+        // An unconditional atomic update, so that a concurrent renewal cannot overwrite it.
         self.0.raise(Self::WITHDRAWN, |_, _| true);
     }
 
@@ -91,7 +91,7 @@ impl LatestProof {
                 if current == Self::WITHDRAWN {
                     return false;
                 }
-                // Of two proofs requested in one millisecond the shorter bound is the safe one.
+                // Of two leases requested in one millisecond the shorter bound is the safe one.
                 current == 0
                     || requested_at(new) > requested_at(current)
                     || (requested_at(new) == requested_at(current) && new < current)
@@ -117,12 +117,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_fresh_before_the_first_proof() {
+    fn there_is_no_read_lease_initially() {
         assert_eq!(LatestProof::none().observe(), None);
     }
 
     #[test]
-    fn a_proof_lasts_less_than_its_bound() {
+    fn a_read_lease_expires_exactly_at_its_bound() {
         let latest = LatestProof::none();
         latest.prove(at(100), Duration::from_secs(2));
         let fresh = latest.observe().unwrap();
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_to_an_earlier_question_changes_nothing() {
+    fn an_earlier_requested_lease_does_not_replace_a_later_one() {
         let latest = LatestProof::none();
         latest.prove(at(200), Duration::from_secs(2));
         latest.prove(at(100), Duration::from_secs(60));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_proof_may_bring_a_shorter_bound() {
+    fn a_later_lease_may_have_a_shorter_duration() {
         let latest = LatestProof::none();
         latest.prove(at(100), Duration::from_secs(60));
         latest.prove(at(200), Duration::from_secs(1));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn rounding_and_limits_only_ever_shorten() {
+    fn rounding_and_clamping_never_extend_a_lease() {
         let latest = LatestProof::none();
         latest.prove(BootTime(5 * MS + 999_999), Duration::from_micros(2_999));
         let fresh = latest.observe().unwrap();
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_fresh_after_proofs_were_withdrawn() {
+    fn no_lease_is_accepted_after_withdrawal() {
         let latest = LatestProof::none();
         latest.prove(at(100), Duration::from_secs(2));
         latest.withdraw();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_without_a_bound_proves_nothing() {
+    fn a_lease_shorter_than_a_millisecond_is_ignored() {
         let latest = LatestProof::none();
         latest.prove(at(100), Duration::from_micros(10));
         assert_eq!(latest.observe(), None);

@@ -16,16 +16,16 @@ use crate::view::View;
 /// The longest lifetime of a credential, in seconds: less than an hour, whatever the configuration.
 const LONGEST_LIFETIME: u64 = 3599;
 
-/// One reading of a view: freshness and the revision first, then how many issuer numbers were
-/// handed out, then whatever the rules need.
+/// One ordered read of a view for validating tokens: first the read lease and the revision, then
+/// the count of assigned signing key numbers, then whatever the rules need.
 pub(crate) struct Inquiry<'v> {
     view: &'v View,
     serving: Serving,
     issuers: IssuerReader<'v>,
 }
 
-/// The issuer that signed a token, which both `kid` and `jti` name, as far as the judgement needs
-/// it; and whether `jti` is revoked. All of it is read together.
+/// What validation needs to know about a token's signing key, and whether the token's `jti` is
+/// revoked. Both are read in one lookup.
 #[derive(Copy, Clone)]
 pub(crate) struct Signer {
     opened_at: Revision,
@@ -72,7 +72,8 @@ impl<'v> Inquiry<'v> {
         }
     }
 
-    /// The signer, open or retired; `None` if the view does not know it.
+    /// Looks up the token's signing key, which must be active or retired. `None` if the view does
+    /// not know it.
     pub(crate) fn find_signer(
         &self,
         key_id: &KeyId,
@@ -82,8 +83,8 @@ impl<'v> Inquiry<'v> {
         Ok(found.map(|(signer, ())| signer))
     }
 
-    /// [`find_signer`](Self::find_signer) for many tokens. Successive tokens of one issuer share
-    /// one look-up of it, so that only the look-ups of their ids wait for memory.
+    /// [`find_signer`](Self::find_signer) for many tokens. Successive tokens of one signing key
+    /// share one look-up of it, so that only the look-ups of their ids wait for memory.
     pub(crate) fn find_signers(&self, facts: &[Facts<'_>]) -> Vec<Result<Option<Signer>, Reason>> {
         let mut signers = Vec::with_capacity(facts.len());
         let issuer_of = |facts: &Facts<'_>| facts.token_id.issuer();
@@ -138,8 +139,8 @@ impl<'v> Inquiry<'v> {
         }
     }
 
-    /// Looks the issuer up by the number in `jti`, not by `kid`: when there is no such issuer, the
-    /// number tells whether it has expired.
+    /// Looks the signing key up by the number in `jti`, not by `kid`: when there is no such signing
+    /// key, the number tells whether it has expired.
     fn find_signer_with<T>(
         &self,
         key_id: &KeyId,
@@ -156,13 +157,13 @@ impl<'v> Inquiry<'v> {
             Found::Expired => Err(Reason::IssuerExpired(number)),
             Found::Unknown => match self.view.issuers.number_of(key_id) {
                 Some(other) if other != number => Err(Reason::WrongTokenId { token_id: number }),
-                // The same number: it was opened after the look-up.
+                // If the key has the same number, it was registered after the first lookup.
                 Some(_) | None => Ok(None),
             },
         }
     }
 
-    /// The rest of the judgement, once the signature has verified with the signer's key. Without a
+    /// The rest of the validation, once the signature has verified with the signer's key. Without a
     /// signer, because the view does not know it, a token is either refused or [`Behind`].
     pub(crate) fn conclude(
         &self,
@@ -176,8 +177,8 @@ impl<'v> Inquiry<'v> {
     }
 
     /// Checks every reason for refusal that does not change with time. Watermarks come before the
-    /// floor: a watermark that is dropped in between is at or below the floor, which then refuses
-    /// the token.
+    /// garbage-collection horizon: a watermark that is dropped in between is at or below the
+    /// garbage-collection horizon, which then refuses the token.
     pub(crate) fn rule_out(
         &self,
         facts: &Facts<'_>,
@@ -197,8 +198,8 @@ impl<'v> Inquiry<'v> {
         is_above_floor(facts, self.view)
     }
 
-    /// The end of a judgement in which [`rule_out`](Self::rule_out) found no reason for refusal;
-    /// `now` was read after that.
+    /// Finishes validation after [`rule_out`](Self::rule_out) found no reason to refuse. `now` must
+    /// be read after that call.
     pub(crate) fn decide(
         &self,
         facts: &Facts<'_>,
@@ -220,8 +221,8 @@ impl<'v> Inquiry<'v> {
         })
     }
 
-    /// `∀ t ∈ anc: t ∉ view.revoked ∧ issuer(t) is open or retired`. For `jti` the [`Signer`] shows
-    /// both.
+    /// Checks that no ancestor token is revoked, and that each one's signing key is active or
+    /// retired. [`Signer`] covers the token itself.
     fn are_ancestors_in_force(&self, facts: &Facts<'_>) -> Result<(), Reason> {
         let revision = facts.revision;
         for ancestor in facts.ancestors {
@@ -270,7 +271,7 @@ impl<T> From<Result<(T, Standing), Denial>> for Verdict<T> {
     }
 }
 
-/// `issuer.opened_at ≤ rev ≤ issuer.retired_at`.
+/// Checks that `rev` lies between the signing key's registration and its retirement, inclusive.
 fn is_within_issuer(facts: &Facts<'_>, signer: &Signer) -> Result<(), Reason> {
     let (revision, opened_at) = (facts.revision, signer.opened_at);
     if revision < opened_at {
@@ -288,7 +289,7 @@ fn is_within_issuer(facts: &Facts<'_>, signer: &Signer) -> Result<(), Reason> {
     }
 }
 
-/// `exp - iat ≤ cap`.
+/// Checks that the token's lifetime, `exp - iat`, does not exceed the cap.
 fn is_short_enough(facts: &Facts<'_>, limits: Limits) -> Result<(), Reason> {
     let seconds = facts.expires_at.saturating_sub(facts.issued_at);
     let cap = limits.ttl_cap.min(LONGEST_LIFETIME);
@@ -298,7 +299,8 @@ fn is_short_enough(facts: &Facts<'_>, limits: Limits) -> Result<(), Reason> {
     Ok(())
 }
 
-/// `∀ s ∈ {sub, act*, own*, set*, everything}: view.watermark(s) ≤ rev`.
+/// Checks that `rev` is not below the watermark of the token's subject, actors, owners or grant
+/// sets, or the cluster-wide watermark.
 fn is_above_watermarks(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
     let marks = &view.watermarks;
     if marks.highest() <= facts.revision {
@@ -323,7 +325,7 @@ fn is_above_watermarks(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
     above(marks.everything(), &|| Subject::Everything)
 }
 
-/// `view.floor ≤ rev`.
+/// Checks that `rev` is not below the garbage-collection horizon.
 fn is_above_floor(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
     let (revision, floor) = (facts.revision, view.floor());
     if revision < floor {
@@ -332,7 +334,7 @@ fn is_above_floor(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
     Ok(())
 }
 
-/// `iat - leeway ≤ t < exp`.
+/// Checks that the token is valid at time `t`: `iat - leeway ≤ t < exp`.
 fn is_in_time(facts: &Facts<'_>, limits: Limits, t: u64) -> Result<(), Reason> {
     let (issued_at, expires_at) = (facts.issued_at, facts.expires_at);
     if t >= expires_at {

@@ -9,14 +9,15 @@ use chancery_credential::{
 use crate::memory::{Published, Reader, Table};
 use crate::revoked_ids::{Full, RevokedIds};
 
-/// The state of an issuer. A view does not list expired issuers.
+/// The state of a signing key. A view does not list expired signing keys.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub enum IssuerState {
     /// The process that holds its key may sign.
     Open,
     /// It no longer signs; its tokens with a `rev` up to this one still verify.
     Retired(Revision),
-    /// None of its tokens verifies, whatever its `rev`: a thief of the key would choose that.
+    /// All of the key's tokens are invalid, whatever their `rev`, since an attacker with the key
+    /// could choose any `rev`.
     Revoked,
 }
 
@@ -45,17 +46,17 @@ impl Issuer {
     }
 }
 
-/// An issuer and the ids revoked under it. A record is replaced as a whole, also to make the set of
-/// ids larger: a reader that still has the former record finds in it every id that was revoked
-/// before.
+/// A signing key and the ids revoked under it. A record is replaced as a whole, also to make the
+/// set of ids larger: a reader that still has the previous record finds in it every id that was
+/// revoked before.
 #[derive(Clone)]
 struct Record {
     issuer: Issuer,
     revoked: Arc<RevokedIds>,
 }
 
-/// How many issuer numbers had been handed out when this was read. Read it before the issuers that
-/// are compared with it.
+/// How many signing key numbers had been assigned when this was read. Read it before the signing
+/// keys that are compared with it.
 #[derive(Copy, Clone, Debug)]
 pub(crate) struct AssignedIssuers(u64);
 
@@ -65,24 +66,24 @@ impl AssignedIssuers {
     }
 }
 
-/// What a view knows about an issuer number.
+/// What a view knows about a signing key number.
 #[derive(Debug)]
 pub(crate) enum Found<T> {
     Known(T),
-    /// Handed out, and no longer in the view.
+    /// Assigned, and no longer in the view.
     Expired,
-    /// Not handed out as far as this view knows.
+    /// Not assigned as far as this view knows.
     Unknown,
 }
 
-/// Looks up several issuers, and tells expired numbers from unknown ones.
+/// Looks up several signing keys, and tells expired numbers from unknown ones.
 pub(crate) struct IssuerReader<'v> {
     handed_out: AssignedIssuers,
     by_number: Reader<'v, IssuerNumber, Record>,
 }
 
 impl IssuerReader<'_> {
-    /// Passes the issuer that `id` names to `inspect`, and whether `id` is revoked under it.
+    /// Passes the signing key that `id` names to `inspect`, and whether `id` is revoked under it.
     #[inline]
     pub(crate) fn find<R>(
         &self,
@@ -94,7 +95,7 @@ impl IssuerReader<'_> {
         })
     }
 
-    /// Passes an issuer to `inspect`, with all ids that are revoked under it.
+    /// Passes a signing key to `inspect`, with all ids that are revoked under it.
     pub(crate) fn find_with_ids<R>(
         &self,
         number: IssuerNumber,
@@ -109,12 +110,12 @@ impl IssuerReader<'_> {
     }
 }
 
-/// Only the view's one writer may call the methods that change something.
+/// The signing keys of a view. Only the view's single writer may modify them.
 #[derive(Debug)]
 pub(crate) struct Issuers {
     by_key: Table<KeyId, IssuerNumber>,
     by_number: Table<IssuerNumber, Record>,
-    /// One more than the highest number that was ever handed out.
+    /// One more than the highest number that was ever assigned.
     next: Published,
 }
 
@@ -131,7 +132,7 @@ impl Issuers {
         AssignedIssuers(self.next.observe())
     }
 
-    /// One more than the highest number that was ever handed out.
+    /// One more than the highest number that was ever assigned.
     pub(crate) fn next_number(&self) -> u64 {
         self.next.observe()
     }
@@ -144,18 +145,18 @@ impl Issuers {
         self.by_number.read(&number, |record| record.issuer.clone())
     }
 
-    /// For several look-ups.
+    /// A reader for several lookups.
     #[inline]
     pub(crate) fn reader(&self) -> IssuerReader<'_> {
         IssuerReader {
-            // Before any issuer is looked up.
+            // This count must be read before any signing key is looked up.
             handed_out: self.handed_out(),
             by_number: self.by_number.reader(),
         }
     }
 
-    /// Every issuer that has not expired, in order of number, each with its revoked ids in order if
-    /// `with_ids`.
+    /// Every signing key that has not expired, in order of number, each with its revoked ids in
+    /// order if `with_ids`.
     pub(crate) fn list(&self, with_ids: bool) -> Vec<(Issuer, Vec<TokenId>)> {
         let mut issuers = Vec::new();
         self.by_number.visit(|number, record| {
@@ -170,9 +171,9 @@ impl Issuers {
         issuers
     }
 
-    /// Adds an issuer, unless `before` includes its number: then it was added before, and may have
-    /// expired since. Call [`hand_out`](Self::hand_out) only afterwards: a reader that finds no
-    /// issuer under a number that was handed out takes it for expired.
+    /// Adds a signing key, unless `before` includes its number: then it was added before, and may
+    /// have expired since. Call [`hand_out`](Self::hand_out) only afterwards: a reader that finds
+    /// no signing key under a number that was assigned takes it for expired.
     pub(crate) fn open(&self, issuer: Issuer, before: AssignedIssuers) {
         let number = issuer.number;
         if before.includes(number) || self.get(number).is_some() {
@@ -203,8 +204,8 @@ impl Issuers {
         });
     }
 
-    /// Drops the issuer's revoked ids too: all its tokens are revoked now, and so are all tokens
-    /// derived from them. Readers that have the former record keep its whole set.
+    /// Drops the signing key's revoked ids too: all its tokens are revoked now, and so are all
+    /// tokens derived from them. Readers that have the previous record keep its whole set.
     pub(crate) fn revoke(&self, number: IssuerNumber) {
         self.replace(number, |record| {
             record.issuer.verifies().then(|| Record {
@@ -233,8 +234,8 @@ impl Issuers {
         }
     }
 
-    /// Stores the id only while its issuer's tokens can verify: otherwise they are refused without
-    /// it.
+    /// Stores the id only while its signing key's tokens can verify: otherwise they are refused
+    /// without it.
     pub(crate) fn revoke_token(&self, id: TokenId) {
         let number = id.issuer();
         let added = self.by_number.read(&number, |record| {

@@ -16,13 +16,13 @@ use crate::view::View;
 /// The bounds on a token's times, which are replicated settings of the cluster.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Seconds by which the clock of a minting node may be ahead of the one that judges.
+    /// How many seconds the minting node's clock may be ahead of the validator's.
     pub leeway: u64,
-    /// The longest lifetime, `exp - iat`, seconds. Under an hour in any case.
+    /// The longest lifetime, `exp - iat`, in seconds. Under an hour in any case.
     pub ttl_cap: u64,
 }
 
-/// What the judge expects of a token.
+/// The issuer URL, audience and time limits that a token must match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expectations {
     /// `iss`, compared octet for octet.
@@ -69,11 +69,12 @@ pub struct Possession<'a> {
     pub certificate: Option<CertificateThumbprint>,
     /// The key by which it signed a proof for this request and token (RFC 9449).
     pub key: Option<KeyId>,
-    /// The request that the token came with, for a token that is for one. Its `single_use` does not count.
+    /// The request that carried the token, for checking a transaction token. Its `single_use` field
+    /// is ignored.
     pub transaction: Option<&'a Transaction>,
     /// Whether a JWT-SVID is expected, and not an access token.
     pub svid: bool,
-    /// Whether the token is used up afterwards if it counts once. Only a node can do that.
+    /// Whether the caller will redeem the token if it is single-use. Only a node can do that.
     pub redeems: bool,
 }
 
@@ -86,7 +87,7 @@ impl From<&Proof> for Possession<'_> {
     }
 }
 
-/// Judges a token that its bearer presented, with the proof that came with it.
+/// Validates a token that its bearer presented, with the proof that came with it.
 ///
 /// ```text
 ///   form and limits; typ, iss, aud as expected; alg is the key's own
@@ -102,22 +103,22 @@ impl From<&Proof> for Possession<'_> {
 /// ```
 ///
 /// Every reason for `Refused` comes before `Behind`, and `Behind` before `Stale`: even an old view
-/// may refuse. So an unknown `kid` does not end the judgement; the reasons that need no issuer are
-/// still checked. Watermarks and ids are read before the floor, and the clock is read last, which
-/// is why the checks are not made in the order above.
+/// may refuse. So an unknown `kid` does not end the validation; the reasons that need no signing
+/// key are still checked. Watermarks and ids are read before the garbage-collection horizon, and
+/// the clock is read last, which is why the checks are not made in the order above.
 ///
-/// **Issuers that the view does not have.** Issuer numbers are handed out in ascending order, so an
-/// issuer that is missing and whose number is at most the highest that the view has seen has
-/// *expired*: refused. One with a higher number is *unknown*:
+/// **Signing keys that the view does not have.** Signing key numbers are assigned in ascending
+/// order, so a signing key that is missing and whose number is at most the highest that the view
+/// has seen has *expired*: refused. One with a higher number is *unknown*:
 ///
-/// - as the token's own issuer: `Behind`, until a newer proof of freshness was awaited once;
-/// - as the issuer of an ancestor: an ancestor is minted before the tokens that derive from it, at
-///   a `rev` no higher, by an issuer opened at or before that. So if the token's `rev` is at most
-///   the view's revision, the view has seen every issuer that a genuine token can name, and an
-///   unknown one means a forgery: refused. If `rev` is higher, the issuer may have been opened in
-///   between: `Behind`, by that `rev`. For the same reason a token is refused when the issuer of an
-///   ancestor was opened after its `rev`, so that no later view accepts what an earlier one
-///   refused.
+/// - as the token's own signing key: `Behind`, until a newer read lease was awaited once;
+/// - as the signing key of an ancestor: an ancestor is minted before the tokens that derive from
+///   it, at a `rev` no higher, by a signing key that was registered at or before that. So if the
+///   token's `rev` is at most the view's revision, the view has seen every signing key that a
+///   genuine token can name, and an unknown one means a forgery: refused. If `rev` is higher, the
+///   signing key may have been registered in between: `Behind`, by that `rev`. For the same reason
+///   a token is refused when the signing key of an ancestor was registered after its `rev`, so that
+///   no later view accepts what an earlier one refused.
 pub fn judge<'a>(
     token: &str,
     expected: &Expectations,
@@ -128,7 +129,7 @@ pub fn judge<'a>(
     judge_text(token, expected, Some(proof.into()), view, clock).into()
 }
 
-/// Judges a token that another party than its bearer asks about: [`judge`] without the proof of
+/// Validates a token that another party than its bearer asks about: [`judge`] without the proof of
 /// possession. It must never admit a caller.
 pub fn check(
     token: &str,
@@ -139,8 +140,8 @@ pub fn check(
     judge_text(token, expected, None, view, clock).into()
 }
 
-/// Judges the facts of a token as if its signature had verified: [`judge`] without form, signature
-/// and possession. The caller answers for the facts.
+/// Validates a token's facts as [`judge`] does, without checking its format, signature or proof of
+/// possession. The caller must ensure that the facts are authentic.
 pub fn judge_facts(
     facts: &Facts<'_>,
     limits: Limits,
@@ -155,11 +156,11 @@ pub fn judge_facts(
     judged.map(|standing| ((), standing)).into()
 }
 
-/// Judges the certificate of an agent. `certified` is the key that it is for. `signed_by` is the node whose
-/// issuing CA signed it, if its chain was verified: the nodes themselves need no chain.
+/// Validates the certificate of an agent. `certified` is the key that it is for. `signed_by` is the
+/// node whose issuing CA signed it, if its chain was verified: the nodes themselves need no chain.
 ///
-/// The issuer that the certificate's id names has to belong to that node, and to have signed the
-/// statement.
+/// The signing key that the certificate's id names has to belong to that node, and to have signed
+/// the statement.
 pub fn judge_certificate(
     statement: &CertificateStatement,
     certified: &KeyThumbprint,
@@ -184,7 +185,7 @@ pub fn judge_certificate(
     judged.map(|standing| ((), standing)).into()
 }
 
-/// Judges the facts of a certificate whose signature was verified before, or made here: as
+/// Validates the facts of a certificate whose signature was verified before, or made here: as
 /// [`judge_certificate`] does.
 pub fn judge_certificate_facts(
     facts: &Facts<'_>,
@@ -207,8 +208,8 @@ pub fn judge_certificate_facts(
 /// [`judge_facts`] for many tokens: by one reading of the view, as of one reading of the clock.
 /// Returns one verdict for each, in their order.
 ///
-/// A token's slot among the revoked ids is seldom in the processor's cache. So these are read
-/// first, for all tokens, which then wait for memory together.
+/// Revoked-id lookups usually miss the CPU cache, so they are done first for all tokens, which lets
+/// the misses overlap.
 pub fn judge_facts_together(
     facts: &[Facts<'_>],
     limits: Limits,
@@ -251,7 +252,7 @@ fn judge_text(
     Ok((checked.into_claims(), standing))
 }
 
-/// `iss` and `aud` as expected.
+/// Checks that `iss` and `aud` have the expected values.
 pub(crate) fn is_addressed(claims: &Claims, expected: ExpectationsRef<'_>) -> Result<(), Reason> {
     if claims.iss != expected.issuer {
         return Err(Reason::WrongIssuer {
@@ -268,7 +269,8 @@ pub(crate) fn is_addressed(claims: &Claims, expected: ExpectationsRef<'_>) -> Re
     }
 }
 
-/// A token that is bound to nothing is a bearer token, and needs no proof.
+/// Checks that the bearer satisfies the token's bindings. An unbound token needs no proof of
+/// possession.
 pub(crate) fn is_satisfied(claims: &Claims, proof: Possession<'_>) -> Result<(), Reason> {
     match (&claims.cnf, &proof.certificate) {
         (None, _) => {}

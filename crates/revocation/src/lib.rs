@@ -32,7 +32,7 @@ mod issuers;
 mod judge;
 #[cfg(not(loom))]
 mod memory;
-/// Modelled memory, so that a test can weaken it.
+/// The loom model of shared memory, public so that tests can weaken its orderings.
 #[cfg(loom)]
 pub mod memory;
 mod publication;

@@ -4,10 +4,9 @@
 //! revision, and the revision last. A reader that observes a revision therefore sees everything up
 //! to it, here and in those consumers.
 //!
-//! The order does not depend on how much is published at once. Changes only ever add, raise or
-//! close, so a reader in the middle of them, even of a snapshot that is being installed, sees the
-//! former revision, everything that was revoked by then, and perhaps some of what is revoked next:
-//! it can refuse early, but never accept late.
+//! The order is the same for any batch size. Changes are monotonic, so a concurrent reader, even
+//! during a snapshot install, sees the previous revision, all revocations up to it, and possibly
+//! some later ones. It may refuse a token early, but never accepts one late.
 
 use chancery_credential::{Revision, Subject};
 
@@ -41,15 +40,15 @@ impl View {
         }
     }
 
-    /// Sets log time to `seconds`, also to an earlier time than before: the calendar was corrected.
-    /// Revocation does not depend on it, only expiry.
+    /// Sets log time to `seconds`, also to an earlier time than before: the cluster wall clock was
+    /// corrected. Revocation does not depend on it, only expiry.
     pub fn tell_time(&self, seconds: u64) {
         self.time.publish(seconds);
     }
 
-    /// Second half: from now on every reader sees everything that was published before. For entries
-    /// that change nothing in the view (blanks, memberships, `Resume`) it is the only half. A
-    /// revision that is not higher than the published one changes nothing.
+    /// Publishes the revision, after which every reader sees all changes published before. Entries
+    /// that do not change the view (blanks, memberships, `Resume`) need only this step. A revision
+    /// at or below the published one is ignored.
     pub fn publish_revision(&self, revision: Revision) {
         let changed_at = self.changed_at.lock();
         if revision <= self.revision() {
@@ -64,8 +63,8 @@ impl View {
         self.revision.publish(revision.0);
     }
 
-    /// Both halves, for a view that is the only consumer. A delta that is older than the view
-    /// changes nothing.
+    /// Publishes a delta's changes and then its revision, for a view that is the log's only
+    /// consumer. An outdated delta is ignored.
     ///
     /// # Errors
     ///
@@ -89,8 +88,8 @@ impl View {
     ///
     /// # Errors
     ///
-    /// [`InstallError`], and nothing is changed, when it is of another lineage or
-    /// older than the view.
+    /// [`InstallError`], and nothing is changed, when it is of another cluster ID or older than the
+    /// view.
     pub fn publish_snapshot(&self, snapshot: &Snapshot) -> Result<(), InstallError> {
         let (view, snapshot_lineage) = (self.lineage(), snapshot.lineage);
         if view != snapshot_lineage {
@@ -108,7 +107,8 @@ impl View {
         Ok(())
     }
 
-    /// Installs a snapshot in a node, with `others` between the halves.
+    /// Installs a snapshot on a node. Calls `others` after publishing the content and before
+    /// publishing the revision.
     ///
     /// # Errors
     ///
@@ -124,8 +124,8 @@ impl View {
         Ok(())
     }
 
-    /// Both halves of installing a snapshot. The snapshot has to be complete and checked: a missing
-    /// part is not noticed here.
+    /// Publishes a snapshot's content and then its revision. The caller must ensure that the
+    /// snapshot is complete.
     ///
     /// # Errors
     ///
@@ -134,8 +134,8 @@ impl View {
         self.install_with(snapshot, || ())
     }
 
-    /// Adds the snapshot's content to the view's, and drops the issuers that the snapshot shows to
-    /// have expired. The result is the same as that of all the deltas between the two.
+    /// Adds the snapshot's content to the view's, and drops the signing keys that the snapshot
+    /// shows to have expired. The result is the same as that of all the deltas between the two.
     fn publish_contents(&self, snapshot: &Snapshot) {
         let before = self.issuers.handed_out();
         let mut listed = Vec::new();
@@ -150,7 +150,8 @@ impl View {
             self.issuers.hand_out(*highest);
         }
         for issuer in self.issuers() {
-            // An issuer that was opened after the snapshot is not in it, and has not expired.
+            // A signing key that was registered after the snapshot is not in it, and has not
+            // expired.
             let known_to_it = issuer.opened_at <= snapshot.revision;
             if known_to_it && listed.binary_search(&issuer.number).is_err() {
                 self.issuers.expire(issuer.number);
@@ -191,13 +192,15 @@ impl View {
     }
 
     fn raise_watermark(&self, subject: &Subject, revision: Revision) {
-        // At or below the floor a watermark is not needed: the floor refuses the same tokens.
+        // A watermark at or below the garbage-collection horizon is redundant: the horizon refuses
+        // the same tokens.
         if revision > self.floor() {
             self.watermarks.raise(subject, revision);
         }
     }
 
-    /// Publishes the floor before it drops the watermarks that the floor replaces.
+    /// Publishes the garbage-collection horizon before dropping the watermarks that it makes
+    /// redundant.
     fn raise_floor(&self, floor: Revision) {
         if floor > self.floor() {
             self.floor.publish(floor.0);

@@ -34,13 +34,13 @@ pub enum Reason {
         /// The expected `aud`.
         expected: Audience,
     },
-    /// The issuer expired: every token that it signed has expired too.
+    /// The signing key expired: every token that it signed has expired too.
     #[error("signing key {0} has expired, and so have all tokens signed with it: mint a new token")]
     IssuerExpired(IssuerNumber),
-    /// The issuer was revoked.
+    /// The signing key was revoked.
     #[error("signing key {0} was revoked, and so were all tokens signed with it: mint a new token")]
     IssuerRevoked(IssuerNumber),
-    /// The `jti` belongs to another issuer than the one that signed.
+    /// The `jti` belongs to another signing key than the one that signed.
     #[error(
         "the token's id names signing key {token_id}, but another key signed it: discard \
          the token, which is forged or corrupt"
@@ -52,7 +52,7 @@ pub enum Reason {
     /// The signature does not verify.
     #[error("the signature does not verify: discard the token, which is forged or corrupt")]
     BadSignature,
-    /// `rev` is lower than the revision that opened the issuer.
+    /// `rev` is lower than the revision that registered the signing key.
     #[error(
         "the token claims revision {revision}, but its signing key was not registered until \
          revision {opened_at}: no node signs such a token, so the key was stolen; revoke it with \
@@ -61,10 +61,10 @@ pub enum Reason {
     BeforeIssuer {
         /// The token's `rev`.
         revision: Revision,
-        /// The revision that opened the issuer.
+        /// The revision that registered the signing key.
         opened_at: Revision,
     },
-    /// `rev` is higher than the revision that retired the issuer.
+    /// `rev` is higher than the revision that retired the signing key.
     #[error(
         "the token claims revision {revision}, but its signing key was retired earlier, at \
          revision {retired_at}: mint a new token"
@@ -72,7 +72,7 @@ pub enum Reason {
     AfterRetirement {
         /// The token's `rev`.
         revision: Revision,
-        /// The revision that retired the issuer.
+        /// The revision that retired the signing key.
         retired_at: Revision,
     },
     /// `exp - iat` exceeds the cap.
@@ -83,7 +83,7 @@ pub enum Reason {
     Lifetime {
         /// `exp - iat`.
         seconds: u64,
-        /// The cap that was in force.
+        /// The maximum lifetime that applied, in seconds.
         cap: u64,
     },
     /// `iat` is in the future by more than the leeway.
@@ -97,7 +97,7 @@ pub enum Reason {
         /// How far that is ahead of the time here.
         seconds: u64,
     },
-    /// The time `exp` has come.
+    /// The token has expired.
     #[error("the token expired at {expires_at}: mint a new one")]
     Expired {
         /// The token's `exp`.
@@ -127,19 +127,19 @@ pub enum Reason {
          proof with the key that the token was minted for"
     )]
     KeyProofMismatch,
-    /// The token is for one request, and came as an access token.
+    /// The token is bound to one request, but was presented as an ordinary access token.
     #[error(
         "the token is bound to one specific request, but was presented as an ordinary access \
          token: mint a token that is not bound to a request, or send this one to a service that \
          checks it against the request"
     )]
     ForOneRequest,
-    /// The token is for one request, and came with another.
+    /// The token is bound to a different request.
     #[error(
         "the token is bound to another request (the {0} differs): mint a token for this request"
     )]
     OtherRequest(&'static str),
-    /// An access token came where one for a single request is needed.
+    /// An ordinary access token was presented where a request-bound token is required.
     #[error(
         "this service requires a token that is bound to one specific request: mint a token for \
          this request"
@@ -151,13 +151,13 @@ pub enum Reason {
          kind of token that the service expects"
     )]
     OtherKind,
-    /// The token counts once, and only a node knows whether it was used.
+    /// The token is single-use, and only a node knows whether it was used.
     #[error(
         "the token is single-use, so it cannot be accepted without being redeemed: send it to a \
          service that redeems tokens at a node"
     )]
     ForOneUse,
-    /// `rev` is below the view's floor: no token that old can be in force.
+    /// `rev` is below the view's garbage-collection horizon: no token that old can be valid.
     #[error(
         "the token is too old to be valid (its revision {revision} is below the \
          garbage-collection horizon {floor}): mint a new token"
@@ -165,7 +165,7 @@ pub enum Reason {
     BelowFloor {
         /// The token's `rev`.
         revision: Revision,
-        /// The view's floor.
+        /// The view's garbage-collection horizon.
         floor: Revision,
     },
     /// All tokens of one of its subjects from before a revision are revoked.
@@ -189,19 +189,19 @@ pub enum Reason {
          subject token"
     )]
     AncestorRevoked(TokenId),
-    /// The issuer of a token that it derives from was revoked.
+    /// The signing key of a token that it derives from was revoked.
     #[error(
         "this token derives from a token whose signing key {0} was revoked: repeat the exchange \
          with a new subject token"
     )]
     AncestorIssuerRevoked(IssuerNumber),
-    /// The issuer of a token that it derives from expired, and that token with it.
+    /// The signing key of a token that it derives from expired, and that token with it.
     #[error(
         "this token derives from a token whose signing key {0} has expired: repeat the exchange \
          with a new subject token"
     )]
     AncestorIssuerExpired(IssuerNumber),
-    /// The issuer of a token that it derives from was not open at the token's `rev`.
+    /// An ancestor token's signing key was not yet registered at this token's `rev`.
     #[error(
         "this token claims to derive from a token of signing key {issuer}, which was not yet \
          registered at revision {revision}: discard the token, which is forged"
@@ -212,13 +212,13 @@ pub enum Reason {
         /// The token's `rev`.
         revision: Revision,
     },
-    /// No issuer with this `kid`, even after a new proof of freshness.
+    /// No signing key with this `kid`, even after a new read lease.
     #[error(
         "the token is signed with an unknown key, {0}: mint a new token, and check that this \
          service is connected to the cluster that minted it"
     )]
     IssuerUnknown(KeyId),
-    /// `rev` is higher than anything committed, even after a new proof of freshness.
+    /// `rev` is higher than anything committed, even after a new read lease.
     #[error(
         "the token claims revision {0}, which this cluster has not reached, so its signing key \
          was stolen: revoke that key with `chancery epoch revoke`"
@@ -285,7 +285,8 @@ fn cause_and_remedy(subject: &Subject) -> &'static str {
     }
 }
 
-/// The subject as people know it: an agent's instance or template is no grant set to them.
+/// Describes the subject for users. Instances and templates are named as such, although they are
+/// encoded as grant sets.
 fn named(subject: &Subject) -> String {
     let instance = match subject {
         Subject::GrantSet(name) if name.is_of_template() => {

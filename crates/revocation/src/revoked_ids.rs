@@ -1,4 +1,4 @@
-//! The ids revoked under one issuer, in about 20 bytes each.
+//! The ids revoked under one signing key, in about 20 bytes each.
 //!
 //! ```text
 //! filter  a word of bits for every eight slots: of the ids that are not revoked, one in
@@ -18,12 +18,13 @@ use chancery_credential::{IssuerNumber, TokenId};
 use crate::filter::{Filter, hash_to_index};
 use crate::memory::{Hashing, Published};
 
-/// Slots that each growth adds, beside a sixteenth of those that are there.
+/// Each resize adds this many slots, plus a sixteenth of the current number.
 const GROWTH: usize = if cfg!(loom) { 2 } else { 64 };
 /// Slots that share a word of the filter: at most 7 ids on average, of 3 bits each.
 const SLOTS_PER_WORD: usize = 8;
 
-/// Only the view's one writer may call the methods that change something.
+/// An insert-only hash set of revoked token ids, with concurrent readers. Only the view's single
+/// writer may modify it.
 pub(crate) struct RevokedIds {
     /// Keyed at random in this process, so that nobody outside can choose ids that share a slot.
     hasher: Hashing,
@@ -51,7 +52,7 @@ impl RevokedIds {
         }
     }
 
-    /// Whether an id of this issuer is revoked.
+    /// Whether an id of this signing key is revoked.
     pub(crate) fn contains(&self, id: &TokenId) -> bool {
         let random = Random::from_id(id);
         let hash = self.hasher.hash_one(random);
@@ -68,7 +69,7 @@ impl RevokedIds {
         self.filter.prefetch(hashes);
     }
 
-    /// Adds an id of this issuer, if it is not there.
+    /// Adds an id of this signing key, if it is not there.
     ///
     /// # Errors
     /// [`Full`]: nothing was changed.
@@ -103,13 +104,13 @@ impl RevokedIds {
         let grown = Self::with_slots(slots + slots / 16 + GROWTH, self.hasher.clone());
         // The slots are in the order of the hashes, so both sets are walked from start to end once.
         for random in self.slots.iter().filter_map(Slot::read) {
-            // The larger set has a slot for each of these, and more.
+            // This cannot fail, because the new set is larger.
             let _ = grown.put(random);
         }
         grown
     }
 
-    /// Passes every id to `inspect`, in no order. `issuer` is the issuer of this set.
+    /// Passes every id to `inspect`, in no order. `issuer` is the signing key of this set.
     pub(crate) fn visit(&self, issuer: IssuerNumber, mut inspect: impl FnMut(TokenId)) {
         for random in self.slots.iter().filter_map(Slot::read) {
             inspect(random.with_issuer(issuer));
@@ -130,7 +131,7 @@ impl RevokedIds {
     }
 }
 
-/// The random 96 bits of an id, which tell one issuer's ids apart.
+/// The random 96 bits of an id, which tell one signing key's ids apart.
 #[derive(Copy, Clone, PartialEq, Eq, Hash)]
 struct Random {
     head: u32,
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_added_is_there_and_nothing_else_however_often_it_grew() {
+    fn the_set_contains_exactly_the_added_ids_after_many_resizes() {
         let ids = (0..20_000).fold(RevokedIds::none(), |ids, number| add(ids, &id(2 * number)));
         for number in 0..20_000 {
             assert!(ids.contains(&id(2 * number)), "{number} is missing");
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_that_is_there_takes_no_second_place() {
+    fn adding_a_duplicate_id_uses_no_extra_slot() {
         let ids = add(RevokedIds::none(), &id(0));
         for _ in 0..1000 {
             ids.add(&id(0)).unwrap();
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_of_nothing_but_zeroes_is_an_id() {
+    fn an_all_zero_id_is_not_mistaken_for_an_empty_slot() {
         let zeroes = TokenId::new(IssuerNumber(7), [0; 12]);
         assert!(!RevokedIds::none().contains(&zeroes));
         assert!(!add(RevokedIds::none(), &id(1)).contains(&zeroes));
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn few_that_are_not_revoked_get_past_the_filter() {
+    fn the_bloom_filter_has_few_false_positives() {
         let mut ids = RevokedIds::none();
         for number in 0..50_000 {
             ids = add(ids, &id(number));

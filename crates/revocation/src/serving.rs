@@ -8,8 +8,8 @@ use crate::clock::{BootTime, Clock, Now};
 use crate::freshness::{Freshness, Stale};
 use crate::view::View;
 
-/// What an answer reads first, before anything else that it depends on. [`View::answer`] keeps the
-/// order:
+/// The values that must be read from the view before anything else that a response depends on.
+/// [`View::answer`] enforces this order:
 ///
 /// ```text
 /// freshness, revision, view revision, time     this
@@ -29,7 +29,7 @@ pub struct Serving {
     time: u64,
 }
 
-/// What a finished answer states about the view that it was made from.
+/// The revision, age and time of the view from which a response was built.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct Current {
     /// The answer takes every change up to this revision into account.
@@ -37,7 +37,7 @@ pub struct Current {
     /// How old the view was at most.
     pub age: Duration,
     /// Seconds since the Unix epoch: the later of this machine's clock and log time, as in a
-    /// judgement. For `iat`.
+    /// validation. For `iat`.
     pub time: u64,
     /// CLOCK_BOOTTIME when the answer was finished.
     pub boot: BootTime,
@@ -63,11 +63,12 @@ impl View {
         Ok((answer?, current))
     }
 
-    /// Reads freshness, then the revision, then the rest of what comes first in an answer.
+    /// Starts a response by reading the read lease, the revision, the view revision and the time,
+    /// in that order.
     ///
-    /// Freshness comes first: a proof is published after the revision that it vouches for, so a new
-    /// proof is never combined with an old revision. The view revision comes after the revision: it
-    /// is published before it, so it is at least the last change up to that revision.
+    /// The lease is published after the revision that it covers, so reading it first never pairs a
+    /// new lease with an old revision. The view revision is published before the revision, so
+    /// reading it afterwards yields at least the last change up to that revision.
     #[inline]
     pub fn begin(&self) -> Serving {
         let freshness = self.freshness.observe();
@@ -91,14 +92,14 @@ impl Serving {
         self.revision
     }
 
-    /// The `rev` of a token that is minted from what is read from now on. Only an issuer that was
-    /// opened at or before this revision may sign it.
+    /// The `rev` of a token that is minted from what is read from now on. Only a signing key that
+    /// was registered at or before this revision may sign it.
     #[must_use]
     pub const fn view_revision(&self) -> Revision {
         self.view_revision
     }
 
-    /// Log time, seconds since the Unix epoch.
+    /// Log time, in seconds since the Unix epoch.
     #[must_use]
     pub const fn time(&self) -> u64 {
         self.time
@@ -108,7 +109,7 @@ impl Serving {
     ///
     /// # Errors
     ///
-    /// [`Stale`]: there is no proof of freshness, or it has expired. The answer must not be sent.
+    /// [`Stale`]: there is no read lease, or it has expired. The answer must not be sent.
     pub fn finish(&self, clock: &impl Clock) -> Result<Current, Stale> {
         self.at(clock.now())
     }

@@ -12,8 +12,8 @@ use crate::verdict::{Standing, Verdict};
 use crate::view::View;
 
 /// A token whose signature verified with the key of its `kid`. That stays true for ever, so the
-/// signature is not checked again. Everything else can change and is judged each time, also whether
-/// the issuer is still there.
+/// signature is not checked again. Everything else can change and is validated each time, also
+/// whether the issuer is still there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedToken {
     /// The key that the signature verified with.
@@ -68,12 +68,12 @@ impl SignedToken {
     }
 }
 
-/// A token whose signature verified, and whether it is in force; or why the signature was not even
+/// A token whose signature verified, and whether it is valid; or why the signature was not even
 /// checked, or did not verify.
 pub(crate) type Signed<T> = Result<(T, Result<Standing, Denial>), Denial>;
 
 /// [`judge`](crate::judge()) of a token that is presented for the first time. If its signature
-/// verified, the [`SignedToken`] for all later judgements comes with the verdict, also when the
+/// verified, the [`SignedToken`] for all later validations comes with the verdict, also when the
 /// token was refused for another reason, or the view is behind it.
 pub fn judge_signing<'a>(
     token: &str,
@@ -101,7 +101,7 @@ pub(crate) fn judge_first(
     Ok((checked.signed, judged))
 }
 
-/// The verdict, and the token if its signature verified.
+/// Splits a result into the verdict and, if its signature verified, the token.
 pub(crate) fn apart<T>(signed: Signed<T>) -> (Verdict<()>, Option<T>) {
     let (judged, signed) = match signed {
         Ok((signed, judged)) => (judged, Some(signed)),
@@ -110,8 +110,8 @@ pub(crate) fn apart<T>(signed: Signed<T>) -> (Verdict<()>, Option<T>) {
     (judged.map(|standing| ((), standing)).into(), signed)
 }
 
-/// A token whose signature has verified, in the middle of a judgement. [`Self::verify`] is the only
-/// way from a token to its checked signature.
+/// A token whose signature has verified, in the middle of a validation. [`Self::verify`] is the
+/// only way from a token to its checked signature.
 pub(crate) struct CheckedToken<'v> {
     inquiry: Inquiry<'v>,
     signer: Signer,
@@ -147,7 +147,7 @@ impl<'v> CheckedToken<'v> {
         })
     }
 
-    /// Whether the token is in force.
+    /// Whether the token is valid.
     pub(crate) fn conclude(&self, limits: Limits, clock: &impl Clock) -> Result<Standing, Denial> {
         let facts = Facts::of(self.signed.key_id, &self.signed.claims);
         self.inquiry

@@ -30,7 +30,7 @@ const REUSED_SHARE: f64 = 0.5;
 const SIGNATURE_CHARS: usize = 86;
 
 /// Tokens whose signatures verified, found by their whole text, signature included, so a changed
-/// token is never found. Whether a token is in force is judged each time.
+/// token is never found. Whether a token is valid is validated each time.
 ///
 /// Only tokens that verified are stored, so a caller without an issuer's key cannot fill the cache.
 /// When it is full, the least useful tokens are dropped.
@@ -39,12 +39,12 @@ pub struct SignedTokens {
     hashing: RandomState,
 }
 
-/// A token that was read and not judged yet.
+/// A token that was parsed or found in the cache, but not yet validated.
 #[derive(Debug)]
 pub enum Presented<'t> {
-    /// Its signature was checked lately.
+    /// A cached token, whose signature was already verified.
     Signed(Arc<SignedToken>),
-    /// Its text, and what it says: it may be forged.
+    /// The token's text and parsed content, which may be forged.
     Unverified(&'t str, Box<UnverifiedToken<'t>>),
 }
 
@@ -66,7 +66,7 @@ struct Text {
     whole: Zeroizing<Box<str>>,
 }
 
-/// A text that is looked up.
+/// A borrowed lookup key for the token cache.
 struct Sought<'t> {
     signature: SignatureHash,
     whole: &'t str,
@@ -89,9 +89,9 @@ impl Hash for Sought<'_> {
     }
 }
 
-/// Texts are not compared in constant time, and the table offers every entry that agrees in a few
-/// bits. So the hashes are compared first: only a caller that has a token's signature gets its own
-/// text compared with that token.
+/// Compares the signature hashes first, because the text comparison is not constant-time and the
+/// table also probes near matches. Only a caller that already has a token's signature reaches the
+/// text comparison.
 impl Equivalent<Text> for Sought<'_> {
     fn equivalent(&self, stored: &Text) -> bool {
         self.signature == stored.signature && *self.whole == **stored.whole
@@ -167,7 +167,8 @@ impl SignedTokens {
         verdict(self.find(token, expected.into(), proof, view, clock))
     }
 
-    /// The same, with the token also when the verdict is another: [`judge_signing`](crate::judge_signing()).
+    /// Like [`judge_signing`](crate::judge_signing()), but cached: also returns a correctly signed
+    /// token when the verdict is not `Valid`.
     pub fn judge_signing<'e>(
         &self,
         token: &str,
@@ -180,7 +181,8 @@ impl SignedTokens {
     }
 
     /// The token, if its signature verifies. This is no verdict: the token may be expired, revoked
-    /// or stolen. A token for another issuer or audience is returned only if it is in the cache.
+    /// or stolen. A token for another signing key or audience is returned only if it is in the
+    /// cache.
     pub fn signed<'e>(
         &self,
         token: &str,
@@ -228,11 +230,11 @@ impl SignedTokens {
         Ok((signed, judged))
     }
 
-    /// Reads a token, to decide by its claims whether and when it is judged.
+    /// Reads a token, to decide by its claims whether and when it is validated.
     ///
     /// # Errors
     ///
-    /// It has not the form of a token.
+    /// The text is not a well-formed token.
     pub fn read<'t>(&self, token: &'t str) -> Result<Presented<'t>, Malformed> {
         let sought = Sought {
             signature: self.signature_of(token),
@@ -245,7 +247,8 @@ impl SignedTokens {
         Ok(Presented::Unverified(token, Box::new(unverified)))
     }
 
-    /// [`judge`](Self::judge()) for a token that was read before, and has no bearer here.
+    /// Like [`judge`](Self::judge()), for an already parsed token and without a proof of
+    /// possession.
     pub fn check(
         &self,
         presented: Presented<'_>,
@@ -256,20 +259,20 @@ impl SignedTokens {
         verdict(self.settle(presented, expected.into(), None, view, clock))
     }
 
-    /// How many tokens it has.
+    /// The number of cached tokens.
     #[must_use]
     pub fn len(&self) -> usize {
         self.tokens.len()
     }
 
-    /// Whether it has none.
+    /// Whether the cache is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.tokens.is_empty()
     }
 }
 
-/// The token only if it is in force.
+/// Converts a result to a verdict, which carries the token only if it is valid.
 fn verdict(signed: Signed<Arc<SignedToken>>) -> Verdict<Arc<SignedToken>> {
     signed
         .and_then(|(signed, judged)| Ok((signed, judged?)))

@@ -35,8 +35,8 @@ impl View {
 
         let marks = self.watermarks.list().into_iter();
         changes.extend(marks.map(|(subject, revision)| Change::Watermark { subject, revision }));
-        // Read after the watermarks, so that it refuses what a watermark refused that was dropped
-        // meanwhile.
+        // Read the garbage-collection horizon after the watermarks, so that it covers any watermark
+        // that was dropped in between.
         let floor = self.floor();
         if floor > Revision(0) {
             changes.push(Change::Floor(floor));

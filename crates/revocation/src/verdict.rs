@@ -6,16 +6,16 @@ use chancery_credential::{KeyId, Revision};
 
 use crate::reason::Reason;
 
-/// The answer to "is this credential in force?". Only [`Verdict::Valid`] means yes; treat every
-/// other variant, future ones too, as no.
+/// The answer to "is this credential valid?". Only [`Verdict::Valid`] means yes; treat every other
+/// variant, future ones too, as no.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[must_use]
 pub enum Verdict<T> {
-    /// In force, by this view.
+    /// The credential is valid according to this view.
     Valid(T, Standing),
-    /// Not in force. Revocation and expiry are final. A token that is not valid yet, or came
-    /// without the right proof, may be accepted another time.
+    /// Not valid. Revocation and expiry are final. A token that is not valid yet, or came without
+    /// the right proof, may be accepted another time.
     Refused(Reason),
     /// The token may be valid, but is newer than this view.
     Behind(Behind),
@@ -32,8 +32,8 @@ pub struct Standing {
     pub age: Duration,
 }
 
-/// What the view does not know yet. Wait, at most once, for a proof of freshness that was requested
-/// after the token arrived, and judge again: if the view is still behind, the token is
+/// What the view does not know yet. Wait, at most once, for a read lease that was requested after
+/// the token arrived, and validate again: if the view is still behind, the token is
 /// [refused](Behind::refused).
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub enum Behind {
@@ -44,7 +44,7 @@ pub enum Behind {
     /// [`judge`]: crate::judge
     /// [`check`]: crate::check
     Revision(Revision),
-    /// No issuer with this `kid` is known. Nothing was verified.
+    /// No signing key with this `kid` is known. Nothing was verified.
     Issuer(KeyId),
 }
 

@@ -12,15 +12,16 @@ use crate::issuers::{Found, Issuer, Issuers};
 use crate::memory::{Exclusive, Published};
 use crate::watermarks::Watermarks;
 
-/// Issuers, watermarks, revoked ids, floor and log time at one revision, with the latest proof of
-/// freshness. One thread changes it (`publish_*`, `apply`, `install`), any number read it and never
-/// block.
+/// Signing keys, watermarks, revoked ids, garbage-collection horizon and log time at one revision,
+/// with the latest read lease. One thread changes it (`publish_*`, `apply`, `install`), any number
+/// read it and never block.
 ///
-/// Its size is bounded: watermarks at or below the floor are dropped, revoked ids are dropped with
-/// their issuer, and of the expired issuers only the highest number is kept.
+/// Its size is bounded: watermarks at or below the garbage-collection horizon are dropped, revoked
+/// ids are dropped with their signing key, and of the expired signing keys only the highest number
+/// is kept.
 ///
-/// Revisions can be compared only within one lineage, so a view never changes its lineage. After a
-/// restore, create a new view.
+/// Revisions can be compared only within one cluster ID, so a view never changes its cluster ID.
+/// After a restore, create a new view.
 #[derive(Debug)]
 pub struct View {
     lineage: Lineage,
@@ -37,7 +38,7 @@ pub struct View {
 }
 
 impl View {
-    /// An empty view at revision 0, without a proof of freshness: every issuer is unknown to it.
+    /// An empty view at revision 0, without a read lease: every signing key is unknown to it.
     #[must_use]
     pub fn new(lineage: Lineage) -> Self {
         Self {
@@ -53,7 +54,7 @@ impl View {
         }
     }
 
-    /// The lineage that its revisions belong to.
+    /// The cluster ID that its revisions belong to.
     #[must_use]
     pub const fn lineage(&self) -> Lineage {
         self.lineage
@@ -65,8 +66,8 @@ impl View {
         Revision(self.revision.observe())
     }
 
-    /// The published revision with its lineage, for an answer that is made from what is read after
-    /// this call.
+    /// The published revision with its cluster ID, for an answer that is made from what is read
+    /// after this call.
     #[must_use]
     pub fn consistency_token(&self) -> ConsistencyToken {
         ConsistencyToken {
@@ -88,7 +89,7 @@ impl View {
         Revision(self.floor.observe())
     }
 
-    /// Log time, seconds since the Unix epoch.
+    /// Log time, in seconds since the Unix epoch.
     #[must_use]
     pub fn time(&self) -> u64 {
         self.time.observe()
@@ -100,8 +101,8 @@ impl View {
         self.watermarks.get(subject)
     }
 
-    /// Whether a token is revoked by its id or with its issuer. Do not decide by this alone: an id
-    /// does not show whether the token's agent, owner or grant set was suspended.
+    /// Whether a token is revoked by its id or with its signing key. Do not decide by this alone:
+    /// an id does not show whether the token's agent, owner or grant set was suspended.
     #[must_use]
     pub fn is_token_revoked(&self, id: &TokenId) -> bool {
         let revoked = |issuer: &Issuer, by_id| by_id || !issuer.verifies();
@@ -112,13 +113,13 @@ impl View {
         }
     }
 
-    /// An issuer that has not expired.
+    /// A signing key that has not expired.
     #[must_use]
     pub fn issuer(&self, number: IssuerNumber) -> Option<Issuer> {
         self.issuers.get(number)
     }
 
-    /// An issuer that has not expired, by its `kid`.
+    /// A signing key that has not expired, by its `kid`.
     #[must_use]
     pub fn issuer_of_key(&self, key: &KeyId) -> Option<Issuer> {
         self.issuer(self.issuers.number_of(key)?)
@@ -132,23 +133,23 @@ impl View {
         issuers.map(|(issuer, _)| issuer).collect()
     }
 
-    /// Publishes a proof of freshness: this view includes everything that was committed at `as_of`.
-    /// Call it only after [`revision`](Self::revision) has reached the read index that came with
-    /// the proof. A proof that was requested earlier than the present one changes nothing.
+    /// Publishes a read lease: this view includes everything that was committed at `as_of`. Call it
+    /// only after [`revision`](Self::revision) has reached the read index that came with the lease.
+    /// A lease that was requested earlier than the current one changes nothing.
     ///
-    /// `as_of` is when the request for the proof was *sent*, on this machine's CLOCK_BOOTTIME.
+    /// `as_of` is when the request for the lease was *sent*, on this machine's CLOCK_BOOTTIME.
     pub fn prove_fresh(&self, as_of: BootTime, bound: Duration) {
         self.freshness.prove(as_of, bound);
     }
 
-    /// Withdraws all proofs for good: every reader that begins from now on finds the view stale,
-    /// and a proof that is still on its way does not change that. A node that has stopped serving
+    /// Withdraws all leases permanently: every reader that begins from now on finds the view stale,
+    /// and a lease that is still on its way does not change that. A node that has stopped serving
     /// calls this before it reports that no command has to wait for it.
     pub fn withdraw(&self) {
         self.freshness.withdraw();
     }
 
-    /// The latest proof of freshness, if there is one. For status and metrics: an answer takes its
+    /// The latest read lease, if there is one. For status and metrics: an answer takes its
     /// freshness from [`begin`](Self::begin), which reads it before the revision.
     #[must_use]
     pub fn freshness(&self) -> Option<Freshness> {

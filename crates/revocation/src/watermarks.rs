@@ -7,8 +7,8 @@ use chancery_credential::{GrantSetName, OwnerName, Revision, SpiffeId, Subject};
 use crate::filter::Filter;
 use crate::memory::{Hashing, Published, Table};
 
-/// Words of the filter: 32 KiB. With 10,000 watermarks, one in a thousand names without a watermark
-/// is looked up in vain.
+/// The Bloom filter's size in words (32 KiB). With 10,000 watermarks, its false positive rate is
+/// 0.1%.
 const WORDS: usize = if cfg!(loom) { 1 } else { 4096 };
 
 /// One table for each kind of subject, so that a look-up needs nothing but the name in the token.
@@ -97,9 +97,9 @@ impl Watermarks {
         self.highest.raise(revision.0, |held, new| new > held);
     }
 
-    /// Drops the watermarks that the floor replaces. Call it only after the floor was raised:
-    /// readers read the floor after the watermarks, so they find a token refused there whose
-    /// watermark they miss here.
+    /// Drops the watermarks at or below the garbage-collection horizon. Call it only after
+    /// publishing the horizon: readers read it after the watermarks, so it refuses any token whose
+    /// watermark they miss.
     pub(crate) fn drop_through(&self, floor: Revision) {
         self.agents.retain(|_, mark| *mark > floor);
         self.owners.retain(|_, mark| *mark > floor);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_found_until_the_floor_passes_it() {
+    fn a_watermark_is_kept_until_the_gc_horizon_reaches_it() {
         let marks = Watermarks::new();
         for number in 1..=5_000 {
             marks.raise(&agent(number), Revision(number));
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn no_mark_is_above_the_highest() {
+    fn highest_is_an_upper_bound_of_all_watermarks() {
         let marks = Watermarks::new();
         for revision in [7, 3, 9, 8] {
             marks.raise(&agent(revision), Revision(revision));
@@ -179,9 +179,10 @@ mod tests {
         assert!(marks.highest() >= marks.get(&agent(9)));
     }
 
-    /// A filter that only ever filled up would soon let every name pass.
+    /// The Bloom filter must be rebuilt when watermarks are dropped, or it would soon match every
+    /// name.
     #[test]
-    fn hardly_any_name_without_a_mark_is_looked_up_however_many_were_dropped() {
+    fn the_bloom_filter_stays_selective_after_many_watermarks_are_dropped() {
         let marks = Watermarks::new();
         for number in 1..=200_000 {
             marks.raise(&agent(number), Revision(number));

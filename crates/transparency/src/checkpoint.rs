@@ -9,8 +9,8 @@ use crate::Malformed;
 use crate::encoded::{encode, hash_of, number_of};
 use crate::tree::{MAX_SIZE, TreeHead};
 
-/// The name of a cluster's log. A cluster that was restored from a backup has another one, since it may lack what the
-/// former one had.
+/// The name of a cluster's transparency log. It changes on a restore, because the backup may lack
+/// some entries.
 #[must_use]
 pub fn origin(trust_domain: &str, lineage: Lineage) -> String {
     format!("{trust_domain}/chancery/{lineage}")
@@ -35,7 +35,7 @@ impl fmt::Display for Checkpoint {
 impl FromStr for Checkpoint {
     type Err = Malformed;
 
-    /// Reads the text of a signed note. Lines after the third say nothing to this build.
+    /// Parses the text of a signed note. Extension lines after the third are ignored.
     fn from_str(text: &str) -> Result<Self, Malformed> {
         let malformed = |why: &str| Malformed::new("invalid checkpoint", why);
         let mut lines = text.strip_suffix('\n').unwrap_or_default().split('\n');

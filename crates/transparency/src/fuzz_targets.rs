@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use crate::{Checkpoint, LogKeys, MintProof, Note, TlogProof, TreeHead, VerifierKey, leaf_hash};
 
-/// Whether the text was understood. What was understood must be written as a text that says the same.
+/// Parses the input as `T`, and asserts that the value survives formatting and parsing again.
 fn is_read<T: FromStr + Display + PartialEq>(input: &[u8]) -> Option<T> {
     let read: T = std::str::from_utf8(input).ok()?.parse().ok()?;
     let written = read.to_string();
@@ -23,17 +23,18 @@ pub fn log_checkpoint(input: &[u8]) -> bool {
     is_read::<Checkpoint>(input).is_some()
 }
 
-/// The name, the id and the key of whoever signs notes.
+/// Fuzzes the parser of a note signer's name, key id and public key.
 pub fn verifier_key(input: &[u8]) -> bool {
     is_read::<VerifierKey>(input).is_some()
 }
 
-/// The keys that an auditor keeps.
+/// Fuzzes the parser of an auditor's trusted keys.
 pub fn log_keys(input: &[u8]) -> bool {
     is_read::<LogKeys>(input).is_some()
 }
 
-/// A whole proof. Its mint is verified against any tree that it says, and against one that has its head.
+/// Fuzzes the proof parser. Also verifies the mint against the tree that the proof claims, and
+/// against a tree that contains its head.
 pub fn tlog_proof(input: &[u8]) -> bool {
     let Some(proof) = is_read::<TlogProof>(input) else {
         return false;

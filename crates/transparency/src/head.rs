@@ -5,30 +5,31 @@ use serde::{Deserialize, Serialize};
 
 use crate::tree::{Hash, TreeHead};
 
-/// How far the records of a node reached at one time. Its JSON is the leaf, and the same in every build.
+/// The end of a node's issuance log at one time. Its JSON is a leaf of the transparency log, so it
+/// must be the same in every build.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// The node.
     pub node: u64,
-    /// When it was noted, seconds since the Unix epoch by the cluster's calendar.
+    /// When the head was recorded, in seconds since the Unix epoch by the cluster wall clock.
     pub noted_at: u64,
     /// The revision at which the cluster's log has it.
     pub revision: u64,
-    /// The segment of records that was written then, and how many of its bytes.
+    /// The issuance log segment that was being written.
     pub segment: u64,
-    /// See `segment`.
+    /// The segment's length at that time, in bytes.
     pub length: u64,
-    /// The hash of the chain of records there.
+    /// The issuance log's chain hash at that position.
     #[serde(with = "crate::encoded")]
     pub chain: Hash,
     /// How many records there were in all.
     pub records: u64,
-    /// The tree over the last of them; `None` when the node could not read them again.
+    /// The Merkle tree over the most recent records; `None` if the node could not read them back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tree: Option<RecordsTree>,
 }
 
-/// A tree over the records of a node's mints, from a number on to the end of its head.
+/// A Merkle tree over a node's issuance log, from record `first` up to a head.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordsTree {
     /// The number of the first record, counted from 0.
@@ -36,7 +37,7 @@ pub struct RecordsTree {
     /// The root.
     #[serde(with = "crate::encoded")]
     pub root: Hash,
-    /// The lowest and the highest number of an issuer in them.
+    /// The lowest and highest signing key numbers in those records.
     pub issuers: (u32, u32),
 }
 
@@ -44,7 +45,7 @@ impl Head {
     /// The leaf.
     #[must_use]
     pub fn leaf(&self) -> String {
-        // There is nothing in it that JSON cannot have.
+        // Serialization cannot fail, because JSON can represent every field.
         serde_json::to_string(self).unwrap_or_default()
     }
 

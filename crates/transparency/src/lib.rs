@@ -42,7 +42,7 @@ pub use note::{Note, VerifierKey, sign};
 pub use proof::TlogProof;
 pub use tree::{Frontier, Hash, TreeHead, consistency_path, inclusion_path, leaf_hash, root};
 
-/// Why a text is not what it should be.
+/// A parse error in one of the transparency log's text formats.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: {why}")]
 pub struct Malformed {

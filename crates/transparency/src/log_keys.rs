@@ -21,19 +21,19 @@ pub struct LogKeys {
 pub struct SignedCheckpoint {
     /// What they signed.
     pub checkpoint: Checkpoint,
-    /// How many did.
+    /// The number of nodes that signed.
     pub signed: usize,
-    /// How many keys there are.
+    /// The number of trusted keys.
     pub keys: usize,
 }
 
-/// Why a checkpoint does not count.
+/// Why a checkpoint is not trusted.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Untrusted {
-    /// It is none.
+    /// The text is not a checkpoint.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// No key is of this log.
+    /// None of the trusted keys belongs to the checkpoint's log.
     #[error("none of the trusted keys belongs to the log `{0}`")]
     OtherLog(String),
     /// Somebody changed the checkpoint or a signature.
@@ -45,11 +45,11 @@ pub enum Untrusted {
          required"
     )]
     TooFew {
-        /// How many did.
+        /// The number of nodes that signed.
         signed: usize,
-        /// How many keys there are.
+        /// The number of trusted keys.
         keys: usize,
-        /// How many are needed.
+        /// The number of signatures required.
         needed: usize,
     },
 }
@@ -73,7 +73,7 @@ impl LogKeys {
         others.keys.into_iter().for_each(|key| self.add(key));
     }
 
-    /// How many there are.
+    /// The number of keys.
     #[must_use]
     pub fn count(&self) -> usize {
         self.keys.len()

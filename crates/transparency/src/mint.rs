@@ -10,8 +10,8 @@ use crate::head::Head;
 use crate::proof::TlogProof;
 use crate::tree::{Hash, TreeHead};
 
-/// What a record says of one token. Its JSON is a leaf of a node's tree: what this build writes of a record, every later
-/// one has to write of the same record.
+/// The public record of one minted token. Its JSON is a Merkle tree leaf, so every later build must
+/// serialize the same record identically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mint<'a> {
     /// The id of the token (`jti`). It has 96 random bits, without which nobody can guess a record from its hash.
@@ -21,7 +21,7 @@ pub struct Mint<'a> {
     /// The agents that act for it, the outermost first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub actors: Vec<Cow<'a, str>>,
-    /// Who is accountable.
+    /// The owners who are accountable for the agents.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub owners: Vec<Cow<'a, str>>,
     /// The service that it is for.
@@ -43,7 +43,7 @@ pub struct Mint<'a> {
     pub ancestors: Vec<Cow<'a, str>>,
     /// The hash of the key that asked for it.
     pub key: Cow<'a, str>,
-    /// From where it was asked for.
+    /// The network that the request came from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Cow<'a, str>>,
     /// The revision by which it was decided (`rev`).
@@ -52,30 +52,30 @@ pub struct Mint<'a> {
     pub issued_at: u64,
     /// Seconds since the Unix epoch.
     pub expires_at: u64,
-    /// Whether whoever uses it has to prove a key.
+    /// Whether the token is bound to a key.
     pub bound: bool,
-    /// Whether a status list has it.
+    /// Whether the token is in a status list.
     pub listed: bool,
 }
 
-/// That a head has a mint: what a proof has as its `extra` data.
+/// A proof that a head's tree includes a mint. It is the `extra` data of a [`TlogProof`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MintProof {
     /// The JSON of the [`Mint`].
     pub mint: String,
-    /// Its place in the tree of the head, counted from 0.
+    /// The mint's zero-based leaf index in the head's tree.
     pub index: u64,
-    /// The hashes from there to the root.
+    /// The inclusion path from that leaf to the root.
     #[serde(with = "crate::encoded::path")]
     pub path: Vec<Hash>,
     /// The JSON of the [`Head`], which is the leaf of the log.
     pub head: String,
 }
 
-/// Why a proof shows nothing.
+/// Why a mint proof fails to verify.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Unproved {
-    /// It is a proof of something else.
+    /// The proof does not describe a mint.
     #[error("the proof contains no issuance record, so it is not a proof of a Chancery token")]
     NoMint,
     /// The head does not have the mint.

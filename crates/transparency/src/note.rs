@@ -9,9 +9,9 @@ use sha2::{Digest as _, Sha256};
 use crate::Malformed;
 use crate::encoded::{bytes_of, encode};
 
-/// Ed25519, in keys and in the ids of keys.
+/// The algorithm byte for Ed25519, used in encoded keys and key ids.
 const ED25519: u8 = 1;
-/// A note has no more bytes: a checkpoint with the signatures of a hundred nodes has a third.
+/// Maximum size of a note. A checkpoint signed by a hundred nodes takes a third of it.
 const MAX_BYTES: usize = 64 << 10;
 const SIGNATURE: &str = "— ";
 
@@ -32,7 +32,8 @@ pub(crate) struct Signature {
 }
 
 impl Note {
-    /// Whether a key has signed it; `None` when it has not tried to.
+    /// Whether the note's signature by `key` is valid; `None` if it has no signature with that
+    /// key's id.
     #[must_use]
     pub fn is_signed_by(&self, key: &VerifierKey) -> Option<bool> {
         let mut own = self.signatures.iter().filter_map(|signature| {
@@ -106,7 +107,7 @@ fn is_name(name: &str) -> bool {
     !name.is_empty() && !name.contains(|letter: char| letter.is_whitespace() || letter == '+')
 }
 
-/// Signs a text with a key that has this name; `None` when either cannot stand in a note.
+/// Signs `text` under the key name `name`. Returns `None` if either is not allowed in a note.
 #[must_use]
 pub fn sign(text: &str, name: &str, key: &SigningKey) -> Option<Note> {
     let signer = VerifierKey::new(name, key.public())?;
@@ -129,7 +130,7 @@ pub struct VerifierKey {
 }
 
 impl VerifierKey {
-    /// Gives a key a name; `None` for one that cannot stand in a note.
+    /// Names a public key. Returns `None` if the name is not allowed in a note.
     #[must_use]
     pub fn new(name: &str, key: Ed25519PublicKey) -> Option<Self> {
         let hash = Sha256::new()

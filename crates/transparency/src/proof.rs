@@ -10,12 +10,12 @@ use crate::tree::Hash;
 
 const FIRST_LINE: &str = "c2sp.org/tlog-proof@v1";
 
-/// That a log has a leaf: nothing of it is verified yet.
+/// An unverified proof that a log includes a leaf.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlogProof {
     /// What the leaf is made from.
     pub extra: Vec<u8>,
-    /// The place of the leaf.
+    /// The index of the leaf.
     pub index: u64,
     /// The hashes from the leaf to the root.
     pub path: Vec<Hash>,

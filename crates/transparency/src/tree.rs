@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 /// A SHA-256 hash.
 pub type Hash = [u8; 32];
 
-/// No tree has more leaves. The library that verifies paths panics from 2^63 on.
+/// Maximum number of leaves. The library that verifies paths panics from 2^63 on.
 pub(crate) const MAX_SIZE: u64 = 1 << 62;
 
 /// The hash of a leaf.
@@ -31,7 +31,8 @@ pub struct Frontier {
 }
 
 impl Frontier {
-    /// The edge of a tree of which `subtree` returns the whole subtrees, by level and index.
+    /// Builds the frontier of a tree with `size` leaves. `subtree` returns a complete subtree's
+    /// root by level and index.
     ///
     /// # Errors
     /// Those of `subtree`.
@@ -54,8 +55,8 @@ impl Frontier {
         self.size
     }
 
-    /// Adds a leaf by its hash. `whole` gets each subtree that becomes whole, the leaf first: its level, its index there,
-    /// and its root.
+    /// Appends a leaf hash. Calls `whole` with the level, index and root of each subtree that this
+    /// completes, starting with the leaf.
     pub fn push(&mut self, leaf: Hash, mut whole: impl FnMut(u32, u64, Hash)) {
         let (mut hash, mut index) = (leaf, self.size);
         whole(0, index, hash);
@@ -89,7 +90,7 @@ const fn left_size(size: u64) -> u64 {
     1 << (size - 1).ilog2()
 }
 
-/// The root of any subtree, from those of whole ones.
+/// Computes the root of any subtree from the roots of complete subtrees.
 fn subtree_root<E>(
     start: u64,
     size: u64,
@@ -158,7 +159,7 @@ pub fn consistency_path<E>(
     if former == 0 || former >= size {
         return Ok(path);
     }
-    // The part of the tree in which the former one ends.
+    // The subtree that contains the old tree's last leaf.
     let (mut start, mut size) = (0, size);
     while former - start < size {
         let left = left_size(size);
@@ -170,7 +171,7 @@ pub fn consistency_path<E>(
             (start, size) = (start + left, size - left);
         }
     }
-    // Whoever verifies it has the former root, if that is a part of the tree.
+    // If this subtree is the entire old tree, the verifier already has its root.
     if start > 0 {
         path.push(subtree_root(start, size, &mut subtree)?);
     }
@@ -178,7 +179,7 @@ pub fn consistency_path<E>(
     Ok(path)
 }
 
-/// A tree as somebody has signed it.
+/// A tree's size and root hash, as a checkpoint states them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TreeHead {
     /// How many leaves it has.
@@ -188,7 +189,7 @@ pub struct TreeHead {
 }
 
 impl TreeHead {
-    /// Whether it has this leaf at this index.
+    /// Whether the inclusion proof `path` shows that the tree has `leaf` at `index`.
     #[must_use]
     pub fn has(&self, leaf: &[u8], index: u64, path: &[Hash]) -> bool {
         let path = InclusionProof::from_digests(path.iter().map(Into::into));
@@ -199,7 +200,7 @@ impl TreeHead {
                 .is_ok()
     }
 
-    /// Whether it begins with all leaves of a former one.
+    /// Whether the consistency proof `path` shows that `former` is a prefix of this tree.
     #[must_use]
     pub fn extends(&self, former: &Self, path: &[Hash]) -> bool {
         if self.size > MAX_SIZE || former.size > self.size {

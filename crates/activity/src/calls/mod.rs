@@ -5,7 +5,7 @@ use chancery_credential::{Audience, AudiencePattern, SpiffeId};
 
 use crate::{AgentActivity, HOUR_S, Kind, Reporting, Signal, UsedResource, signal};
 
-/// No token is valid for longer.
+/// An upper bound on a token's lifetime.
 const LONGEST_TOKEN_S: u64 = HOUR_S;
 /// The lowest default limit of a throttle, per five minutes.
 const LOWEST_LIMIT: u64 = 10;

@@ -100,7 +100,7 @@ fn the_usual_limit_ignores_a_burst_and_covers_delegated_calls() {
     let mut table = steady("a");
     call(&mut table, ("a", LEDGER), (Delegated, 70), NOW - 1);
     let mut without_calls = steady("b");
-    // It lasts past midnight.
+    // The burst lasts past midnight.
     for at in (NOW..NOW + DAY_S).step_by(300) {
         call(&mut table, ("a", LEDGER), (Accepted, 30_000), at);
         mint(&mut without_calls, LEDGER, 30_000, at);
@@ -117,7 +117,7 @@ fn the_usual_limit_ignores_a_burst_and_covers_delegated_calls() {
 }
 
 #[test]
-fn delegated_calls_are_use_of_the_delegator_s_grant() {
+fn delegated_calls_count_as_use_of_the_delegators_grant() {
     let mut table = steady("b");
     let unused = CallEvidence {
         reported: Some((START, NOW - HOUR_S)),
@@ -132,7 +132,7 @@ fn delegated_calls_are_use_of_the_delegator_s_grant() {
 }
 
 #[test]
-fn a_wildcard_is_not_covered_while_it_has_tokens_for_a_silent_audience() {
+fn a_wildcard_grant_has_no_call_evidence_while_a_matching_audience_does_not_report() {
     let mut table = steady("b");
     assert_eq!(reported_since(&table, "https://*", NOW), Some(START));
     mint(&mut table, MAIL, 1, NOW - DAY_S);
@@ -153,7 +153,7 @@ fn silence_and_loss_end_the_reported_period() {
     call(&mut table, ("b", LEDGER), (Accepted, 1), back);
     assert_eq!(reported_since(&table, LEDGER, back), Some(back));
     table.reporting.note_loss(LEDGER, back + 9);
-    // A peer's older knowledge does not undo either.
+    // Merging a peer's older reports does not undo the silence or the loss.
     let older = Reports {
         first: START,
         last: NOW,

@@ -26,7 +26,7 @@ const ANSWER_DOMAIN: &[u8] = b"chancery join answer v1";
 /// What the operator tells the new node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JoinAnswer {
-    /// The request arrived in time, and waits for a second person's approval.
+    /// The request arrived in time, and awaits two-person approval.
     Pending,
     /// The node was added to the cluster.
     Admitted(Box<Admission>),

@@ -117,7 +117,7 @@ fn a_node_accepts_only_what_the_pinned_root_signed_for_its_token_and_keys() {
 }
 
 #[tokio::test]
-async fn a_relay_neither_writes_to_nor_quotes_another_kind_of_server() {
+async fn a_relay_sends_nothing_to_an_unrelated_server_and_does_not_leak_its_banner() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let server = async {

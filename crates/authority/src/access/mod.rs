@@ -101,7 +101,8 @@ impl Command {
         self.check_permission_for(self.operation(), actor, roles)
     }
 
-    /// The same where the state says which operation it is.
+    /// Like [`check_permission`](Self::check_permission), for an `operation` that the caller
+    /// derived from the state.
     pub(crate) fn check_permission_for(
         &self,
         operation: Operation,
@@ -144,7 +145,7 @@ impl Command {
             // commands. The leader refuses them from others (`propose/forwarded.rs`).
             (Actor::Node(_), _) => who.has(Who::LEADER),
             (Actor::Bootstrap, _) => who.has(Who::BOOTSTRAP),
-            // `authorize` checks whether its tokens can be those of the agent.
+            // `authorize` checks that the provider's rules can map a token to the agent.
             (
                 Actor::Platform(_),
                 Self::EnrolByPlatform(_) | Self::SignIn(_) | Self::Suspend(Subject::Agent(_)),

@@ -79,7 +79,7 @@ impl Who {
     }
 }
 
-/// `agents, services, operators`.
+/// Formats the set as a list, such as `agents, services, operators`.
 impl fmt::Display for Who {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const NAMES: [(Who, &str); 11] = [

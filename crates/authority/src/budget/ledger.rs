@@ -6,7 +6,7 @@ use chancery_credential::Revision;
 
 use super::BudgetPeriod;
 
-/// Slices of a budget at a time.
+/// Maximum number of slices of a budget at a time.
 pub const MAX_SLICES: usize = 256;
 /// After this long without a report, all of a slice is shown as spent.
 const STALE_MS: u64 = 60_000;
@@ -15,10 +15,10 @@ const FINISHED_KEPT_MS: u64 = 2 * 60_000;
 /// How long after its last report any slice is kept.
 const KEPT_MS: u64 = 10 * 60_000;
 
-/// A limit, and what has become of it in one period.
+/// A budget's limit, and how much of it is spent or leased in one period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BudgetLedger {
-    /// How often it starts again.
+    /// How often the budget resets.
     pub period: BudgetPeriod,
     /// How much may be spent in one period.
     pub limit: u64,
@@ -36,7 +36,7 @@ pub struct BudgetLedger {
 pub struct Slice {
     /// Chosen at random by the gateway.
     pub id: u64,
-    /// That of the last report.
+    /// The sequence number of the last applied report.
     pub sequence: u64,
     /// How much the gateway may spend in total.
     pub size: u64,
@@ -57,7 +57,7 @@ pub struct SliceReport {
     pub sequence: u64,
     /// What has been spent.
     pub spent: u64,
-    /// The size that the gateway wants. A size below the present one returns the difference.
+    /// The size that the gateway wants. A size below the current one returns the difference.
     pub wanted: u64,
     /// The smallest size that lets a waiting call proceed, or 0.
     pub needed: u64,
@@ -65,7 +65,7 @@ pub struct SliceReport {
     pub is_new: bool,
 }
 
-/// What has become of a budget in the current period.
+/// A budget's usage in the current period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BudgetUsage {
     /// What is spent, including the slices of gateways that have stopped reporting.
@@ -83,7 +83,7 @@ pub struct BudgetUsage {
 pub struct SliceLease {
     /// `None` if the slice does not exist.
     pub size: Option<u64>,
-    /// That of the last report that was applied to the slice, or 0.
+    /// The sequence number of the last report applied to the slice, or 0.
     pub sequence: u64,
     /// The part of the limit that is in no slice and is not spent.
     pub unleased: u64,
@@ -169,7 +169,7 @@ impl BudgetLedger {
         }
     }
 
-    /// Applies a report at `now_ms`, in a cluster with so many registered gateways. The report's
+    /// Applies a report at `now_ms`. `gateways` is the number of registered gateways. The report's
     /// `budget` is not read.
     pub fn report(&mut self, report: &SliceReport, gateways: usize, now_ms: u64) {
         let end_ms = self.period.end_ms(now_ms);

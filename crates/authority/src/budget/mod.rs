@@ -18,21 +18,22 @@ use crate::encoding::Canonical;
 use crate::state::State;
 use crate::validate::{Broken, ensure};
 
-/// Budgets in a cluster.
+/// Maximum number of budgets in a cluster.
 pub const MAX_BUDGETS: usize = 50_000;
 /// The highest limit of a budget.
 pub const MAX_BUDGET_LIMIT: u64 = 1_000_000_000_000_000;
-/// Reports in one command.
+/// Maximum number of reports in one command.
 pub const MAX_SLICE_REPORTS: usize = 4_096;
 /// The signal of the finding that a budget is 80 % spent.
 pub const BUDGET_SIGNAL: &str = "budget";
-/// Findings about budgets that are kept, so that they cannot displace those of anomaly detection.
+/// Maximum number of findings about budgets that are kept, so that they cannot displace those of
+/// anomaly detection.
 pub const MAX_BUDGET_FINDINGS: usize = 128;
 
 /// Identifies a budget. The budgets of a connection are adjacent in the order of keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BudgetKey {
-    /// Where calls count.
+    /// The connection whose calls are counted.
     pub connection: ConnectionName,
     /// Whose calls count.
     pub subject: BudgetSubject,
@@ -63,7 +64,7 @@ pub enum BudgetUnit {
 /// A budget.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BudgetRecord {
-    /// The key of the table: the revision that created the budget.
+    /// The primary key: the revision that created the budget.
     pub id: Revision,
     /// Unique. Its connection exists.
     pub key: BudgetKey,
@@ -71,11 +72,11 @@ pub struct BudgetRecord {
     pub asked_ms: u64,
     /// Whether the finding at 80 % was raised in the ledger's period.
     pub warned: bool,
-    /// The limit and what has become of it. Its period is that of the key.
+    /// The limit and its usage. The ledger's period equals that of `key`.
     pub ledger: BudgetLedger,
 }
 
-/// `agent:<SPIFFE ID>` or `owner:<name>`.
+/// Formats as `agent:<SPIFFE ID>` or `owner:<name>`.
 impl fmt::Display for BudgetSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -94,7 +95,7 @@ impl fmt::Display for BudgetUnit {
     }
 }
 
-/// `calls/day of owner:research at connection:openai`.
+/// Formats as `calls/day of owner:research at connection:openai`.
 impl fmt::Display for BudgetKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

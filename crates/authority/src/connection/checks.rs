@@ -182,7 +182,8 @@ fn broken_rule(upstream: &Upstream) -> Option<&'static str> {
     }
 }
 
-/// Whether a gateway reads the text as this very host.
+/// Whether `host` is a canonical DNS name or IPv4 address, which a gateway cannot interpret as
+/// another host.
 pub(super) fn is_host(host: &str) -> bool {
     let is_label = |label: &str| !label.is_empty() && is_made_of(label, 63, "-");
     // Resolvers read `0x7f.1` and `2130706433` as addresses.
@@ -202,7 +203,7 @@ fn is_reserved_header(name: &str) -> bool {
         || (RESERVED_HEADER_PREFIXES.iter()).any(|prefix| name.starts_with(prefix))
 }
 
-/// An empty path is no path, and is accepted.
+/// Whether `path` is a plain absolute URL path. An empty string means unset, and is accepted.
 fn is_path(path: &str) -> bool {
     let is_dots = |segment: &str| !segment.is_empty() && segment.bytes().all(|byte| byte == b'.');
     (path.is_empty() || path.starts_with('/') && !path.starts_with("//"))

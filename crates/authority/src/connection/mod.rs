@@ -14,11 +14,12 @@ use crate::encoding::Canonical;
 use crate::state::State;
 use crate::validate::{Broken, ensure};
 
-/// Connections at a time. All of them fit into one gRPC message.
+/// Maximum number of connections at a time. All of them fit into one gRPC message.
 pub const MAX_CONNECTIONS: usize = 256;
-/// Connections ever created. A removed connection keeps a row, so that its name is not reused.
+/// Maximum number of connections ever created. A removed connection keeps a row, so that its name
+/// is not reused.
 pub const MAX_CONNECTION_NAMES: usize = 16_384;
-/// Servers of a connection.
+/// Maximum number of servers of a connection.
 pub const MAX_UPSTREAMS: usize = 16;
 /// Longest sealed secret, in bytes.
 pub const MAX_CIPHERTEXT_BYTES: usize = 16 * 1_024;
@@ -33,7 +34,7 @@ pub struct ConnectionSpec {
     pub upstreams: Vec<Upstream>,
     /// The path of the MCP endpoint; empty for an HTTP API.
     pub mcp_path: String,
-    /// The API whose error format refusals have; empty for plain JSON.
+    /// The API whose error format the gateway imitates in refusals; empty for plain JSON.
     pub error_format: String,
     /// The environment variables that get a placeholder key.
     pub key_variables: Vec<String>,
@@ -113,7 +114,7 @@ pub struct Connection {
 /// A connection that exists or existed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionRecord {
-    /// The key of the table.
+    /// The primary key.
     pub name: ConnectionName,
     /// The connection, which has the same name; `None` once it is removed.
     pub current: Option<Connection>,
@@ -140,7 +141,7 @@ impl fmt::Debug for SealedSecret {
     }
 }
 
-/// `api.example:443[header "authorization" after "Bearer "]`.
+/// Formats as `api.example:443[header "authorization" after "Bearer "]`.
 impl fmt::Display for Upstream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

@@ -16,8 +16,8 @@ pub enum EvidenceKind {
     EnrolmentSecret,
     /// See [`Evidence::PlatformToken`].
     PlatformToken,
-    /// A certificate that a node issued to an agent, whose key the TLS handshake proved. It leads to
-    /// nothing that lasts longer, so it never comes into the log.
+    /// A certificate that a node issued to an agent, whose key the TLS handshake proved. It cannot
+    /// be used to obtain anything that outlives it, so it never appears in the Raft log.
     Certificate,
     /// A statement that a registered key signed, for one request to an OAuth endpoint (RFC 7523). The log names
     /// the key, as if a handshake had proved it, when the request revokes a token.
@@ -49,9 +49,8 @@ pub enum Evidence {
     /// The caller knows the enrolment secret with this hash. Proves an agent once, and only to
     /// enrol an instance of it.
     EnrolmentSecret(SecretHash),
-    /// The caller showed a token of a trusted platform. The hash is that of the text that the
-    /// platform signed. Proves what the platform says of the process, to enrol it and for nothing
-    /// else.
+    /// The caller presented a token of a trusted identity provider. The hash covers the token's
+    /// signed part. It proves the provider's claims about the process, for enrolment only.
     PlatformToken(SecretHash),
 }
 
@@ -74,7 +73,7 @@ impl Evidence {
     }
 }
 
-/// `the key 0123…`, or `nothing`.
+/// Formats as `the key 0123…`, or `nothing`.
 impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -17,7 +17,7 @@ use crate::row::{Row, RowKey};
 use crate::stamped::Actor;
 
 impl Transition<'_> {
-    /// The id of a removed agent may be registered again. Its watermark keeps the former tokens
+    /// The id of a removed agent may be registered again. Its watermark keeps the previous tokens
     /// revoked, and its suspension, if there is one, still applies.
     pub(super) fn register_agent(&mut self, spec: &AgentSpec) -> Result<Answer, Rejection> {
         if self.state.agent(&spec.id).is_none() {
@@ -50,7 +50,7 @@ impl Transition<'_> {
                 }
             }
         }
-        // A dry run has its answer by now.
+        // A dry run needs only the checks above.
         if matches!(self.state, TargetState::Live(_)) {
             for spec in specs {
                 self.put_registration(spec, Box::default());

@@ -12,7 +12,8 @@ use crate::row::{Row, RowKey};
 use crate::stamped::Stamped;
 
 impl Transition<'_> {
-    /// Keeps a command until another operator approves it. What could only be rejected does not wait.
+    /// Stores a command until another operator approves it. A command that would fail is rejected
+    /// immediately.
     pub(crate) fn keep_pending(&mut self, stamped: &Stamped) -> Result<Answer, Rejection> {
         Transition::for_dry_run(&self.state, self.revision, stamped).carry_out(&stamped.command)?;
         let bytes = stamped.command.details_bytes();
@@ -61,7 +62,7 @@ impl Transition<'_> {
             && own.count() < RESERVED_REMOVALS
     }
 
-    /// Drops a command that waits.
+    /// Drops a pending command without executing it.
     pub(super) fn decline(&mut self, number: Revision) -> Result<Answer, Rejection> {
         if self.state.pending(number).is_none() {
             return Err(Rejection::new(Reason::PendingUnknown, number));

@@ -25,7 +25,8 @@ impl Transition<'_> {
         if said.is_none() && algorithm.is_none() && status_list != Some(true) {
             return Err(Rejection::new(Reason::AudienceUnknown, audience));
         }
-        // Who needs a list knows nothing but the key set, and perhaps no EdDSA either.
+        // Default to ES256: a verifier that needs a status list uses only the JWKS, and may not
+        // support EdDSA.
         let (former_algorithm, had_list) = said.unwrap_or((Algorithm::Es256, false));
         if let Some(former) = former {
             self.check_not_outdated(former.asked_ms, format_args!("audience {audience}"))?;

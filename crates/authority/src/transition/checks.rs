@@ -87,7 +87,7 @@ impl Transition<'_> {
         }
     }
 
-    /// Whether a registration has ended and may be replaced.
+    /// Whether a registration has expired and may be replaced.
     pub(super) fn is_replaceable(&self, holder: &Holder) -> bool {
         self.state.is_replaceable(holder, self.now.calendar_ms())
     }

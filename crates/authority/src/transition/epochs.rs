@@ -11,8 +11,8 @@ use crate::stamped::Actor;
 use crate::state::State;
 
 impl Transition<'_> {
-    /// The leader's maintenance may open an epoch once the newest has lasted its time, an operator
-    /// at any time. So the leader and a former leader together open only one.
+    /// Starts a key epoch. An operator may do so at any time, but the leader only when rotation is
+    /// due, so that a deposed leader and its successor cannot both start one.
     pub(super) fn open_epoch(&mut self, emergency: bool) -> Result<Answer, Rejection> {
         let newest = self.newest_epoch()?;
         if matches!(self.actor, Actor::Node(_)) && self.now.log_ms < self.state.epoch_due_ms() {
@@ -30,8 +30,8 @@ impl Transition<'_> {
         Ok(Answer::Epoch(number))
     }
 
-    /// Opens an epoch, if there is room for one, so that processes open issuers of the kind that the
-    /// new cluster version has, and need not wait until the present epoch has lasted its time.
+    /// Starts an epoch if the limit allows, so that nodes register the new cluster version's key
+    /// types without waiting for the next scheduled rotation.
     pub(super) fn open_epoch_for_new_keys(&mut self) {
         let lack_keys = self
             .state
@@ -48,8 +48,8 @@ impl Transition<'_> {
         }
     }
 
-    /// For the newest epoch, the same command opens the next one, so that processes always have an
-    /// epoch to open an issuer in.
+    /// Revokes an epoch's signing keys. Revoking the newest epoch also starts the next, so that
+    /// nodes can always register a key.
     pub(super) fn revoke_epoch(&mut self, number: EpochNumber) -> Result<Answer, Rejection> {
         let newest = self.newest_epoch()?.number;
         if number == EpochNumber(0) || number > newest {
@@ -68,8 +68,8 @@ impl Transition<'_> {
         Ok(answer)
     }
 
-    /// In an emergency any key may have been stolen. Lasting issuers belong to earlier epochs, and their nodes
-    /// may be away.
+    /// Retires all persistent signing keys, because in an emergency any key may have been stolen.
+    /// They belong to earlier epochs, and their nodes may be down.
     fn retire_lasting(&mut self) {
         let issuers = self.state.issuers().filter(|issuer| issuer.is_lasting());
         let issuers: Vec<_> = issuers.cloned().collect();
@@ -85,8 +85,8 @@ impl Transition<'_> {
 }
 
 impl State {
-    /// The log time from which the leader's maintenance may open the next epoch, milliseconds since
-    /// the Unix epoch.
+    /// The log time from which the leader's maintenance may open the next epoch, in milliseconds
+    /// since the Unix epoch.
     #[must_use]
     pub fn epoch_due_ms(&self) -> u64 {
         let length_s = self.settings().map_or(0, |settings| settings.epoch_s);

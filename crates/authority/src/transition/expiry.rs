@@ -12,7 +12,7 @@ use crate::record::Holder;
 use crate::row::RowKey;
 
 impl Transition<'_> {
-    /// Drops registrations that have ended, the earliest first.
+    /// Drops registrations that have expired, the earliest first.
     pub(super) fn expire_registrations(&mut self) -> Answer {
         let ended = self.state.ended().take(EXPIRED_REGISTRATIONS);
         let ended: Vec<_> = ended.cloned().collect();
@@ -71,7 +71,7 @@ impl Transition<'_> {
                     self.keys_changed(&operator.keys);
                 }
             }
-            // Their registrations have no end.
+            // Services and nodes never expire.
             Holder::Service(_) | Holder::Node(_) => {}
             Holder::Instance(_) => self.drop_former_instance(holder),
         }

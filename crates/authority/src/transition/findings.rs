@@ -14,8 +14,8 @@ use crate::rejection::{Reason, Rejection};
 use crate::row::{Row, RowKey};
 
 impl Transition<'_> {
-    /// Raises what a node noticed, or says more of what is known. An agent is slowed only if the settings have it, and
-    /// only a few within an hour.
+    /// Records a finding, or updates a matching open one. Throttles the agent only if the settings
+    /// enable that and the hourly limit allows it.
     pub(super) fn raise_finding(&mut self, spec: &FindingSpec) -> Result<Answer, Rejection> {
         spec.check()?;
         let now_ms = self.now.calendar_ms();
@@ -42,7 +42,7 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Slows an agent, as an operator wants it.
+    /// Throttles an agent at an operator's request.
     pub(super) fn slow_agent(
         &mut self,
         agent: &SpiffeId,
@@ -65,7 +65,7 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Closes a finding. An agent that is slowed for it is so no more.
+    /// Closes a finding and lifts its throttle.
     pub(super) fn close_finding(
         &mut self,
         number: Revision,
@@ -86,7 +86,7 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// An agent that is resumed mints as it did. What was found stays open.
+    /// Lifts the throttles of a resumed agent. Its findings stay open.
     pub(super) fn end_slowing(&mut self, agent: &SpiffeId) {
         let is_of = |known: &&Arc<FindingRecord>| {
             known.agent.as_ref() == Some(agent) && known.slowed.is_some()
@@ -101,7 +101,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Whoever resumes an agent wants it: it is not idle for a while.
+    /// Exempts a resumed agent from idle suspension for a while, since an operator evidently needs
+    /// it.
     pub(super) fn end_idleness(&mut self, agent: &SpiffeId) {
         if self
             .state
@@ -161,7 +162,7 @@ impl Transition<'_> {
             until_ms: now_ms.saturating_add(slow.lasts_ms),
         });
         let record = FindingRecord {
-            // It stays the same finding when there is more of it.
+            // An open finding keeps its number when it is updated.
             number: open.as_ref().map_or(self.revision, |open| open.number),
             agent: spec.agent.clone(),
             signal: spec.signal.clone(),

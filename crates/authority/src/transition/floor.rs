@@ -12,9 +12,9 @@ use crate::rejection::{Reason, Rejection};
 use crate::state::State;
 
 impl Transition<'_> {
-    /// The leader's maintenance decides, by its monotonic clock, when no valid token can be older
-    /// than the new floor. A floor that comes too early invalidates good tokens, but accepts no bad
-    /// ones.
+    /// Advances the garbage-collection horizon. The leader decides by its monotonic clock when no
+    /// valid token can be older. Advancing too early rejects valid tokens, but never accepts
+    /// revoked ones.
     pub(super) fn raise_floor(&mut self, floor: Revision) -> Result<Answer, Rejection> {
         if floor <= self.state.floor() {
             return Err(Rejection::new(Reason::FloorNotRaised, self.state.floor()));
@@ -29,8 +29,8 @@ impl Transition<'_> {
 }
 
 impl State {
-    /// The greatest revision up to `at_most` to which it is worth raising the floor, because
-    /// watermarks can then be dropped.
+    /// The greatest revision up to `at_most` to which it is worth raising the garbage-collection
+    /// horizon, because watermarks can then be dropped.
     #[must_use]
     pub fn floor_due(&self, at_most: Revision) -> Option<Revision> {
         let candidate = self.floor_candidate(at_most)?;
@@ -38,13 +38,13 @@ impl State {
         (self.tables.watermark_at.range(droppable).next()).map(|_| candidate)
     }
 
-    /// The greatest revision up to `at_most` to which the floor may be raised, if there is one
-    /// above the present floor.
+    /// The greatest revision up to `at_most` to which the garbage-collection horizon may be raised,
+    /// if there is one above the current garbage-collection horizon.
     ///
-    /// A token's `rev` is a revision that changed what is in force. A floor between two such
-    /// revisions would reject tokens that were minted after it. So only a revision that the state
-    /// itself shows to be one is accepted: a watermark's, or one at which an issuer was opened,
-    /// retired or revoked.
+    /// A token's `rev` is a revision that changed the revocation view. A garbage-collection horizon
+    /// between two such revisions would reject tokens that were minted after it. So only a revision
+    /// that the state itself shows to be one is accepted: a watermark's, or one at which a signing
+    /// key was registered, retired or revoked.
     #[must_use]
     pub fn floor_candidate(&self, at_most: Revision) -> Option<Revision> {
         let watermark =

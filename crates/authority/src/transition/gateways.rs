@@ -125,7 +125,8 @@ impl Transition<'_> {
                        grants allow, and needs another name";
             return refuse(Reason::ConnectionInvalid, why);
         }
-        // Gateways close a socket only when its token ends.
+        // Gateways close a socket only when its token expires or is revoked, so removing an
+        // upstream revokes the tokens.
         let is_kept = |old: &Upstream| {
             (next.upstreams.iter()).any(|it| it.host == old.host && it.port == old.port)
         };

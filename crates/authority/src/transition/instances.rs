@@ -71,7 +71,8 @@ impl Transition<'_> {
         self.instance_changed(key, &agent);
     }
 
-    /// Instances that have ended meanwhile are passed over: they enrol again.
+    /// Extends the expiry of instances. Those that have already expired are skipped, and must enrol
+    /// again.
     pub(super) fn renew_instances(
         &mut self,
         numbers: &[InstanceNumber],
@@ -95,9 +96,9 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// The program keeps the number of a run before it sends it, and sends it again when the answer was
-    /// lost: so only two programs can name the same run before theirs. The time of the request is set
-    /// here.
+    /// Records a new run with its request time, or suspends the instance if its key was copied. A
+    /// process stores its run number before sending it and reuses it on retries, so only two
+    /// different processes can name the same previous run.
     pub(super) fn begin_run(
         &mut self,
         instance: InstanceNumber,
@@ -111,7 +112,8 @@ impl Transition<'_> {
             if last.number == number {
                 return Ok(Answer::Nothing);
             }
-            // Nobody else ever began a run with a key that one run has to itself.
+            // After an exclusive run, a different run cannot be a delayed request, so its time is
+            // not checked.
             if last.exclusive.is_none() {
                 self.check_not_outdated(last.asked_ms, instance)?;
             }
@@ -133,8 +135,8 @@ impl Transition<'_> {
         self.instance_changed(instance.key, &instance.agent);
     }
 
-    /// Removes an instance and revokes its tokens. If it did not end itself, the platform's token by
-    /// which it enrolled enrols no other.
+    /// Removes an instance and revokes its tokens. Unless the instance removed itself, its identity
+    /// provider token is blocked from enrolling again.
     pub(super) fn end_instance(&mut self, number: InstanceNumber) -> Result<Answer, Rejection> {
         let known = self.state.present_instance(number).cloned();
         let instance = known.ok_or_else(|| Rejection::new(Reason::InstanceUnknown, number))?;
@@ -153,9 +155,8 @@ impl Transition<'_> {
         self.emit(Event::StandingLost);
     }
 
-    /// Drops instances and enrolment secrets that have ended by log time, the earliest first. It
-    /// leaves no watermark: an instance that was not heard of for so long is
-    /// gone, and the tokens that it may have minted just before last for minutes.
+    /// Drops expired instances and enrolment secrets, earliest first. It sets no watermark: an
+    /// instance that was silent for so long has exited, and its last tokens expire within minutes.
     pub(super) fn expire_instances(&mut self) -> Answer {
         let ended = self.state.tables.ended_by_log_time(self.now.log_ms);
         let ended: Vec<RowKey> = ended.take(EXPIRED_REGISTRATIONS).cloned().collect();
@@ -191,7 +192,7 @@ impl Transition<'_> {
         }
     }
 
-    /// Drops an instance if it belongs to a former registration, so that its key is free.
+    /// Drops an instance if it belongs to a previous registration, so that its key is free.
     pub(super) fn drop_former_instance(&mut self, holder: &Holder) {
         if let Holder::Instance(number) = holder
             && let Some(instance) = self.state.instance(*number).cloned()

@@ -13,9 +13,9 @@ use crate::row::{Row, RowKey};
 use crate::stamped::Actor;
 
 impl Transition<'_> {
-    /// A node may retire its own issuers at any time. The leader's maintenance may retire those of
-    /// another node once their epoch is superseded, or a lasting one once it is over. No effect on an
-    /// issuer that is not open.
+    /// Retires a signing key if it is active. A node may retire its own keys at any time. The
+    /// leader may retire another node's key once its epoch is superseded or, for a persistent key,
+    /// once its lifetime is over.
     pub(super) fn retire_issuer(&mut self, number: IssuerNumber) -> Result<Answer, Rejection> {
         let issuer = self.known_issuer(number)?;
         let own = *self.actor == Actor::Node(issuer.node);
@@ -34,7 +34,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Drops the issuer. Later commands drop the ids of its revoked tokens, a bounded number each.
+    /// Drops the signing key. Later commands drop the ids of its revoked tokens, a bounded number
+    /// each.
     pub(super) fn expire_issuer(&mut self, number: IssuerNumber) -> Result<Answer, Rejection> {
         let issuer = self.known_issuer(number)?;
         if issuer.standing == IssuerStanding::Open {
@@ -68,7 +69,7 @@ impl Transition<'_> {
         Answer::Issuers(numbers)
     }
 
-    /// Retires the issuer if it is open.
+    /// Retires the signing key if it is active.
     pub(super) fn retire(&mut self, issuer: &IssuerRecord) {
         if issuer.standing == IssuerStanding::Open {
             let retired_at = self.revision;

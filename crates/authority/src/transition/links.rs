@@ -64,7 +64,7 @@ impl Transition<'_> {
     pub(super) fn link_agent(&mut self, agent: &SpiffeId, keys: &[KeyThumbprint]) {
         self.link_keys(agent, keys);
         let mut suspensions = self.state.suspensions_of_agent(agent);
-        // That one applies to the id anyway.
+        // The agent's own suspension applies to its id without a link.
         suspensions.remove(&Subject::Agent(agent.clone()));
         for subject in suspensions {
             self.link(subject, Linked::Agent(agent.clone()));
@@ -139,7 +139,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Keeps the id of an agent that is dropped under those of its owners and templates that `binds`.
+    /// Links a dropped agent's id to each of its owners and templates for which `binds` is true, so
+    /// that their limits still cover the id.
     pub(super) fn link_limits(
         &mut self,
         agent: &AgentRecord,
@@ -190,7 +191,7 @@ impl Transition<'_> {
     }
 
     /// Keeps a provider's rules that are replaced by `next` or removed, if a suspension depends on
-    /// the names that they give. Drops the former rules on which none depends any more.
+    /// the names that they give. Drops the previous rules on which none depends any more.
     pub(super) fn keep_rules(&mut self, before: &PlatformSpec, next: Option<&PlatformSpec>) {
         if !self.has_effects() || next.is_some_and(|next| next.extends(before)) {
             return;

@@ -58,12 +58,12 @@ pub(crate) struct Transition<'a> {
     actor: &'a Actor,
     evidence: &'a Evidence,
     reason: &'a str,
-    /// When the client made the request, by its clock, as log time, milliseconds. Never later than
-    /// it was.
+    /// When the client made the request, converted from its clock to log time, in milliseconds. The
+    /// conversion never dates it too late.
     asked_ms: u64,
     /// The time as of this command.
     pub(crate) now: Now,
-    /// The time in the leader's stamp, milliseconds.
+    /// The time in the leader's stamp, in milliseconds.
     stamped_ms: u64,
     events: Vec<Event>,
 }
@@ -249,7 +249,7 @@ impl<'a> Transition<'a> {
             Command::NoteRecords(head) => self.note_records(head),
             Command::RaiseFinding(spec) => self.raise_finding(spec),
             Command::CloseFinding { number, safe } => self.close_finding(*number, *safe),
-            // What it approves is carried out in its place.
+            // `apply` executes the approved command instead of the approval.
             Command::Approve(number) => Err(Rejection::new(Reason::PendingUnknown, number)),
             Command::Decline(number) => self.decline(*number),
             Command::SlowAgent { agent, slow } => self.slow_agent(agent, *slow),
@@ -304,7 +304,7 @@ impl<'a> Transition<'a> {
         }
     }
 
-    /// Writes a row. Other registrations with the same keys, which have ended, are dropped first.
+    /// Writes a row. Other registrations with the same keys, which have expired, are dropped first.
     fn put(&mut self, row: Row) {
         for holder in self.state.other_holders(&row) {
             self.expire(&holder);
@@ -324,7 +324,7 @@ impl<'a> Transition<'a> {
         self.events.push(event);
     }
 
-    /// Changes the row with the counters of the lineage.
+    /// Updates the row with the cluster-wide counters.
     fn change_meta(&mut self, change: impl FnOnce(&mut MetaRecord)) {
         if let Some(mut meta) = self.state.tables.meta {
             change(&mut meta);

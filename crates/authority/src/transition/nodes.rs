@@ -34,9 +34,8 @@ impl Transition<'_> {
         Ok(Answer::Node(number))
     }
 
-    /// The node that was removed first, among those that have no unexpired issuer. Its record makes
-    /// room when the table is full. Its number is not assigned again, and the cluster no longer
-    /// recognizes its key.
+    /// The earliest removed node that has no unexpired signing key. Its record is evicted when the
+    /// table is full. Its number is not reused, and the cluster no longer recognizes its key.
     fn removed_first(&self) -> Option<Arc<NodeRecord>> {
         let removed = self.state.nodes().filter(|node| {
             node.removed_at.is_some() && self.state.issuers_of(node.number).next().is_none()
@@ -44,8 +43,8 @@ impl Transition<'_> {
         removed.min_by_key(|node| node.removed_at).cloned()
     }
 
-    /// Records the place in the membership that an admin wants a node to have, if the node may have
-    /// it. The membership itself is not part of the state.
+    /// Records the Raft role that an admin requests for a node, if the node may have it. The
+    /// membership itself is not part of the state.
     pub(super) fn seat_node(
         &mut self,
         number: NodeNumber,
@@ -71,8 +70,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// The proposer has to make sure that the node is out of the membership, and that nothing is
-    /// outstanding that the node could still accept.
+    /// Completes a node's removal. The proposer must ensure that the node has left the Raft
+    /// membership, and can no longer accept revoked tokens.
     pub(super) fn remove_node(
         &mut self,
         number: NodeNumber,
@@ -132,7 +131,7 @@ impl Transition<'_> {
         for issuer in &open {
             self.retire(issuer);
         }
-        // If it is readmitted, it gets a vote like any other node: by a command.
+        // A readmitted node must be promoted again before it votes.
         self.change_node(&node, |node| {
             node.retiring = true;
             node.votes = false;
@@ -142,8 +141,8 @@ impl Transition<'_> {
         ))
     }
 
-    /// A request for an issuer that a thief of the old key signed may still be on its way. It is
-    /// rejected because the node has a new key.
+    /// Readmits a node with a new peer key. Any in-flight request to register a signing key that
+    /// was signed with the stolen peer key is then rejected.
     pub(super) fn readmit_node(
         &mut self,
         number: NodeNumber,

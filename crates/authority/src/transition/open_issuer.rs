@@ -14,10 +14,10 @@ use crate::record::{IssuerRecord, IssuerStanding};
 use crate::rejection::{Reason, Rejection};
 use crate::row::Row;
 
-/// The message that the node's peer key and each new key sign to open an issuer. Every field has a
-/// fixed width or comes after its count, all big-endian; the P-256 key and the mark of a lasting
-/// issuer, which only some have, come last. The lineage keeps a request from being replayed into a
-/// restored cluster, the former issuer from being replayed at all.
+/// The message that the node's peer key and each new key sign to register a signing key. Fields are
+/// big-endian, and fixed-width or length-prefixed. The optional P-256 key and persistence flag come
+/// last. The cluster ID prevents replay into a restored cluster, and the previous key's number
+/// prevents replay into this one.
 #[must_use]
 pub fn open_issuer_message(lineage: Lineage, request: &OpenIssuer) -> Vec<u8> {
     let mut message = b"chancery open-issuer v1\0".to_vec();
@@ -47,17 +47,17 @@ pub fn open_issuer_message(lineage: Lineage, request: &OpenIssuer) -> Vec<u8> {
 }
 
 impl Transition<'_> {
-    /// Opens an issuer, and retires the node's open ones except those that the same process opened
-    /// in earlier epochs: in a planned rotation the process goes on signing with its previous
-    /// issuer until the lead has passed. A restarted process has another number, so no issuer of
-    /// the former process stays open.
+    /// Registers a signing key and retires the node's other active keys, except those that the same
+    /// process registered in earlier epochs. In a planned rotation, the process uses its previous
+    /// key until the lead time has passed. A restarted process has a new number, so its
+    /// predecessor's keys are retired.
     ///
-    /// Lasting issuers stay open whoever opened them. A node has at most two: the one that signs, and
-    /// the next, which verifiers get to know meanwhile.
+    /// Persistent keys stay active whichever process registered them. A node has at most two: the
+    /// one that signs, and the next, which verifiers learn in the meantime.
     ///
-    /// The number of the process is not secret. A thief of the peer key who uses it is taken for a
-    /// rotation, until the process itself opens its own issuer of that epoch, which retires the
-    /// thief's.
+    /// The process number is not secret. A request with that number and a stolen peer key looks
+    /// like a rotation, until the real process registers its key for that epoch, which retires the
+    /// attacker's.
     pub(super) fn open_issuer(&mut self, request: &OpenIssuer) -> Result<Answer, Rejection> {
         let node = self.known_node(request.node)?;
         check_may_open(&node)?;
@@ -104,7 +104,7 @@ impl Transition<'_> {
         Ok(Answer::Issuer(number))
     }
 
-    /// The issuers that a new one of a process replaces.
+    /// The signing keys that the requested key replaces.
     fn replaced_by(&self, request: &OpenIssuer) -> Vec<Arc<IssuerRecord>> {
         (self.state.issuers_of(request.node))
             .filter(|issuer| !issuer.is_lasting())
@@ -113,8 +113,8 @@ impl Transition<'_> {
             .collect()
     }
 
-    /// Checks that the request is for the newest epoch, and that it names the node's newest issuer:
-    /// a late request of a former process does not.
+    /// Checks that the request is for the newest epoch, and that it names the node's newest signing
+    /// key: a late request of a previous process does not.
     fn check_follows(&self, node: &NodeRecord, request: &OpenIssuer) -> Result<(), Rejection> {
         let newest = self.state.epoch().map(|epoch| epoch.number);
         if newest != Some(request.epoch) {
@@ -183,7 +183,7 @@ impl Transition<'_> {
 }
 
 fn check_may_open(node: &NodeRecord) -> Result<(), Rejection> {
-    // `authorize` has rejected the commands of a barred node before.
+    // `authorize` has rejected the commands of a quarantined node before.
     let reason = if node.retiring {
         Reason::NodeRetiring
     } else if node.check_only {

@@ -21,8 +21,8 @@ use crate::row::Row;
 use crate::stamped::Actor;
 
 impl Transition<'_> {
-    /// Enrols an instance by a platform's token. A token has one instance at a time: a process that
-    /// was started again, and has lost its key, replaces its former instance.
+    /// Enrols an instance by an identity provider's token. A token has one instance at a time: a
+    /// process that was started again, and has lost its key, replaces its previous instance.
     pub(super) fn enrol_by_platform(
         &mut self,
         enrolment: &PlatformEnrolment,
@@ -55,7 +55,7 @@ impl Transition<'_> {
         let workload = workload.filter(|_| self.has_effects());
         let source = (self.state.agent(&agent)).or_else(|| self.state.agent(rule.like.as_ref()?));
         self.check_not_suspended(&platform, &enrolment.claims, workload, source)?;
-        // Nothing is rejected from here on. What remains of the former suspensions are grant sets.
+        // All checks have passed. Any remaining suspensions under previous rules are of grant sets.
         let former_sets = source.into_iter().flat_map(|source| {
             let claims = &enrolment.claims;
             let mut sets =
@@ -70,8 +70,8 @@ impl Transition<'_> {
             Some(spec) => self.put_registration(&spec, templates),
             None => self.adopt(&agent, templates),
         }
-        // A process that was started again keeps its number, so that whoever stops it by that number
-        // does not miss it.
+        // A restarted process keeps its instance number, so that a suspension by that number still
+        // reaches it.
         let number = match former {
             Some(former) => {
                 self.remove_instance(&former);
@@ -103,8 +103,8 @@ impl Transition<'_> {
     }
 
     /// Rejects a token of a pod or job that has a suspended instance, and one whose holder was
-    /// suspended under the name that former rules gave it. `source` is the agent that it
-    /// enrols for, or else the template.
+    /// suspended under the name that previous rules gave it. `source` is the agent that it enrols
+    /// for, or else the template.
     fn check_not_suspended(
         &self,
         platform: &PlatformRecord,
@@ -133,7 +133,7 @@ impl Transition<'_> {
         Err(Rejection::new(Reason::ActorSuspended, about))
     }
 
-    /// Removes the oldest instance of a pod or job that has as many as it may.
+    /// Evicts the oldest instance of a pod or job that has reached its instance limit.
     fn make_room_in(&mut self, workload: &SecretHash) {
         let is_full = self.state.instances_in(workload).count() >= MAX_WORKLOAD_INSTANCES;
         let oldest = self.state.instances_in(workload).next().cloned();

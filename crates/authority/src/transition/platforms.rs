@@ -13,7 +13,7 @@ use crate::rejection::{Reason, Rejection};
 use crate::row::{Row, RowKey};
 
 impl Transition<'_> {
-    /// Adds a platform or replaces its record. Instances that enrolled before stay.
+    /// Adds an identity provider or replaces its record. Instances that enrolled before stay.
     pub(super) fn put_platform(&mut self, spec: &PlatformSpec) -> Result<Answer, Rejection> {
         spec.check()?;
         for rule in &spec.rules {
@@ -93,7 +93,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Two people must not have one name: whoever is suspended, and what was done, would be unclear.
+    /// Rejects rules that could give two people the same id, which would make suspensions and logs
+    /// ambiguous.
     fn check_people(&self, spec: &PlatformSpec) -> Result<(), Rejection> {
         let others = self
             .state
@@ -101,7 +102,7 @@ impl Transition<'_> {
             .filter(|other| other.spec.name != spec.name);
         let others =
             others.flat_map(|other| other.spec.rules.iter().map(|rule| (&other.spec.name, rule)));
-        // The same text in one platform stands for the same person.
+        // Identical id patterns within one provider identify the same person.
         let own = spec.rules.iter().map(|rule| (&spec.name, rule));
         let others: Vec<_> = others.chain(own).collect();
         for rule in &spec.rules {
@@ -121,7 +122,8 @@ impl Transition<'_> {
         Ok(())
     }
 
-    /// Instances that enrolled by its tokens stay until they end.
+    /// Removes an identity provider. Instances that enrolled with its tokens stay until they
+    /// expire.
     pub(super) fn remove_platform(&mut self, name: &PrincipalName) -> Result<Answer, Rejection> {
         let Some(former) = self.state.platform(name).cloned() else {
             return Err(Rejection::new(Reason::PlatformUnknown, name));

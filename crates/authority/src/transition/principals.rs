@@ -36,8 +36,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// A set is narrowed when one of its former grants is not covered by a single new one. Then all
-    /// tokens that any agent minted under the set are revoked.
+    /// A set is narrowed when one of its previous grants is not covered by a single new one. Then
+    /// all tokens that any agent minted under the set are revoked.
     pub(super) fn put_grant_set(
         &mut self,
         name: &GrantSetName,
@@ -133,7 +133,7 @@ impl Transition<'_> {
         let name = &change.name;
         let unknown = || Rejection::new(Reason::OperatorUnknown, name);
         let former = self.state.operator(name).cloned().ok_or_else(unknown)?;
-        // The operator could otherwise fend off its own restriction with requests dated ahead.
+        // The operator could otherwise block its own restriction with future-dated requests.
         let is_protected = self.has_effects()
             && self.state.has_two_person_approval()
             && (self.state).is_removal(self.actor, &Command::UpdateOperator(change.clone()));
@@ -155,8 +155,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Checks that another admin is left whose registration has no end. Without one, nobody could
-    /// add admins once the others have expired. Where commands wait for a second operator, two have to be left.
+    /// Checks that another admin is left with no expiry date. Without one, nobody could add admins
+    /// once the others have expired. Where commands await approval, two have to be left.
     fn must_leave_an_admin(&self, without: &PrincipalName) -> Result<(), Rejection> {
         let (least, reason) = match self.state.has_two_person_approval() {
             true => (2, Reason::LastApprovers),

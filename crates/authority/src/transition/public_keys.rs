@@ -11,7 +11,7 @@ use crate::rejection::{Reason, Rejection};
 use crate::row::{Row, RowKey};
 
 impl Transition<'_> {
-    /// Keeps the public half of a registered key. Said again, it changes nothing.
+    /// Stores the public key for a registered thumbprint. Idempotent.
     pub(super) fn keep_public_key(&mut self, spki: &[u8]) -> Result<Answer, Rejection> {
         let key = KeyThumbprint::of_spki(spki);
         if spki.len() > MAX_PUBLIC_KEY || !self.state.may_keep_public_key(&key) {
@@ -26,7 +26,7 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Drops the public halves of keys that nobody has any more.
+    /// Drops the stored public keys that are no longer registered.
     pub(super) fn drop_public_keys(&mut self) {
         let changed = self.events.iter().filter_map(|event| match event {
             Event::KeyChanged(key) => Some(*key),

@@ -39,7 +39,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// The leader's maintenance makes sure, by its own clock, that the former spans have run out.
+    /// Drops the previous, longer durations. The leader has checked by its own clock that they have
+    /// elapsed.
     pub(super) fn forget_former(&mut self, since: Revision) -> Result<Answer, Rejection> {
         let Some(present) = self.state.settings() else {
             return Err(Rejection::new(Reason::NotBootstrapped, ""));
@@ -64,9 +65,9 @@ impl Transition<'_> {
         }
     }
 
-    /// Lengthens the expiry of issuers to that of the new settings, by which they sign from now on.
-    /// Retired issuers are included: the process of one that was retired just before may sign by
-    /// the new settings until it learns of the retirement.
+    /// Lengthens the expiry of signing keys to that of the new settings, by which they sign from
+    /// now on. Retired signing keys are included: the process of one that was retired just before
+    /// may sign by the new settings until it learns of the retirement.
     fn lengthen_expiry(&mut self, expiry_ms: u64) {
         let shorter: Vec<_> = (self.state.issuers())
             .filter(|issuer| !matches!(issuer.standing, IssuerStanding::Revoked(_)))

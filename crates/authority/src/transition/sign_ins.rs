@@ -17,8 +17,8 @@ use crate::sign_in::{SignIn, SignedIn, may_be_one_account};
 use crate::stamped::Actor;
 
 impl Transition<'_> {
-    /// Registers an operator until the sign-in ends. A person is signed in on one machine: signing in again
-    /// replaces the former key.
+    /// Registers an operator until the sign-in ends. A person is signed in on one machine: signing
+    /// in again replaces the previous key.
     pub(super) fn sign_in(&mut self, sign_in: &SignIn) -> Result<Answer, Rejection> {
         let (Actor::Platform(platform), Evidence::PlatformToken(token)) =
             (self.actor, self.evidence)
@@ -101,7 +101,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Ends the sign-ins at a platform that its rules do not lead to any more; all of them without rules.
+    /// Signs out the provider's operators whom the new `rules` no longer give the same access, or
+    /// all of them if `rules` is `None`.
     pub(super) fn end_sign_ins(&mut self, platform: &PrincipalName, rules: Option<&PlatformSpec>) {
         let over = self.state.signed_out_by(platform, rules);
         for operator in over.into_iter().cloned().collect::<Vec<_>>() {
@@ -116,7 +117,7 @@ impl Transition<'_> {
         self.emit(Event::StandingLost);
     }
 
-    /// Says to the agents of which owners a team may give the grant set.
+    /// Sets the owners whose teams may assign the grant set to their agents.
     pub(super) fn share_grant_set(
         &mut self,
         name: &GrantSetName,

@@ -26,8 +26,8 @@ impl Transition<'_> {
             && self.state.instance(number).is_none()
             && !self.is_older_grant_set(subject)
         {
-            // Its number is never used again, so there is nothing to keep from minting. Tokens that
-            // it minted at the end of its life may be left.
+            // The instance is gone and its number is never reused, so no suspension is needed. Its
+            // last tokens may still be valid, so revoke them.
             if number.0 > self.revision.0 {
                 return Err(Rejection::new(Reason::InstanceUnknown, number));
             }
@@ -150,8 +150,8 @@ impl Transition<'_> {
         Ok(Answer::MayMintAnew(self.may_mint(subject)))
     }
 
-    /// The next run of an instance that is resumed is believed: it may be suspended because of the
-    /// last one. A run that alone may use its key still may.
+    /// Clears a resumed instance's last run, which may have caused the suspension, so that its next
+    /// run is accepted. An exclusive run is kept.
     fn forget_run(&mut self, subject: &Subject) {
         let number = self.state.instance_of(subject);
         let instance = number.and_then(|number| self.state.present_instance(number).cloned());
@@ -194,7 +194,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Whether the subject is a grant set that was named like an instance before there were any.
+    /// Whether the subject is a real grant set with an instance-style name, created before such
+    /// names were reserved.
     fn is_older_grant_set(&self, subject: &Subject) -> bool {
         let Subject::GrantSet(name) = subject else {
             return false;

@@ -12,8 +12,8 @@ use crate::row::Row;
 use crate::stamped::Actor;
 
 impl Transition<'_> {
-    /// The id is kept until its issuer expires. No effect if the token or its issuer is revoked
-    /// already.
+    /// The id is kept until its signing key expires. No effect if the token or its signing key is
+    /// revoked already.
     pub(super) fn revoke_token(&mut self, token: TokenId) -> Result<Answer, Rejection> {
         let number = token.issuer();
         let Some(issuer) = self.state.issuer(number) else {

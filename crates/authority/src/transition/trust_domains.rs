@@ -15,8 +15,8 @@ use crate::trust_domain::{
 };
 
 impl Transition<'_> {
-    /// Adds a trust domain or replaces what was said about it. Its last bundle stays until there is
-    /// another, unless the admin gives one.
+    /// Adds a trust domain or replaces its configuration. The last fetched bundle is kept, unless
+    /// the admin supplies one.
     pub(super) fn put_trust_domain(&mut self, spec: &TrustDomainSpec) -> Result<Answer, Rejection> {
         let name = &spec.name;
         let settings = self.state.settings();
@@ -61,8 +61,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Records the bundle that the leader fetched, or why it could not. A failure leaves the last bundle in
-    /// force.
+    /// Records the bundle that the leader fetched, or why the fetch failed. After a failure the
+    /// last bundle stays in use.
     pub(super) fn renew_trust_bundle(
         &mut self,
         renewal: &BundleRenewal,
@@ -82,7 +82,7 @@ impl Transition<'_> {
         match &renewal.outcome {
             Ok(bundle) => {
                 record.failure = None;
-                // Whoever has this bundle need not read it again.
+                // An unchanged bundle keeps its revision, so that consumers need not reload it.
                 let is_same = (record.fetched.as_ref()).is_some_and(|it| it.bundle == *bundle);
                 if !is_same {
                     record.fetched = Some(FetchedBundle {
@@ -106,8 +106,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Drops the bundles that a node fetched, which is revoked: it may have put in others. What an admin gave
-    /// counts again, until the leader has fetched them anew.
+    /// Drops the bundles that a revoked node fetched, because it may have forged them. The
+    /// admin-supplied bundles apply until the leader fetches new ones.
     pub(super) fn drop_bundles_of(&mut self, node: NodeNumber) {
         let by_node = |record: &&Arc<TrustDomainRecord>| {
             (record.fetched.as_ref()).is_some_and(|fetched| fetched.node == node)

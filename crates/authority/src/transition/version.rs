@@ -14,8 +14,9 @@ impl Transition<'_> {
     /// No effect if the version is that high already. The leader makes sure that every node knows
     /// the version before the command enters the log.
     ///
-    /// Version 2 introduces the calendar, which begins with the time by most clocks. If wrong
-    /// clocks had moved log time ahead, log time stays ahead, which does not matter from then on.
+    /// Version 2 introduces the cluster wall clock, which begins with the time by most clocks. If
+    /// wrong clocks had moved log time ahead, log time stays ahead, which does not matter from then
+    /// on.
     pub(super) fn raise_version(&mut self, number: u32) -> Result<Answer, Rejection> {
         if number > CLUSTER_VERSION {
             let about = format_args!("this build does not support version {number}");

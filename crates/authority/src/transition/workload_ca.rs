@@ -39,8 +39,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Takes the certificate of a node's issuing CA away for good: whoever has the key, for which the
-    /// node was revoked, may have it still when the node comes back.
+    /// Permanently invalidates a revoked node's issuing CA, because an attacker may still have its
+    /// key after the node is readmitted.
     pub(super) fn void_issuing_ca(&mut self, number: NodeNumber) {
         if let Some(ca) = self.state.issuing_ca(number).cloned() {
             self.put(Row::IssuingCa(Arc::new(IssuingCaRecord {
@@ -83,7 +83,7 @@ impl Transition<'_> {
     }
 }
 
-/// The newest serial numbers, as many as are kept.
+/// Keeps the newest [`MAX_CA_SERIALS`] serial numbers.
 fn newest(mut serials: Vec<[u8; 16]>) -> Box<[[u8; 16]]> {
     let surplus = serials.len().saturating_sub(MAX_CA_SERIALS);
     serials.drain(..surplus);

@@ -1,4 +1,4 @@
-//! Commands that wait for a second operator.
+//! Two-person approval of commands.
 
 use crate::support::{
     World, agent_id, agent_spec, grant, key, node_spec, operator_spec, platform::platform,
@@ -20,7 +20,8 @@ fn second_person(wanted: bool) -> Command {
     })
 }
 
-/// A cluster with the admins root, anna and ben, and the registrars rita and ron, in which some commands wait.
+/// A cluster with two-person approval enabled, the admins root, anna and ben, and the registrars
+/// rita and ron.
 fn world() -> World {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
@@ -40,7 +41,7 @@ fn world() -> World {
     world
 }
 
-/// The number under which a command waits.
+/// Sends a command that must need approval, and returns the pending change's number.
 fn waits(world: &mut World, actor: &str, command: Command) -> Revision {
     match world.must(actor, command) {
         Answer::Pending(number) => number,
@@ -68,7 +69,7 @@ fn add_eve() -> Command {
 }
 
 #[test]
-fn an_admin_alone_adds_no_operator_and_two_do() {
+fn adding_an_operator_needs_a_second_admins_approval() {
     let mut world = world();
     let number = waits(&mut world, "anna", add_eve());
     assert!(world.state.operator(&principal("eve")).is_none());
@@ -78,7 +79,7 @@ fn an_admin_alone_adds_no_operator_and_two_do() {
         "it waits once"
     );
 
-    // Neither its sender, nor whoever could not have sent it.
+    // Neither the sender nor an operator without the required role may approve it.
     assert_eq!(
         world.refused("anna", Command::Approve(number)),
         Reason::PendingOwn
@@ -96,7 +97,7 @@ fn an_admin_alone_adds_no_operator_and_two_do() {
 }
 
 #[test]
-fn what_was_declined_or_waited_too_long_or_whose_sender_has_left_is_not_carried_out() {
+fn a_pending_change_is_void_once_declined_expired_or_its_sender_is_removed() {
     let mut world = world();
     let number = waits(&mut world, "anna", add_eve());
     world.must("ben", Command::Decline(number));
@@ -123,7 +124,7 @@ fn what_was_declined_or_waited_too_long_or_whose_sender_has_left_is_not_carried_
 }
 
 #[test]
-fn what_takes_something_away_never_waits_and_two_admins_stay() {
+fn reducing_access_needs_no_approval_and_two_admins_must_remain() {
     let mut world = world();
     let change = |roles: &[Role], added: Vec<_>| {
         Command::UpdateOperator(OperatorChange {
@@ -149,7 +150,7 @@ fn what_takes_something_away_never_waits_and_two_admins_stay() {
     );
     let narrowed = world.must("root", change(&[Role::Registrar], Vec::new()));
     assert_eq!(narrowed, Answer::Nothing);
-    // A limit to owners takes something away, and lifting it gives that back.
+    // Limiting an operator to some owners needs no approval, but lifting the limit does.
     let limit = |owners| {
         Command::UpdateOperator(OperatorChange {
             name: principal("rita"),
@@ -167,14 +168,14 @@ fn what_takes_something_away_never_waits_and_two_admins_stay() {
     let last = Command::RemoveOperator(principal("ben"));
     assert_eq!(world.refused("root", last), Reason::LastApprovers);
 
-    // Not even the setting itself is one person's.
+    // Disabling two-person approval also needs approval.
     let number = waits(&mut world, "root", second_person(false));
     world.must("ben", Command::Approve(number));
     assert_eq!(world.must("root", add_eve()), Answer::Nothing);
 }
 
 #[test]
-fn more_at_a_sensitive_audience_waits_however_an_agent_gets_it() {
+fn every_way_of_gaining_access_to_a_sensitive_audience_needs_approval() {
     let mut world = world();
     let register = |name: &str, text: &str| {
         let mut spec = agent_spec(name);
@@ -218,9 +219,9 @@ fn more_at_a_sensitive_audience_waits_however_an_agent_gets_it() {
     assert!(world.state.agent(&agent_id("all")).is_none());
 }
 
-/// A node is believed about who called it, and needs nothing that the root has signed.
+/// A node is trusted to report who called it, and joining needs no signature from the root key.
 #[test]
-fn one_admin_does_not_approve_his_own_command_by_a_node_that_he_admits() {
+fn an_admin_cannot_forge_an_approval_by_adding_a_rogue_node() {
     let mut world = world();
     let number = waits(&mut world, "anna", add_eve());
     let rogue = match world.must("anna", Command::AdmitNode(node_spec(2))) {
@@ -228,7 +229,8 @@ fn one_admin_does_not_approve_his_own_command_by_a_node_that_he_admits() {
         Answer::Pending(_) => return,
         other => panic!("{other:?}"),
     };
-    // The thumbprint of ben's key is no secret, and no more of it is in the log.
+    // The log records only the thumbprint of ben's key, which is public, so a rogue node can claim
+    // it.
     let forged = world.through(rogue.0, "ben", Command::Approve(number));
     let _ = world.apply(forged);
     assert!(
@@ -238,7 +240,7 @@ fn one_admin_does_not_approve_his_own_command_by_a_node_that_he_admits() {
 }
 
 #[test]
-fn one_admin_does_not_replace_the_root_that_agents_are_verified_by() {
+fn replacing_the_workload_root_needs_approval() {
     let mut world = world();
     world.must(
         "root",
@@ -252,7 +254,7 @@ fn one_admin_does_not_replace_the_root_that_agents_are_verified_by() {
 }
 
 #[test]
-fn an_old_change_of_the_settings_does_not_undo_a_newer_one() {
+fn a_stale_pending_settings_change_does_not_undo_a_newer_one() {
     let mut world = world();
     let cap = |seconds| {
         Command::SetSettings(SettingsChange {
@@ -270,7 +272,7 @@ fn an_old_change_of_the_settings_does_not_undo_a_newer_one() {
 }
 
 #[test]
-fn an_old_update_of_an_agent_does_not_bring_its_stolen_key_back() {
+fn a_stale_pending_agent_update_does_not_restore_a_stolen_key() {
     let mut world = world();
     let mut spec = agent_spec("p");
     world.must("rita", Command::RegisterAgent(spec.clone()));
@@ -288,7 +290,7 @@ fn an_old_update_of_an_agent_does_not_bring_its_stolen_key_back() {
 }
 
 #[test]
-fn an_approval_takes_no_agent_out_of_a_suspension_that_came_later() {
+fn approving_an_earlier_change_does_not_bypass_a_later_suspension() {
     let mut world = world();
     let (owner, base) = (
         Subject::Owner("alice".parse().unwrap()),
@@ -316,14 +318,14 @@ fn an_approval_takes_no_agent_out_of_a_suspension_that_came_later() {
             world.refused("ron", Command::Approve(old)),
             Reason::PendingUnknown
         );
-        // What leaves the agent where it is still waits.
+        // A pending change that does not bypass the suspension is kept.
         world.must("ron", Command::Decline(kept));
         world.must("rob", Command::Resume(suspended.clone()));
     }
 }
 
 #[test]
-fn an_old_addition_does_not_bring_back_an_operator_who_was_removed_since() {
+fn a_stale_pending_addition_does_not_restore_a_removed_operator() {
     let mut world = world();
     let old = waits(&mut world, "anna", add_eve());
     let other = waits(&mut world, "ben", add_eve());
@@ -338,7 +340,7 @@ fn an_old_addition_does_not_bring_back_an_operator_who_was_removed_since() {
 }
 
 #[test]
-fn what_is_sent_again_after_another_change_can_be_approved() {
+fn a_superseded_change_can_be_resent_and_approved() {
     let mut world = world();
     let change = |added: Vec<_>| {
         Command::UpdateOperator(OperatorChange {
@@ -361,9 +363,9 @@ fn what_is_sent_again_after_another_change_can_be_approved() {
     assert!(approved.is_ok(), "{approved:?}");
 }
 
-/// An attacker who controls a barred node sends requests from it in any caller's name.
+/// An attacker who controls a quarantined node sends requests from it in any caller's name.
 #[test]
-fn what_came_by_a_node_that_was_barred_since_is_not_carried_out() {
+fn a_pending_change_sent_through_a_now_quarantined_node_is_not_executed() {
     let mut world = world();
     world.open_issuer(1, 100);
     let number = waits(&mut world, "root", Command::AdmitNode(node_spec(2)));
@@ -381,7 +383,8 @@ fn what_came_by_a_node_that_was_barred_since_is_not_carried_out() {
     assert!(world.state.operator(&principal("eve")).is_none());
 }
 
-/// Whoever has the key of one of three admins removes another one. Then nobody gets rid of him.
+/// If one stolen admin key could remove another of three admins, too few would remain to remove the
+/// attacker.
 #[test]
 fn one_stolen_key_does_not_lock_the_other_admins_out() {
     let mut world = world();
@@ -393,14 +396,14 @@ fn one_stolen_key_does_not_lock_the_other_admins_out() {
 }
 
 #[test]
-fn a_longer_registration_for_a_sensitive_audience_waits() {
+fn extending_an_agent_with_sensitive_access_needs_approval() {
     let mut world = world();
     let mut spec = agent_spec("p");
     spec.terms_mut().grants = [grant("payments/eu:send")].into();
     spec.expires_at = world.now_ms / 1_000 + 3_600;
     let number = waits(&mut world, "rita", Command::RegisterAgent(spec.clone()));
     world.must("ron", Command::Approve(number));
-    // It has ended.
+    // Let the registration expire.
     world.pass_ms(2 * 3_600_000);
     spec.expires_at = 0;
     let answer = world.must("rita", update(spec));
@@ -408,7 +411,7 @@ fn a_longer_registration_for_a_sensitive_audience_waits() {
 }
 
 #[test]
-fn an_approver_sees_whose_grants_a_platform_gives_and_whose_keys_it_trusts() {
+fn an_approver_sees_an_identity_providers_template_and_trusted_keys() {
     let mut world = world();
     let mut pays = agent_spec("pays");
     pays.terms_mut().grants = [grant("payments/eu:send")].into();

@@ -1,4 +1,4 @@
-//! The algorithm that signs tokens for an audience, and the issuers that have a key for it.
+//! Per-audience signature algorithms, and the signing keys that support them.
 
 use crate::support::{LINEAGE, World, peer_key, signing_key};
 use chancery_authority::{
@@ -24,7 +24,7 @@ fn form(world: &World) -> Option<TokenForm> {
 }
 
 #[test]
-fn an_audience_has_the_default_until_something_else_is_said() {
+fn an_audience_uses_the_default_algorithm_until_configured() {
     let mut world = World::with_owners_and_set();
     assert_eq!(world.refused("rita", es256()), Reason::VersionTooLow);
     world.must("root", Command::RaiseVersion(ALGORITHMS_SINCE));
@@ -40,7 +40,7 @@ fn an_audience_has_the_default_until_something_else_is_said() {
 }
 
 #[test]
-fn a_status_list_comes_and_goes_and_leaves_the_algorithm_alone() {
+fn toggling_the_status_list_keeps_the_audiences_algorithm() {
     let mut world = World::with_owners_and_set();
     let listed = |status_list| Command::PutAudience {
         audience: audience(),
@@ -62,7 +62,7 @@ fn a_status_list_comes_and_goes_and_leaves_the_algorithm_alone() {
     };
     world.must("rita", listed(true));
     assert_eq!(form(&world), expected(Algorithm::Es256, true));
-    // What an older program says about the algorithm ends no list.
+    // An older client that sets only the algorithm does not disable the status list.
     let by_eddsa = Command::PutAudience {
         audience: audience(),
         algorithm: Some(Algorithm::EdDsa),
@@ -75,7 +75,7 @@ fn a_status_list_comes_and_goes_and_leaves_the_algorithm_alone() {
 }
 
 #[test]
-fn the_version_that_has_es256_begins_with_an_epoch_whose_issuers_can_sign_it() {
+fn raising_the_version_to_support_es256_rotates_signing_keys() {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(ALGORITHMS_SINCE - 1));
     world.open_issuer(1, 100);
@@ -86,14 +86,14 @@ fn the_version_that_has_es256_begins_with_an_epoch_whose_issuers_can_sign_it() {
     world.must("root", Command::RaiseVersion(ALGORITHMS_SINCE));
     assert_eq!(epoch(&world), EpochNumber(2));
 
-    // A cluster without issuers has none to replace.
+    // A cluster without signing keys has none to replace.
     let mut new = World::with_owners_and_set();
     new.must("root", Command::RaiseVersion(ALGORITHMS_SINCE));
     assert_eq!(epoch(&new), EpochNumber(1));
 }
 
 #[test]
-fn both_keys_of_an_issuer_are_proved() {
+fn registering_a_signing_key_needs_proof_of_both_private_keys() {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(ALGORITHMS_SINCE));
     let peer: PeerSigningKey = peer_key(1);
@@ -121,7 +121,7 @@ fn both_keys_of_an_issuer_are_proved() {
     let issuer = world.state.issuers().next().unwrap();
     assert_eq!(issuer.keys.p256.as_ref(), Some(second.public()));
 
-    // No other issuer has it.
+    // The same P-256 key cannot be registered twice.
     let mut again = world.open_request(1, 100, &signing_key(2));
     again.p256 = proved(&message);
     let refused = world.refused("node:1", Command::OpenIssuer(again));

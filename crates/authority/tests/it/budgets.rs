@@ -26,7 +26,7 @@ fn world() -> World {
     world
 }
 
-/// A report that wants 10 more than it has spent at pay.
+/// A slice report for the connection `pay` that requests 10 more than it has spent.
 fn report(world: &World, subject: &str, spent: u64) -> SliceReport {
     SliceReport {
         budget: world.state.budget(&calls(subject, "pay")).unwrap().id,
@@ -56,7 +56,7 @@ fn usage(world: &World) -> BudgetUsage {
 }
 
 #[test]
-fn only_a_gateway_leases_and_that_writes_nothing_but_the_budget() {
+fn only_a_gateway_may_lease_and_a_lease_writes_only_the_budget_row() {
     let mut world = world();
     world.must("rita", Command::AddService(service_spec("s")));
     let one = report(&world, "a", 1);

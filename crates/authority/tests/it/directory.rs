@@ -87,7 +87,7 @@ fn authorization_is_lost_at_once_and_raises_the_generation() {
 }
 
 #[test]
-fn a_registration_ends_by_itself() {
+fn a_principal_loses_authorization_when_its_registration_expires() {
     let mut world = world();
     let mut visitor = operator_spec("visitor", &[Role::Auditor]);
     visitor.expires_at = NOW_S + 10;
@@ -118,9 +118,9 @@ fn answers(directory: &Directory) -> Vec<String> {
 proptest! {
     #![proptest_config(config(32))]
 
-    /// The events publish the same as the whole state does, after every command.
+    /// After every command, the incrementally updated directory equals one rebuilt from the state.
     #[test]
-    fn published_bit_by_bit_or_at_once(history in history(50)) {
+    fn incremental_publication_matches_a_full_rebuild(history in history(50)) {
         let mut world = World::bootstrapped();
         for step in setup_steps().iter().chain(&history) {
             let stamped = step.resolve(&mut world);
@@ -133,7 +133,7 @@ proptest! {
 }
 
 #[test]
-fn readers_never_see_a_key_with_a_holder_that_does_not_hold_it() {
+fn concurrent_lookups_never_return_a_principal_that_lacks_the_key() {
     let mut world = world();
     let directory = std::sync::Arc::new(Directory::new());
     directory.replace(&world.state);

@@ -1,4 +1,4 @@
-//! Findings: each says something new, and agents are slowed seldom.
+//! Findings of anomaly detection: deduplication, and limits on automatic throttling.
 
 use crate::support::{World, agent_id, agent_spec, finding::finding};
 use chancery_authority::{
@@ -9,7 +9,7 @@ use chancery_credential::Revision;
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// A cluster in which nodes may slow agents.
+/// A cluster with automatic throttling enabled.
 fn world() -> World {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
@@ -31,7 +31,7 @@ fn close(number: Revision, safe: bool) -> Command {
 }
 
 #[test]
-fn the_same_is_raised_once_and_again_only_when_there_is_twice_as_much() {
+fn a_duplicate_finding_is_rejected_unless_its_strength_doubles() {
     let mut world = world();
     world.must("node:1", Command::RaiseFinding(finding("a", 100)));
     let again = Command::RaiseFinding(finding("a", 190));
@@ -42,7 +42,7 @@ fn the_same_is_raised_once_and_again_only_when_there_is_twice_as_much() {
     };
     assert_eq!(known.strength, 210);
 
-    // Somebody says that it is safe: nobody is woken for a week.
+    // Closing the finding as safe suppresses it for a week.
     world.must("rob", close(known.number, true));
     assert_eq!(world.refused("node:1", again.clone()), Reason::FindingKnown);
     world.pass_ms(8 * 24 * HOUR_MS);
@@ -54,7 +54,7 @@ fn the_same_is_raised_once_and_again_only_when_there_is_twice_as_much() {
 }
 
 #[test]
-fn an_agent_is_slowed_until_its_finding_is_closed_and_only_a_few_are() {
+fn automatic_throttles_are_capped_per_hour_and_lifted_by_closing_the_finding() {
     let mut world = world();
     let directory = Directory::new();
     let agents: Vec<String> = (0..=MAX_SLOWED_AN_HOUR)
@@ -74,11 +74,11 @@ fn an_agent_is_slowed_until_its_finding_is_closed_and_only_a_few_are() {
     directory.replace(&world.state);
     assert_eq!(slowed(&directory), MAX_SLOWED_AN_HOUR - 1);
 
-    // Closing one lets the nodes slow no other within the hour.
+    // Closing a finding does not free a slot in the hourly limit.
     world.must("node:1", Command::RaiseFinding(finding("another", 100)));
     assert_eq!(all(&world).last().unwrap().slowed, None);
 
-    // Without the setting nobody is, but by an operator.
+    // With the setting off, only an operator can throttle an agent.
     let change = SettingsChange {
         slow_on_alert: Some(false),
         ..SettingsChange::default()
@@ -99,7 +99,7 @@ fn an_agent_is_slowed_until_its_finding_is_closed_and_only_a_few_are() {
 }
 
 #[test]
-fn what_many_agents_do_at_once_is_one_finding_and_slows_nobody() {
+fn a_fleet_wide_finding_replaces_per_agent_findings_and_throttles_nobody() {
     let mut world = world();
     for agent in ["a", "b"] {
         world.must("node:1", Command::RaiseFinding(finding(agent, 100)));

@@ -3,13 +3,13 @@
 use crate::support::{World, agent_id, agent_spec, set};
 use chancery_authority::{AgentSpec, Command, Holder, Reason};
 
-/// A fleet of agents named after their place in it.
+/// One agent registration for each name.
 fn fleet(names: &[&str]) -> Vec<AgentSpec> {
     names.iter().map(|name| agent_spec(name)).collect()
 }
 
 #[test]
-fn a_fleet_is_registered_by_one_command() {
+fn one_command_registers_a_batch_of_agents() {
     let mut world = World::with_owners_and_set();
     world.must("rita", Command::RegisterAgents(fleet(&["a", "b", "c"])));
     let revision = world.state.revision();
@@ -22,7 +22,7 @@ fn a_fleet_is_registered_by_one_command() {
 }
 
 #[test]
-fn one_agent_that_is_refused_keeps_the_whole_fleet_out_and_is_named() {
+fn one_invalid_agent_rejects_the_whole_batch_and_is_named_in_the_error() {
     let keyless = AgentSpec {
         keys: [].into(),
         ..agent_spec("b")
@@ -51,7 +51,7 @@ fn one_agent_that_is_refused_keeps_the_whole_fleet_out_and_is_named() {
 }
 
 #[test]
-fn the_record_of_a_fleet_says_whose_each_agent_is() {
+fn audit_details_of_a_batch_show_each_agents_grant_sets() {
     let under = |name, of| {
         let mut spec = agent_spec(name);
         spec.terms_mut().grant_sets = [set(of)].into();

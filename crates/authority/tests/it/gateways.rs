@@ -166,7 +166,7 @@ fn a_connection_is_replaced_only_at_its_revision_and_keeps_its_tokens() {
 }
 
 #[test]
-fn a_replacement_keeps_the_kind_and_revokes_tokens_if_it_drops_a_server() {
+fn replacing_a_connection_keeps_its_protocol_and_dropping_an_upstream_revokes_tokens() {
     let mut world = world();
     world.must("root", create("github"));
     let at = Some(world.state.revision());
@@ -183,7 +183,7 @@ fn a_replacement_keeps_the_kind_and_revokes_tokens_if_it_drops_a_server() {
 }
 
 #[test]
-fn a_grant_set_never_shares_a_name_with_the_tokens_of_a_connection() {
+fn a_grant_set_name_cannot_collide_with_a_connections_revocation_name() {
     let mut world = world();
     world.must("rita", put_set("connection@slack", &[]));
     assert_eq!(

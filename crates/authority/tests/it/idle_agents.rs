@@ -1,4 +1,4 @@
-//! Agents that nobody uses are suspended, a few a day, and whoever somebody wants is left alone.
+//! Automatic suspension of idle agents: its daily limit and its exemptions.
 
 use crate::support::{World, agent, agent_id, agent_spec, finding::finding, platform::platform};
 use chancery_authority::{CLUSTER_VERSION, Command, FindingSpec, IDLE, Reason, SettingsChange};
@@ -28,27 +28,27 @@ fn idle(name: &str, hold: bool) -> FindingSpec {
     }
 }
 
-/// The leader raises what is news.
+/// Raises the finding as the leader would, unless it is a duplicate.
 fn look(world: &mut World, spec: FindingSpec) {
     if world
         .state
         .duplicate_of(&spec, world.state.calendar_ms())
         .is_none()
     {
-        // There may have been enough for a day.
+        // A rejection is fine: the daily limit may have been reached.
         let _ = world.by("node:1", Command::RaiseFinding(spec));
     }
 }
 
 #[test]
-fn who_was_resumed_is_left_alone() {
+fn a_recently_resumed_agent_is_not_suspended_as_idle() {
     let mut world = world();
     look(&mut world, idle("a", true));
     assert!(world.state.is_suspended(&agent("a")));
     world.pass_ms(85 * DAY_MS);
     world.must("rob", Command::Resume(agent("a")));
     world.pass_ms(5 * DAY_MS);
-    // Anything that is found drops the finding, which is 90 days old.
+    // Raising any finding drops the idle finding if it is 90 days old.
     world.must("node:1", Command::RaiseFinding(finding("b", 100)));
     look(&mut world, idle("a", true));
     assert!(
@@ -58,7 +58,7 @@ fn who_was_resumed_is_left_alone() {
 }
 
 #[test]
-fn who_was_closed_as_safe_is_left_alone_in_a_large_fleet() {
+fn an_idle_agent_marked_safe_stays_exempt_despite_many_other_findings() {
     let mut world = world();
     look(&mut world, idle("yearly", false));
     let number = world.state.findings().next().unwrap().number;
@@ -74,9 +74,9 @@ fn who_was_closed_as_safe_is_left_alone_in_a_large_fleet() {
     assert!(!world.state.is_suspended(&agent("yearly")));
 }
 
-/// The leader suspends some, and then warns of the others by one finding.
+/// The leader suspends some idle agents, and reports the rest in one fleet-wide finding.
 #[test]
-fn who_was_suspended_has_an_open_finding_that_says_so() {
+fn a_suspended_idle_agent_keeps_its_own_open_finding() {
     let mut world = world();
     look(&mut world, idle("a", true));
     let of_many = FindingSpec {
@@ -90,9 +90,9 @@ fn who_was_suspended_has_an_open_finding_that_says_so() {
     assert!(open.any(|it| it.agent == Some(agent_id("a"))));
 }
 
-/// The agent that a rule registers others like gets no token itself.
+/// A template never mints tokens itself, so it always looks idle.
 #[test]
-fn programs_still_start_when_the_agent_like_which_they_are_registered_was_idle() {
+fn workloads_can_still_enrol_when_their_template_is_idle() {
     let mut world = world();
     for name in ["a", "template"] {
         let mut spec = agent_spec(name);
@@ -111,7 +111,7 @@ fn programs_still_start_when_the_agent_like_which_they_are_registered_was_idle()
 }
 
 #[test]
-fn a_few_a_day_are_suspended_whoever_leads() {
+fn the_daily_limit_on_idle_suspensions_holds_across_leaders() {
     const MOST_A_DAY: usize = 50;
     let mut world = world();
     let mut suspended = 0;

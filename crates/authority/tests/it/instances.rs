@@ -1,4 +1,4 @@
-//! The instances of an agent: how they enrol, what stops them, and how they end.
+//! Enrolment, suspension and expiry of an agent's instances.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -11,7 +11,7 @@ use chancery_credential::{InstanceNumber, IssuerNumber, KeyThumbprint, SecretHas
 
 const MINUTE_MS: u64 = 60_000;
 
-/// A cluster of the present version with agent `a`, which has no key of its own, and agent `b`.
+/// A cluster of the current version with agent `a`, which has no key of its own, and agent `b`.
 struct Fleet {
     world: World,
     issuer: IssuerNumber,
@@ -53,8 +53,8 @@ impl Fleet {
         (self.world.apply(stamped)).map_err(|rejection| rejection.reason())
     }
 
-    /// Has a program begin a run with the key of an instance, and returns whether it was told of a
-    /// copy. Its address ends with `host`.
+    /// Starts a run with an instance's key, from an address that ends in `host`. Returns the other
+    /// run's address if a copied key is detected.
     fn begin_run(
         &mut self,
         name: &str,
@@ -89,7 +89,7 @@ impl Fleet {
         self.mint(key(name)).unwrap()
     }
 
-    /// Lets log time pass, and drops what has ended.
+    /// Lets log time pass, and drops what has expired.
     fn pass_minutes(&mut self, minutes: u64) {
         self.world.pass_ms(minutes * MINUTE_MS);
         self.world.must("node:1", Command::ExpireInstances);
@@ -104,7 +104,7 @@ impl Fleet {
 }
 
 #[test]
-fn a_secret_enrols_one_instance_and_no_second() {
+fn an_enrolment_secret_is_single_use() {
     let mut fleet = Fleet::new();
     fleet.add_secret("once");
     fleet.try_enrol("once", "p1").unwrap();
@@ -113,7 +113,7 @@ fn a_secret_enrols_one_instance_and_no_second() {
     let again = fleet.try_enrol("once", "p2").unwrap_err();
     assert_eq!(again.reason(), Reason::EnrolmentUnknown);
     assert_eq!(fleet.mint(key("p2")).unwrap_err(), "UNKNOWN_KEY");
-    // Nor does a secret that was never made, or that has ended.
+    // Unknown and expired secrets are rejected too.
     let guessed = fleet.try_enrol("guessed", "p2").unwrap_err();
     assert_eq!(guessed.reason(), Reason::EnrolmentUnknown);
     fleet.add_secret("late");
@@ -123,7 +123,7 @@ fn a_secret_enrols_one_instance_and_no_second() {
 }
 
 #[test]
-fn a_secret_is_good_for_enrolling_and_for_nothing_else() {
+fn an_enrolment_secret_authorizes_only_enrolment() {
     let mut fleet = Fleet::new();
     fleet.add_secret("once");
     for command in [
@@ -133,14 +133,14 @@ fn a_secret_is_good_for_enrolling_and_for_nothing_else() {
         let refused = fleet.world.with_secret("a", "once", command).unwrap_err();
         assert_eq!(refused.reason(), Reason::EnrolmentUnknown);
     }
-    // The key of somebody else is no key for an instance; the secret can still be used.
+    // Enrolling with another principal's key fails without consuming the secret.
     let taken = fleet.try_enrol("once", "b").unwrap_err();
     assert_eq!(taken.reason(), Reason::KeyInUse);
     fleet.try_enrol("once", "p1").unwrap();
 }
 
 #[test]
-fn a_suspended_agent_has_no_instance_that_may_mint_nor_gets_a_new_one() {
+fn suspending_an_agent_blocks_its_instances_and_new_enrolments() {
     let mut fleet = Fleet::new();
     fleet.enrol("p1");
     fleet.add_secret("next");
@@ -160,7 +160,7 @@ fn a_suspended_agent_has_no_instance_that_may_mint_nor_gets_a_new_one() {
 }
 
 #[test]
-fn a_secret_that_was_copied_enrols_nobody_once_its_agent_was_suspended() {
+fn suspending_an_agent_invalidates_its_unused_enrolment_secrets() {
     let mut fleet = Fleet::new();
     fleet.world.must("root", Command::RaiseVersion(11));
     fleet.add_secret("copied");
@@ -186,7 +186,7 @@ fn a_secret_that_was_copied_enrols_nobody_once_its_agent_was_suspended() {
 }
 
 #[test]
-fn one_instance_is_stopped_alone() {
+fn suspending_one_instance_does_not_affect_the_others() {
     let mut fleet = Fleet::new();
     let bad = fleet.enrol("p1");
     fleet.enrol("p2");
@@ -206,7 +206,7 @@ fn one_instance_is_stopped_alone() {
 }
 
 #[test]
-fn an_instance_that_calls_is_renewed_and_one_that_does_not_is_not() {
+fn only_instances_that_made_calls_are_due_for_renewal() {
     let mut fleet = Fleet::new();
     let (calls, _) = (fleet.enrol("p1"), fleet.enrol("p2"));
     let due = |fleet: &Fleet| {
@@ -233,12 +233,12 @@ fn an_instance_that_calls_is_renewed_and_one_that_does_not_is_not() {
 }
 
 #[test]
-fn an_instance_that_never_was_cannot_be_suspended_in_advance() {
+fn a_future_instance_number_cannot_be_suspended() {
     let mut fleet = Fleet::new();
     let next = InstanceNumber(fleet.world.state.revision().0 + 10);
     let refused = fleet.world.refused("rob", Command::Suspend(next.subject()));
     assert_eq!(refused, Reason::InstanceUnknown);
-    // One that has ended may have left a token.
+    // An expired instance can be suspended, because its last token may still be valid.
     let gone = fleet.enrol("p1");
     let token = fleet.token_of("p1");
     fleet.pass_minutes(46);
@@ -259,7 +259,7 @@ fn nobody_enrols_while_everything_is_suspended() {
 }
 
 #[test]
-fn an_instance_ends_itself_and_no_other() {
+fn an_instance_can_remove_only_itself() {
     let mut fleet = Fleet::new();
     let (own, other) = (fleet.enrol("p1"), fleet.enrol("p2"));
     let refused = fleet.by_instance("p1", Command::EndInstance(other));
@@ -273,33 +273,33 @@ fn address(host: u8) -> IpAddr {
     Ipv4Addr::new(10, 0, 0, host).into()
 }
 
-/// A disk was copied, and both programs go on with the same key.
+/// Simulates a cloned disk: two processes run with the same key.
 #[test]
-fn two_programs_with_one_key_are_found_and_only_they_are_stopped() {
+fn a_copied_key_is_detected_and_only_its_instance_is_suspended() {
     let mut fleet = Fleet::new();
     fleet.world.must("root", Command::RaiseVersion(4));
     let (copied, _) = (fleet.enrol("p1"), fleet.enrol("p2"));
     let token = fleet.token_of("p1");
     assert_eq!(fleet.begin_run("p1", copied, [0, 11], 5), None);
     assert_eq!(fleet.begin_run("p1", copied, [11, 12], 5), None);
-    // The answer was lost.
+    // A retry after a lost response is not mistaken for a copy.
     assert_eq!(fleet.begin_run("p1", copied, [11, 12], 5), None);
     assert_eq!(fleet.world.judge(&token), "VALID");
 
-    // The copy has the number of the run before.
+    // The copy names an outdated previous run.
     assert_eq!(fleet.begin_run("p1", copied, [11, 21], 9), Some(address(5)));
     assert_eq!(fleet.world.judge(&token), "GRANT_SET_REVOKED");
     assert_eq!(fleet.mint(key("p1")).unwrap_err(), "INSTANCE_SUSPENDED");
     assert_eq!(fleet.world.judge(&fleet.token_of("p2")), "VALID");
 
-    // Once it is resumed the next run is believed, and the other one is found again.
+    // After a resumption the next run is accepted, and the copy is detected again.
     fleet.world.must("rob", Command::Resume(copied.subject()));
     assert_eq!(fleet.begin_run("p1", copied, [12, 13], 5), None);
     assert_eq!(fleet.begin_run("p1", copied, [21, 22], 9), Some(address(5)));
 }
 
 #[test]
-fn a_request_that_was_delayed_is_no_second_program() {
+fn a_delayed_run_request_is_not_mistaken_for_a_copied_key() {
     let mut fleet = Fleet::new();
     fleet.world.must("root", Command::RaiseVersion(4));
     let number = fleet.enrol("p1");
@@ -322,7 +322,7 @@ fn a_request_that_was_delayed_is_no_second_program() {
 }
 
 #[test]
-fn nobody_begins_a_run_of_another_instance() {
+fn an_instance_cannot_start_a_run_for_another_instance() {
     let mut fleet = Fleet::new();
     fleet.world.must("root", Command::RaiseVersion(4));
     let (_, other) = (fleet.enrol("p1"), fleet.enrol("p2"));
@@ -338,7 +338,7 @@ fn nobody_begins_a_run_of_another_instance() {
 }
 
 #[test]
-fn nothing_is_left_of_an_instance_that_nobody_hears_of() {
+fn an_unrenewed_instance_expires_and_leaves_no_rows() {
     let mut fleet = Fleet::new();
     let (kept, gone) = (fleet.enrol("p1"), fleet.enrol("p2"));
     fleet.add_secret("never used");
@@ -359,9 +359,9 @@ fn nothing_is_left_of_an_instance_that_nobody_hears_of() {
     assert_eq!(fleet.world.state.holder(&key("p1")), None);
 }
 
-/// Its process may be asleep, and able to enrol by itself when it wakes up.
+/// The instance's process may only be paused, and could otherwise enrol again when it wakes.
 #[test]
-fn an_instance_that_is_suspended_stays_so_however_long_it_is_silent() {
+fn a_suspended_instance_does_not_expire() {
     let mut fleet = Fleet::new();
     fleet.world.must("root", Command::RaiseVersion(4));
     let asleep = fleet.enrol("p1");
@@ -376,7 +376,7 @@ fn an_instance_that_is_suspended_stays_so_however_long_it_is_silent() {
 }
 
 #[test]
-fn a_new_registration_has_no_instance_of_the_former_one() {
+fn a_re_registered_agent_does_not_inherit_old_instances() {
     let mut fleet = Fleet::new();
     let former = fleet.enrol("p1");
     fleet.add_secret("former");
@@ -393,7 +393,7 @@ fn a_new_registration_has_no_instance_of_the_former_one() {
     assert_eq!(refused, Err(Reason::ActorKeyNotTheirs));
     let late = fleet.try_enrol("former", "p2").unwrap_err();
     assert_eq!(late.reason(), Reason::EnrolmentUnknown);
-    // Renewing it does not help, and its key is free.
+    // Renewal does not revive the old instance, and its key can be reused.
     fleet
         .world
         .must("node:1", Command::RenewInstances(vec![former]));
@@ -403,7 +403,7 @@ fn a_new_registration_has_no_instance_of_the_former_one() {
 }
 
 #[test]
-fn a_cluster_of_a_former_version_has_no_instances() {
+fn cluster_version_2_does_not_support_instances() {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(2));
     let mut keyless = agent_spec("a");

@@ -1,4 +1,4 @@
-//! The life of issuers and epochs: who may open one, and what ends it.
+//! Registering, retiring, expiring and revoking signing keys and epochs.
 
 use crate::support::{
     World, node_spec, signing_key,
@@ -9,7 +9,7 @@ use chancery_credential::{EpochNumber, IssuerNumber, NodeNumber, Revision, Token
 use chancery_revocation::Change;
 
 #[test]
-fn a_restart_retires_what_the_dead_process_left_open() {
+fn a_restart_retires_the_signing_keys_of_the_previous_process() {
     let mut world = World::bootstrapped();
     world.open_issuer(1, 100);
     world.must("root", Command::OpenEpoch { emergency: false });
@@ -29,7 +29,7 @@ fn a_restart_retires_what_the_dead_process_left_open() {
 }
 
 #[test]
-fn one_process_has_one_open_issuer_an_epoch() {
+fn a_process_has_one_active_signing_key_per_epoch() {
     let mut world = World::bootstrapped();
     world.open_issuer(1, 100);
     world.open_issuer(1, 100);
@@ -37,15 +37,15 @@ fn one_process_has_one_open_issuer_an_epoch() {
 }
 
 #[test]
-fn a_late_request_of_a_dead_process_comes_to_nothing() {
+fn a_delayed_key_registration_from_a_dead_process_has_no_lasting_effect() {
     let mut world = World::bootstrapped();
     let late = world.open_request(1, 100, &signing_key(1));
     world.open_issuer(1, 200);
     let reason = world.refused("node:1", Command::OpenIssuer(late));
     assert_eq!(reason, Reason::FormerNotNewest);
 
-    // The other way round: the late request comes first, and the new process opens its issuer after
-    // it.
+    // The opposite order: the delayed request arrives first, and the new process then registers its
+    // key.
     let mut world = World::bootstrapped();
     let late = world.open_request(1, 100, &signing_key(1));
     let living = world.open_request(1, 200, &signing_key(2));
@@ -58,7 +58,7 @@ fn a_late_request_of_a_dead_process_comes_to_nothing() {
 }
 
 #[test]
-fn the_former_is_known_even_after_it_expired() {
+fn a_key_registration_must_name_the_previous_key_even_if_it_expired() {
     let mut world = World::bootstrapped();
     let number = world.open_issuer(1, 100);
     world.must("node:1", Command::RetireIssuer(number));
@@ -73,7 +73,7 @@ fn the_former_is_known_even_after_it_expired() {
 }
 
 #[test]
-fn every_part_of_a_request_is_proved() {
+fn signatures_cover_every_field_of_a_key_registration() {
     let mut world = World::bootstrapped();
     let signing = signing_key(1);
     let proved = world.open_request(1, 100, &signing);
@@ -111,13 +111,13 @@ fn every_part_of_a_request_is_proved() {
 }
 
 #[test]
-fn a_node_asks_for_itself_only() {
+fn a_node_can_register_signing_keys_only_for_itself() {
     let mut world = World::bootstrapped();
     world.must("root", Command::AdmitNode(node_spec(2)));
     let request = world.open_request(1, 100, &signing_key(1));
     let reason = world.refused("node:2", Command::OpenIssuer(request.clone()));
     assert_eq!(reason, Reason::NotYourNode);
-    // In its own name, but through another node.
+    // The node's own request is also rejected if it arrives through another node.
     let (actor, key) = World::actor("node:1");
     let mut forwarded = world.stamped(actor, key, Command::OpenIssuer(request));
     forwarded.meta.via = NodeNumber(2);
@@ -126,7 +126,7 @@ fn a_node_asks_for_itself_only() {
 }
 
 #[test]
-fn nodes_that_may_not_open_an_issuer() {
+fn ineligible_nodes_cannot_register_a_signing_key() {
     let mut world = World::bootstrapped();
     let mut checker = node_spec(2);
     checker.check_only = true;
@@ -151,7 +151,7 @@ fn nodes_that_may_not_open_an_issuer() {
 }
 
 #[test]
-fn a_request_signed_before_a_node_was_revoked_opens_no_issuer() {
+fn a_key_registration_signed_before_the_node_was_revoked_is_rejected() {
     let mut world = World::bootstrapped();
     world.open_issuer(1, 100);
     // A thief had the node sign this request, and sends it later.
@@ -164,7 +164,7 @@ fn a_request_signed_before_a_node_was_revoked_opens_no_issuer() {
 }
 
 #[test]
-fn a_key_serves_one_issuer() {
+fn a_signing_key_cannot_be_registered_twice() {
     let mut world = World::bootstrapped();
     world.must("root", Command::AdmitNode(node_spec(2)));
     let shared = signing_key(1);
@@ -176,7 +176,7 @@ fn a_key_serves_one_issuer() {
 }
 
 #[test]
-fn a_node_that_restarts_for_ever_stops_at_32() {
+fn a_crash_looping_node_is_limited_to_32_signing_keys() {
     let mut world = World::bootstrapped();
     for process in 0..MAX_NODE_ISSUERS as u64 {
         world.open_issuer(1, process);
@@ -189,7 +189,7 @@ fn a_node_that_restarts_for_ever_stops_at_32() {
 }
 
 #[test]
-fn another_node_retires_what_is_superseded_only() {
+fn a_node_can_retire_another_nodes_key_only_after_its_epoch_is_superseded() {
     let mut world = World::bootstrapped();
     world.must("root", Command::AdmitNode(node_spec(2)));
     let number = world.open_issuer(1, 100);
@@ -207,7 +207,7 @@ fn another_node_retires_what_is_superseded_only() {
 }
 
 #[test]
-fn only_what_has_ended_expires_and_it_takes_its_revoked_ids_along() {
+fn only_an_inactive_signing_key_can_expire_and_its_revoked_ids_are_dropped() {
     let mut world = World::bootstrapped();
     let number = world.open_issuer(1, 100);
     let token = TokenId::new(number, [1; 12]);
@@ -227,7 +227,7 @@ fn only_what_has_ended_expires_and_it_takes_its_revoked_ids_along() {
 }
 
 #[test]
-fn revoking_is_absolute_and_final() {
+fn revoking_a_signing_key_is_idempotent_and_permanent() {
     let mut world = World::bootstrapped();
     let number = world.open_issuer(1, 100);
     let answer = world.must("root", Command::RevokeIssuer(number));
@@ -283,7 +283,7 @@ fn revoking_the_newest_epoch_opens_its_successor() {
 }
 
 #[test]
-fn revoking_a_node_leaves_the_others_alone() {
+fn revoking_a_node_keeps_other_nodes_signing_keys() {
     let mut world = World::bootstrapped();
     world.must("root", Command::AdmitNode(node_spec(2)));
     let first = world.open_issuer(1, 100);
@@ -296,7 +296,7 @@ fn revoking_a_node_leaves_the_others_alone() {
 }
 
 #[test]
-fn maintenance_opens_one_epoch_when_it_is_due() {
+fn the_leader_starts_exactly_one_epoch_when_rotation_is_due() {
     let mut world = World::bootstrapped();
     let planned = Command::OpenEpoch { emergency: false };
     assert_eq!(
@@ -306,7 +306,7 @@ fn maintenance_opens_one_epoch_when_it_is_due() {
     world.pass_ms(3_600_000);
     let answer = world.must("node:1", planned.clone());
     assert_eq!(answer, Answer::Epoch(EpochNumber(2)));
-    // A former leader, whose maintenance does the same.
+    // A deposed leader that sends the same command is rejected.
     assert_eq!(world.refused("node:1", planned), Reason::EpochNotDue);
     let reason = world.refused("node:1", Command::OpenEpoch { emergency: true });
     assert_eq!(
@@ -317,7 +317,7 @@ fn maintenance_opens_one_epoch_when_it_is_due() {
 }
 
 #[test]
-fn epochs_opened_by_operators_do_not_use_up_the_issuers() {
+fn manual_rotations_cannot_exhaust_a_nodes_signing_key_limit() {
     let mut world = World::bootstrapped();
     for _ in 1..MAX_LIVE_EPOCHS {
         world.open_issuer(1, 100);
@@ -331,7 +331,7 @@ fn epochs_opened_by_operators_do_not_use_up_the_issuers() {
 }
 
 #[test]
-fn the_floor_rises_to_changes_of_the_view_only() {
+fn the_gc_horizon_advances_only_to_revisions_that_changed_the_view() {
     let mut world = World::with_owners_and_set();
     world.open_issuer(1, 100);
     let opened = world.state.revision();

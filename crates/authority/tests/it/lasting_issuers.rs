@@ -1,4 +1,4 @@
-//! Issuers that outlive the process that opened them.
+//! Persistent signing keys, which survive a node's restart.
 
 use crate::support::{
     LINEAGE, World, node_spec, peer_key, signing_key,
@@ -10,7 +10,7 @@ use chancery_authority::{
 };
 use chancery_credential::{EpochNumber, IssuerNumber, NodeNumber, P256SigningKey};
 
-/// Opens a lasting issuer, and returns its number.
+/// Registers a persistent signing key, and returns its number.
 fn open_lasting(world: &mut World, process: u64) -> u32 {
     let seed = u8::try_from(world.state.revision().0).unwrap();
     let (signing, second) = (signing_key(seed.into()), [seed; 32]);
@@ -33,7 +33,7 @@ fn open_lasting(world: &mut World, process: u64) -> u32 {
 }
 
 #[test]
-fn a_lasting_issuer_outlives_the_process_that_opened_it_and_its_epoch() {
+fn a_persistent_signing_key_survives_restarts_and_new_epochs() {
     let mut world = World::bootstrapped();
     let early = {
         let mut request = world.open_request(1, 100, &signing_key(1));
@@ -58,7 +58,7 @@ fn a_lasting_issuer_outlives_the_process_that_opened_it_and_its_epoch() {
     let node = NodeNumber(1);
     assert_eq!(world.state.present_issuer(node).unwrap().process, 200);
 
-    // The next one is published while it signs; a third retires the first.
+    // A second persistent key can be active beside the first. A third retires the first.
     let next = open_lasting(&mut world, 200);
     assert!(is_open(&world, lasting) && is_open(&world, next));
     let third = open_lasting(&mut world, 200);
@@ -66,7 +66,7 @@ fn a_lasting_issuer_outlives_the_process_that_opened_it_and_its_epoch() {
 }
 
 #[test]
-fn others_retire_a_lasting_issuer_only_once_it_is_over() {
+fn other_nodes_can_retire_a_persistent_key_only_after_its_lifetime() {
     let mut world = World::bootstrapped();
     world.must("root", Command::RaiseVersion(LASTING_ISSUERS_SINCE));
     world.must("root", Command::AdmitNode(node_spec(2)));
@@ -81,7 +81,7 @@ fn others_retire_a_lasting_issuer_only_once_it_is_over() {
 }
 
 #[test]
-fn an_emergency_ends_the_lasting_issuers_of_all_nodes() {
+fn an_emergency_rotation_retires_all_persistent_keys() {
     for emergency in [
         Command::OpenEpoch { emergency: true },
         Command::RevokeEpoch(EpochNumber(2)),
@@ -97,7 +97,7 @@ fn an_emergency_ends_the_lasting_issuers_of_all_nodes() {
 }
 
 #[test]
-fn a_node_that_is_revoked_or_removed_has_no_lasting_issuer() {
+fn a_revoked_or_removed_node_loses_its_persistent_keys() {
     for (command, is_gone) in [
         (
             Command::RevokeNode(NodeNumber(1)),

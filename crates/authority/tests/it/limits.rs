@@ -99,7 +99,7 @@ fn require_approval(world: &mut World) {
 }
 
 #[test]
-fn a_team_takes_no_agent_out_of_an_owners_budget() {
+fn a_team_cannot_move_an_agent_out_of_an_owners_budget() {
     for way in ["update", "removal", "expiry", "short registration"] {
         for mut world in worlds() {
             world.must("rita", budget::put("owner:alice", "pay", 1));
@@ -130,7 +130,7 @@ fn a_team_takes_no_agent_out_of_an_owners_budget() {
 }
 
 #[test]
-fn only_who_may_lift_a_templates_limit_registers_one_of_its_agents() {
+fn registering_an_id_of_a_limited_template_needs_permission_to_lift_the_limit() {
     let register = |name| Command::RegisterAgent(of(name, "alice"));
     for mut world in worlds() {
         world.must("tess", register("repo-1"));
@@ -153,7 +153,7 @@ fn only_who_may_lift_a_templates_limit_registers_one_of_its_agents() {
 }
 
 #[test]
-fn a_team_raises_the_rate_only_of_shared_access() {
+fn a_team_can_raise_an_agents_rate_only_if_all_its_grants_are_shared_with_the_team() {
     let with_rate = |rate| {
         let mut spec = of("a", "alice");
         spec.terms_mut().grant_sets = [set("base")].into();
@@ -170,7 +170,7 @@ fn a_team_raises_the_rate_only_of_shared_access() {
 }
 
 #[test]
-fn a_team_does_not_decline_overtake_or_take_a_key_from_a_pending_change() {
+fn a_team_cannot_decline_supersede_or_take_a_key_from_anothers_pending_change() {
     for mut world in worlds() {
         require_approval(&mut world);
         world.must("root", Command::PutGateway(gateway::gateway_spec("h")));

@@ -1,4 +1,4 @@
-//! Nodes: their numbers, their keys, and their places in the membership.
+//! Nodes: their numbers, peer keys and Raft roles.
 
 use crate::support::{World, agent_spec, later_peer_key, node_spec, peer_key, signing_key};
 use chancery_authority::{
@@ -7,7 +7,7 @@ use chancery_authority::{
 use chancery_credential::{NodeNumber, PeerSigningKey};
 
 #[test]
-fn nodes_are_numbered_in_order_and_known_by_one_key() {
+fn nodes_get_sequential_numbers_and_unique_peer_keys() {
     let mut world = World::bootstrapped();
     let answer = world.must("root", Command::AdmitNode(node_spec(2)));
     assert_eq!(answer, Answer::Node(NodeNumber(2)));
@@ -72,7 +72,7 @@ fn nodes_are_numbered_in_order_and_known_by_one_key() {
     let one_too_many = || Command::AdmitNode(node_spec(999));
     assert_eq!(world.refused("root", one_too_many()), Reason::NodesFull);
 
-    // The node that was removed first makes room. Its number is not used again.
+    // The earliest removed node is evicted from the full table. Its number is not reused.
     for gone in [5, 4] {
         remove(&mut world, gone);
     }
@@ -94,10 +94,10 @@ fn remove(world: &mut World, number: u64) {
     world.must("root", removal(number, &peer_key(number)));
 }
 
-/// The first removal is delayed, and arrives while the node leaves for the second time: that
-/// removal has not been waited for yet.
+/// A delayed request from the first removal arrives during the node's second removal, whose waiting
+/// period is not over.
 #[test]
-fn a_removal_that_comes_late_does_not_end_the_next_one() {
+fn a_delayed_node_removal_does_not_complete_a_later_removal() {
     let mut world = World::with_owners_and_set();
     let number = NodeNumber(2);
     world.must("root", Command::AdmitNode(node_spec(2)));
@@ -158,7 +158,7 @@ fn a_removed_node_never_comes_back_under_its_number() {
 }
 
 #[test]
-fn a_node_that_only_checks_gets_no_vote() {
+fn a_check_only_node_cannot_become_a_voter() {
     let mut world = World::with_owners_and_set();
     let mut spec = node_spec(2);
     spec.check_only = true;
@@ -178,7 +178,7 @@ fn a_node_that_only_checks_gets_no_vote() {
 
 /// The leader uses this record when it is asked to change the membership.
 #[test]
-fn a_node_record_has_the_place_that_an_admin_wants() {
+fn a_node_record_stores_the_raft_role_that_an_admin_requested() {
     let mut world = World::with_owners_and_set();
     let votes = |world: &World, number| world.state.node(NodeNumber(number)).unwrap().votes;
     assert!(votes(&world, 1), "the first node votes from the start");
@@ -228,7 +228,7 @@ fn readmit(node: u64, key: u64) -> Command {
 }
 
 #[test]
-fn a_node_comes_back_with_another_key() {
+fn readmitting_a_node_requires_a_new_peer_key() {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::AdmitNode(node_spec(2)));
     let taken = peer_key(3).public().thumbprint();
@@ -267,7 +267,7 @@ fn a_node_comes_back_with_another_key() {
 }
 
 #[test]
-fn when_numbers_run_out_none_is_used_twice() {
+fn exhausted_node_and_signing_key_numbers_are_not_reused() {
     let mut world = World::bootstrapped();
     let meta = (world.state.rows()).find_map(|row| match row {
         Row::Meta(meta) => Some(meta),

@@ -34,7 +34,7 @@ const ACTORS: [&str; 8] = [
     "node:1",
 ];
 
-/// Node 1 with issuer 1 and node 2, agents a and b, service s.
+/// Node 1 with signing key 1 and node 2, agents a and b, service s.
 fn world() -> World {
     let mut world = World::with_owners_and_set();
     for name in ["a", "b"] {
@@ -247,7 +247,7 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (budget::remove("a", "pay"), registrars),
         // From cluster version 13 on, `apply` refuses services that are not gateways.
         (Command::LeaseBudgets(Vec::new()), &["service:s"]),
-        // Only a platform may, which is none of the actors.
+        // Only an identity provider may send this, and `ACTORS` has none.
         (enrolment(&[], "a new one", Revision(0)), &[]),
         (Command::Approve(Revision(1)), &["root", "rita"]),
         (Command::Decline(Revision(1)), &["root", "rita"]),
@@ -290,7 +290,7 @@ fn is_about_permission(reason: Reason) -> bool {
 }
 
 #[test]
-fn the_names_are_those_of_all_commands() {
+fn the_list_of_command_names_is_complete() {
     let named: BTreeSet<_> = table(&world())
         .iter()
         .map(|(command, _)| command.name())
@@ -300,7 +300,7 @@ fn the_names_are_those_of_all_commands() {
 }
 
 #[test]
-fn each_command_by_each_actor() {
+fn each_command_is_permitted_for_exactly_the_expected_actors() {
     for (command, allowed) in table(&world()) {
         for name in ACTORS {
             let may = allowed.contains(&name);
@@ -336,7 +336,7 @@ fn each_command_by_each_actor() {
 }
 
 #[test]
-fn roles_do_not_add_up_to_more_than_their_own() {
+fn combining_roles_grants_only_the_union_of_their_permissions() {
     let auditor = Roles::of(&[Role::Auditor]);
     let all = Roles::of(&Role::ALL);
     for (command, allowed) in table(&world()) {
@@ -372,7 +372,7 @@ fn lost(lose: impl FnOnce(&mut World), actor: &str) -> Reason {
 }
 
 #[test]
-fn authorization_lost_on_the_way_counts() {
+fn a_command_is_rejected_if_its_actor_loses_authorization_before_it_is_applied() {
     let remove_rob = |world: &mut World| {
         world.must("root", Command::RemoveOperator(principal("rob")));
     };
@@ -431,7 +431,7 @@ fn authorization_lost_on_the_way_counts() {
 }
 
 #[test]
-fn what_travels_with_a_command_is_judged_too() {
+fn invalid_command_metadata_is_rejected() {
     let mut world = world();
     let mut refused = |change: &dyn Fn(&mut chancery_authority::Meta)| {
         let (actor, proved) = World::actor("rob");
@@ -468,7 +468,7 @@ fn what_travels_with_a_command_is_judged_too() {
 }
 
 #[test]
-fn a_node_that_proved_a_key_proved_its_own() {
+fn a_nodes_command_is_rejected_if_authenticated_with_another_key() {
     let mut world = world();
     let tick = |world: &mut World, proved| {
         let (actor, _) = World::actor("node:1");
@@ -493,7 +493,7 @@ fn a_node_that_proved_a_key_proved_its_own() {
 }
 
 #[test]
-fn a_barred_node_keeps_time_and_nothing_else() {
+fn a_quarantined_node_may_send_only_ticks() {
     let mut world = world();
     world.must("root", Command::RevokeNode(NodeNumber(1)));
     world.must("node:1", Command::Tick);
@@ -512,7 +512,7 @@ fn a_barred_node_keeps_time_and_nothing_else() {
 }
 
 #[test]
-fn requests_through_a_barred_node_are_rejected() {
+fn requests_through_a_quarantined_node_are_rejected() {
     let mut world = world();
     let revoke = Command::RevokeToken {
         token: TokenId::new(IssuerNumber(1), [1; 12]),
@@ -520,7 +520,7 @@ fn requests_through_a_barred_node_are_rejected() {
     };
     let decided = world.through(2, "rob", Command::Suspend(agent("b")));
     let first = world.apply(decided.clone()).unwrap();
-    // Forwarded before the node was barred, and applied afterwards.
+    // Forwarded before the node was quarantined, and applied afterwards.
     let late = [
         world.through(2, "root", Command::RevokeNode(NodeNumber(1))),
         world.through(2, "rob", Command::Resume(agent("b"))),
@@ -552,8 +552,8 @@ fn an_operator_who_revokes_the_last_node_can_still_readmit_it() {
     for number in [2, 1] {
         world.must("root", Command::RevokeNode(NodeNumber(number)));
     }
-    // The only nodes that are not barred are one that is being removed and one that never started,
-    // and neither can be used instead.
+    // The only nodes that are not quarantined are one that is being removed and one that never
+    // started, and neither can be used instead.
     let suspend = world.through(2, "rob", Command::Suspend(agent("a")));
     world.apply(suspend).unwrap();
     let request = world.open_request(1, 200, &signing_key(900));

@@ -1,4 +1,4 @@
-//! Platforms: which of their tokens enrol an instance of which agent, and how often.
+//! Identity providers: which of their tokens enrol an instance of which agent, and how often.
 
 use crate::support::{
     World, agent, agent_id, agent_spec, key,
@@ -31,7 +31,7 @@ impl Trusting {
         Self { world, issuer }
     }
 
-    /// Shows the token with this text, as a process with the key of this name.
+    /// Enrols with the provider token `token` and the claims `shown`, using the key called `name`.
     fn show(
         &mut self,
         token: &str,
@@ -85,7 +85,7 @@ fn a_token_enrols_an_instance_of_the_agent_that_its_claims_name() {
 }
 
 #[test]
-fn a_container_that_crashed_replaces_its_former_instance_and_one_that_was_stopped_does_not() {
+fn a_crashed_container_can_re_enrol_but_a_suspended_one_cannot() {
     let mut trusting = Trusting::new();
     trusting.show_pod("t1", "before").unwrap();
     let former = trusting.mint("before").unwrap();
@@ -95,7 +95,7 @@ fn a_container_that_crashed_replaces_its_former_instance_and_one_that_was_stoppe
     let token = trusting.mint("after").unwrap();
     assert_eq!(trusting.world.judge(&token), "VALID");
 
-    // It ends itself, as a program does that has ended, and is started again.
+    // The instance removes itself, as on a clean exit, and then starts again.
     let stamped = trusting.world.stamped(
         Actor::Agent(agent_id("a")),
         Some(key("after")),
@@ -134,7 +134,7 @@ fn a_template_registers_an_agent_for_each_value_of_a_claim() {
 
     let climbing = trusting.show("t3", &of("42/../a"), "p3");
     assert_eq!(climbing, Err(Reason::PlatformAgent));
-    // A name that was suspended stays out, registered or not.
+    // A suspended agent id cannot enrol, whether or not it is registered.
     trusting
         .world
         .must("rob", Command::Suspend(agent("repo-43")));
@@ -157,7 +157,7 @@ fn a_template_registers_an_agent_for_each_value_of_a_claim() {
 }
 
 #[test]
-fn a_platform_is_trusted_to_enrol_and_for_nothing_else() {
+fn an_identity_provider_token_authorizes_only_enrolment() {
     let mut trusting = Trusting::new();
     for command in [
         Command::Suspend(agent("b")),
@@ -170,7 +170,7 @@ fn a_platform_is_trusted_to_enrol_and_for_nothing_else() {
         let refused = trusting.world.apply(stamped).unwrap_err();
         assert_eq!(refused.reason(), Reason::RoleMissing);
     }
-    // The key of somebody else is no key for an instance.
+    // An instance cannot enrol with another principal's key.
     assert_eq!(trusting.show_pod("t1", "b"), Err(Reason::KeyInUse));
     let remove = Command::RemovePlatform(principal("ci"));
     trusting.world.must("rita", remove);
@@ -178,7 +178,7 @@ fn a_platform_is_trusted_to_enrol_and_for_nothing_else() {
 }
 
 #[test]
-fn a_platform_that_has_stopped_a_program_stops_its_agent() {
+fn an_identity_provider_can_suspend_only_agents_that_it_enrols() {
     let mut trusting = Trusting::new();
     trusting.show_pod("t1", "p1").unwrap();
     let stop = |trusting: &mut Trusting, name, evidence| {
@@ -190,14 +190,14 @@ fn a_platform_that_has_stopped_a_program_stops_its_agent() {
         trusting.world.apply(stamped).map(drop)
     };
     let said = || Evidence::PlatformToken(SecretHash::of_secret("it is stopped"));
-    // One that its tokens can be, registered or not.
+    // It may suspend any id that its rules can produce, registered or not.
     stop(&mut trusting, "repo-42", said()).unwrap();
     let nothing = stop(&mut trusting, "a", Evidence::Nothing).unwrap_err();
     assert_eq!(nothing.reason(), Reason::ActorKeyNotTheirs);
     assert!(trusting.mint("p1").is_ok());
     stop(&mut trusting, "a", said()).unwrap();
     assert!(trusting.mint("p1").is_err());
-    // Those of others are none of its business, and resuming is for people.
+    // It may not suspend other agents, and only operators may resume.
     let other = stop(&mut trusting, "template", said()).unwrap_err();
     assert_eq!(other.reason(), Reason::RoleMissing);
     let actor = Actor::Platform(principal("ci"));
@@ -212,7 +212,7 @@ fn a_platform_that_has_stopped_a_program_stops_its_agent() {
 }
 
 #[test]
-fn nothing_is_left_of_a_token_that_has_expired() {
+fn an_expired_provider_token_leaves_no_rows() {
     let mut trusting = Trusting::new();
     let number = trusting.show_pod("t1", "p1").unwrap();
     trusting.world.must("rob", Command::EndInstance(number));
@@ -223,7 +223,7 @@ fn nothing_is_left_of_a_token_that_has_expired() {
 }
 
 #[test]
-fn a_platform_that_cannot_work_is_refused() {
+fn an_invalid_identity_provider_is_rejected() {
     let mut trusting = Trusting::new();
     let mut refused = |change: &dyn Fn(&mut PlatformSpec)| {
         let mut spec = platform();
@@ -267,7 +267,7 @@ fn a_platform_that_cannot_work_is_refused() {
 }
 
 #[test]
-fn a_stop_of_an_instance_that_has_expired_keeps_its_token_out() {
+fn suspending_an_expired_instance_blocks_its_provider_token() {
     let mut trusting = Trusting::new();
     let number = trusting.show_pod("t1", "p1").unwrap();
     trusting.world.pass_ms(46 * 60_000);
@@ -282,7 +282,7 @@ fn a_stop_of_an_instance_that_has_expired_keeps_its_token_out() {
 }
 
 #[test]
-fn a_process_that_enrols_again_while_an_operator_types_is_stopped() {
+fn a_re_enrolled_instance_keeps_its_number_and_can_be_suspended_by_it() {
     let mut trusting = Trusting::new();
     let number = trusting.show_pod("t1", "p1").unwrap();
     assert_eq!(trusting.show_pod("t1", "p2"), Ok(number));
@@ -293,7 +293,7 @@ fn a_process_that_enrols_again_while_an_operator_types_is_stopped() {
 }
 
 #[test]
-fn a_token_that_was_checked_by_former_keys_enrols_nobody() {
+fn enrolment_is_rejected_if_the_providers_keys_changed_after_the_token_check() {
     let mut trusting = Trusting::new();
     let actor = Actor::Platform(principal("ci"));
     let checked_by = trusting

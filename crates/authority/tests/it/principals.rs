@@ -35,7 +35,7 @@ fn refused_agent(change: impl FnOnce(&mut AgentSpec)) -> Reason {
 }
 
 #[test]
-fn the_bounds_of_an_agent() {
+fn an_agent_with_out_of_range_fields_is_rejected() {
     let many = |count: usize| -> Vec<String> { (0..count).map(|at| format!("n{at}")).collect() };
     let stranger = "spiffe://example.com/a".parse().unwrap();
     assert_eq!(
@@ -90,7 +90,7 @@ fn the_bounds_of_an_agent() {
 }
 
 #[test]
-fn the_bounds_of_its_grants() {
+fn grants_that_exceed_the_size_limits_are_rejected() {
     let grants = vec![grant("files:read"); 65];
     assert_eq!(
         refused_agent(|spec| spec.terms_mut().grants = grants.into()),
@@ -210,17 +210,17 @@ fn a_key_has_one_holder_and_is_free_once_removed() {
 }
 
 #[test]
-fn the_last_admin_without_an_end_stays() {
+fn the_last_admin_without_an_expiry_cannot_be_removed() {
     let mut world = World::bootstrapped();
     let remove = |name| Command::RemoveOperator(principal(name));
     assert_eq!(world.refused("root", remove("root")), Reason::LastKeeper);
-    // An admin whose registration ends does not count.
+    // An admin whose registration expires does not count.
     let mut visitor = operator_spec("visitor", &[Role::Admin]);
     visitor.expires_at = crate::support::START_MS / 1_000 + 60;
     world.must("root", Command::AddOperator(visitor));
     assert_eq!(world.refused("root", remove("root")), Reason::LastKeeper);
     assert_eq!(world.refused("visitor", remove("root")), Reason::LastKeeper);
-    // Nor does an operator with another role.
+    // An operator without the admin role does not count either.
     world.must(
         "root",
         Command::AddOperator(operator_spec("olga", &[Role::Responder])),
@@ -241,7 +241,7 @@ fn the_last_admin_without_an_end_stays() {
 }
 
 #[test]
-fn operators_and_services_are_bounded() {
+fn operators_and_services_with_out_of_range_fields_are_rejected() {
     let mut world = World::bootstrapped();
     let add = |change: &dyn Fn(&mut chancery_authority::OperatorSpec)| {
         let mut spec = operator_spec("olga", &[Role::Admin]);
@@ -357,7 +357,7 @@ fn a_cluster_is_created_once_and_has_an_admin() {
 }
 
 #[test]
-fn a_new_lineage_has_no_former_settings() {
+fn bootstrap_discards_durations_from_previous_settings() {
     let mut bootstrap = crate::support::bootstrap();
     bootstrap.settings.former.v_max_ms = 6_000;
     let mut world = World::before_bootstrap();
@@ -367,7 +367,7 @@ fn a_new_lineage_has_no_former_settings() {
 }
 
 #[test]
-fn authorization_is_lost_when_a_registration_ends() {
+fn authorization_is_lost_when_a_registration_expires() {
     let mut world = World::bootstrapped();
     let mut visitor = operator_spec("visitor", &[Role::Auditor]);
     visitor.expires_at = crate::support::START_MS / 1_000 + 60;
@@ -402,9 +402,9 @@ fn operator_change(name: &str) -> OperatorChange {
     }
 }
 
-/// Both keys count in between, so that the operator is not locked out.
+/// Both keys are valid during the rotation, so that the operator is not locked out.
 #[test]
-fn an_operator_gets_another_key_and_loses_the_first() {
+fn an_operators_key_can_be_rotated() {
     let mut world = World::with_owners_and_set();
     let mut change = operator_change("rob");
     change.keys.added = vec![key("rob-2")];
@@ -439,7 +439,7 @@ fn an_operator_gets_another_key_and_loses_the_first() {
 }
 
 #[test]
-fn the_last_admin_is_not_narrowed_either() {
+fn the_last_admin_cannot_lose_the_role_or_get_an_expiry() {
     let mut world = World::with_owners_and_set();
     let mut narrowed = operator_change("root");
     narrowed.roles = Some(Roles::of(&[Role::Auditor]));
@@ -463,7 +463,7 @@ fn the_last_admin_is_not_narrowed_either() {
 }
 
 #[test]
-fn a_service_gets_other_audiences_and_keys() {
+fn a_services_audiences_and_keys_can_be_updated() {
     let mut world = World::with_owners_and_set();
     world.must("rita", Command::AddService(service_spec("s")));
     let change = ServiceChange {

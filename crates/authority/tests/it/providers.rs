@@ -51,7 +51,7 @@ fn a_connection_needs_a_secret_or_a_well_formed_provider() {
 }
 
 #[test]
-fn settings_change_and_are_shown_but_the_kind_never_changes() {
+fn provider_settings_can_change_and_are_audited_but_its_kind_cannot_change() {
     let mut world = world();
     world.must("root", put(provided("aws", &[]), None));
     let at = Some(world.state.revision());

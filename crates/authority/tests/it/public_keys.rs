@@ -3,13 +3,13 @@
 use crate::support::{World, agent_id, agent_spec, key};
 use chancery_authority::{CLUSTER_VERSION, Command, Reason};
 
-/// In these tests the name of a key is its public half.
+/// A command that stores a public key. These tests use a key's name as its bytes.
 fn keep(name: &str) -> Command {
     Command::KeepPublicKey(name.as_bytes().into())
 }
 
 #[test]
-fn a_public_key_is_kept_for_as_long_as_somebody_has_the_key() {
+fn a_public_key_is_stored_only_while_its_thumbprint_is_registered() {
     let mut world = World::with_owners_and_set();
     world.must("rita", Command::RegisterAgent(agent_spec("a")));
     assert_eq!(world.refused("rita", keep("a")), Reason::VersionTooLow);
@@ -20,7 +20,7 @@ fn a_public_key_is_kept_for_as_long_as_somebody_has_the_key() {
     let kept = |world: &World| (world.state.public_key(&key("a"))).map(|it| it.spki.to_vec());
     assert_eq!(kept(&world), Some(b"a".to_vec()));
 
-    // Operators prove their keys in handshakes alone.
+    // Operators authenticate only by TLS, so their public keys are not stored.
     for nobody_here in ["unknown", "root"] {
         let refused = world.refused("rita", keep(nobody_here));
         assert_eq!(refused, Reason::KeyNotRegistered, "{nobody_here}");

@@ -46,9 +46,8 @@ fn load(rows: impl IntoIterator<Item = Row>) -> Result<State, String> {
     loader.finish().map_err(|broken| broken.to_string())
 }
 
-/// From every point of the log: the rows there and the rest of the log lead to the
-/// same outcomes and the same state as the whole log. Gives the tables that had
-/// rows at such a point.
+/// Checks that a snapshot at any point, plus the rest of the log, gives the same outcomes and state
+/// as the whole log. Returns the tables that had rows in some snapshot.
 fn check_snapshots(log: &Log) -> BTreeSet<Table> {
     let mut whole = State::default();
     let outcomes = replay(&mut whole, log);
@@ -169,7 +168,7 @@ fn blank_entries_move_the_revision_only() {
 }
 
 #[test]
-fn a_view_from_the_state_is_the_view_from_the_events() {
+fn a_view_rebuilt_from_state_equals_the_view_built_from_events() {
     let world = world_with_all_tables();
     check_view(&world);
 }
@@ -178,7 +177,7 @@ fn a_view_from_the_state_is_the_view_from_the_events() {
 fn check_view(world: &World) {
     let installed = View::new(LINEAGE);
     installed.install(&world.state.view().unwrap()).unwrap();
-    // Entries without events moved the state only.
+    // Entries without events advanced the state's revision but not the view's.
     world
         .consumers
         .view
@@ -188,7 +187,7 @@ fn check_view(world: &World) {
 }
 
 #[test]
-fn a_row_that_was_tampered_with_shows() {
+fn tampering_with_any_row_changes_the_digest() {
     let world = world_with_all_tables();
     let digest = world.state.digest();
     for row in world.state.rows() {
@@ -200,7 +199,7 @@ fn a_row_that_was_tampered_with_shows() {
 }
 
 #[test]
-fn what_no_log_leads_to_is_found_broken() {
+fn validation_rejects_inconsistent_states() {
     let world = world_with_all_tables();
     let broken = |change: &dyn Fn(&mut State)| {
         let mut state = world.state.clone();
@@ -250,7 +249,7 @@ proptest! {
     #![proptest_config(crate::support::histories::config(24))]
 
     #[test]
-    fn any_history_from_any_point(history in history(30)) {
+    fn random_histories_replay_identically_from_any_snapshot(history in history(30)) {
         let mut world = World::bootstrapped();
         for step in setup_steps().iter().chain(&history) {
             let stamped = step.resolve(&mut world);
@@ -268,7 +267,7 @@ fn in_parts(state: &State, size: usize) -> Vec<Change> {
     loop {
         let part: Vec<_> = state.view_after(place.as_ref()).take(size).collect();
         let Some((last, _)) = part.last() else {
-            // An issuer whose two changes are in different parts is opened twice.
+            // A signing key whose two changes span a page boundary appears twice.
             all.dedup();
             return all;
         };
@@ -278,7 +277,7 @@ fn in_parts(state: &State, size: usize) -> Vec<Change> {
 }
 
 #[test]
-fn the_view_reads_the_same_whole_and_in_parts() {
+fn reading_the_view_in_pages_equals_reading_it_whole() {
     let mut world = world_with_all_tables();
     world.open_issuer(1, 200);
     for name in ["alice", "bob"] {
@@ -298,7 +297,7 @@ fn the_view_reads_the_same_whole_and_in_parts() {
 }
 
 #[test]
-fn states_are_compared_at_a_revision_that_every_node_has_had() {
+fn state_comparison_requires_an_already_applied_revision() {
     let mut world = World::bootstrapped();
     let at_next = |world: &World, ahead: u64| Command::CompareState {
         at: Revision(world.state.revision().0 + ahead),

@@ -1,4 +1,4 @@
-//! Retries, time, and what is swept out.
+//! Idempotent retries, request times, and garbage collection of rows.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ fn a_retry_is_answered_and_not_carried_out_again() {
 }
 
 #[test]
-fn a_refusal_is_remembered_too() {
+fn a_retry_of_a_rejected_request_gets_the_same_rejection() {
     let mut world = World::with_owners_and_set();
     let removal = request(&mut world, "rita", Command::RemoveAgent(agent_id("a")));
     let refused = world.apply(removal.clone()).unwrap_err();
@@ -65,16 +65,16 @@ fn alice() -> Subject {
 }
 
 #[test]
-fn a_resumption_that_was_held_up_does_not_lift_a_later_suspension() {
+fn a_delayed_resumption_does_not_lift_a_later_suspension() {
     let mut world = World::with_owners_and_set();
     world.pass_ms(30_000);
     world.must("rob", Command::Suspend(alice()));
     let delayed = |world: &mut World, ms| delayed(world, "rob", Command::Resume(alice()), ms);
-    // Made before the suspension, and not decided before it.
+    // This resumption was requested before the suspension, but arrives after it.
     let late = delayed(&mut world, 1);
     assert_eq!(world.apply(late).unwrap_err().reason(), Reason::AskedBefore);
     assert!(world.state.is_suspended(&alice()));
-    // A second suspension moves that time.
+    // A second suspension advances the cutoff for resumptions.
     world.pass_ms(10);
     world.must("rob", Command::Suspend(alice()));
     let late = delayed(&mut world, 5);
@@ -85,7 +85,7 @@ fn a_resumption_that_was_held_up_does_not_lift_a_later_suspension() {
 }
 
 #[test]
-fn a_suspension_by_a_clock_that_is_behind_holds_too() {
+fn a_suspension_from_a_client_with_a_slow_clock_still_blocks_delayed_resumptions() {
     let mut world = World::with_owners_and_set();
     world.pass_ms(50_000);
     // By the client's clock the request is old.
@@ -100,7 +100,7 @@ fn a_suspension_by_a_clock_that_is_behind_holds_too() {
 }
 
 #[test]
-fn a_grant_set_does_not_become_what_was_asked_before() {
+fn a_delayed_grant_set_update_does_not_undo_a_later_one() {
     let mut world = World::with_owners_and_set();
     world.pass_ms(30_000);
     let put = |scope| Command::PutGrantSet {
@@ -117,7 +117,7 @@ fn a_grant_set_does_not_become_what_was_asked_before() {
 }
 
 #[test]
-fn an_id_names_one_command_of_one_actor() {
+fn a_request_id_identifies_one_command_per_actor() {
     let mut world = World::with_owners_and_set();
     let first = request(
         &mut world,
@@ -138,7 +138,7 @@ fn an_id_names_one_command_of_one_actor() {
 }
 
 #[test]
-fn only_what_is_below_the_floor_is_forgotten_and_refused() {
+fn only_requests_older_than_the_retry_window_are_forgotten_and_rejected() {
     let mut world = World::with_owners_and_set();
     let old = request(&mut world, "rita", Command::RegisterAgent(agent_spec("a")));
     world.apply(old.clone()).unwrap();
@@ -164,7 +164,7 @@ fn only_what_is_below_the_floor_is_forgotten_and_refused() {
 }
 
 #[test]
-fn log_time_is_the_greatest_stamp() {
+fn log_time_is_the_highest_leader_timestamp_so_far() {
     let mut world = World::bootstrapped();
     let told = |events: Vec<Event>| -> Vec<u64> {
         let time = |event| match event {
@@ -185,7 +185,7 @@ fn log_time_is_the_greatest_stamp() {
     let events = world.by("node:1", Command::Tick).unwrap();
     assert!(told(events).is_empty());
     assert_eq!(world.state.log_time_ms(), START_MS + 1_000);
-    // A refusal moves it too, and the next success tells.
+    // A rejected command also advances log time, which the next successful command announces.
     world.now_ms = START_MS + 9_000;
     world.refused("ada", Command::Tick);
     assert_eq!(world.state.log_time_ms(), START_MS + 9_000);
@@ -235,7 +235,7 @@ fn fill_requests(world: &mut World, count: usize) {
 }
 
 #[test]
-fn a_full_table_refuses_and_empties_itself() {
+fn a_full_request_table_rejects_commands_until_old_entries_expire() {
     let mut world = World::with_owners_and_set();
     world.must("rita", Command::RegisterAgent(agent_spec("a")));
     let issuer = world.open_issuer(1, 100);
@@ -278,7 +278,7 @@ fn a_full_table_refuses_and_empties_itself() {
 }
 
 #[test]
-fn revoked_ids_are_capped_and_go_bit_by_bit() {
+fn revoked_ids_are_capped_and_garbage_collected_in_batches() {
     let mut world = World::with_owners_and_set();
     world.must("rita", Command::RegisterAgent(agent_spec("a")));
     let issuer = world.open_issuer(1, 100);
@@ -358,7 +358,7 @@ fn revoked_ids_are_capped_and_go_bit_by_bit() {
 }
 
 #[test]
-fn a_bare_id_needs_an_issuer_that_has_not_expired() {
+fn revoking_by_token_id_requires_an_unexpired_signing_key() {
     let mut world = World::bootstrapped();
     let revoke = |issuer| Command::RevokeToken {
         token: TokenId::new(IssuerNumber(issuer), [1; 12]),

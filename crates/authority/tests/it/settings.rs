@@ -14,7 +14,7 @@ fn broken(change: impl FnOnce(&mut Settings)) -> (Vec<&'static str>, String) {
 }
 
 #[test]
-fn the_defaults_hold_and_have_the_derived_spans_of_the_design() {
+fn default_settings_are_valid_and_yield_the_expected_derived_durations() {
     let settings = settings();
     assert_eq!(settings.check(), Ok(()));
     assert_eq!(settings.w_ms(), 2_445, "2000 * 11/9 = 2444.4, rounded up");
@@ -34,7 +34,7 @@ fn the_defaults_hold_and_have_the_derived_spans_of_the_design() {
 }
 
 #[test]
-fn each_rule_says_its_arithmetic() {
+fn each_violated_rule_reports_its_arithmetic() {
     let (names, text) = broken(|settings| settings.freshness_ms = 1_899);
     assert_eq!(names, ["freshness_ms"]);
     assert_eq!(
@@ -73,7 +73,7 @@ fn each_rule_says_its_arithmetic() {
 }
 
 #[test]
-fn the_bounds_are_sharp() {
+fn settings_exactly_at_their_bounds_are_valid() {
     for sound in [
         |settings: &mut Settings| settings.freshness_ms = 1_900,
         |settings: &mut Settings| settings.ttl_cap_s = 3_599,
@@ -89,7 +89,7 @@ fn the_bounds_are_sharp() {
 }
 
 #[test]
-fn short_epochs_would_use_up_the_issuers() {
+fn epochs_short_enough_to_exhaust_the_signing_key_limit_are_rejected() {
     let (names, text) = broken(|settings| {
         settings.jwks_max_age_s = 5;
         settings.epoch_s = 30;
@@ -123,7 +123,7 @@ fn the_issuer_url_has_to_be_an_https_url() {
 }
 
 #[test]
-fn settings_are_changed_by_command_and_checked_there() {
+fn the_settings_command_validates_and_applies_changes() {
     let mut world = World::bootstrapped();
     let cap = |ttl_cap_s| {
         Command::SetSettings(SettingsChange {
@@ -156,10 +156,10 @@ fn spans(freshness_ms: u64, v_max_ms: u64, jwks_max_age_s: u64) -> Command {
     })
 }
 
-/// A proof, a subscription or a cached JWKS may still use the former settings, and the next leader
-/// has to know that too.
+/// A read lease, a subscription or a cached JWKS may still use the previous settings, and the next
+/// leader has to know that too.
 #[test]
-fn a_span_that_was_shortened_counts_until_it_has_run_out() {
+fn a_shortened_duration_keeps_its_previous_value_until_that_has_elapsed() {
     let mut world = World::bootstrapped();
     world.must("root", spans(3_000, 9_000, 600));
     let long = world.state.settings().unwrap().clone();
@@ -173,13 +173,13 @@ fn a_span_that_was_shortened_counts_until_it_has_run_out() {
     assert_eq!(short.issuer_expiry_ms(), long.issuer_expiry_ms());
     assert_eq!(short.former.since, since);
 
-    // Longer again, but not as long as at first: the first settings still count, from the same
+    // Raising the value to less than the original keeps the original on record, with the same
     // revision.
     world.must("root", spans(2_000, 5_000, 60));
     let between = world.state.settings().unwrap().clone();
     assert_eq!(between.former, short.former);
     assert_ne!(world.state.revision(), since);
-    // A span as long as the former one replaces it.
+    // A duration as long as the previous one replaces it.
     world.must("root", spans(2_000, 5_000, 600));
     let covered = world.state.settings().unwrap().former;
     assert_eq!((covered.freshness_ms, covered.jwks_max_age_s), (3_000, 0));
@@ -201,9 +201,10 @@ fn a_span_that_was_shortened_counts_until_it_has_run_out() {
     assert_eq!(published, forgotten);
 }
 
-/// An epoch lasts at least two leads, and caches with the former max-age still count.
+/// An epoch lasts at least twice the rotation lead time, which still depends on the previous JWKS
+/// max-age.
 #[test]
-fn epochs_are_not_shortened_before_the_caches_have_run_out() {
+fn epochs_cannot_be_shortened_before_cached_jwks_expire() {
     let mut world = World::bootstrapped();
     let change = || {
         Command::SetSettings(SettingsChange {
@@ -228,7 +229,7 @@ fn epochs_are_not_shortened_before_the_caches_have_run_out() {
 
 /// Each operator changes one setting, and keeps the other's change.
 #[test]
-fn two_operators_do_not_undo_each_other() {
+fn changes_to_different_settings_do_not_undo_each_other() {
     let mut world = World::bootstrapped();
     world.must(
         "root",
@@ -249,7 +250,7 @@ fn two_operators_do_not_undo_each_other() {
 }
 
 #[test]
-fn the_rules_are_told_whether_they_are_kept_or_not() {
+fn the_list_of_rules_includes_satisfied_ones() {
     let rules = settings().rules();
     assert!(rules.iter().all(|rule| rule.holds), "{rules:?}");
     let freshness = rules.iter().find(|rule| rule.setting == "freshness_ms");
@@ -271,7 +272,7 @@ proptest! {
     /// Whatever the numbers are, nothing overflows, and settings that pass keep the assumptions of
     /// the proofs.
     #[test]
-    fn what_passes_is_sound(numbers in prop::array::uniform13(prop_oneof![
+    fn accepted_settings_satisfy_the_safety_assumptions(numbers in prop::array::uniform13(prop_oneof![
         0..10_000_u64, Just(u64::MAX), any::<u64>(),
     ])) {
         let [freshness, rho, tick, heartbeat, least, most, v, v_max, leeway, ttl, cap, age, epoch] = numbers;
@@ -300,7 +301,7 @@ proptest! {
 }
 
 #[test]
-fn what_becomes_of_mints_without_a_record_is_part_of_the_state() {
+fn the_issuance_log_overflow_policy_affects_the_state_digest() {
     let mut world = World::bootstrapped();
     assert_eq!(settings().records_when_behind, WhenBehind::Refuse);
     let mut digests = Vec::new();

@@ -11,7 +11,8 @@ use chancery_authority::{
     Role, Roles,
 };
 
-/// The payments team are registrars of their own agents, and who is on call can stop all.
+/// SSO rules: the payments group registers alice's agents, and the on-call group can suspend any
+/// agent.
 fn rules() -> Vec<PlatformRule> {
     vec![
         rule("payments", &[Role::Registrar], &["alice"]),
@@ -35,7 +36,7 @@ fn operator<'a>(world: &'a World, name: &str) -> Option<&'a OperatorRecord> {
 }
 
 #[test]
-fn a_person_is_an_operator_for_a_working_day() {
+fn an_sso_sign_in_grants_roles_until_it_expires() {
     let mut world = world();
     world.sign_in("t1", "ann@acme", &["on-call"]).unwrap();
     world.must("ann@acme", Command::Suspend(agent("a")));
@@ -49,13 +50,13 @@ fn a_person_is_an_operator_for_a_working_day() {
     assert_eq!(refused, Reason::ActorExpired);
     world.must("node:1", Command::ExpireRegistrations);
     assert!(operator(&world, "ann@acme").is_none());
-    // The next morning.
+    // The same person can sign in again after the expiry.
     world.sign_in("t2", "ann@acme", &["on-call"]).unwrap();
     world.must("ann@acme", Command::Resume(agent("a")));
 }
 
 #[test]
-fn an_id_token_counts_once_and_for_one_key() {
+fn an_id_token_is_single_use_and_bound_to_one_key() {
     let mut world = world();
     let checked_by = world.state.platform(&principal("acme")).unwrap().changed_at;
     let refused = |world: &mut World, token: &str, command| {
@@ -77,7 +78,7 @@ fn an_id_token_counts_once_and_for_one_key() {
 }
 
 #[test]
-fn another_machine_takes_the_place_of_the_first() {
+fn signing_in_from_another_machine_replaces_the_previous_key() {
     let mut world = world();
     let checked_by = world.state.platform(&principal("acme")).unwrap().changed_at;
     world.sign_in("t1", "ann@acme", &["on-call"]).unwrap();
@@ -88,7 +89,7 @@ fn another_machine_takes_the_place_of_the_first() {
 }
 
 #[test]
-fn nobody_takes_the_name_of_a_registered_operator() {
+fn an_sso_sign_in_cannot_take_a_registered_operators_name() {
     let mut world = world();
     let refused = world.sign_in("t1", "root", &["on-call"]).unwrap_err();
     assert_eq!(refused.reason(), Reason::SignInNameTaken);
@@ -107,7 +108,7 @@ fn nobody_takes_the_name_of_a_registered_operator() {
 }
 
 #[test]
-fn the_rules_that_match_count_together() {
+fn all_matching_sso_rules_are_combined() {
     let mut world = world();
     let mut both = |token: &str, rules, groups: &[&str]| {
         world.must("root", Command::PutPlatform(company(rules)));
@@ -122,7 +123,7 @@ fn the_rules_that_match_count_together() {
         Roles::of(&[Role::Registrar, Role::Responder, Role::Auditor])
     );
     assert_eq!(owners, [owner("alice")]);
-    // The limit of a team takes nothing from somebody who has its roles for all agents.
+    // A team's owner limit does not apply to a person who has the same roles for all agents.
     let mut more = rules();
     more.push(rule("platform", &[Role::Registrar], &[]));
     let (_, owners) = both("t2", more, &["on-call", "payments", "platform"]);
@@ -132,7 +133,7 @@ fn the_rules_that_match_count_together() {
 }
 
 #[test]
-fn who_signed_in_by_a_rule_is_out_when_it_is_gone() {
+fn removing_an_sso_rule_signs_out_its_operators() {
     let mut world = world();
     for (token, name, group) in [
         ("t1", "ann@acme", "payments"),
@@ -158,13 +159,13 @@ fn who_signed_in_by_a_rule_is_out_when_it_is_gone() {
 }
 
 #[test]
-fn a_registrar_does_not_become_admin_by_a_rule() {
+fn a_registrar_cannot_become_admin_by_adding_an_sso_rule() {
     let mut world = world();
     world.must("rita", Command::RegisterAgent(agent_spec("template")));
     let mut made = company(vec![rule("all", &[Role::Admin], &[])]);
     let put = Command::PutPlatform(made.clone());
     assert_eq!(world.refused("rita", put), Reason::RoleMissing);
-    // Nor by another platform in its place, or by its removal.
+    // A registrar cannot replace or remove the SSO provider either.
     let mut other = platform();
     other.name = principal("acme");
     let put = Command::PutPlatform(other.clone());

@@ -1,4 +1,4 @@
-//! A lineage that begins with the registry of a former one.
+//! Restoring a cluster from the registry of a previous one.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ const NEXT: Lineage = Lineage {
     random: 9,
 };
 
-/// A cluster of two nodes with a suspended agent, and some of everything that does not survive.
+/// A two-node cluster with a suspended agent, and rows of every kind that a restore discards.
 fn world() -> World {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
@@ -28,7 +28,7 @@ fn world() -> World {
 }
 
 #[test]
-fn the_registry_goes_on_and_no_credential_does() {
+fn a_restore_keeps_the_registry_and_invalidates_all_credentials() {
     let mut state = world().state;
     let former = state.revision();
     let next_node = state.next_node();
@@ -50,7 +50,7 @@ fn the_registry_goes_on_and_no_credential_does() {
 }
 
 #[test]
-fn an_instance_that_began_a_run_since_is_no_copy_of_itself() {
+fn a_restore_clears_runs_so_instances_are_not_mistaken_for_copies() {
     let mut world = world();
     let number = world.enrol("billing", "its-key");
     let run = Run {
@@ -70,7 +70,7 @@ fn an_instance_that_began_a_run_since_is_no_copy_of_itself() {
 }
 
 #[test]
-fn everything_is_suspended_and_what_was_asked_before_does_not_lift_it() {
+fn a_restore_suspends_everything_and_earlier_requests_cannot_resume_it() {
     let mut state = world().state;
     let log_time_ms = state.log_time_ms();
     state.succeed(NEXT, None).unwrap();
@@ -82,7 +82,7 @@ fn everything_is_suspended_and_what_was_asked_before_does_not_lift_it() {
 }
 
 #[test]
-fn the_survivor_keeps_its_number_and_a_removed_node_is_none() {
+fn the_surviving_node_keeps_its_number_and_must_be_a_member() {
     let mut state = world().state;
     let refused = state.clone().succeed(NEXT, Some(NodeNumber(7)));
     assert_eq!(refused.unwrap_err().reason(), Reason::NodeUnknown);

@@ -31,7 +31,7 @@ fn world(version: u32) -> World {
     world
 }
 
-/// The same, with a third admin, Ben, and two-person approval.
+/// Like `world`, with a third admin, Ben, and two-person approval.
 fn with_approval() -> World {
     let mut world = world(CLUSTER_VERSION);
     world.must(
@@ -66,7 +66,7 @@ fn enrol_job(world: &mut World, token: &str) -> Result<(), Reason> {
 }
 
 #[test]
-fn a_registrar_repairs_a_suspended_agent_and_only_a_responder_moves_it_out() {
+fn a_registrar_can_rekey_a_suspended_agent_but_only_a_responder_can_change_its_owner() {
     let mut world = world(CLUSTER_VERSION);
     world.must("rob", Command::Suspend(Subject::Owner(owner("alice"))));
     let mut repaired = agent_spec("a");
@@ -113,7 +113,7 @@ fn before_version_12_the_node_refuses_what_the_state_machine_still_accepts() {
 }
 
 #[test]
-fn a_registration_does_not_replace_a_suspended_template_while_its_rule_is_gone() {
+fn a_templates_suspension_blocks_its_agent_ids_even_after_its_rule_is_removed() {
     let mut world = world(CLUSTER_VERSION);
     world.must("rob", Command::Suspend(agent("template")));
     world.must("rita", Command::RemovePlatform(principal("ci")));
@@ -153,7 +153,7 @@ fn a_template_renews_an_expired_agent_unless_an_operator_had_narrowed_it() {
 }
 
 #[test]
-fn after_a_restore_others_may_only_take_access_away() {
+fn after_a_restore_operators_other_than_the_restorer_may_only_remove_access() {
     let mut world = world(CLUSTER_VERSION);
     let lineage = Lineage {
         generation: 2,
@@ -192,7 +192,7 @@ fn after_a_restore_others_may_only_take_access_away() {
 }
 
 #[test]
-fn a_scope_cannot_pass_for_a_limit_in_what_an_approver_reads() {
+fn a_scope_that_imitates_grant_syntax_is_quoted_for_approvers() {
     let put = Command::PutGrantSet {
         name: set("base"),
         grants: vec![grant("files:read]+1s+tool=x[")],
@@ -202,7 +202,7 @@ fn a_scope_cannot_pass_for_a_limit_in_what_an_approver_reads() {
 }
 
 #[test]
-fn another_provider_does_not_take_the_place_of_a_suspended_template() {
+fn a_second_provider_cannot_bypass_a_templates_suspension() {
     let mut world = world(CLUSTER_VERSION);
     let mut first = platform();
     (first.name, first.issuer) = (principal("first"), "https://first.example".to_owned());
@@ -215,7 +215,7 @@ fn another_provider_does_not_take_the_place_of_a_suspended_template() {
 }
 
 #[test]
-fn a_workload_does_not_get_a_suspended_audience_through_an_agent_that_was_empty() {
+fn remapping_a_workload_to_a_grantless_agent_does_not_bypass_a_grant_set_suspension() {
     let mut world = world(CLUSTER_VERSION);
     let mut member = agent_spec("a");
     member.terms_mut().grant_sets = [set("base")].into();
@@ -303,7 +303,7 @@ fn the_replacement_of_an_admins_key_is_not_blocked_by_that_key_or_by_a_registrar
 }
 
 #[test]
-fn a_team_resumes_its_instance_after_ending_it() {
+fn a_team_can_resume_its_instance_after_removing_it() {
     let mut world = world(CLUSTER_VERSION);
     let mut team = operator_spec("tina", &[Role::Responder]);
     team.owners = vec![owner("alice")];
@@ -316,7 +316,7 @@ fn a_team_resumes_its_instance_after_ending_it() {
 }
 
 #[test]
-fn an_instance_key_stays_suspended_when_a_service_has_had_it() {
+fn an_instance_key_stays_suspended_after_being_reused_by_a_service() {
     let mut world = world(CLUSTER_VERSION);
     world.enrol("a", "s");
     world.must("rob", Command::Suspend(agent("a")));
@@ -349,7 +349,7 @@ fn a_change_that_was_pending_in_a_backup_has_to_be_sent_again() {
 }
 
 #[test]
-fn the_target_of_a_removal_does_not_use_up_the_admins_that_it_needs() {
+fn an_admin_facing_removal_cannot_remove_the_admins_needed_to_approve_it() {
     let mut world = with_approval();
     let send = |world: &mut World, name, command| {
         world.must(name, command);

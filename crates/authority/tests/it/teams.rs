@@ -9,7 +9,8 @@ use chancery_authority::{
 };
 use chancery_credential::{IssuerNumber, SecretHash, Subject, TokenId};
 
-/// Agents a of alice, b of bob and ab of both. Tina registers for alice, and tom stops for her.
+/// Agent a belongs to alice, b to bob, and ab to both. Tina is a registrar and tom a responder for
+/// alice.
 fn world() -> World {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
@@ -47,7 +48,7 @@ fn update(spec: AgentSpec) -> Command {
 }
 
 #[test]
-fn a_team_registers_changes_and_removes_agents_that_are_its_own_before_and_after() {
+fn a_team_manages_only_agents_that_it_owns_before_and_after_the_change() {
     let mut world = world();
     let enrolment = |name: &str| {
         Command::AddEnrolment(EnrolmentSpec {
@@ -127,7 +128,8 @@ fn a_team_gives_its_agents_only_what_is_shared_with_it() {
     world.must("rita", widened);
     world.must("tina", register);
 
-    // What a registrar gave to one of its agents stays, can shrink, and does not spread.
+    // A team may keep or narrow a grant that another registrar gave its agent, but may not copy it
+    // to others.
     let granted = |name: &str, scope: &str| {
         let mut spec = of(name, &["alice"]);
         spec.terms_mut().grants = [grant(scope)].into();
@@ -142,7 +144,7 @@ fn a_team_gives_its_agents_only_what_is_shared_with_it() {
 }
 
 #[test]
-fn a_team_stops_the_agents_that_have_one_of_its_owners() {
+fn a_team_can_suspend_agents_that_have_one_of_its_owners() {
     let mut world = world();
     world.must("node:1", Command::RaiseFinding(finding("a", 1)));
     let of_a = world.state.revision();

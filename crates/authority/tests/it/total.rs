@@ -503,7 +503,7 @@ proptest! {
     #![proptest_config(config(128))]
 
     #[test]
-    fn whatever_stands_in_the_log(
+    fn arbitrary_log_entries_never_panic_or_break_invariants(
         bootstrapped in prop::bool::weighted(0.9),
         log in prop::collection::vec((stamped(), prop_oneof![9 => 1..3_u64, 1 => number()]), 0..40),
     ) {

@@ -1,15 +1,15 @@
 //! Golden transcripts: stories in `transcripts/*.txt` that a reviewer can read. A line after `> `
 //! is a command or a question; the lines after it, up to an empty one, are its outcome.
 //!
-//! This writes the present outcomes; read the difference before you keep it:
-//! `REWRITE=1 cargo test -p chancery-authority transcripts::`
+//! This writes the current outcomes; read the difference before you keep it: `REWRITE=1 cargo test
+//! -p chancery-authority transcripts::`
 
 use std::fs;
 use std::path::Path;
 
 use crate::narrator::Narrator;
 
-/// The story with the present outcome of each line.
+/// Replays a transcript, and returns it with the actual outcome of each line.
 fn replayed(story: &str) -> String {
     let mut narrator = Narrator::new();
     let mut replay = String::new();
@@ -25,7 +25,7 @@ fn replayed(story: &str) -> String {
             outcome = true;
             continue;
         }
-        // The former outcome ends with an empty line.
+        // The previous outcome ends with an empty line.
         outcome &= !line.is_empty();
         if !outcome {
             replay.push_str(line);
@@ -53,21 +53,21 @@ fn check(name: &str) {
 }
 
 #[test]
-fn the_life_of_an_agent() {
+fn agent_lifecycle_matches_its_transcript() {
     check("agent.txt");
 }
 
 #[test]
-fn the_life_of_an_issuer() {
+fn signing_key_lifecycle_matches_its_transcript() {
     check("issuer.txt");
 }
 
 #[test]
-fn the_life_of_a_revocation() {
+fn revocation_lifecycle_matches_its_transcript() {
     check("revocation.txt");
 }
 
 #[test]
-fn the_life_of_a_gateway_and_a_connection() {
+fn gateway_and_connection_lifecycle_matches_its_transcript() {
     check("gateway.txt");
 }

@@ -1,4 +1,4 @@
-//! Other trust domains: whose bundles the cluster has, and for how long.
+//! Storing, refreshing and dropping the bundles of federated trust domains.
 
 use crate::support::{
     World, agent_spec,
@@ -39,7 +39,7 @@ fn by_spiffe(given: Option<TrustBundle>) -> TrustDomainSpec {
 }
 
 #[test]
-fn the_last_good_bundle_stays_while_there_is_no_other() {
+fn the_last_fetched_bundle_is_kept_until_replaced() {
     let mut world = world();
     let put_at = put(&mut world, trust_domain(OTHER));
     assert_eq!(record(&world).bundle(), None);
@@ -54,14 +54,14 @@ fn the_last_good_bundle_stays_while_there_is_no_other() {
     assert_eq!((failure.since_ms, &*failure.why), (failed_at, "not JSON"));
     assert_eq!(record(&world).bundle(), Some(&bundle(1)));
 
-    // The same bundle again ends the failure, and nobody has to read it anew.
+    // Fetching the same bundle clears the failure without changing the bundle's revision.
     world.must("node:1", renewal(OTHER, put_at, Ok(bundle(1))));
     assert_eq!(record(&world).failure, None);
     assert_eq!(record(&world).fetched.as_ref().unwrap().since, since);
     world.must("node:1", renewal(OTHER, put_at, Ok(bundle(2))));
     assert_eq!(record(&world).bundle(), Some(&bundle(2)));
 
-    // Another URL does not take it away, but another bundle of the admin's does.
+    // Changing the URL keeps the fetched bundle, but an admin-supplied bundle replaces it.
     put(&mut world, trust_domain(OTHER));
     assert_eq!(record(&world).bundle(), Some(&bundle(2)));
     put(&mut world, by_spiffe(Some(bundle(3))));
@@ -69,7 +69,7 @@ fn the_last_good_bundle_stays_while_there_is_no_other() {
 }
 
 #[test]
-fn what_was_fetched_for_a_former_record_does_not_count() {
+fn a_bundle_fetched_under_an_outdated_configuration_is_rejected() {
     let mut world = world();
     let put_at = put(&mut world, trust_domain(OTHER));
     put(&mut world, trust_domain(OTHER));
@@ -84,7 +84,7 @@ fn what_was_fetched_for_a_former_record_does_not_count() {
 }
 
 #[test]
-fn a_revoked_node_leaves_no_bundle_behind() {
+fn revoking_a_node_drops_the_bundles_that_it_fetched() {
     let mut world = world();
     world.must("root", Command::AdmitNode(crate::support::node_spec(2)));
     let put_at = put(&mut world, by_spiffe(Some(bundle(1))));
@@ -95,7 +95,7 @@ fn a_revoked_node_leaves_no_bundle_behind() {
 }
 
 #[test]
-fn a_trust_domain_that_cannot_work_is_refused() {
+fn an_invalid_trust_domain_is_rejected() {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(TRUST_DOMAINS_SINCE - 1));
     let mut refused = |spec: TrustDomainSpec| world.refused("root", Command::PutTrustDomain(spec));
@@ -120,7 +120,7 @@ fn a_trust_domain_that_cannot_work_is_refused() {
 }
 
 #[test]
-fn no_agent_has_the_id_by_which_nodes_serve_the_bundle() {
+fn the_bundle_endpoints_id_cannot_be_registered_as_an_agent() {
     let mut world = World::with_owners_and_set();
     let name = BUNDLE_ENDPOINT.trim_start_matches('/');
     let command = Command::RegisterAgent(agent_spec(name));

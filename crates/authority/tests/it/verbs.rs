@@ -1,5 +1,5 @@
-//! The effects of each verb on existing tokens and on minting. Tokens are minted and judged as a
-//! node would.
+//! How suspending, resuming, revoking and removing affect existing tokens and minting. Tokens are
+//! minted and validated as on a node.
 
 use crate::support::{World, agent, agent_spec, grant, key, owner, set};
 use chancery_authority::{Answer, Command, Reason};
@@ -38,7 +38,7 @@ impl Fixture {
         }
     }
 
-    /// What each token is now.
+    /// The current verdict on each token.
     fn judged(&self) -> [&'static str; 3] {
         [0, 1, 2].map(|at| self.world.judge(&self.tokens[at]))
     }
@@ -67,7 +67,7 @@ fn all_tokens_are_valid_at_first() {
 }
 
 #[test]
-fn revoke_token() {
+fn revoking_one_token_affects_no_other_token_or_mint() {
     let mut fixture = Fixture::new();
     let token = fixture.token_id(0);
     let agent = Some(crate::support::agent_id("a"));
@@ -79,7 +79,7 @@ fn revoke_token() {
 }
 
 #[test]
-fn suspend_and_resume() {
+fn suspension_revokes_tokens_and_blocks_minting_until_resumed() {
     let owner_of = |name: &str| Subject::Owner(owner(name));
     for (subject, judged, minting) in [
         (
@@ -164,7 +164,7 @@ fn revoke_tokens_says_whether_the_subject_can_mint_again() {
 }
 
 #[test]
-fn remove_ends_the_registration_and_frees_the_id() {
+fn removing_an_agent_revokes_its_tokens_and_frees_its_id() {
     let mut fixture = Fixture::new();
     fixture
         .world
@@ -230,7 +230,7 @@ fn resume_says_whether_something_else_is_still_suspended() {
 }
 
 #[test]
-fn revoke_issuer_epoch_and_node() {
+fn revoking_a_signing_key_epoch_or_node_invalidates_its_tokens() {
     for command in [
         Command::RevokeIssuer(IssuerNumber(1)),
         Command::RevokeEpoch(EpochNumber(1)),
@@ -239,7 +239,7 @@ fn revoke_issuer_epoch_and_node() {
         let mut fixture = Fixture::new();
         fixture.world.must("root", command.clone());
         assert_eq!(fixture.judged(), ["ISSUER_REVOKED"; 3], "{command:?}");
-        // A thief with the key signs with a present `rev`.
+        // Tokens forged with the stolen key and a current `rev` are refused too.
         assert_eq!(fixture.minting(), ["ISSUER_REVOKED"; 3], "{command:?}");
         if let Command::RevokeNode(number) = command {
             fixture.world.readmit(number.0);
@@ -255,7 +255,7 @@ fn revoke_issuer_epoch_and_node() {
 }
 
 #[test]
-fn a_retired_issuer_verifies_what_it_signed_until_then() {
+fn a_retired_signing_key_verifies_only_tokens_from_before_its_retirement() {
     let mut fixture = Fixture::new();
     fixture
         .world
@@ -311,7 +311,7 @@ fn an_update_that_takes_something_away_revokes_tokens_unless_asked_to_keep_them(
 /// An update sends back the whole registration that was read before, including what another
 /// operator has taken away since.
 #[test]
-fn an_update_of_what_was_read_before_does_not_widen_what_was_narrowed_since() {
+fn an_update_based_on_a_stale_read_does_not_undo_a_narrowing() {
     let mut fixture = Fixture::new();
     let former = agent_spec("b");
     let mut narrowed = former.clone();
@@ -394,7 +394,7 @@ fn narrowing_a_grant_set_revokes_the_tokens_minted_under_it() {
 }
 
 #[test]
-fn the_floor_refuses_what_is_older() {
+fn tokens_older_than_the_gc_horizon_are_refused() {
     let mut fixture = Fixture::new();
     fixture.world.must("rob", Command::RevokeTokens(agent("b")));
     let revoked_at = fixture.world.state.revision();
@@ -409,7 +409,7 @@ fn the_floor_refuses_what_is_older() {
 }
 
 #[test]
-fn a_subject_has_to_be_known() {
+fn suspending_resuming_or_revoking_an_unknown_subject_is_rejected() {
     let mut fixture = Fixture::new();
     for (subject, reason) in [
         (agent("x"), Reason::AgentUnknown),

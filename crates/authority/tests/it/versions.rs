@@ -1,6 +1,6 @@
-//! What begins with cluster version 2: log time that only measures elapsed time, the calendar
-//! beside it, and suspensions that also apply to unregistered names and stay with an agent that
-//! changes its owner.
+//! What begins with cluster version 2: log time that only measures elapsed time, the cluster wall
+//! clock beside it, and suspensions that also apply to unregistered names and stay with an agent
+//! that changes its owner.
 
 use crate::support::{START_MS, World, agent, agent_id, agent_spec, owner};
 use chancery_authority::{CLUSTER_VERSION, Command, Event, Reason, Stamped, State};
@@ -17,7 +17,7 @@ struct Upgraded {
 }
 
 impl Upgraded {
-    /// From a state in which the clocks of most nodes were `ahead_ms` ahead for a moment.
+    /// A cluster in which most nodes' clocks were briefly `ahead_ms` ahead.
     fn after_clocks_were_ahead(ahead_ms: u64) -> Self {
         let mut world = World::with_owners_and_set();
         world.pass_ms(ahead_ms);
@@ -64,7 +64,7 @@ fn register(name: &str) -> Command {
 }
 
 #[test]
-fn a_state_that_ran_two_days_ahead_is_healed_by_one_entry() {
+fn raising_the_version_recovers_from_log_time_that_ran_two_days_ahead() {
     let mut cluster = Upgraded::after_clocks_were_ahead(2 * DAY_MS);
     let refused = cluster.world.refused("rita", register("a"));
     assert_eq!(refused, Reason::RequestTooOld, "until log time is reached");
@@ -83,7 +83,7 @@ fn a_state_that_ran_two_days_ahead_is_healed_by_one_entry() {
 }
 
 #[test]
-fn the_version_is_raised_once_and_never_beyond_what_is_known() {
+fn raising_the_version_is_idempotent_and_rejects_unknown_versions() {
     let mut cluster = Upgraded::after_clocks_were_ahead(0);
     assert_eq!(cluster.state().version(), 1);
     cluster.raise();
@@ -97,7 +97,7 @@ fn the_version_is_raised_once_and_never_beyond_what_is_known() {
 }
 
 #[test]
-fn wrong_clocks_of_a_majority_refuse_nothing_once_they_are_right_again() {
+fn requests_succeed_again_once_a_majoritys_wrong_clocks_are_corrected() {
     for off_ms in [-HOUR_MS.cast_signed(), HOUR_MS.cast_signed()] {
         let mut cluster = Upgraded::after_clocks_were_ahead(0);
         cluster.raise();
@@ -118,7 +118,7 @@ fn wrong_clocks_of_a_majority_refuse_nothing_once_they_are_right_again() {
 }
 
 #[test]
-fn a_retry_is_known_by_whichever_calendar_it_was_written_down() {
+fn a_retry_is_recognized_after_the_wall_clock_is_adjusted() {
     let mut cluster = Upgraded::after_clocks_were_ahead(DAY_MS);
     cluster.raise();
     let first = cluster.asked("rita", register("a"), 0);
@@ -150,7 +150,7 @@ fn clocks_that_run_ahead_drop_no_registration() {
     cluster.world.apply(drop).unwrap();
     assert!(cluster.state().agent(&agent_id("a")).is_some());
 
-    // It ends at its time.
+    // The registration still expires at the correct time.
     cluster.pass_ms(DAY_MS + 1_000);
     cluster.by("node:1", Command::Tick).unwrap();
     assert!(cluster.state().has_ended_registrations());
@@ -158,7 +158,7 @@ fn clocks_that_run_ahead_drop_no_registration() {
 
 /// Log time stands still while the cluster is off.
 #[test]
-fn ended_registrations_can_be_replaced_after_the_cluster_was_off() {
+fn registrations_that_expired_during_downtime_can_be_replaced() {
     let mut cluster = Upgraded::after_clocks_were_ahead(0);
     cluster.raise();
     let ends = |hours: u64| {
@@ -181,7 +181,7 @@ fn ended_registrations_can_be_replaced_after_the_cluster_was_off() {
 }
 
 #[test]
-fn what_was_held_up_does_not_come_out_later_by_a_calendar_that_went_back() {
+fn a_wall_clock_step_back_does_not_make_a_delayed_request_look_newer() {
     let mut cluster = Upgraded::after_clocks_were_ahead(0);
     cluster.by("rita", register("a")).unwrap();
     cluster.raise();
@@ -196,7 +196,7 @@ fn what_was_held_up_does_not_come_out_later_by_a_calendar_that_went_back() {
 }
 
 #[test]
-fn a_request_of_before_the_raise_is_known_after_it() {
+fn a_retry_is_recognized_across_a_version_raise() {
     let mut cluster = Upgraded::after_clocks_were_ahead(20_000);
     let first = cluster.asked("rita", register("a"), 0);
     let answered = cluster.world.apply(first.clone()).unwrap();
@@ -209,7 +209,7 @@ fn a_request_of_before_the_raise_is_known_after_it() {
 }
 
 #[test]
-fn an_agent_whose_owner_is_suspended_stays_after_its_end() {
+fn an_expired_agent_is_retained_while_its_owner_is_suspended() {
     let mut cluster = Upgraded::after_clocks_were_ahead(0);
     cluster.raise();
     let mut spec = agent_spec("a");
@@ -231,7 +231,7 @@ fn an_agent_whose_owner_is_suspended_stays_after_its_end() {
 }
 
 #[test]
-fn a_name_that_nobody_has_yet_can_be_suspended() {
+fn an_unregistered_name_can_be_suspended() {
     let mut cluster = Upgraded::after_clocks_were_ahead(0);
     let suspend = || Command::Suspend(agent("a"));
     assert_eq!(
@@ -252,7 +252,7 @@ fn a_name_that_nobody_has_yet_can_be_suspended() {
 }
 
 #[test]
-fn an_agent_that_leaves_a_suspended_owner_stays_stopped() {
+fn an_agent_that_leaves_a_suspended_owner_stays_suspended() {
     let moved = || {
         let mut spec = agent_spec("a");
         spec.terms_mut().owners = [owner("bob")].into();
@@ -283,10 +283,10 @@ fn an_agent_that_leaves_a_suspended_owner_stays_stopped() {
 }
 
 #[test]
-fn until_the_version_is_raised_nothing_newer_counts() {
+fn version_2_behaviour_is_disabled_until_the_version_is_raised() {
     let mut cluster = Upgraded::after_clocks_were_ahead(0);
     cluster.pass_ms(1_000);
-    // A calendar in a stamp is ignored before the version is raised.
+    // The wall clock time in a stamp is ignored until the version is raised.
     let early = cluster.asked("rita", register("a"), HOUR_MS.cast_signed());
     cluster.world.apply(early).unwrap();
     assert_eq!(cluster.state().ahead_ms(), 0);

@@ -23,7 +23,7 @@ fn certify(key: u64, serial: u8) -> Command {
 }
 
 #[test]
-fn a_certificate_is_for_the_key_that_the_node_has_now() {
+fn an_issuing_ca_certificate_must_match_the_nodes_current_key() {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     assert_eq!(
@@ -53,7 +53,7 @@ fn a_certificate_is_for_the_key_that_the_node_has_now() {
 }
 
 #[test]
-fn what_a_former_key_was_given_is_revoked() {
+fn certificates_of_a_replaced_ca_key_are_revoked() {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     world.must("node:1", offer(50));
@@ -64,7 +64,7 @@ fn what_a_former_key_was_given_is_revoked() {
 }
 
 #[test]
-fn a_node_that_was_revoked_comes_back_with_another_key() {
+fn a_readmitted_node_needs_a_new_issuing_ca_key() {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     world.must("root", Command::AdmitNode(crate::support::node_spec(2)));
@@ -74,7 +74,7 @@ fn a_node_that_was_revoked_comes_back_with_another_key() {
     world.readmit(1);
     let ca = world.state.issuing_ca(NODE).unwrap();
     assert!(ca.certificate.is_empty() && ca.is_void);
-    // Whoever took the key may have it still.
+    // The old key is refused, because an attacker may still have it.
     assert_eq!(world.refused("node:1", offer(50)), Reason::IssuingCaChanged);
     assert_eq!(
         world.refused("root", certify(50, 2)),
@@ -86,7 +86,7 @@ fn a_node_that_was_revoked_comes_back_with_another_key() {
 }
 
 #[test]
-fn a_removed_node_that_makes_room_leaves_no_ca() {
+fn evicting_a_removed_node_also_drops_its_issuing_ca() {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     for number in 2..=chancery_authority::MAX_NODES as u64 {

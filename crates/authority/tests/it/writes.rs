@@ -5,14 +5,14 @@ use crate::support::histories::{config, history, setup_steps};
 use chancery_authority::{Command, MAX_NODE_ISSUERS, MAX_NODES, Row, SWEPT_ROWS, State};
 use proptest::prelude::*;
 
-/// Rows besides issuers and those that are swept out: the clock, the request, the command's
-/// subject, and the counters of the lineage. A fleet has one more for each agent.
+/// Maximum rows that a command writes besides signing keys and garbage: the clock, the request, the
+/// command's subject and the cluster's counters. A batch registration adds one per agent.
 const OTHER_ROWS: usize = 8;
 
-/// Issuers that one command may change: there are never more than this.
+/// Signing keys that one command may change: there are never more than this.
 const MOST_ISSUERS: usize = MAX_NODES * MAX_NODE_ISSUERS;
 
-/// How many issuers were changed, how many other rows, and how many were dropped.
+/// How many signing keys were changed, how many other rows, and how many were dropped.
 fn changed(state: &mut State) -> (usize, usize, usize) {
     let changed = state.take_changed_rows();
     let rows: Vec<Row> = changed.iter().filter_map(|key| state.row(key)).collect();
@@ -25,7 +25,7 @@ proptest! {
     #![proptest_config(config(64))]
 
     #[test]
-    fn a_command_changes_few_rows_whatever_there_is(steps in history(60)) {
+    fn a_command_changes_a_bounded_number_of_rows(steps in history(60)) {
         let mut world = World::bootstrapped();
         for step in setup_steps().iter().chain(&steps) {
             let stamped = step.resolve(&mut world);

@@ -11,10 +11,10 @@ use crate::transaction::Transaction;
 
 const DETAILS: &str = "authorization_details";
 const REQUEST: &str = "request";
-/// More than any list has that is accepted in the end.
+/// A parsing limit on list lengths, above the limits that validation applies later.
 const MAX_ENTRIES: usize = 64;
 
-/// `authorization_details`: all of the type `tool_call`.
+/// Parses `authorization_details`, whose entries must all have the type `tool_call`.
 pub(super) fn tool_calls(value: Value<'_>) -> Result<Vec<ToolCalls>, Malformed> {
     let Value::Array(details) = value else {
         return Err(expected(DETAILS, "a list"));
@@ -89,7 +89,7 @@ fn values(value: &Value<'_>) -> Result<ArgumentValues, Malformed> {
     }
 }
 
-/// `request`: the one that the token is for.
+/// Parses the `request` claim, which binds the token to one request.
 pub(super) fn transaction(value: Value<'_>) -> Result<Transaction, Malformed> {
     let Value::Object(members) = value else {
         return Err(expected(REQUEST, "an object"));

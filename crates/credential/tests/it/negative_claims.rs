@@ -20,14 +20,14 @@ fn too_many(claim: &'static str) -> Malformed {
 }
 
 #[test]
-fn claims_that_are_missing() {
+fn missing_required_claims_are_refused() {
     for name in ["iss", "sub", "aud", "client_id", "iat", "exp", "jti", "rev"] {
         refused(name, &with_claims(&[(name, "")]), missing(name));
     }
 }
 
 #[test]
-fn texts_that_are_not_what_they_have_to_be() {
+fn malformed_string_claims_are_refused() {
     let agent = "a SPIFFE ID with a path";
     let issuer = "1 to 512 visible ASCII characters";
     let audience = "one audience";
@@ -71,7 +71,7 @@ fn texts_that_are_not_what_they_have_to_be() {
 }
 
 #[test]
-fn numbers_that_are_not_integers() {
+fn numeric_claims_must_be_unsigned_integers() {
     for (name, value) in [
         ("iat", r#""1001""#),
         ("iat", "1001.0"),
@@ -94,7 +94,7 @@ fn numbers_that_are_not_integers() {
 }
 
 #[test]
-fn lists_of_something_else() {
+fn list_claims_with_wrong_types_are_refused() {
     let owners = "a list of owner names";
     let sets = "a list of grant set names";
     let ids = "a list of token ids";
@@ -114,7 +114,7 @@ fn lists_of_something_else() {
 }
 
 #[test]
-fn lists_that_are_too_long() {
+fn oversized_list_claims_are_refused() {
     let nine = |element: &str| format!("[{}]", [element; 9].join(","));
     for (name, value) in [
         ("own", nine(r#""team""#)),
@@ -131,7 +131,7 @@ fn lists_that_are_too_long() {
 }
 
 #[test]
-fn actors_and_confirmation() {
+fn malformed_act_and_cnf_claims_are_refused() {
     let agent = claim("act.sub", "a SPIFFE ID with a path");
     let thumbprint = claim("cnf.x5t#S256", "a base64url SHA-256");
     for (name, value, error) in [
@@ -190,7 +190,7 @@ fn actors_and_confirmation() {
 }
 
 #[test]
-fn claims_that_contradict_each_other() {
+fn contradictory_claims_are_refused() {
     for (name, claims, error) in [
         (
             "expires when issued",
@@ -220,9 +220,9 @@ fn claims_that_contradict_each_other() {
     }
 }
 
-/// What is not understood could narrow the token further.
+/// An unknown member could restrict the token further, so it must not be ignored.
 #[test]
-fn restrictions_that_are_not_understood() {
+fn unknown_or_malformed_restrictions_are_refused() {
     let details = |text: &str| format!("[{{\"type\":\"tool_call\",\"tool\":\"x\"{text}}}]");
     let what = |what| claim("authorization_details", what);
     for (value, error) in [
@@ -277,7 +277,7 @@ fn restrictions_that_are_not_understood() {
             error,
         );
     }
-    // It is for one request, and its type says that it is an access token.
+    // A `request` claim is refused in a token whose `typ` is that of an access token.
     let request = format!(r#"{{"method":"GET","target":"x","sha256":"{KID}"}}"#);
     refused(
         "request",

@@ -6,13 +6,13 @@ use chancery_credential::{Malformed, Part, UnverifiedToken};
 use crate::forge::{CLAIMS, HEADER, encode, refused, with_claims, with_header, with_payload};
 
 #[test]
-fn the_pattern_of_all_cases_is_accepted() {
+fn the_unmodified_fixture_token_is_accepted() {
     UnverifiedToken::parse(&with_claims(&[])).unwrap();
     UnverifiedToken::parse(&with_header(HEADER)).unwrap();
 }
 
 #[test]
-fn three_parts() {
+fn a_token_must_have_exactly_three_parts() {
     let good = with_claims(&[]);
     let (input, signature) = good.rsplit_once('.').unwrap();
     let (header, payload) = input.split_once('.').unwrap();
@@ -34,7 +34,7 @@ fn three_parts() {
 }
 
 #[test]
-fn canonical_base64url() {
+fn non_canonical_base64url_is_refused() {
     let good = with_claims(&[]);
     let (input, signature) = good.rsplit_once('.').unwrap();
     let (header, payload) = input.split_once('.').unwrap();
@@ -83,7 +83,7 @@ fn canonical_base64url() {
 }
 
 #[test]
-fn length() {
+fn an_oversized_token_is_refused() {
     let padding = |bytes: usize| format!(r#""{}""#, "x".repeat(bytes));
     let of_length = |length: usize| {
         let tokens = (0..length).map(|bytes| with_claims(&[("unknown", &padding(bytes))]));
@@ -101,7 +101,7 @@ fn payload_refused(name: &str, payload: &str, error: Malformed) {
 }
 
 #[test]
-fn the_payload_is_json() {
+fn a_payload_that_is_not_valid_json_is_refused() {
     for (name, payload) in [
         ("no JSON", "exp=1".to_owned()),
         ("cut", CLAIMS[..100].to_owned()),
@@ -126,7 +126,7 @@ fn the_payload_is_json() {
 }
 
 #[test]
-fn the_payload_is_one_object() {
+fn the_payload_must_be_exactly_one_json_object() {
     let not_an_object = Malformed::NotAnObject(Part::Payload);
     let trailing = Malformed::TrailingData(Part::Payload);
     for (name, payload, error) in [
@@ -142,7 +142,7 @@ fn the_payload_is_one_object() {
 }
 
 #[test]
-fn no_member_twice() {
+fn duplicate_json_members_are_refused() {
     for (name, extra) in [
         ("exp", r#""exp":9999999999"#),
         ("sub, the same", r#""sub":"spiffe://td/a""#),
@@ -168,7 +168,7 @@ fn no_member_twice() {
 }
 
 #[test]
-fn bounded_work() {
+fn json_depth_and_member_count_are_limited() {
     let with = |value: &str| CLAIMS.replace('}', &format!(r#","x":{value}}}"#));
     let lists = |levels: usize| format!("{}1{}", "[".repeat(levels), "]".repeat(levels));
     let objects = |levels: usize| format!("{}1{}", r#"{"a":"#.repeat(levels), "}".repeat(levels));

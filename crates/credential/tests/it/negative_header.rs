@@ -15,7 +15,7 @@ fn with(member: &str, value: &str) -> String {
 }
 
 #[test]
-fn no_member_beside_alg_typ_and_kid() {
+fn header_members_other_than_alg_typ_and_kid_are_refused() {
     for (name, extra) in [
         ("crit, unknown", r#""crit":["exp"],"exp":1"#),
         ("crit, empty", r#""crit":[]"#),
@@ -39,7 +39,7 @@ fn no_member_beside_alg_typ_and_kid() {
 }
 
 #[test]
-fn values() {
+fn invalid_header_values_are_refused() {
     let expected = |member| match member {
         "alg" => "EdDSA, Ed25519 or ES256",
         "typ" => "at+jwt, transaction+jwt or JWT",
@@ -80,7 +80,7 @@ fn values() {
 }
 
 #[test]
-fn members_that_are_missing() {
+fn missing_header_members_are_refused() {
     let defect = Defect::Missing;
     for (member, header) in [
         ("alg", HEADER.replace(r#""alg":"EdDSA","#, "")),
@@ -94,7 +94,7 @@ fn members_that_are_missing() {
 }
 
 #[test]
-fn one_json_object() {
+fn the_header_must_be_one_json_object_without_duplicates() {
     let twice = Malformed::DuplicateMember(Part::Header);
     let extra = |member: &str| HEADER.replace('}', &format!(",{member}}}"));
     for (name, header, error) in [

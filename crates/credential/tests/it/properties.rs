@@ -1,4 +1,4 @@
-//! What holds for every input, tried on many.
+//! Property tests of parsing, signing and grants.
 
 use chancery_credential::{
     ArgumentLimit, ArgumentValues, Audience, AudiencePattern, CertificateThumbprint, Claims,
@@ -44,7 +44,7 @@ fn tool_calls() -> impl Strategy<Value = ToolCalls> {
     })
 }
 
-/// Most tokens have none.
+/// Generates token restrictions, which are usually empty.
 fn restrictions() -> impl Strategy<Value = Restrictions> {
     let transaction =
         (any::<[u8; 32]>(), any::<bool>()).prop_map(|(body_sha256, single_use)| Transaction {
@@ -180,7 +180,7 @@ proptest! {
     }
 
     #[test]
-    fn a_payload_with_noise_is_read_as_others_read_it(
+    fn an_accepted_mutated_payload_means_the_same_to_a_lenient_parser(
         at in 0..CLAIMS.len(), cut in 0..4_usize, noise in "[ -~]{0,4}"
     ) {
         let end = (at + cut).min(CLAIMS.len());
@@ -188,7 +188,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_signed_is_read_back(seed in any::<[u8; 32]>(), claims in claims()) {
+    fn claims_round_trip_through_signing_and_parsing(seed in any::<[u8; 32]>(), claims in claims()) {
         let key = SigningKey::from_seed(&seed);
         let token = key.token(&claims).unwrap();
         let read = UnverifiedToken::parse(&token).unwrap();
@@ -211,7 +211,7 @@ proptest! {
     }
 
     #[test]
-    fn an_id_is_what_its_grammar_says(text in "(spiffe://)?[a-z./A_%-]{0,10}(/[a.A_/%-]{0,6})?") {
+    fn the_spiffe_id_parser_matches_the_grammar(text in "(spiffe://)?[a-z./A_%-]{0,10}(/[a.A_/%-]{0,6})?") {
         let plain = |text: &str, capitals: bool| {
             !text.is_empty()
                 && text.chars().all(|letter| {
@@ -233,7 +233,7 @@ proptest! {
     }
 
     #[test]
-    fn texts_have_one_spelling(text in "[A-Za-z0-9_-]{22}", word in any::<[u64; 3]>()) {
+    fn token_ids_and_consistency_tokens_have_one_canonical_text(text in "[A-Za-z0-9_-]{22}", word in any::<[u64; 3]>()) {
         if let Ok(id) = text.parse::<TokenId>() {
             prop_assert_eq!(id.to_string(), text);
         }

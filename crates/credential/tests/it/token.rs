@@ -68,7 +68,7 @@ fn read_back(token: &str, key: &Ed25519PublicKey) -> Claims {
 }
 
 #[test]
-fn a_token_on_the_wire() {
+fn a_plain_token_has_the_expected_encoding() {
     let token = key().token(&plain()).unwrap();
     assert_eq!(part(&token, 0), HEADER);
     assert_eq!(part(&token, 1), CLAIMS);
@@ -89,7 +89,7 @@ fn a_token_on_the_wire() {
 }
 
 #[test]
-fn a_delegated_and_bound_token_on_the_wire() {
+fn a_delegated_and_bound_token_has_the_expected_encoding() {
     let token = key().token(&delegated()).unwrap();
     assert_eq!(
         part(&token, 1),
@@ -150,7 +150,7 @@ fn every_one_bit_change_is_refused() {
 }
 
 #[test]
-fn every_cut_is_refused() {
+fn every_truncation_of_a_token_is_refused() {
     let key = key();
     let token = key.token(&plain()).unwrap();
     for length in 0..token.len() {
@@ -167,7 +167,7 @@ fn a_token_verifies_with_the_key_it_names_only() {
     let verdict = parsed.verify(&other.public());
     assert_eq!(verdict.err(), Some(BadSignature::OtherKey));
 
-    // The other key signs, and names the first.
+    // A token signed by the other key, with the first key's `kid` in its header.
     let forged = other.token(&plain()).unwrap();
     let (_, rest) = forged.split_once('.').unwrap();
     let (header, _) = token.split_once('.').unwrap();
@@ -179,7 +179,7 @@ fn a_token_verifies_with_the_key_it_names_only() {
 }
 
 #[test]
-fn parts_of_two_tokens_make_no_third() {
+fn a_signature_from_another_token_is_refused() {
     let (one, two) = (
         key().token(&plain()).unwrap(),
         key().token(&delegated()).unwrap(),
@@ -194,7 +194,7 @@ fn parts_of_two_tokens_make_no_third() {
 }
 
 #[test]
-fn a_statement_never_passes_for_a_token() {
+fn a_statement_signature_is_not_valid_for_a_token() {
     let token = key().token(&plain()).unwrap();
     let (input, _) = token.rsplit_once('.').unwrap();
     let signature = URL_SAFE_NO_PAD.encode(key().sign(input.as_bytes()));
@@ -227,7 +227,7 @@ fn other_spellings_of_the_header_are_read() {
 }
 
 #[test]
-fn unknown_claims_say_nothing() {
+fn unknown_claims_are_ignored() {
     let usual = with_payload(CLAIMS.as_bytes());
     let expected = UnverifiedToken::parse(&usual).unwrap();
     for value in [
@@ -250,14 +250,14 @@ fn unknown_claims_say_nothing() {
 }
 
 #[test]
-fn an_empty_list_is_none() {
+fn an_empty_list_claim_equals_an_absent_one() {
     let token = with_claims(&[("set", "[]"), ("anc", "[ ]"), ("own", "[]")]);
     let read = UnverifiedToken::parse(&token).unwrap();
     assert!(read.claims().set.is_empty() && read.claims().own.is_empty());
 }
 
 #[test]
-fn what_would_not_be_read_is_not_signed() {
+fn claims_that_the_parser_would_refuse_are_not_signed() {
     let many =
         |count: usize| -> Vec<SpiffeId> { (0..count).map(|at| agent(&format!("b{at}"))).collect() };
     let long = |name: &str| agent(&format!("{name}{}", "x".repeat(2000)));
@@ -361,7 +361,7 @@ fn what_would_not_be_read_is_not_signed() {
 
 #[test]
 fn the_longest_token_is_signed_and_read() {
-    // The length that is left for one long id, found by trying.
+    // Search for the longest `sub` that still fits in a token.
     let with = |bytes: usize| Claims {
         sub: agent(&"a".repeat(bytes)),
         client_id: agent(&"b".repeat(2000)),
@@ -382,7 +382,7 @@ fn the_longest_token_is_signed_and_read() {
 }
 
 #[test]
-fn one_buffer_serves_many_tokens() {
+fn signing_reuses_the_output_buffer_without_reallocating() {
     let key = key();
     let mut out = Vec::new();
     key.sign_token(&delegated(), &mut out).unwrap();
@@ -399,7 +399,7 @@ fn one_buffer_serves_many_tokens() {
 }
 
 #[test]
-fn a_token_is_not_shown() {
+fn debug_output_omits_the_token() {
     let token = key().token(&plain()).unwrap();
     let shown = format!("{:?}", UnverifiedToken::parse(&token).unwrap());
     assert_eq!(

@@ -43,7 +43,7 @@ impl Published {
     /// Publishes `word` if `goes_beyond(current, word)`, atomically, whichever threads publish.
     pub(crate) fn raise(&self, word: u64, goes_beyond: impl Fn(u64, u64) -> bool) {
         let release = effective(Ordering::Release);
-        // It is no failure when the current value stays.
+        // An error only means that the current value was kept.
         let _ = self.0.fetch_update(release, Ordering::Relaxed, |current| {
             goes_beyond(current, word).then_some(word)
         });

@@ -1,4 +1,4 @@
-//! The same memory as loom models it, and ways to weaken it.
+//! Loom models of the shared-memory primitives, with switches that weaken their orderings.
 
 use std::cell::Cell;
 use std::fmt;
@@ -9,15 +9,15 @@ use loom::sync::atomic::AtomicUsize;
 
 pub(super) use loom::sync::atomic::AtomicU64;
 
-/// Without a key: every run of a model has to go the same way.
+/// An unkeyed hasher, because loom runs must be deterministic.
 pub(crate) type Hashing = std::hash::BuildHasherDefault<std::hash::DefaultHasher>;
 
 /// A mistake that a test makes on purpose, to show that the test would find it.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub enum Weakness {
-    /// Publishing orders nothing.
+    /// Stores use `Relaxed` instead of `Release`.
     RelaxedPublication,
-    /// Observing orders nothing.
+    /// Loads use `Relaxed` instead of `Acquire`.
     RelaxedObservation,
 }
 
@@ -38,7 +38,7 @@ pub fn weakened<R>(weakness: Weakness, model: impl FnOnce() -> R) -> R {
     model()
 }
 
-/// The ordering to use: the one that was written, unless weakened.
+/// Returns `ordering`, or `Relaxed` if the test has weakened it.
 pub(super) fn effective(ordering: Ordering) -> Ordering {
     match (WEAKNESS.get(), ordering) {
         (Some(Weakness::RelaxedPublication), Ordering::Release)
@@ -50,11 +50,9 @@ pub(super) fn effective(ordering: Ordering) -> Ordering {
 /// Entries that a model can have in one table.
 const SLOTS: usize = 4;
 
-/// A map in which every key has a slot of its own, a word that says which version
-/// of its value is current. Slots order what papaya orders and no more: a read
-/// happens after the write that it sees, and may see an earlier one than the last.
-/// (A map behind a lock would order every access with every other, and no mistake
-/// of ours would ever show.)
+/// A model of papaya's map. Each key has an atomic slot that holds the current version of its
+/// value. As in papaya, a read happens after the write that it sees, but may see a stale one. A
+/// locked map would order all accesses, and hide ordering bugs.
 pub(crate) struct Table<K, V> {
     current: [AtomicUsize; SLOTS],
     /// Not modelled: no other thread runs while it is locked.

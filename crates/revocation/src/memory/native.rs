@@ -1,4 +1,4 @@
-//! The memory that nodes and verifiers run on.
+//! The shared-memory primitives used in production.
 
 use std::fmt;
 use std::hash::Hash;
@@ -13,7 +13,7 @@ pub(super) use std::sync::atomic::AtomicU64;
 /// can choose keys that collide.
 pub(crate) type Hashing = foldhash::quality::RandomState;
 
-/// The ordering to use: the one that was written.
+/// Returns `ordering` unchanged. Only the loom version of this function weakens it.
 #[inline]
 pub(super) const fn effective(ordering: Ordering) -> Ordering {
     ordering
@@ -49,8 +49,8 @@ impl<K: Hash + Eq, V> Table<K, V> {
         self.0.pin().remove(key);
     }
 
-    /// Frees what was replaced or removed as soon as nobody reads it any more, instead of waiting
-    /// until there is more of it: for large values.
+    /// Frees replaced and removed values as soon as no reader uses them, instead of in batches.
+    /// Call it after replacing a large value.
     pub(crate) fn free(&self) {
         self.0.guard().flush();
     }

@@ -7,7 +7,7 @@ use chancery_credential::{ConsistencyToken, IssuerNumber, Lineage, Revision, Sub
 use chancery_revocation::{Change, Gap, InstallError, IssuerState, Stale, View};
 
 #[test]
-fn a_delta_that_continues_another_revision_is_a_gap_and_changes_nothing() {
+fn a_delta_after_a_revision_gap_is_rejected_and_changes_nothing() {
     let view = view();
     let before = view.snapshot();
     let gap = Gap {
@@ -66,12 +66,12 @@ fn the_view_revision_is_the_last_that_changed_the_view() {
 }
 
 #[test]
-fn a_mint_is_given_a_change_only_with_its_revision() {
+fn a_mint_sees_a_new_view_revision_only_once_the_revision_is_published() {
     let view = view();
     view.publish_changes(Revision(23), &[watermark("owner:alice", 23)]);
     assert_eq!(view.begin().view_revision(), Revision(20));
-    // Entries that were applied together are published together; the changes keep
-    // the revision that was theirs.
+    // Entries that were applied together are published together, but the view revision is still
+    // that of the change.
     view.publish_revision(Revision(25));
     let serving = view.begin();
     assert_eq!(serving.revision(), Revision(25));
@@ -79,7 +79,7 @@ fn a_mint_is_given_a_change_only_with_its_revision() {
 }
 
 #[test]
-fn a_mint_finishes_only_while_fresh() {
+fn a_mint_finishes_only_with_a_valid_read_lease() {
     let (view, now) = (view(), Case::in_force().now);
     let current = view.begin().finish(&now).unwrap();
     assert_eq!(current.revision, Revision(20));
@@ -91,7 +91,7 @@ fn a_mint_finishes_only_while_fresh() {
 }
 
 #[test]
-fn a_snapshot_of_another_lineage_or_an_older_one_is_not_installed() {
+fn a_snapshot_with_another_cluster_id_or_an_older_revision_is_rejected() {
     let view = view();
     let before = view.snapshot();
     let mut other = before.clone();
@@ -110,7 +110,7 @@ fn a_snapshot_of_another_lineage_or_an_older_one_is_not_installed() {
 }
 
 #[test]
-fn a_snapshot_says_nothing_of_issuers_that_were_opened_after_it() {
+fn installing_a_snapshot_keeps_signing_keys_registered_after_it() {
     let node = view();
     let view = View::new(LINEAGE);
     let taken_before = node.snapshot();
@@ -122,7 +122,7 @@ fn a_snapshot_says_nothing_of_issuers_that_were_opened_after_it() {
 }
 
 #[test]
-fn what_is_over_leaves_nothing_but_the_highest_number() {
+fn garbage_collection_keeps_only_the_highest_expired_key_number() {
     let view = view();
     let changes = [
         watermark("agent:spiffe://example.org/planner", 21),
@@ -152,7 +152,7 @@ fn what_is_over_leaves_nothing_but_the_highest_number() {
 }
 
 #[test]
-fn a_floor_drops_what_it_refuses_and_keeps_the_rest() {
+fn the_gc_horizon_drops_only_watermarks_at_or_below_it() {
     let view = view();
     let changes = [watermark("owner:alice", 10), watermark("owner:bob", 11)];
     view.apply(&delta(20, 21, &changes)).unwrap();
@@ -167,7 +167,7 @@ fn a_floor_drops_what_it_refuses_and_keeps_the_rest() {
 }
 
 #[test]
-fn an_issuer_opens_retires_and_expires_and_never_opens_again() {
+fn a_retired_or_expired_signing_key_never_becomes_active_again() {
     let view = View::new(LINEAGE);
     let number = IssuerNumber(1);
     let state = |view: &View| view.issuer(number).map(|issuer| issuer.state);
@@ -194,7 +194,7 @@ fn an_issuer_opens_retires_and_expires_and_never_opens_again() {
 }
 
 #[test]
-fn the_ids_of_a_revoked_issuer_are_dropped_and_stay_dead() {
+fn revoking_a_signing_key_drops_its_revoked_ids_but_they_stay_invalid() {
     let view = view();
     let changes = [
         Change::TokenRevoked(token_id(2, 2)),
@@ -212,7 +212,7 @@ fn the_ids_of_a_revoked_issuer_are_dropped_and_stay_dead() {
 }
 
 #[test]
-fn an_empty_view_knows_nobody_and_proves_nothing() {
+fn an_empty_view_has_no_signing_keys_and_no_read_lease() {
     let view = View::new(LINEAGE);
     assert_eq!(outcome(&Case::in_force().judge_on(&view)), "BEHIND");
     assert_eq!(view.freshness(), None);

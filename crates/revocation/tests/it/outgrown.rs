@@ -1,4 +1,4 @@
-//! A set of revoked ids that has grown frees its former memory.
+//! A set of revoked ids that has grown frees its previous memory.
 
 use std::fs;
 
@@ -8,11 +8,11 @@ use chancery_credential::{
 use chancery_revocation::{Change, View};
 
 const REVOKED: u64 = 4_000_000;
-/// For each revocation, with the set that was replaced last.
+/// The memory allowed per revoked id, including the most recently replaced table.
 const BYTES_EACH: u64 = 50;
 
 #[test]
-fn millions_of_revocations_take_no_more_than_the_last_two_sets_of_them() {
+fn growing_the_revoked_id_set_frees_all_but_the_last_two_tables() {
     if !chancery_testing::in_own_process() {
         return;
     }

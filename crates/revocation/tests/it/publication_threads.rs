@@ -1,5 +1,5 @@
-//! The promises of the loom test, on real threads and with the real tables: loom only models the
-//! tables, and this test shows that they order what the model assumes.
+//! Checks the loom tests' guarantees with real threads and tables, to show that the real tables
+//! provide the ordering that the model assumes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -19,10 +19,10 @@ fn facts_at(case: &Case, revision: Revision) -> Facts<'_> {
     }
 }
 
-/// Every round revokes the agent's tokens. A judgement or a mint meanwhile sees the round before or
-/// the round after, never parts of both.
+/// Every round revokes the agent's tokens. A validation or a mint meanwhile sees the round before
+/// or the round after, never parts of both.
 #[test]
-fn held_tokens_are_revoked_under_load() {
+fn concurrent_readers_see_each_revocation_atomically() {
     let case = Case::in_force();
     let view = View::new(LINEAGE);
     view.publish_changes(Revision(1), &[opening(1, 1)]);
@@ -64,10 +64,10 @@ fn held_tokens_are_revoked_under_load() {
     });
 }
 
-/// Every round raises a watermark, then the floor past it, which drops the watermark. A token from
-/// before was revoked all the time.
+/// Every round raises a watermark, then advances the garbage-collection horizon past it. Older
+/// tokens must be refused throughout.
 #[test]
-fn what_the_floor_drops_is_refused_under_load() {
+fn revoked_tokens_stay_refused_during_concurrent_garbage_collection() {
     let case = Case::in_force();
     let view = View::new(LINEAGE);
     let mark = |at: u64| watermark("agent:spiffe://example.org/planner", at);

@@ -1,13 +1,13 @@
-//! A node proves its own tokens only.
+//! A node's head can prove only tokens of that node's signing keys.
 
 use chancery_credential::{IssuerNumber, TokenId};
 
 use crate::{Head, MintProof, Note, RecordsTree, TlogProof, TreeHead, leaf_hash};
 
-/// The issuers of a token's node are in its head. Any node can note a record of a token that another one would have
-/// signed, and that nobody ever did.
+/// A head lists its node's signing keys. Without that check, any node could record a token that
+/// another node never signed.
 #[test]
-fn a_head_proves_no_token_of_an_issuer_that_it_does_not_have() {
+fn a_mint_proof_fails_if_the_tokens_signing_key_is_outside_the_heads_range() {
     let token = TokenId::new(IssuerNumber(9), [7; 12]);
     let mint = format!(
         r#"{{"token_id":"{token}","subject":"spiffe://example.org/billing","audience":"https://pay.example","key":"aa","revision":41,"issued_at":1700000000,"expires_at":1700000300,"bound":true,"listed":false}}"#

@@ -1,4 +1,4 @@
-//! Trees of every small size, and what becomes of a proof when somebody changes it.
+//! Tests of Merkle trees of every small size, and of tampered proofs.
 
 mod issuers;
 
@@ -54,7 +54,7 @@ impl Tree {
 }
 
 #[test]
-fn every_leaf_and_every_former_tree_is_proved() {
+fn inclusion_and_consistency_proofs_verify_for_all_small_trees() {
     const SIZE: u64 = 70;
     let tree = Tree::of(SIZE);
     for size in 0..=SIZE {
@@ -84,7 +84,7 @@ fn every_leaf_and_every_former_tree_is_proved() {
 
 /// The three hashes of RFC 6962's own tests: nothing, one empty leaf, and its eight leaves.
 #[test]
-fn the_trees_are_those_of_rfc_6962() {
+fn tree_roots_match_the_rfc_6962_test_vectors() {
     let mut frontier = Frontier::default();
     let nothing = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
     assert_eq!(hex::encode(frontier.root()), nothing);
@@ -198,7 +198,7 @@ fn proved() -> TlogProof {
     }
 }
 
-/// What an auditor does with a file.
+/// Parses and verifies a proof file, as an auditor would.
 fn check(text: &str) -> Option<u64> {
     let proof: TlogProof = text.parse().ok()?;
     let signed = keys(3).verify(&proof.checkpoint).ok()?;
@@ -213,9 +213,9 @@ fn a_proof_is_checked_from_its_text_alone() {
 }
 
 proptest! {
-    /// Bits that base64 does not use may change: that is no change of what is proved.
+    /// A change to unused base64 bits is allowed, because the decoded proof stays the same.
     #[test]
-    fn whoever_changes_a_proof_proves_nothing(at in any::<prop::sample::Index>(), to in 0x20_u8..0x7f) {
+    fn a_tampered_proof_fails_to_verify(at in any::<prop::sample::Index>(), to in 0x20_u8..0x7f) {
         let text = proved().to_string();
         let mut bytes = text.clone().into_bytes();
         let at = at.index(bytes.len());
@@ -229,7 +229,7 @@ proptest! {
 }
 
 #[test]
-fn a_mint_of_another_head_is_not_proved() {
+fn a_proof_fails_for_a_substituted_mint() {
     let proof = proved();
     let tree = keys(3).verify(&proof.checkpoint).unwrap().checkpoint.tree;
     let mut read: MintProof = serde_json::from_slice(&proof.extra).unwrap();
@@ -261,7 +261,7 @@ fn more_than_half_of_the_nodes_have_to_sign() {
         })
     };
     assert_eq!(verify(3, &[2]), few(1, 3, 2));
-    // Nodes that the auditor does not know say nothing.
+    // Signatures by unknown keys are ignored.
     assert_eq!(verify(3, &[2, 7, 8, 9]), few(1, 3, 2));
     assert_eq!(verify(2, &[1]), few(1, 2, 2));
 
@@ -272,7 +272,7 @@ fn more_than_half_of_the_nodes_have_to_sign() {
 
 /// The example of the specification.
 #[test]
-fn a_note_of_others_is_verified() {
+fn the_example_note_of_the_specification_verifies() {
     let key = "example.com/foo+530d903a+AekyeRrm56hApGFkyQR4ZCbV54Id2LKaANYcrnKv3U2k";
     let key: VerifierKey = key.parse().unwrap();
     let note = "This is an example message.\n\n— example.com/foo Uw2QOkn8srV1yJGh2VYRlL1Tnagv1YEq6TfXppzi2ONncAlTgK7Ztg1ERYNZXsYjOBH3mFXmRKuwHjG1Yu72IneyaQM=\n";
@@ -280,7 +280,7 @@ fn a_note_of_others_is_verified() {
     assert_eq!(note.is_signed_by(&key), Some(true));
 }
 
-/// Records are read again years later, by other builds: what they hash has to stay.
+/// Later builds hash the same records again, so the leaves' JSON must never change.
 #[test]
 fn the_leaves_are_the_same_in_every_build() {
     let expected = r#"{"token_id":"AAAABAcHBwcHBwcHBwcHBw","subject":"spiffe://example.org/billing","owners":["payments"],"audience":"https://ledger.example/v1","scope":"ledger:read","grant":"https://ledger.example/*","key":"aa","revision":41,"issued_at":1700000000,"expires_at":1700000300,"bound":true,"listed":false}"#;
@@ -296,7 +296,7 @@ fn the_leaves_are_the_same_in_every_build() {
 }
 
 #[test]
-fn every_text_is_in_the_corpus() {
+fn the_fuzz_corpus_has_a_sample_of_every_format() {
     use chancery_fuzzing::keep;
     let proof = proved();
     let text = proof.to_string();

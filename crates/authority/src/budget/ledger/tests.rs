@@ -45,7 +45,7 @@ fn a_slice_grows_by_a_share_unless_a_call_needs_more_and_the_budget_has_it() {
 }
 
 #[test]
-fn a_silent_slice_is_shown_as_spent_and_then_settled() {
+fn a_slice_without_reports_is_shown_as_spent_and_then_settled() {
     let mut ledger = ledger(100);
     ledger.report(&report(1, 1, 5, 20), 1, 0);
     let shown = |ms| (ledger.usage(ms).spent, ledger.usage(ms).leased);
@@ -55,7 +55,7 @@ fn a_silent_slice_is_shown_as_spent_and_then_settled() {
 }
 
 #[test]
-fn a_period_starts_empty_and_never_goes_back() {
+fn a_new_period_resets_usage_and_is_kept_if_the_clock_steps_back() {
     let mut ledger = ledger(100);
     ledger.report(&report(1, 1, 100, 0), 1, DAY_MS - 1);
     assert_eq!(
@@ -83,7 +83,7 @@ fn a_corrected_clock_shortens_the_period_and_keeps_its_charges() {
 }
 
 #[test]
-fn a_slice_too_many_settles_a_finished_one_first() {
+fn exceeding_the_slice_limit_settles_a_finished_slice_first() {
     let mut ledger = ledger(1 << 20);
     for slice in 0..=MAX_SLICES as u64 {
         ledger.report(&report(slice, 1, u64::from(slice == 9), 1), 1, slice);

@@ -1,5 +1,5 @@
-//! Who can obtain what. This reads registrations, and tries what a node would try, but knows nothing
-//! of gains, links or former rules.
+//! Who can obtain what. This reads registrations, and tries what a node would try, but knows
+//! nothing of gains, links or previous rules.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -47,7 +47,7 @@ pub const WORKLOADS: [Claims; 3] = [
 ];
 const PERSON: Claims = &[("sub", "ann"), ("email", "ann.a"), ("kind", "person")];
 
-/// Something that is the same before and after a change of the registry.
+/// An identity that stays the same across changes to the registry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
     /// Whoever is, or will be, able to act under an agent's id.
@@ -67,7 +67,7 @@ pub struct Path {
     pub instance: Option<InstanceNumber>,
     /// The template from which the agent would be created.
     pub template: Option<SpiffeId>,
-    /// The grants that are in force, each with its grant set.
+    /// The active grants, each with its grant set.
     pub grants: Vec<(Option<GrantSetName>, Grant)>,
 }
 

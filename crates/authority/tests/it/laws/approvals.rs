@@ -13,8 +13,8 @@ use super::{
 };
 use crate::support::budget::calls;
 
-/// Everything that anybody can do at a sensitive audience, in the smallest parts: more access is
-/// always a larger set.
+/// All access to sensitive audiences, split into minimal elements so that more access always yields
+/// a larger set.
 fn sensitive_access(cluster: &Cluster) -> BTreeSet<String> {
     let state = &cluster.state;
     let patterns = state
@@ -169,9 +169,9 @@ pub fn check_one_operator(before: &Cluster, request: &Request, after: &Cluster) 
         })
     };
     compare(before, after, "at once")?;
-    // A flood consists of changes that give nothing.
+    // Skip the settings changes that only fill the queue, since they grant no access.
     let is_flood = |it: &PendingRecord| matches!(&it.command, Command::SetSettings(it) if it.sensitive.is_none());
-    // The approver of a rule approves its template for every name that is free by then.
+    // Approving a rule approves its template for every agent id that is unregistered at that time.
     let frees_name = |it: &PendingRecord| {
         matches!(
             (&request.command, &it.command),

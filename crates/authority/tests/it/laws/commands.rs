@@ -1,5 +1,5 @@
-//! Draws steps over a world that is small enough for commands to meet. Records are built field by
-//! field, so a new field does not compile until it is drawn.
+//! Generates random steps over few names, so that commands often interact. Records are built field
+//! by field, so a new field does not compile until it is generated.
 
 use std::sync::Arc;
 
@@ -170,7 +170,7 @@ fn provider(name: &str, rules: Vec<PlatformRule>) -> PlatformSpec {
     }
 }
 
-/// The provider at which operators sign in, with rules for the last so many [`GROUPS`].
+/// The SSO provider, with rules for the last `groups` entries of [`GROUPS`].
 fn sso(groups: usize) -> PlatformSpec {
     let rule = |(group, roles, owners): &(&str, &[Role], &[&str])| PlatformRule {
         agent: "{email}".to_owned(),
@@ -186,7 +186,7 @@ fn sso(groups: usize) -> PlatformSpec {
     }
 }
 
-/// What every history starts with.
+/// The commands that set up the registry before every random history.
 pub fn first_registry() -> Vec<Command> {
     let register = |name: &str, keys: &[&str], of: &str, sets: &[&str]| {
         let mut spec = AgentSpec::new(agent_id(name), owner(of), key(name));

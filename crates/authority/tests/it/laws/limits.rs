@@ -1,5 +1,5 @@
-//! L7: a team frees no agent from a budget or a throttle, and cancels no change that is not its own
-//! to decide.
+//! Law L7: a team cannot free an agent from a budget or a throttle, or cancel a pending change
+//! outside its authority.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -123,7 +123,7 @@ fn no_team_gets_around_a_budget_a_throttle_or_a_pending_change() {
 }
 
 #[test]
-fn the_model_finds_that_version_13_breaks_the_law_of_limits() {
+fn the_model_detects_the_limit_bypass_in_cluster_version_13() {
     let start = Cluster::new(chancery_authority::LIMITS_SINCE - 1, false);
     assert!((0..40).any(|history| {
         let seeds = Vec::from_iter(history * 50..(history + 1) * 50);

@@ -23,14 +23,14 @@ pub fn require(holds: bool, violation: impl FnOnce() -> String) -> Verdict {
     holds.then_some(()).ok_or_else(violation)
 }
 
-/// What the registry does not show.
+/// Facts about earlier steps that the laws need and the registry does not store.
 #[derive(Clone, Default)]
 pub struct Model {
-    /// What each active suspension took.
+    /// The access that each active suspension removed.
     taken: BTreeMap<Subject, Vec<Taken>>,
     /// The templates of each agent that a rule created.
     templates: BTreeMap<SpiffeId, Vec<SpiffeId>>,
-    /// Secrets that were open when a suspension covered their agent.
+    /// Enrolment secrets that were unused when a suspension covered their agent.
     void_secrets: BTreeMap<SecretHash, SpiffeId>,
     /// The agent of each instance that was suspended.
     instances: BTreeMap<Subject, SpiffeId>,
@@ -124,7 +124,7 @@ impl Model {
         std::iter::once(id).chain(templates).cloned().collect()
     }
 
-    /// Whether a suspension leaves an agent nothing.
+    /// Whether suspending `subject` removes all of the agent's access.
     fn stops(&self, subject: &Subject, agent: &AgentRecord) -> bool {
         match subject {
             Subject::Agent(id) => self.lineage(&agent.id).contains(id),
@@ -225,7 +225,7 @@ impl Model {
         Ok(())
     }
 
-    /// Forgets what a suspension took as far as it is back, or `is_released`.
+    /// Stops tracking suspended access that is available again, or for which `is_released` is true.
     fn release(&mut self, subject: &Subject, after: &Cluster, is_released: impl Fn(&Path) -> bool) {
         let open = paths(&after.only_suspended(Some(subject)));
         let taken = self.taken.get_mut(subject).unwrap();
@@ -276,7 +276,8 @@ impl Model {
                 let sets = sets(path);
                 !sets.is_empty() && sets.iter().all(|set| set.as_ref() == Some(&subject))
             };
-            // A holder with another way in lost nothing, even if that rule's agent is yet to come.
+            // A holder that also matches another rule loses no access, even if that rule's agent
+            // does not exist yet.
             let has_idle_rule = matches!(path.holder, Holder::Workload(shown) if own.clone().count()
                 < state.platforms().filter_map(|it| it.spec.rule_for(&claims(shown))).count());
             if !has_idle_rule && own.all(|it| is_stopped(it) || is_under_set(it)) {

@@ -1,4 +1,4 @@
-//! The commands of a story, and their consequences in words.
+//! Parses the commands of a transcript, and formats their events.
 
 use chancery_authority::{
     AgentSpec, Answer, Command, Event, GatewaySpec, OperatorSpec, Rejection, Role, Roles, Seat,
@@ -152,7 +152,7 @@ impl Narrator {
         spec
     }
 
-    /// Agents that have nothing apart but their ids and the keys of the same names.
+    /// A batch of agents that differ only in their ids and keys.
     fn fleet(&mut self, words: &Words<'_>) -> Vec<AgentSpec> {
         let names = words.word(2).split(',');
         let member = |name| AgentSpec {
@@ -173,8 +173,8 @@ impl Narrator {
         }
     }
 
-    /// The token's agent is known to whoever verified it; `bare` says that nobody
-    /// did.
+    /// Builds a token revocation that names the token's agent, or only the token's id if the line
+    /// says `bare`.
     fn revoke_token(&self, words: &Words<'_>) -> Command {
         let token = UnverifiedToken::parse(&self.tokens[words.word(2)]).unwrap();
         let claims = token.claims();
@@ -184,7 +184,8 @@ impl Narrator {
         }
     }
 
-    /// After the node's newest issuer, unless the story says after which.
+    /// Builds a signing key registration. It names the node's newest key as its predecessor, unless
+    /// the line gives another.
     fn open_issuer(&self, words: &Words<'_>) -> Command {
         let (_, node) = words.first().split_once(':').unwrap();
         let node: u64 = words.value("for").unwrap_or(node).parse().unwrap();

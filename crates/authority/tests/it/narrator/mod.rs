@@ -1,4 +1,4 @@
-//! Carries out the lines of a transcript, and says what came of them.
+//! Executes the lines of a transcript, and describes their outcomes.
 
 mod commands;
 mod words;
@@ -14,7 +14,7 @@ pub use words::Words;
 pub struct Narrator {
     world: World,
     tokens: BTreeMap<String, String>,
-    /// How the keys are called in the story.
+    /// The name of each key in the transcript.
     keys: BTreeMap<KeyThumbprint, String>,
 }
 

@@ -1,4 +1,4 @@
-//! The consumers of a node's events: publishes them, mints and judges tokens.
+//! The consumers of a node's events: publishes them, mints and validates tokens.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use super::{LINEAGE, key, settings};
 pub struct Consumers {
     pub view: View,
     pub directory: Directory,
-    /// Kept even when the issuer is revoked, as a thief would keep them.
+    /// Kept even when the signing key is revoked, as a thief would keep them.
     pub signers: BTreeMap<IssuerNumber, SigningKey>,
     minted: Cell<u64>,
 }
@@ -32,7 +32,7 @@ impl Consumers {
         }
     }
 
-    /// In the order that a node keeps: changes, directory, revision.
+    /// Publishes events in a node's order: view changes, then the directory, then the revision.
     pub fn publish(&self, state: &State, revision: Revision, events: &[Event]) {
         let changes: Vec<Change> = events
             .iter()
@@ -55,7 +55,7 @@ impl Consumers {
         self.mint_with(key(agent), issuer, now_s)
     }
 
-    /// The same with the key of an agent or of one of its instances.
+    /// Mints a token with `key`, which belongs to an agent or one of its instances.
     pub fn mint_with(
         &self,
         key: KeyThumbprint,

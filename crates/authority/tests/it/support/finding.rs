@@ -2,7 +2,7 @@
 
 use chancery_authority::{FindingSpec, Slowing};
 
-/// An alert that an agent minted so many tokens, for which it would be slowed for an hour.
+/// An alert about an agent's mint rate, which requests a one-hour throttle.
 pub fn finding(agent: &str, strength: u64) -> FindingSpec {
     FindingSpec {
         agent: Some(super::agent_id(agent)),

@@ -28,7 +28,7 @@ pub struct Step {
     pub delay_ms: u64,
     /// The sender; `None` for one that may send the command.
     pub by: Option<&'static str>,
-    /// The node that the request goes through; `None` for one that is not barred.
+    /// The node that the request goes through; `None` for one that is not quarantined.
     pub via: Option<u64>,
     pub action: Action,
 }
@@ -38,8 +38,8 @@ pub struct Step {
 #[allow(clippy::large_enum_variant)]
 pub enum Action {
     Send(Command),
-    /// A request for an issuer: `stale` for a former epoch and issuer, `forged` with a wrong
-    /// signature.
+    /// A signing key registration. `stale` names an outdated epoch and predecessor, and `forged`
+    /// has a wrong signature.
     Open {
         node: u64,
         process: u64,
@@ -47,8 +47,8 @@ pub enum Action {
         stale: bool,
         forged: bool,
     },
-    /// A floor `back` revisions ago; with `to_candidate`, at the nearest earlier revision that may
-    /// be a floor.
+    /// Advances the garbage-collection horizon to `back` revisions ago or, with `to_candidate`, to
+    /// the nearest eligible revision before that.
     Raise {
         back: u64,
         to_candidate: bool,
@@ -128,7 +128,7 @@ impl Step {
     }
 }
 
-/// The command, with the end of its registrations counted from now.
+/// Converts the command's relative expiry times to absolute times, counted from `now_ms`.
 fn dated(mut command: Command, now_ms: u64) -> Command {
     let expires_at = match &mut command {
         Command::RegisterAgents(specs) => {
@@ -184,7 +184,7 @@ fn usual_sender(command: &Command) -> &'static str {
     }
 }
 
-/// Runs so many random histories. Failures are printed, and not written to a file.
+/// A configuration that runs `cases` random histories, and prints failures instead of saving them.
 pub fn config(cases: u32) -> ProptestConfig {
     ProptestConfig {
         cases,
@@ -371,7 +371,7 @@ fn issuing() -> impl Strategy<Value = Command> {
         1 => node().prop_map(Command::RetireNode),
         1 => (node(), select(vec![Seat::Learner, Seat::Voter, Seat::Leader]))
             .prop_map(|(node, seat)| Command::SeatNode { node, seat }),
-        // Not the first one: a cluster without any node accepts no requests.
+        // Never remove node 1, because a cluster without nodes accepts no requests.
         1 => (2..4_u64, 0..2_u64).prop_map(|(number, times)| Command::RemoveNode {
             node: NodeNumber(number),
             key: later_peer_key(number, times).public().thumbprint(),
@@ -453,7 +453,7 @@ fn some_set() -> impl Strategy<Value = &'static str> {
     prop_oneof![9 => select(&SETS[..2]), 1 => Just(SETS[2])]
 }
 
-/// The steps that most histories need first: owners, sets, three nodes, two agents, an issuer.
+/// The steps that most histories need first: owners, sets, three nodes, two agents, a signing key.
 pub fn setup_steps() -> Vec<Step> {
     let add_owner = |name| Command::AddOwner {
         name: owner(name),

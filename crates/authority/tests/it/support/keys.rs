@@ -7,14 +7,14 @@ pub fn key(name: &str) -> KeyThumbprint {
     KeyThumbprint::of_spki(name.as_bytes())
 }
 
-/// A signing key of an issuer.
+/// A deterministic signing key derived from `number`.
 pub fn signing_key(number: u64) -> SigningKey {
     let mut seed = [0x5a; 32];
     seed[..8].copy_from_slice(&number.to_be_bytes());
     SigningKey::from_seed(&seed)
 }
 
-/// The peer key that a node has once it was readmitted so many times.
+/// A node's peer key after it was readmitted `times` times.
 pub fn later_peer_key(number: u64, times: u64) -> PeerSigningKey {
     peer_key(number + 100 * times)
 }

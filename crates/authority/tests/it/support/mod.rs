@@ -1,5 +1,5 @@
-//! A small cluster without machines: one state, fed commands by named actors, its
-//! invariants checked after each.
+//! Test support: one in-memory state that applies commands from named actors, and checks its
+//! invariants after each.
 #![allow(dead_code)]
 
 pub mod budget;
@@ -31,7 +31,7 @@ pub const LINEAGE: Lineage = Lineage {
     random: 0xc0ff_ee00_c0ff_ee00,
 };
 
-/// When the tests begin, milliseconds since the Unix epoch.
+/// When the tests begin, in milliseconds since the Unix epoch.
 pub const START_MS: u64 = 1_800_000_000_000;
 
 pub fn settings() -> Settings {
@@ -121,7 +121,7 @@ pub fn bootstrap() -> Bootstrap {
     }
 }
 
-/// What an admin signed with the workload root, as far as this crate looks at it.
+/// A workload certification with a dummy root and revocation list, which this crate does not parse.
 pub fn certification(certificates: Vec<IssuingCaCertificate>) -> WorkloadCertification {
     WorkloadCertification {
         root: [1].into(),

@@ -1,4 +1,4 @@
-//! A platform that is trusted, and processes that show its tokens.
+//! An identity provider that is trusted, and processes that show its tokens.
 
 use chancery_authority::{
     Actor, Command, Event, Evidence, PlatformClaim, PlatformEnrolment, PlatformKeys, PlatformRule,
@@ -50,7 +50,7 @@ pub fn platform() -> PlatformSpec {
 }
 
 impl World {
-    /// Shows the token with this text and these claims, as a process with the key of this name.
+    /// Enrols with the provider token `token` and the claims `shown`, using the key called `name`.
     pub fn show_token(
         &mut self,
         token: &str,

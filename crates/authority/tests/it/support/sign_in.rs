@@ -1,4 +1,4 @@
-//! A company where people sign in as operators.
+//! Fixtures for operator SSO.
 
 use chancery_authority::{
     Actor, Command, Event, Evidence, NONCE, Operators, PlatformKeys, PlatformRule, PlatformSpec,
@@ -38,7 +38,7 @@ pub fn company(rules: Vec<PlatformRule>) -> PlatformSpec {
     }
 }
 
-/// `name` signs in with a key of this name.
+/// A command that signs in the operator `name` with the key called `key_name`.
 pub fn sign_in(name: &str, key_name: &str, groups: &[&str], checked_by: Revision) -> Command {
     let nonce = key(key_name).to_string();
     let mut shown = vec![("email", name), (NONCE, &nonce)];
@@ -55,7 +55,8 @@ pub fn sign_in(name: &str, key_name: &str, groups: &[&str], checked_by: Revision
 }
 
 impl World {
-    /// Somebody shows an ID token with this text, and has a key of the same name as the operator.
+    /// Signs in the operator `name` with the ID token `token`, using a key named after the
+    /// operator.
     pub fn sign_in(
         &mut self,
         token: &str,

@@ -1,4 +1,4 @@
-//! What became of an issuer.
+//! Helpers that read the status of a signing key.
 
 use chancery_authority::IssuerStanding;
 use chancery_credential::IssuerNumber;

@@ -1,9 +1,9 @@
-//! Another trust domain.
+//! Fixtures for federated trust domains.
 
 use chancery_authority::{BundleProfile, BundleRenewal, Command, TrustBundle, TrustDomainSpec};
 use chancery_credential::Revision;
 
-/// One whose bundle a web server has.
+/// A trust domain whose bundle is served with the `https_web` profile.
 pub fn trust_domain(name: &str) -> TrustDomainSpec {
     TrustDomainSpec {
         name: name.parse().unwrap(),

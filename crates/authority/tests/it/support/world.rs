@@ -1,4 +1,4 @@
-//! One state, fed by named actors.
+//! A test harness that applies commands from named actors to one state.
 
 use std::collections::BTreeSet;
 
@@ -77,7 +77,8 @@ impl World {
         self.apply(stamped)
     }
 
-    /// `operator`, `agent:name`, `service:name`, `node:number`.
+    /// Parses an actor written as an operator's name, `agent:name`, `service:name` or
+    /// `node:number`. Also returns its key.
     pub fn actor(name: &str) -> (Actor, Option<KeyThumbprint>) {
         match name.split_once(':') {
             None => (Actor::Operator(principal(name)), Some(key(name))),
@@ -183,7 +184,7 @@ impl World {
         }
     }
 
-    /// The node that a caller would choose: the first that is not barred.
+    /// The node that a caller would choose: the first that is not quarantined.
     fn node_to_call(&self) -> NodeNumber {
         let stands = (self.state.nodes()).find(|node| !node.barred && node.removed_at.is_none());
         stands.map_or(NodeNumber(1), |node| node.number)
@@ -244,7 +245,7 @@ impl World {
         assert_eq!(copy.digest(), self.state.digest());
     }
 
-    /// A signed request of a process for an issuer in the newest epoch.
+    /// A signed request of a process for a signing key in the newest epoch.
     pub fn open_request(&self, node: u64, process: u64, key: &SigningKey) -> OpenIssuer {
         let node = NodeNumber(node);
         let former = self.state.node(node).and_then(|node| node.newest_issuer);
@@ -263,7 +264,7 @@ impl World {
         own.unwrap_or_else(|| peer_key(node.0))
     }
 
-    /// Signed by the node's first peer key.
+    /// A signing key registration, signed with the node's first peer key.
     pub fn proved(
         node: NodeNumber,
         epoch: EpochNumber,
@@ -300,7 +301,7 @@ impl World {
         request
     }
 
-    /// Opens an issuer with the signing key that has the number of the log entry.
+    /// Registers a signing key that is derived from the current revision.
     pub fn open_issuer(&mut self, node: u64, process: u64) -> IssuerNumber {
         let signing = signing_key(self.state.revision().0);
         let request = self.open_request(node, process, &signing);

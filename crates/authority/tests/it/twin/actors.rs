@@ -1,4 +1,4 @@
-//! Permissions, for the twin: the design's table, written out.
+//! Permissions, for the reference model: the design's table, written out.
 
 use chancery_authority::{Actor, Command, Meta, OperatorSpec, Reason, Role, Stamped};
 use chancery_credential::NodeNumber;

@@ -1,5 +1,5 @@
-//! Compares the state machine with its twin, a deliberately naive reference model, on random
-//! histories: the same outcomes, the same state, and the same judgement of every token.
+//! Compares the state machine with a deliberately naive reference model on random histories.
+//! Outcomes, state and token verdicts must all match.
 
 mod actors;
 mod model;
@@ -24,7 +24,7 @@ static PEERS: LazyLock<Vec<KeyThumbprint>> = LazyLock::new(|| {
     keys.map(|key| key.public().thumbprint()).collect()
 });
 
-/// The twin of [`World::bootstrapped`].
+/// The reference model of [`World::bootstrapped`].
 fn bootstrapped_twin(world: &World) -> Twin {
     let bootstrap = bootstrap();
     let operators = bootstrap.operators.iter();
@@ -82,7 +82,8 @@ fn check_history(history: &[Step]) {
     }
 }
 
-/// Mints a token for each agent that may have one, by the newest open issuer, and keeps ten tokens.
+/// Mints a token with the newest active signing key for each agent that may mint, and keeps ten
+/// tokens.
 fn mint(world: &World, twin: &Twin, tokens: &mut Vec<String>) {
     let open = (world.state.issuers()).filter(|issuer| issuer.standing == IssuerStanding::Open);
     let newest = open.last().map(|issuer| issuer.number);
@@ -100,7 +101,7 @@ fn mint(world: &World, twin: &Twin, tokens: &mut Vec<String>) {
         tokens.extend(minted);
     }
     let surplus = tokens.len().saturating_sub(10);
-    // From the front and from the middle, so that some grow old.
+    // Drop surplus tokens from near the front, sparing the oldest so that some tokens age.
     tokens.drain(surplus / 2..surplus / 2 + surplus);
 }
 
@@ -190,7 +191,7 @@ proptest! {
     #![proptest_config(crate::support::histories::config(96))]
 
     #[test]
-    fn the_twins_agree(history in history(80)) {
+    fn state_machine_matches_the_reference_model(history in history(80)) {
         check_history(&history);
     }
 }

@@ -33,7 +33,7 @@ pub enum Standing {
     Expired,
 }
 
-/// Never dropped. Its number is its place in the list, from 1.
+/// A signing key in the model. Entries are never removed, so a key's number is its 1-based index.
 pub struct Issuer {
     pub node: u64,
     pub epoch: u64,
@@ -41,7 +41,7 @@ pub struct Issuer {
     pub key: Ed25519PublicKey,
     pub opened_at: u64,
     pub ended_at: u64,
-    /// Every settings under which it signed.
+    /// Every version of the settings under which the key signed.
     pub outlives: Vec<Settings>,
     pub standing: Standing,
 }
@@ -86,7 +86,7 @@ pub struct Twin {
 }
 
 impl Twin {
-    /// Whether a token is in force, its lifetime aside.
+    /// Whether a token is valid, its lifetime aside.
     pub fn is_valid(&self, claims: &Claims) -> bool {
         let rev = claims.rev.0;
         let Some(issuer) = self.issuer(claims.jti.issuer().0) else {
@@ -142,7 +142,7 @@ impl Twin {
         self.issuers.get((number as usize).checked_sub(1)?)
     }
 
-    /// Those that have not expired, with their numbers.
+    /// The unexpired signing keys, with their numbers.
     pub fn unexpired(&self) -> impl Iterator<Item = (u32, &Issuer)> {
         let numbered = (1..).zip(&self.issuers);
         numbered.filter(|(_, issuer)| issuer.standing != Standing::Expired)
@@ -181,7 +181,8 @@ impl Twin {
         holder
     }
 
-    /// When the subject's tokens were last revoked, unless the floor covers that.
+    /// When the subject's tokens were last revoked, unless the garbage-collection horizon covers
+    /// that.
     pub fn watermark(&self, subject: &Subject) -> Option<u64> {
         let of_it = self
             .revocations

@@ -1,4 +1,4 @@
-//! The rules and effects of changes to operators and services, for the twin.
+//! The rules and effects of changes to operators and services, for the reference model.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The rules and effects of each command, for the twin.
+//! The rules and effects of each command, for the reference model.
 
 use std::collections::BTreeSet;
 
@@ -435,7 +435,8 @@ impl Twin {
         Answer::Issuers(revoked)
     }
 
-    /// Raises the floor to a revision that the state shows to have changed what is in force.
+    /// Raises the garbage-collection horizon to a revision that the state shows to have changed the
+    /// revocation view.
     fn raise_floor(&mut self, floor: u64) -> Outcome {
         let revoked = self.revocations.iter().any(|revocation| match revocation {
             Revocation::Subject(subject, at) => {
@@ -502,14 +503,14 @@ impl Twin {
     }
 }
 
-/// Whether some former grant is covered by none of the new ones.
+/// Whether some previous grant is covered by none of the new ones.
 fn takes_away(former: &[Grant], next: &[Grant]) -> bool {
     !former
         .iter()
         .all(|old| next.iter().any(|new| new.covers(old)))
 }
 
-/// The message of an `OpenIssuer`, spelled out once more.
+/// An independent implementation of the message that is signed for `OpenIssuer`.
 fn message(lineage: chancery_credential::Lineage, request: &OpenIssuer) -> Vec<u8> {
     [
         b"chancery open-issuer v1\0".as_slice(),

@@ -61,7 +61,7 @@ pub fn with_claims(changes: &[(&str, &str)]) -> String {
     with_payload(format!("{{{}}}", members.join(",")).as_bytes())
 }
 
-/// `act` with so many actors in it, the outermost `spiffe://td/a1`.
+/// An `act` claim with `count` nested actors, of which the outermost is `spiffe://td/a1`.
 pub fn nested_actors(count: usize) -> String {
     (1..=count).rev().fold(String::new(), |inner, at| {
         let inner = match inner.is_empty() {

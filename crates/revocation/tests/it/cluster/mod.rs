@@ -1,4 +1,4 @@
-//! A small cluster's view, and tokens that are in force on it.
+//! A small cluster's view, and tokens that are valid on it.
 #![allow(dead_code)] // Each test uses its part.
 
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub const LIMITS: Limits = Limits {
 };
 /// Now, by the wall clock.
 pub const WALL: u64 = 1_000_000;
-/// Proofs are as of boot + 100 s and last this long.
+/// The duration of the fixture's read lease, which starts 100 s after boot.
 pub const BOUND: Duration = Duration::from_secs(2);
 pub const PROVED: BootTime = BootTime(100_000_000_000);
 
@@ -74,8 +74,8 @@ pub fn delta(previous: u64, revision: u64, changes: &[Change]) -> Delta {
     }
 }
 
-/// At revision 20: issuer 1 (opened at 5) signs, issuer 2 (opened at 6) signed the
-/// ancestors, issuer 3 has expired; the floor is 4.
+/// At revision 20: signing key 1 (opened at 5) signs, signing key 2 (opened at 6) signed the
+/// ancestors, signing key 3 has expired; the garbage-collection horizon is 4.
 pub fn view() -> View {
     let view = View::new(LINEAGE);
     let changes = [
@@ -111,7 +111,7 @@ pub fn claims() -> Claims {
     }
 }
 
-/// Everything that a judgement depends on.
+/// Everything that a validation depends on.
 pub struct Case {
     pub claims: Claims,
     pub signed_by: u32,
@@ -124,7 +124,7 @@ pub struct Case {
 }
 
 impl Case {
-    /// A token in force, bound to a certificate that its bearer proved.
+    /// A valid token, bound to a certificate that its bearer presents.
     pub fn in_force() -> Self {
         let claims = claims();
         Self {
@@ -166,7 +166,7 @@ impl Case {
     }
 
     /// The verdict is the same when the signature is not checked again, whether it was checked just
-    /// now or when the token was still in force.
+    /// now or when the token was still valid.
     fn judge_signed(&self, token: &str, view: &View, judged: &Verdict<()>) {
         let first = |view: &View| judge_signing(token, &self.expected, self.proof, view, &self.now);
         let (verdict, signed) = first(view);

@@ -1,5 +1,4 @@
-//! A token in force, then for each condition one change that breaks it, and the verdict that
-//! results: exactly that one.
+//! Starts from a valid token, violates each validation rule in turn, and checks the exact verdict.
 
 mod rows;
 
@@ -21,7 +20,7 @@ fn mutated(mutation: Mutation) -> Case {
 }
 
 #[test]
-fn each_condition_has_its_verdict() {
+fn violating_each_validation_rule_gives_the_expected_verdict() {
     for (what, expected, mutation) in rows() {
         let verdict = mutated(*mutation).judge();
         assert_eq!(outcome(&verdict), *expected, "{what}: {verdict:?}");
@@ -29,7 +28,7 @@ fn each_condition_has_its_verdict() {
 }
 
 #[test]
-fn a_ground_for_refusal_comes_before_behind_and_stale() {
+fn a_refusal_takes_precedence_over_behind_and_stale_verdicts() {
     for (what, expected, mutation) in rows() {
         let mut case = mutated(*mutation);
         stall(&mut case);
@@ -43,7 +42,7 @@ fn a_ground_for_refusal_comes_before_behind_and_stale() {
         never_proved.install(&case.view().snapshot()).unwrap();
         assert_eq!(outcome(&case.judge_on(&never_proved)), expected, "{what}");
     }
-    // Behind for its issuer, behind for its rev, stale, and expired.
+    // Combine an unknown signing key, a future `rev`, a stale view and, last, an expired token.
     let mut case = Case::in_force();
     case.signed_by = 9;
     case.claims.jti = token_id(9, 1);
@@ -55,7 +54,7 @@ fn a_ground_for_refusal_comes_before_behind_and_stale() {
 }
 
 #[test]
-fn facts_are_judged_as_the_token_that_states_them() {
+fn validating_extracted_claims_gives_the_same_verdict_as_the_token() {
     let by_the_text = [
         "MALFORMED",
         "WRONG_ISSUER",
@@ -83,7 +82,7 @@ fn facts_are_judged_as_the_token_that_states_them() {
 }
 
 #[test]
-fn facts_that_are_not_all_the_facts_are_refused() {
+fn facts_with_missing_or_oversized_claims_are_refused() {
     let claims = Case::in_force().claims;
     let complete = Facts::of(key(1).public().key_id(), &claims);
     let many_ids = [token_id(2, 2); 9];
@@ -118,7 +117,7 @@ fn facts_that_are_not_all_the_facts_are_refused() {
 }
 
 #[test]
-fn who_is_not_the_bearer_is_not_asked_for_a_proof() {
+fn a_third_party_check_needs_no_proof_of_possession() {
     for (what, expected, mutation) in rows() {
         let case = mutated(*mutation);
         let verdict = check(&case.token(), &case.expected, &case.view(), &case.now);
@@ -136,7 +135,7 @@ fn who_is_not_the_bearer_is_not_asked_for_a_proof() {
 }
 
 #[test]
-fn a_valid_verdict_says_what_it_rests_on() {
+fn a_valid_verdict_reports_the_views_revision_and_age() {
     let case = Case::in_force();
     let Verdict::Valid(claims, standing) = case.judge() else {
         panic!("not in force");
@@ -147,7 +146,7 @@ fn a_valid_verdict_says_what_it_rests_on() {
 }
 
 #[test]
-fn behind_says_what_for_and_how_it_ends() {
+fn a_behind_verdict_names_the_unknown_revision_or_key_and_maps_to_a_refusal() {
     let mut case = Case::in_force();
     case.claims.rev = Revision(22);
     let behind = Behind::Revision(Revision(22));
@@ -191,7 +190,7 @@ fn the_clock_is_read_once_and_after_everything_else() {
 }
 
 #[test]
-fn every_reason_has_a_name_and_says_what_to_do() {
+fn every_refusal_reason_has_a_code_and_a_remedy() {
     let mut codes = BTreeSet::new();
     for (_, expected, mutation) in rows() {
         if let Verdict::Refused(reason) = mutated(*mutation).judge() {
@@ -213,7 +212,8 @@ fn every_reason_has_a_name_and_says_what_to_do() {
             .all(|byte| byte.is_ascii_uppercase() || byte == b'_')
     };
     assert!(codes.iter().all(snake));
-    // All but the two that follow a wait.
+    // Every reason except `IssuerUnknown` and `RevisionUnknown`, which occur only after waiting for
+    // a new read lease.
     assert_eq!(codes.len(), 31, "{codes:?}");
     assert_eq!(
         Reason::TokenRevoked.to_string(),

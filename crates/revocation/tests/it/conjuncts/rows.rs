@@ -1,4 +1,4 @@
-//! The conditions, each with a change that breaks it and one that just does not.
+//! Test cases for each validation rule: one that violates it, and one just inside its boundary.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::cluster::{
 };
 
 pub type Mutation = fn(&mut Case);
-/// What is changed, the outcome, and the change.
+/// A test case: its description, the expected verdict, and the mutation to apply.
 pub type Row = (&'static str, &'static str, Mutation);
 
 const FORM: &[Row] = &[
@@ -399,7 +399,7 @@ pub fn stall(case: &mut Case) {
     case.now.boot = PROVED.plus(Duration::from_secs(2));
 }
 
-/// The token with another header: `KID` is issuer 1's.
+/// The token with another header: `KID` is signing key 1's.
 fn with_header(token: &str, header: &str) -> String {
     let kid: KeyId = key(1).public().key_id();
     let header = header.replace("KID", &kid.to_string());

@@ -1,4 +1,4 @@
-//! A token that a view refused stays refused when the view drops the reason.
+//! A refused token stays refused while the view garbage-collects the reason for refusing it.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use loom::thread;
 
 use super::{derived, facts, judged, names, opening, token_id, view, watermark};
 
-/// Whatever is published meanwhile, the token was revoked before and is refused.
+/// Checks that a token revoked by `revoked_by` is refused in every interleaving with `meanwhile`.
 fn stays_refused(
     facts: Facts<'static>,
     revoked_by: &[Change],
@@ -33,7 +33,7 @@ fn publish(view: &View, changes: &[Change]) {
 }
 
 #[test]
-fn a_watermark_that_the_floor_drops_stays_refused() {
+fn a_token_stays_refused_while_its_watermark_is_garbage_collected() {
     stays_refused(facts(1, 1), &[watermark(2)], |view| {
         publish(view, &[Change::Floor(Revision(2))])
     });
@@ -41,7 +41,7 @@ fn a_watermark_that_the_floor_drops_stays_refused() {
 
 #[test]
 #[should_panic(expected = "neither refuses it")]
-fn found_when_the_floor_is_read_before_the_watermarks() {
+fn loom_detects_reading_the_gc_horizon_before_the_watermarks() {
     loom::model(|| {
         let view = view(&[watermark(2)], 3);
         let checker = {
@@ -58,7 +58,7 @@ fn found_when_the_floor_is_read_before_the_watermarks() {
 }
 
 #[test]
-fn a_revoked_token_stays_refused_while_its_issuer_closes() {
+fn a_revoked_token_stays_refused_while_its_signing_key_is_deactivated() {
     let revoked = [Change::TokenRevoked(token_id(1))];
     let number = IssuerNumber(1);
     stays_refused(facts(1, 1), &revoked, move |view| {
@@ -99,7 +99,7 @@ fn no_revoked_token_is_missed_while_the_set_of_them_grows() {
 }
 
 #[test]
-fn what_derives_from_a_revoked_token_stays_refused_while_its_issuer_closes() {
+fn a_token_with_a_revoked_ancestor_stays_refused_while_the_ancestors_key_is_deactivated() {
     let revoked = [opening(2, 2), Change::TokenRevoked(token_id(2))];
     let number = IssuerNumber(2);
     stays_refused(derived(), &revoked, move |view| {
@@ -111,7 +111,7 @@ fn what_derives_from_a_revoked_token_stays_refused_while_its_issuer_closes() {
 }
 
 #[test]
-fn what_was_dead_stays_refused_while_a_snapshot_is_installed() {
+fn a_revoked_token_stays_refused_while_a_snapshot_is_installed() {
     fn snapshot(changes: Vec<Change>) -> Snapshot {
         Snapshot {
             lineage: Lineage::default(),
@@ -120,12 +120,12 @@ fn what_was_dead_stays_refused_while_a_snapshot_is_installed() {
             changes,
         }
     }
-    // The floor has passed the watermark.
+    // The garbage-collection horizon has passed the watermark.
     stays_refused(facts(1, 1), &[watermark(2)], |view| {
         let changes = vec![Change::Floor(Revision(3)), opening(1, 1)];
         view.install(&snapshot(changes)).unwrap();
     });
-    // The issuer of the ancestor expired.
+    // The signing key of the ancestor expired.
     stays_refused(
         derived(),
         &[opening(2, 2), Change::TokenRevoked(token_id(2))],
@@ -137,7 +137,7 @@ fn what_was_dead_stays_refused_while_a_snapshot_is_installed() {
 }
 
 #[test]
-fn a_snapshot_taken_while_the_floor_rises_still_refuses_what_was_dead() {
+fn a_snapshot_taken_while_the_gc_horizon_advances_still_refuses_revoked_tokens() {
     loom::model(|| {
         let view = view(&[watermark(2)], 3);
         let taker = {
@@ -153,7 +153,7 @@ fn a_snapshot_taken_while_the_floor_rises_still_refuses_what_was_dead() {
 }
 
 #[test]
-fn a_snapshot_taken_while_an_issuer_is_opened_never_takes_it_for_expired() {
+fn a_snapshot_taken_during_key_registration_never_marks_the_key_expired() {
     loom::model(|| {
         let view = view(&[], 3);
         let taker = {

@@ -1,4 +1,4 @@
-//! A proof, and what it vouches for.
+//! A reader that sees a read lease also sees every change that the lease covers.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ enum Reading {
     FreshnessLast,
 }
 
-/// At 120 ms only the proof of 100 ms is young enough, and it vouches for the
-/// watermark.
+/// At 120 ms only the lease from 100 ms is valid, so a reader that uses it must see the watermark
+/// published before it.
 fn a_proof_vouches_for_a_watermark(proving: Proving, reading: Reading) {
     const NOW: u64 = 120;
     loom::model(move || {
@@ -65,26 +65,26 @@ fn a_proof_vouches_for_a_watermark(proving: Proving, reading: Reading) {
 }
 
 #[test]
-fn a_new_proof_is_never_combined_with_an_old_revision() {
+fn a_new_read_lease_is_never_combined_with_an_old_revision() {
     a_proof_vouches_for_a_watermark(Proving::AsWritten, Reading::Answer);
     a_proof_vouches_for_a_watermark(Proving::AsWritten, Reading::Judgement);
 }
 
 #[test]
 #[should_panic(expected = "new freshness, old revision")]
-fn found_when_a_proof_is_published_before_what_it_vouches_for() {
+fn loom_detects_publishing_a_lease_before_the_changes_that_it_covers() {
     a_proof_vouches_for_a_watermark(Proving::BeforeApplying, Reading::Judgement);
 }
 
 #[test]
 #[should_panic(expected = "new freshness, old revision")]
-fn found_when_freshness_is_read_after_the_revision() {
+fn loom_detects_reading_the_lease_after_the_revision() {
     a_proof_vouches_for_a_watermark(Proving::AsWritten, Reading::FreshnessLast);
 }
 
 #[test]
 #[should_panic(expected = "new freshness, old revision")]
-fn found_when_publishing_is_relaxed_under_a_proof() {
+fn loom_detects_relaxed_stores_during_lease_renewal() {
     weakened(Weakness::RelaxedPublication, || {
         a_proof_vouches_for_a_watermark(Proving::AsWritten, Reading::Judgement);
     });
@@ -92,14 +92,14 @@ fn found_when_publishing_is_relaxed_under_a_proof() {
 
 #[test]
 #[should_panic(expected = "new freshness, old revision")]
-fn found_when_observing_is_relaxed_under_a_proof() {
+fn loom_detects_relaxed_loads_during_lease_renewal() {
     weakened(Weakness::RelaxedObservation, || {
         a_proof_vouches_for_a_watermark(Proving::AsWritten, Reading::Judgement);
     });
 }
 
 #[test]
-fn of_two_proofs_the_one_asked_for_later_stays() {
+fn the_later_requested_of_two_concurrent_leases_wins() {
     loom::model(|| {
         let view = view(&[], 1);
         let other = {
@@ -113,7 +113,7 @@ fn of_two_proofs_the_one_asked_for_later_stays() {
 }
 
 #[test]
-fn no_proof_that_is_under_way_survives_a_withdrawal() {
+fn a_concurrent_lease_renewal_does_not_undo_a_withdrawal() {
     loom::model(|| {
         let view = view(&[], 1);
         let prover = {

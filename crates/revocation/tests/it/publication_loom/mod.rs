@@ -1,12 +1,12 @@
-//! The order of publication, tested with the real view and the real judgement: every interleaving
+//! The order of publication, tested with the real view and the real validation: every interleaving
 //! of a writer with readers, and every value that the orderings let a reader see.
 //!
 //! ```text
 //! make loom
 //! ```
 //!
-//! Each promise is followed by the mistakes that would break it, made on purpose: if they went
-//! unnoticed, the test would prove nothing.
+//! Each guarantee is followed by tests that inject ordering bugs, to show that the model would
+//! detect them.
 
 mod closing;
 mod freshness;
@@ -29,7 +29,7 @@ const LIMITS: Limits = Limits {
 const R: Revision = Revision(2);
 const BOUND: Duration = Duration::from_millis(50);
 
-/// Made once: what is modelled is publication, not cryptography.
+/// Keys and names that are created once, to keep cryptography out of the model's iterations.
 struct Names {
     keys: [Ed25519PublicKey; 2],
     agent: SpiffeId,
@@ -66,7 +66,7 @@ fn watermark(revision: u64) -> Change {
     }
 }
 
-/// A token of the agent under an issuer, with a `rev`.
+/// A token of the agent under a signing key, with a `rev`.
 fn facts(issuer: u32, revision: u64) -> Facts<'static> {
     let names = names();
     Facts {
@@ -90,7 +90,7 @@ fn clock(milliseconds: u64) -> Now {
     }
 }
 
-/// Issuer 1 open, then `changes`, at `revision`; fresh as of 0 ms.
+/// A view at `revision` with signing key 1 and `changes`, whose read lease starts at 0 ms.
 fn view(changes: &[Change], revision: u64) -> Arc<View> {
     let view = View::new(Lineage::default());
     view.publish_changes(Revision(1), &[opening(1, 1)]);
@@ -104,7 +104,7 @@ fn judged(facts: &Facts<'_>, view: &View, milliseconds: u64) -> Verdict<()> {
     judge_facts(facts, LIMITS, view, &clock(milliseconds))
 }
 
-/// Derived from a token of issuer 2, itself of issuer 1.
+/// A token signed by key 1, whose ancestor was signed by key 2.
 fn derived() -> Facts<'static> {
     static ANCESTORS: OnceLock<[TokenId; 1]> = OnceLock::new();
     Facts {

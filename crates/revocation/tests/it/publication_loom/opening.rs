@@ -1,4 +1,4 @@
-//! An issuer that is new to a view is never taken for an expired one.
+//! A signing key that is new to a view is never taken for an expired one.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use loom::thread;
 
 use super::{derived, facts, judged, opening, view};
 
-/// The view may not have the issuer yet, but no reader may take it for expired:
-/// that refusal would be final.
+/// The view may not have the signing key yet, but no reader may take it for expired: that refusal
+/// would be final.
 fn is_never_refused(facts: Facts<'static>) {
     loom::model(move || {
         let view = view(&[], 1);
@@ -27,11 +27,11 @@ fn is_never_refused(facts: Facts<'static>) {
 }
 
 #[test]
-fn a_token_of_an_issuer_that_is_being_opened_is_valid_or_behind() {
+fn a_token_is_never_refused_while_its_signing_key_is_being_published() {
     is_never_refused(facts(2, 3));
 }
 
 #[test]
-fn what_derives_from_an_issuer_that_is_being_opened_is_valid_or_behind() {
+fn a_token_is_never_refused_while_its_ancestors_signing_key_is_being_published() {
     is_never_refused(derived());
 }

@@ -16,7 +16,7 @@ enum Publication {
     AsWritten,
     /// As nodes install a snapshot.
     Snapshot,
-    /// A verifier's: the view is the only consumer.
+    /// As a verifier applies a delta, with the view as the only consumer.
     Delta,
     RevisionFirst,
     RevisionBeforeRegistry,
@@ -28,7 +28,7 @@ enum Mint {
     StatusFirst,
 }
 
-/// The registry stands for every other consumer of a node.
+/// Publishes a suspension. The `registry` flag stands in for a node's other consumers of the log.
 fn suspend(view: &View, registry: &AtomicBool, publication: Publication) {
     match publication {
         Publication::AsWritten => {
@@ -106,26 +106,26 @@ fn a_mint_races_with_a_suspension(publication: Publication, order: Mint) {
 }
 
 #[test]
-fn no_token_outlives_a_suspension_that_its_mint_did_not_see() {
+fn a_token_minted_concurrently_with_a_suspension_is_revoked() {
     a_mint_races_with_a_suspension(Publication::AsWritten, Mint::AsWritten);
     a_mint_races_with_a_suspension(Publication::Snapshot, Mint::AsWritten);
 }
 
 #[test]
 #[should_panic(expected = "outlives")]
-fn found_when_the_revision_is_published_before_the_registry() {
+fn loom_detects_publishing_the_revision_before_the_registry() {
     a_mint_races_with_a_suspension(Publication::RevisionBeforeRegistry, Mint::AsWritten);
 }
 
 #[test]
 #[should_panic(expected = "outlives")]
-fn found_when_a_mint_reads_the_revision_after_the_status() {
+fn loom_detects_a_mint_reading_the_revision_after_the_agents_status() {
     a_mint_races_with_a_suspension(Publication::AsWritten, Mint::StatusFirst);
 }
 
 #[test]
 #[should_panic(expected = "outlives")]
-fn found_when_publishing_is_relaxed_under_a_mint() {
+fn loom_detects_relaxed_stores_during_a_mint() {
     weakened(Weakness::RelaxedPublication, || {
         a_mint_races_with_a_suspension(Publication::AsWritten, Mint::AsWritten);
     });
@@ -133,7 +133,7 @@ fn found_when_publishing_is_relaxed_under_a_mint() {
 
 #[test]
 #[should_panic(expected = "outlives")]
-fn found_when_observing_is_relaxed_in_a_mint() {
+fn loom_detects_relaxed_loads_during_a_mint() {
     weakened(Weakness::RelaxedObservation, || {
         a_mint_races_with_a_suspension(Publication::AsWritten, Mint::AsWritten);
     });
@@ -162,20 +162,20 @@ fn a_check_races_with_a_suspension(publication: Publication) {
 }
 
 #[test]
-fn who_sees_the_revision_refuses_what_it_killed() {
+fn a_reader_that_sees_a_revision_refuses_the_tokens_that_it_revoked() {
     a_check_races_with_a_suspension(Publication::AsWritten);
     a_check_races_with_a_suspension(Publication::Delta);
 }
 
 #[test]
 #[should_panic(expected = "saw it and accepted")]
-fn found_when_the_revision_is_published_before_the_changes() {
+fn loom_detects_publishing_the_revision_before_the_changes() {
     a_check_races_with_a_suspension(Publication::RevisionFirst);
 }
 
 #[test]
 #[should_panic(expected = "saw it and accepted")]
-fn found_when_publishing_is_relaxed_under_a_check() {
+fn loom_detects_relaxed_stores_during_a_token_check() {
     weakened(Weakness::RelaxedPublication, || {
         a_check_races_with_a_suspension(Publication::AsWritten);
     });
@@ -183,14 +183,14 @@ fn found_when_publishing_is_relaxed_under_a_check() {
 
 #[test]
 #[should_panic(expected = "saw it and accepted")]
-fn found_when_observing_is_relaxed_in_a_check() {
+fn loom_detects_relaxed_loads_during_a_token_check() {
     weakened(Weakness::RelaxedObservation, || {
         a_check_races_with_a_suspension(Publication::AsWritten);
     });
 }
 
 #[test]
-fn who_mints_at_a_revision_mints_above_every_watermark_up_to_it() {
+fn a_new_tokens_rev_is_never_below_a_watermark_that_the_mint_saw() {
     loom::model(|| {
         let view = view(&[], 1);
         let minter = {

@@ -1,4 +1,4 @@
-//! Logs that a cluster could have written, and facts that a token could state.
+//! Proptest strategies for realistic logs and token claims.
 
 use std::sync::OnceLock;
 
@@ -10,7 +10,7 @@ use chancery_revocation::{Change, Delta, Facts};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// Issuers that a log opens at most; a few more keys belong to nobody.
+/// Maximum number of signing keys that a log registers. A few more keys stay unregistered.
 pub const ISSUERS: u32 = 6;
 const KEYS: usize = ISSUERS as usize + 2;
 
@@ -23,7 +23,7 @@ pub fn keys() -> &'static [Ed25519PublicKey; KEYS] {
     })
 }
 
-/// What a command does. The numbers select from what there is.
+/// A generated command. Its numbers select among the existing signing keys and revisions.
 #[derive(Clone, Debug)]
 enum Command {
     Open,
@@ -71,8 +71,8 @@ fn commands() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// The deltas that an authority would publish: numbers ascend, ids are revoked under
-/// issuers that were opened, watermarks are of the entry's own revision.
+/// The deltas that an authority would publish: numbers ascend, ids are revoked under signing keys
+/// that were registered, watermarks are of the entry's own revision.
 pub fn logs() -> impl Strategy<Value = Vec<Delta>> {
     vec((commands(), 1..3_u64), 1..40).prop_map(|commands| {
         let (mut at, mut opened) = (0, 0);
@@ -125,7 +125,7 @@ fn change(command: &Command, revision: Revision, opened: &mut u32) -> Option<Cha
     }
 }
 
-/// [`Facts`] that own what they state.
+/// An owned version of [`Facts`].
 #[derive(Clone, Debug)]
 pub struct Stated {
     key_id: KeyId,
@@ -157,7 +157,7 @@ impl Stated {
     }
 }
 
-/// Most are stated under an issuer's own key and number.
+/// Generates token facts, most with a `kid` that matches the signing key number in `jti`.
 pub fn statements() -> impl Strategy<Value = Stated> {
     let signed = prop_oneof![
         8 => (1..=ISSUERS + 1, 0..2_u8).prop_map(|(n, random)| (n as usize, n, random)),

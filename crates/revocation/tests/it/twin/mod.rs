@@ -1,5 +1,5 @@
-//! The view and its deliberately naive twin agree on every log and every token; and
-//! a view is the same however it came about.
+//! The view agrees with a naive reference model on every log and token, whether it was built from
+//! deltas or snapshots.
 
 mod log;
 mod naive;
@@ -54,7 +54,7 @@ fn opinion(verdict: &Verdict<()>) -> Opinion {
 }
 
 #[test]
-fn the_naive_twin_agrees() {
+fn verdicts_match_the_reference_model() {
     let seen = RefCell::new(BTreeMap::new());
     let cases = (logs(), vec(statements(), 30), any::<bool>());
     let agree = |(deltas, statements, fresh): (Vec<Delta>, Vec<Stated>, bool)| {
@@ -77,8 +77,8 @@ fn the_naive_twin_agrees() {
         }
         Ok(())
     };
-    // An agreement on refusals alone would prove little, so this goes on until each opinion was
-    // seen often, which 1,500 cases nearly always give.
+    // Agreeing only on refusals would prove little, so run until every verdict has occurred often.
+    // 1,500 cases are nearly always enough.
     let often = |seen: &RefCell<BTreeMap<Opinion, u32>>| {
         let seen = seen.borrow();
         [
@@ -105,7 +105,7 @@ proptest! {
     #![proptest_config(Config::with_cases(400))]
 
     #[test]
-    fn a_view_is_the_same_however_it_came_about(
+    fn deltas_and_snapshots_build_the_same_view(
         deltas in logs(),
         cuts in (any::<prop::sample::Index>(), any::<prop::sample::Index>()),
         statements in vec(statements(), 10),
@@ -131,7 +131,8 @@ proptest! {
             prove(view);
             let mut snapshot = view.snapshot();
             if std::ptr::eq(view, &in_one_delta) {
-                // A delta has one revision: the last of those that it joins.
+                // A coalesced delta carries only its last revision, so the view revision may
+                // differ.
                 snapshot.view_revision = from_the_start.view_revision();
             }
             prop_assert_eq!(snapshot, from_the_start.snapshot());
@@ -144,7 +145,7 @@ proptest! {
     }
 
     #[test]
-    fn changes_that_come_again_change_nothing(deltas in logs()) {
+    fn reapplying_changes_has_no_effect(deltas in logs()) {
         let view = view_of(&deltas);
         let before = view.snapshot();
         for delta in &deltas {
@@ -155,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn a_snapshot_is_installed_in_any_order(deltas in logs(), seed in any::<u64>()) {
+    fn the_order_of_a_snapshots_changes_does_not_matter(deltas in logs(), seed in any::<u64>()) {
         let snapshot = view_of(&deltas).snapshot();
         let mut shuffled = snapshot.clone();
         shuffle(&mut shuffled.changes, seed);
@@ -165,7 +166,7 @@ proptest! {
     }
 
     #[test]
-    fn what_a_view_refuses_no_later_view_accepts(
+    fn a_refused_token_is_never_accepted_by_a_later_view(
         deltas in logs(),
         cut in any::<prop::sample::Index>(),
         statements in vec(statements(), 30),
@@ -176,12 +177,13 @@ proptest! {
         prove(&later);
         for stated in &statements {
             let before = judged(stated, &earlier);
-            // By log time alone a token can come to be valid.
+            // Only a token that is not yet valid can become valid, as time advances.
             let for_good = matches!(&before, Verdict::Refused(reason)
                 if !matches!(reason, Reason::NotYetValid { .. }));
             if for_good {
                 let after = judged(stated, &later);
-                // It may have dropped the reason and be behind instead, which ends in a refusal.
+                // The later view may have dropped the reason and answer `Behind`, which also ends
+                // in a refusal.
                 prop_assert!(!matches!(after, Verdict::Valid(..)), "{:?} then {:?}", before, after);
             }
         }

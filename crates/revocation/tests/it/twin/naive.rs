@@ -1,5 +1,5 @@
-//! The view and the judgement once more, as the design states them: nothing is ever
-//! dropped, and everything is searched.
+//! A naive reference model of the view and validation, with linear searches and no garbage
+//! collection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,7 +91,7 @@ impl Naive {
         }
     }
 
-    /// `fresh`: whether the view is.
+    /// The model's verdict on a token. `fresh` says whether the view has a valid read lease.
     pub fn judge(&self, facts: &Facts<'_>, limits: Limits, now: u64, fresh: bool) -> Opinion {
         let issuer = self
             .issuers
