@@ -18,14 +18,16 @@ use chancery_wire::v1::{SliceLease, SliceReport};
 
 pub use self::sizing::Urgency;
 
-/// A slice that has been returned is used again within this time. The cluster keeps it twice as long.
+/// For this long after a slice was returned, the account may reuse its id. The cluster remembers
+/// the slice twice as long.
 const REUSE: Duration = Duration::from_secs(60);
 
 /// What one gateway process knows about one budget.
 #[derive(Debug, Default)]
 pub struct Account {
     slice: Slice,
-    /// Tells a slice from those before it.
+    /// Incremented for each new slice, so that reservations from an earlier slice are not settled
+    /// against it.
     generation: u64,
     /// The amounts that calls are waiting for, each with the number of such calls.
     waiting: BTreeMap<u64, u64>,
@@ -37,16 +39,16 @@ pub struct Account {
 
 #[derive(Debug, Default)]
 struct Slice {
-    /// Chosen at the first report.
+    /// A random id, chosen at the slice's first report.
     id: u64,
     sequence: u64,
     size: u64,
     spent: u64,
-    /// Held by calls in flight.
+    /// The amount that calls in flight have reserved.
     reserved: u64,
     /// The report that awaits its response.
     sent: Option<Sent>,
-    /// The last response.
+    /// The cluster's last response to a report.
     lease: Option<Lease>,
 }
 
@@ -89,11 +91,11 @@ pub enum Shortage {
     Slice,
     /// Less than the amount is left in this period.
     Exhausted {
-        /// What is left.
+        /// How much of the budget is left in this period.
         left: u64,
         /// When the next period begins, in milliseconds since the Unix epoch.
         resets_ms: u64,
-        /// How long it is until then.
+        /// The time until the next period begins.
         resets_in: Duration,
     },
 }
@@ -107,9 +109,12 @@ impl Slice {
         self.size.saturating_sub(self.used())
     }
 
-    /// Whether the cluster knows that nothing more can be spent of it.
+    /// Whether all spending has been reported and the slice's unused part has been returned to the
+    /// cluster.
     fn is_returned(&self) -> bool {
-        let is_reported = self.lease.is_none_or(|it| it.report.spent == self.spent);
+        let is_reported = self
+            .lease
+            .is_none_or(|lease| lease.report.spent == self.spent);
         is_reported && self.sent.is_none() && self.reserved == 0 && self.size <= self.spent
     }
 }
@@ -167,10 +172,10 @@ impl Account {
         !self.waiting.is_empty()
     }
 
-    /// When the report that was last answered was sent.
+    /// The time at which the most recently answered report was sent.
     #[must_use]
     pub fn leased_at(&self) -> Option<Duration> {
-        self.slice.lease.map(|it| it.report.at)
+        self.slice.lease.map(|lease| lease.report.at)
     }
 
     /// Stops spending until the unused part of the slice has been returned: at shutdown, or because
@@ -191,8 +196,8 @@ impl Account {
         }
     }
 
-    /// The next report. `random` names the slice if it is a new one. Pass the response to
-    /// [`leased`](Self::leased), unless another report has been made since.
+    /// Builds the next report to the cluster. `random` becomes the id of a new slice. Pass the
+    /// response to [`leased`](Self::leased), unless another report has been made since.
     pub fn report(&mut self, budget: u64, random: u64, now: Duration) -> SliceReport {
         self.expire(now);
         let (wanted, needed) = self.sizes(now);
@@ -218,7 +223,7 @@ impl Account {
         }
     }
 
-    /// Takes the response to the latest report.
+    /// Applies the cluster's response to the latest report.
     pub fn leased(&mut self, response: &SliceLease) {
         let is_skipped = response.size.is_some() && response.sequence != self.slice.sequence;
         let Some(report) = self.slice.sent.take_if(|_| !is_skipped) else {
@@ -229,7 +234,7 @@ impl Account {
         let (Some(size), Some(resets_in), true) = (response.size, resets_in, is_same_period) else {
             return self.start_again();
         };
-        // A grant that crossed a recall is not used.
+        // Ignore the granted size if the slice was recalled while the report was in flight.
         if !self.is_recalled {
             self.slice.size = size;
         }

@@ -14,7 +14,7 @@ const RUNWAY: Duration = Duration::from_secs(30);
 const MIN_CALLS: u64 = 8;
 /// An unused slice is returned after this time.
 const IDLE: Duration = Duration::from_secs(60);
-/// The same, when other gateways may be waiting for it.
+/// An unused slice is returned after this shorter time if other gateways may be waiting for it.
 const IDLE_WHEN_SCARCE: Duration = Duration::from_secs(2);
 
 /// How soon an account should be reported. The greatest is the most urgent.
@@ -29,7 +29,7 @@ pub enum Urgency {
 }
 
 impl Account {
-    /// How soon the account should be reported; `None` if there is nothing to say.
+    /// How soon the account should be reported, or `None` if no report is needed.
     pub fn urgency(&mut self, now: Duration) -> Option<Urgency> {
         self.expire(now);
         let slice = &self.slice;
@@ -41,7 +41,8 @@ impl Account {
         }
         let report = slice.lease?.report;
         let (has_spent, free) = (slice.spent > report.spent, slice.free());
-        // Calls that are refused renew too, in case a slice that was given up has been returned.
+        // Refused calls also cause renewals: the budget may have recovered, if a slice that the
+        // cluster had counted as spent has since been returned.
         let is_in_use = !slice.is_returned() || self.last_call.0 > report.at;
         let is_due = is_in_use && now >= report.at + RENEWAL
             || has_spent && free <= slice.spent - report.spent
@@ -53,7 +54,7 @@ impl Account {
         }
     }
 
-    /// The wanted and the needed size of the slice.
+    /// The slice size to ask for, and the minimum size that lets waiting calls proceed.
     pub(crate) fn sizes(&self, now: Duration) -> (u64, u64) {
         let slice = &self.slice;
         let (used, free) = (slice.used(), slice.free());
@@ -62,8 +63,9 @@ impl Account {
             return (used, 0);
         }
         let smallest = smallest.unwrap_or(0);
-        let remainder = slice.lease.map(|it| it.unleased.saturating_add(free));
-        // Two gateways must not each hold too little for a call.
+        let remainder = slice.lease.map(|lease| lease.unleased.saturating_add(free));
+        // Return a slice that cannot grow enough for any waiting call. Otherwise two gateways could
+        // each hold a part that is too small to use.
         if free > 0 && remainder.is_some_and(|it| it < smallest) {
             return (used, 0);
         }
@@ -88,7 +90,7 @@ impl Account {
     }
 
     fn is_scarce(&self) -> bool {
-        (self.slice.lease).is_some_and(|it| it.unleased < self.slice.free())
+        (self.slice.lease).is_some_and(|lease| lease.unleased < self.slice.free())
     }
 
     fn is_idle(&self, now: Duration) -> bool {

@@ -35,7 +35,7 @@ fn holding(size: u64, limit: u64) -> Account {
     account
 }
 
-/// Makes calls until one is refused, and returns how many were not.
+/// Makes calls until one is refused, and returns how many succeeded.
 fn drain(account: &mut Account, now: Duration) -> u64 {
     let mut calls = 0;
     while let Ok(reservation) = account.reserve(1, now) {
@@ -69,7 +69,7 @@ fn a_returned_amount_is_not_spent_even_if_the_response_is_lost() {
 }
 
 #[test]
-fn a_report_that_the_cluster_has_skipped_counts_as_lost() {
+fn a_response_with_an_old_sequence_number_is_ignored_and_the_report_is_due_again() {
     let mut account = holding(9, 1_000);
     account.report(7, 0, at(60));
     account.leased(&SliceLease {
@@ -81,7 +81,7 @@ fn a_report_that_the_cluster_has_skipped_counts_as_lost() {
 }
 
 #[test]
-fn a_scarce_slice_is_returned_within_seconds() {
+fn an_idle_slice_of_a_nearly_exhausted_budget_is_returned_within_seconds() {
     let mut account = holding(9, 10);
     assert_eq!(account.urgency(at(2)), Some(Urgency::Due));
     assert_eq!(account.report(7, 0, at(2)).wanted, 0);
@@ -90,7 +90,7 @@ fn a_scarce_slice_is_returned_within_seconds() {
 }
 
 #[test]
-fn a_slice_ends_with_its_period() {
+fn a_slice_expires_at_the_end_of_the_budget_period() {
     let mut account = holding(9, 1_000);
     let late = account.reserve(5, at(HOUR - 1)).unwrap();
     assert_eq!(drain(&mut account, at(HOUR)), 0);
@@ -100,7 +100,7 @@ fn a_slice_ends_with_its_period() {
 }
 
 #[test]
-fn a_slice_that_the_cluster_has_given_up_is_not_spent() {
+fn nothing_is_spent_from_a_slice_that_the_cluster_no_longer_recognizes() {
     let mut account = holding(9, 1_000);
     account.report(7, 0, at(1));
     answer(
@@ -114,7 +114,7 @@ fn a_slice_that_the_cluster_has_given_up_is_not_spent() {
 }
 
 #[test]
-fn a_grant_that_crosses_a_recall_is_returned() {
+fn an_amount_granted_during_a_recall_is_returned_unspent() {
     let mut account = holding(9, 1_000);
     account.report(7, 0, at(1));
     account.recall();

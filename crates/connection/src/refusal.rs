@@ -15,7 +15,8 @@ pub const REASON_HEADER: HeaderName = HeaderName::from_static("chancery-reason")
 /// A JSON-RPC error code from the range that implementations define.
 const JSON_RPC_REFUSED: i32 = -32_003;
 
-/// Anthropic's SDK sleeps for any `Retry-After`, even for days, unless it is told not to retry.
+/// For a longer wait than this, clients are told not to retry. Anthropic's SDK would otherwise
+/// sleep for any `Retry-After`, even for days.
 const LONG_WAIT: Duration = Duration::from_secs(60);
 
 /// Why the gateway or the proxy did not forward a request.
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn sdks_are_told_not_to_sit_out_a_long_wait() {
+    fn sdks_are_told_not_to_retry_if_retry_after_is_long() {
         for (seconds, is_told) in [(60, false), (3_600, true)] {
             let refusal = Refusal {
                 retry_after: Some(Duration::from_secs(seconds)),

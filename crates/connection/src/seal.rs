@@ -99,7 +99,7 @@ impl FromStr for PublicSealingKey {
     }
 }
 
-/// A private key that opens secrets. Only gateways have it.
+/// A private key that decrypts sealed secrets. Only gateways have it.
 pub struct SealingKey {
     private: HpkePrivateKey,
     public: PublicSealingKey,
@@ -132,7 +132,7 @@ impl SealingKey {
                 private: private.to_vec().into(),
                 public: PublicSealingKey(public.try_into().ok()?),
             };
-            // The two halves belong together if a sealed message opens.
+            // Check that the private and public keys match, by sealing and decrypting a message.
             let spec = v1::ConnectionSpec::default();
             let sealed = key.public.seal("", &spec, b"check").ok()?;
             key.open("", &spec, &sealed).is_ok().then_some(key)
@@ -148,13 +148,13 @@ impl SealingKey {
         Zeroizing::new([PRIVATE_PREFIX, &encoded, "\n"].concat())
     }
 
-    /// The public half.
+    /// The matching public key.
     #[must_use]
     pub const fn public(&self) -> &PublicSealingKey {
         &self.public
     }
 
-    /// Opens a secret.
+    /// Decrypts a secret that was sealed for this connection and trust domain.
     ///
     /// # Errors
     /// [`SealError::Mismatch`].

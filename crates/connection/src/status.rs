@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::{REASON_HEADER, tls};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Longer than a gateway waits for a provider.
+/// The timeout of a connection test, which is longer than a gateway waits for a provider.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_BYTES: usize = 64 * 1024;
 
@@ -82,12 +82,12 @@ impl ConnectionTest {
             .and_then(|it| it.to_str().ok())
             .unwrap_or(status.as_str());
         let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        let places = [
+        let pointers = [
             "/message",
             "/error/message",
             "/response_metadata/messages/0",
         ];
-        let message = places.iter().find_map(|it| body.pointer(it)?.as_str());
+        let message = pointers.iter().find_map(|it| body.pointer(it)?.as_str());
         let message = message.unwrap_or("the gateway refused the test");
         let message = message
             .trim_start_matches("Chancery: ")

@@ -15,10 +15,10 @@ const MAX_ENCODINGS: usize = 3;
 /// Why a host or a request target is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum InvalidTarget {
-    /// The host or the port.
+    /// The host or the port is invalid.
     #[error("the host must be a DNS name or an IPv4 address, with an optional port")]
     Host,
-    /// The form of a request to a gateway.
+    /// The target of a request to a gateway is not `/CONNECTION/HOST/PATH`.
     #[error("a request to a gateway must have the form /CONNECTION/HOST/PATH")]
     Route,
     /// Over [`MAX_TARGET_BYTES`].
@@ -106,8 +106,8 @@ impl fmt::Display for Authority {
     }
 }
 
-/// A path with an optional query. No server resolves the path to a place outside any of its
-/// prefixes.
+/// A validated path with an optional query. It has no dot segment in any encoding, so no server
+/// resolves it to a path outside a prefix that it matches.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Target<'a>(&'a str);
 
@@ -151,7 +151,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// A query may hold a secret.
+/// Omits the text, because a query may contain a secret.
 impl fmt::Debug for Target<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Target(..)")
@@ -197,7 +197,8 @@ fn check_path(path: &str) -> Result<(), InvalidTarget> {
     Err(InvalidTarget::Encoding)
 }
 
-/// A lenient decoder reads such a form as ASCII: `C0 AE` is a dot.
+/// Whether the bytes have an overlong UTF-8 sequence, which a lenient decoder reads as ASCII: `C0
+/// AE` is a dot.
 fn has_overlong_form(bytes: &[u8]) -> bool {
     bytes.windows(2).any(|it| {
         matches!(
@@ -225,7 +226,7 @@ pub struct Route<'a> {
     pub connection: &'a str,
     /// The upstream server.
     pub upstream: Authority,
-    /// What is sent to that server.
+    /// The path and query that are sent to the upstream server.
     pub target: Target<'a>,
 }
 
@@ -323,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_has_one_reading() {
+    fn hosts_are_normalized_and_ambiguous_ones_are_refused() {
         let host = |text: &str| text.parse::<Authority>().map(|it| it.to_string());
         assert_eq!(host("API.GitHub.com.:443").unwrap(), "api.github.com");
         assert_eq!(host("127.0.0.1:8443").unwrap(), "127.0.0.1:8443");

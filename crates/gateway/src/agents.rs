@@ -1,4 +1,4 @@
-//! What each agent may use of the gateway, so that one agent cannot starve another.
+//! Per-agent limits on streams, buffers and sockets, so that one agent cannot starve another.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -14,7 +14,7 @@ use crate::{
 };
 
 const MIN_BUFFER_BYTES_PER_AGENT: usize = 16 << 20;
-/// How many agents must fill their buffers before others are refused.
+/// The gateway's total buffer memory, as a multiple of one agent's limit.
 const BUFFER_SHARES: usize = 16;
 
 /// The agents that have open streams or pooled sockets.
@@ -94,7 +94,7 @@ impl Agent {
         })
     }
 
-    /// Adds bytes to a reservation.
+    /// Reserves buffer memory for more bytes, within both the agent's and the gateway's limit.
     pub(crate) fn reserve(
         &self,
         reservation: &mut Reservation,
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_at_its_limits_leaves_room_for_others() {
+    fn an_agent_at_its_stream_and_buffer_limits_does_not_block_other_agents() {
         let agents = Agents::new(&Limits {
             streams_per_agent: 1,
             ..Limits::default()

@@ -25,16 +25,17 @@ pub struct Config {
     /// Fixed addresses for upstream servers. They are exempt from the check of address ranges, and
     /// are reached without the outbound proxy.
     pub resolve: Vec<(Authority, SocketAddr)>,
-    /// The limits.
+    /// The limits on sizes, concurrency and durations.
     pub limits: Limits,
 }
 
-/// What a gateway accepts.
+/// A gateway's limits on sizes, concurrency and durations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The largest total size of a request's header names and values.
     pub header_bytes: usize,
-    /// The largest body of an MCP request. Other bodies are streamed, and have no limit.
+    /// The largest request body that is buffered: for MCP, an AWS signature or a token budget.
+    /// Streamed bodies have no limit.
     pub buffered_body_bytes: usize,
     /// How many requests, streams and WebSockets one agent may have open.
     pub streams_per_agent: usize,

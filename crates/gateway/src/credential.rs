@@ -55,9 +55,10 @@ impl Credential {
     }
 }
 
-/// The texts that give away the secret when it is attached in this way.
-pub(crate) fn revealing_texts(placement: &Placement, secret: &[u8]) -> Vec<Zeroizing<Vec<u8>>> {
-    /// A shorter half of `user:password` is a filler such as `api` or `X`.
+/// The byte strings to scrub from responses, because they reveal a secret with this placement.
+pub(crate) fn scrub_patterns(placement: &Placement, secret: &[u8]) -> Vec<Zeroizing<Vec<u8>>> {
+    /// A user name or password shorter than this is a filler such as `api` or `X`, and is not
+    /// scrubbed.
     const MIN_HALF_BYTES: usize = 16;
     let mut texts = vec![Zeroizing::new(secret.to_vec())];
     if let Placement::BasicUser(user) = placement {
@@ -71,7 +72,8 @@ pub(crate) fn revealing_texts(placement: &Placement, secret: &[u8]) -> Vec<Zeroi
     texts
 }
 
-/// RFC 7617 §2. Without a user name, the secret is the whole `user:password`.
+/// Encodes Basic credentials (RFC 7617 §2). Without a user name, the secret is the whole
+/// `user:password`.
 fn basic(user: &str, secret: &[u8]) -> Zeroizing<Vec<u8>> {
     let colon: &[u8] = if user.is_empty() { b"" } else { b":" };
     let pair = Zeroizing::new([user.as_bytes(), colon, secret].concat());
@@ -108,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_cannot_add_a_header() {
+    fn a_secret_with_a_line_break_cannot_inject_a_header() {
         let header = Placement::Header(HeaderCredential {
             name: "x-api-key".to_owned(),
             prefix: String::new(),

@@ -64,7 +64,7 @@ impl Gateway {
             draining: CancellationToken::new(),
             closing: CancellationToken::new(),
         });
-        // Follows the throttles before the first request arrives.
+        // This also subscribes to the throttles, so that they are known before the first request.
         (shared.verifier).set_call_reporting(chancery_client::CallReporting::Each);
         Ok(Self {
             shared,
@@ -92,7 +92,7 @@ impl Gateway {
     /// slices of budgets. `shutdown` returns a second future, which ends the wait early.
     ///
     /// # Errors
-    /// None at present: a gateway that has started outlasts every failure of the network.
+    /// None at present: once started, a gateway keeps running through every network failure.
     pub async fn serve(
         self,
         shutdown: impl Future<Output = impl Future<Output = ()> + Send> + Send,

@@ -60,7 +60,7 @@ fn why_not_ready(shared: &Shared) -> Option<&'static str> {
         Some("shutting down\n")
     } else if !shared.connections.status().ready {
         Some("no node has sent the connections: the gateway's log says why\n")
-    } else if shared.connections.opens_nothing() {
+    } else if shared.connections.has_no_usable_secret() {
         Some("the gateway cannot decrypt any connection's secret: copy the sealing keys to it\n")
     } else if shared.verifier.age().is_none() {
         Some("the revocation data is stale\n")

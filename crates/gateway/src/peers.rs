@@ -1,6 +1,6 @@
-//! Bounds the connections from agents. At the limit, the longest-idle connection makes room. Only
-//! admitted requests keep a connection busy, and those are limited for each agent, so neither an
-//! agent nor an anonymous client can lock others out by opening connections.
+//! Limits the number of connections from agents. At the limit, the longest-idle connection is
+//! evicted. Only admitted requests keep a connection busy, and those are limited for each agent, so
+//! neither an agent nor an anonymous client can lock others out by opening connections.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -21,7 +21,7 @@ const MAX_ANONYMOUS_REQUESTS: usize = 32;
 /// beyond that on all of them together.
 const MAX_UNREAD_EACH: usize = 4;
 const MAX_UNREAD_SHARED: usize = 16_384;
-/// The time until the first request must have been admitted.
+/// A new connection is closed unless a request with a valid token arrives within this time.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -65,7 +65,7 @@ struct Activity {
     streams: usize,
     /// When an admitted request last began or ended, or the connection was accepted.
     last: Instant,
-    /// `None` once a request has been admitted.
+    /// The number of requests without a valid token. `None` once a request has been admitted.
     anonymous_requests: Option<usize>,
 }
 
@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_idle_connection_makes_room_and_a_busy_one_does_not() {
+    fn at_the_limit_an_idle_connection_is_evicted_and_a_busy_one_is_kept() {
         let peers = Peers::new(2);
         let admit = || peers.admit(CancellationToken::new());
         let (busy, idle) = (admit().unwrap(), admit().unwrap());
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_reads_no_refusal_holds_few_and_others_still_get_theirs() {
+    fn unread_refusal_bodies_are_bounded_and_do_not_starve_other_clients() {
         let peers = Peers::new(2);
         let [deaf, other] = [(); 2].map(|()| peers.admit(CancellationToken::new()).unwrap());
         let refuse = |slot: &Slot| slot.peer.count_unread(Bytes::from_static(b"no"));

@@ -108,7 +108,7 @@ pub(crate) fn rejected(rejected: &Rejected) -> Refusal {
     }
 }
 
-/// The refusal of a request whose token ended before anything was sent.
+/// The refusal of a request whose token stopped being valid before anything was sent.
 pub(crate) fn ended(ended: &Ended) -> Refusal {
     let status = match ended {
         Ended::Stale => StatusCode::SERVICE_UNAVAILABLE,
@@ -117,8 +117,8 @@ pub(crate) fn ended(ended: &Ended) -> Refusal {
     refusal(status, ended.code(), ended.to_string())
 }
 
-/// The refusal of a request whose token ended while the upstream server may have been executing it.
-/// It is never 401 or 503, which a proxy may answer by sending the request again.
+/// The refusal of a request whose token stopped being valid while the upstream server may have been
+/// executing it. It is never 401 or 503, which a proxy may answer by sending the request again.
 pub(crate) fn interrupted(ended: &Ended) -> Refusal {
     let message = format!("the request was cut off, and may have been executed: {ended}");
     refusal(StatusCode::BAD_GATEWAY, ended.code(), message)

@@ -21,7 +21,7 @@ use crate::{
     upstream::Lease,
 };
 
-/// The gateway's own text, or an upstream server's body.
+/// A body that the gateway generated, or an upstream server's body.
 pub(crate) type ResponseBody = Either<Full<Bytes>, Relayed>;
 
 pub(crate) struct Relayed {
@@ -31,9 +31,9 @@ pub(crate) struct Relayed {
     held: Held,
     /// Set while a token budget waits for the response's `usage`.
     charge: Option<Box<Charge>>,
-    /// Set only once the body has had to wait.
+    /// Fires at the maximum stream age. Created only when the body first has to wait for data.
     timer: Option<Pin<Box<Sleep>>>,
-    /// What is returned after the last data.
+    /// The trailers or the error to return after the last data frame.
     ending: Option<Ending>,
 }
 
@@ -60,7 +60,7 @@ impl Relayed {
         }
     }
 
-    /// The next data, which may be empty. Sets `ending` after the last.
+    /// Polls the next scrubbed chunk, which may be empty. Sets `ending` after the last chunk.
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Cut>> {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         if let Some(ended) = self.lease.socket().ended() {
@@ -96,7 +96,8 @@ impl Relayed {
         if let Some(charge) = &mut self.charge {
             charge.read(&data);
         }
-        // Settled before the agent has the end, so that its next call finds the rest free.
+        // Settle the charge before the agent sees the end of the response, so that the unused part
+        // of the reservation is available to its next call.
         if self.ending.is_some() {
             self.charge = None;
         }

@@ -18,7 +18,8 @@ const MASK: u8 = b'*';
 const MIN_BASE64_BYTES: usize = 8;
 /// How many leading bytes of a pattern decide whether text is held back.
 const HEAD_BYTES: usize = 3;
-/// A shorter secret cannot spare its leading bytes, so none of them decides.
+/// For a secret shorter than this, no leading bytes are compared, because holding text back would
+/// reveal too much of the secret.
 const MIN_BYTES_WITH_HEAD: usize = 20;
 
 pub(crate) type Text = Zeroizing<Vec<u8>>;
@@ -32,7 +33,7 @@ pub(crate) struct Scrubber {
 }
 
 impl Scrubber {
-    /// `found` counts the occurrences.
+    /// Builds a scrubber for `texts` in all supported encodings. `found` counts the matches.
     pub(crate) fn new(texts: &[Text], found: Counter) -> Result<Self, BuildError> {
         let mut patterns: Vec<Text> = texts.iter().flat_map(|text| encodings(text)).collect();
         patterns.retain(|pattern| !pattern.is_empty());
@@ -166,7 +167,8 @@ impl Scrubber {
     }
 }
 
-/// What may be disclosed of a pattern. Most keys begin with a public prefix such as `sk-`.
+/// The properties of a pattern that an agent may safely learn: its first bytes, length and
+/// alphabet. Most keys begin with a public prefix such as `sk-`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Outline {
     head: Vec<u8>,
@@ -237,7 +239,7 @@ fn encodings(text: &[u8]) -> Vec<Text> {
             _ => is_escaped(byte).then(|| format!("%{byte:02X}")),
         }));
     }
-    // A URL inside the query of another URL.
+    // Double percent-encoding, as in a URL inside the query of another URL.
     let is_reserved = |byte: u8| !byte.is_ascii_alphanumeric() && !b"-._~".contains(&byte);
     all.push(escape(text, |byte| {
         is_reserved(byte).then(|| format!("%25{byte:02X}"))
@@ -303,7 +305,7 @@ mod tests {
     const SECRET: &str = "sk-Top/Secret+sk-Key=";
 
     #[test]
-    fn each_encoding_is_overwritten_wherever_the_chunks_end() {
+    fn every_encoding_of_the_secret_is_masked_across_any_chunk_boundary() {
         let scrubber = Scrubber::of(SECRET);
         for form in [
             SECRET,
@@ -336,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_possible_beginning_is_held_back() {
+    fn only_a_suffix_that_could_begin_the_secret_is_held_back() {
         let (scrubber, mut held) = (Scrubber::of(SECRET), Held::default());
         let mut next = |chunk: &'static str| scrubber.chunk(&mut held, chunk.into(), false);
         assert_eq!(next("data: sk-\n\n"), "data: sk-\n\n");
@@ -345,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_back_does_not_confirm_a_guess() {
+    fn held_back_bytes_do_not_reveal_whether_a_guess_at_the_secret_is_right() {
         let scrubber = Scrubber::of(SECRET);
         let released = |guess: &'static str| scrubber.chunk(&mut Held::new(), guess.into(), false);
         assert_eq!(released("a sk-Top/S"), released("a sk-Top/X"));

@@ -26,7 +26,7 @@ pub(crate) struct Shared {
     pub(crate) peers: Peers,
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) telemetry: Arc<Telemetry>,
-    /// The connections from agents, and the WebSockets that they became.
+    /// The tasks that serve agents' connections and WebSockets. A drain waits for them.
     pub(crate) tasks: TaskTracker,
     /// Cancelled when the gateway stops accepting requests.
     pub(crate) draining: CancellationToken,

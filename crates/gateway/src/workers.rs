@@ -32,7 +32,7 @@ impl Workers {
         })
     }
 
-    /// The runtimes, in rotation and without end.
+    /// An endless round-robin iterator over the runtimes.
     pub(crate) fn rotation(&self) -> impl Iterator<Item = Handle> + use<> {
         self.runtimes.clone().into_iter().cycle()
     }

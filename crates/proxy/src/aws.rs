@@ -79,11 +79,12 @@ pub(crate) fn pass_scope(
     Ok(())
 }
 
-/// How the caller expects errors (<https://smithy.io/2.0/aws/protocols/>).
+/// The AWS protocol of a request, which determines the error format that its SDK expects
+/// (<https://smithy.io/2.0/aws/protocols/>).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     S3,
-    /// Also the REST services with XML, other than S3.
+    /// The Query protocol. REST-XML services other than S3 use the same error format.
     Query,
     Cbor,
     Json,
@@ -155,7 +156,7 @@ fn xml_error(code: &str, message: &str) -> String {
     format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>")
 }
 
-/// A map of two pairs of texts (RFC 8949 §3.1).
+/// Encodes an error as a CBOR map with `__type` and `message` (RFC 8949 §3.1).
 fn cbor_error(code: &str, message: &str) -> Vec<u8> {
     const MAP_OF_TWO: u8 = 0xa2;
     const TEXT_WITH_64_BIT_LENGTH: u8 = 0x7b;
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_signature_with_the_placeholder_passes_its_scope_on() {
+    fn region_and_service_are_forwarded_only_for_requests_signed_with_the_placeholder_key() {
         let pass = |key_id, target| {
             let (secret, mut headers) = (RunSecret("s3cret".to_owned()), signed(key_id));
             let passed = pass_scope(&secret, &mut headers, Target::parse(target).unwrap());

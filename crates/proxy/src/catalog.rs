@@ -24,7 +24,7 @@ pub(crate) struct Catalog {
     refreshed: tokio::sync::Mutex<Instant>,
 }
 
-/// What the cluster said last.
+/// The agent's connections, grants and gateways, as of the last refresh.
 pub(crate) struct Table {
     /// The agent's SPIFFE ID.
     pub(crate) agent: String,
@@ -41,9 +41,9 @@ pub(crate) struct Table {
 pub(crate) struct Connection {
     pub(crate) spec: v1::ConnectionSpec,
     pub(crate) protocol: Protocol,
-    /// The end of its placeholder key.
+    /// The suffix that identifies this connection in a placeholder key.
     pub(crate) tag: String,
-    /// Each host, and where it takes the key.
+    /// Each host, and the header or query parameter in which it expects the API key.
     pub(crate) upstreams: Vec<(Authority, Option<v1::upstream::Credential>)>,
     pub(crate) grants: Vec<Arc<Grant>>,
     /// Whether the agent has a grant for it, but the cluster does not list it.
@@ -161,7 +161,12 @@ impl Table {
         &'a self,
         upstream: &Authority,
     ) -> impl Iterator<Item = &'a Connection> + Clone {
-        let has_host = move |it: &&Connection| it.upstreams.iter().any(|it| it.0 == *upstream);
+        let has_host = move |connection: &&Connection| {
+            connection
+                .upstreams
+                .iter()
+                .any(|(host, _)| host == upstream)
+        };
         self.connections.iter().filter(has_host)
     }
 }
@@ -206,8 +211,8 @@ impl Grant {
             tool_calls: grant.tool_calls.clone(),
             ..v1::MintRequest::default()
         };
-        // A call is waiting, and the first call after `resume` must succeed. The program's own
-        // pace bounds the mints.
+        // No backoff after a failed mint: a call is waiting, and the first call after `resume` must
+        // succeed. The program's request rate bounds the rate of mints.
         let policy = TokenPolicy {
             first_pause: Duration::ZERO,
             ..TokenPolicy::default()
@@ -235,7 +240,7 @@ mod tests {
     use crate::tests::{caller, listed, spec, who};
 
     #[tokio::test]
-    async fn tokens_outlive_a_refresh_but_not_a_new_enrolment() {
+    async fn cached_tokens_survive_a_catalog_refresh_but_not_a_new_enrolment() {
         let list = || listed(&[spec("api", "api.test")], &[]);
         let catalog = Catalog::new(caller(), &who(&[("api", "/a")]), list());
         let grant = || catalog.table().connections[0].grants[0].clone();

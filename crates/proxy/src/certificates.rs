@@ -26,7 +26,8 @@ pub(crate) struct CertificateAuthority {
 
 impl CertificateAuthority {
     pub(crate) fn generate() -> Result<Self, rcgen::Error> {
-        // Nested runs put several of these CAs into one bundle.
+        // The process id keeps names distinct, because nested runs put several of these CAs into
+        // one bundle.
         let name = format!("Chancery agent run {}", std::process::id());
         let mut params = params(&name, Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

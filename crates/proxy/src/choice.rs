@@ -82,12 +82,14 @@ impl ProgramCall<'_> {
             is_allowed,
         };
         if let Some(delegated) = &self.presented.delegated {
-            let connection = serving.find(|it| it.spec.name == delegated.connection)?;
+            let connection =
+                serving.find(|connection| connection.spec.name == delegated.connection)?;
             return Some(without_grant(connection, true));
         }
-        let is_named = |it: &&Connection| self.presented.tag.as_ref() == Some(&it.tag);
-        let has_named = serving.clone().any(|it| is_named(&it));
-        let mut candidates = serving.filter(|it| !has_named || is_named(it));
+        let is_named =
+            |connection: &&Connection| self.presented.tag.as_ref() == Some(&connection.tag);
+        let has_named = serving.clone().any(|connection| is_named(&connection));
+        let mut candidates = serving.filter(|connection| !has_named || is_named(connection));
         let choices = candidates.clone().flat_map(|connection| {
             let valid = connection.grants.iter().filter(|it| it.is_valid_at(now));
             valid.map(move |grant| Choice {
@@ -98,7 +100,11 @@ impl ProgramCall<'_> {
         });
         let allowing = choices.clone().find(|choice| choice.is_allowed);
         allowing
-            .or_else(|| choices.min_by_key(|it| Reverse(it.grant.map(|it| self.nearness(it)))))
+            .or_else(|| {
+                choices.min_by_key(|choice| {
+                    Reverse(choice.grant.map(|grant| self.shared_prefix_length(grant)))
+                })
+            })
             .or_else(|| Some(without_grant(candidates.next()?, false)))
     }
 
@@ -111,18 +117,20 @@ impl ProgramCall<'_> {
         matches!(decide(&grant.rules, &call), Decision::Allow(_))
     }
 
-    /// The longest start that a rule of the grant shares with the path or the tool.
-    fn nearness(&self, grant: &Grant) -> usize {
-        let wanted = self.tool.map_or(self.http.target.path(), ToolRequest::name);
+    /// The length of the longest prefix that a rule of the grant shares with the requested path or
+    /// tool.
+    fn shared_prefix_length(&self, grant: &Grant) -> usize {
+        let requested = self.tool.map_or(self.http.target.path(), ToolRequest::name);
         let shared = |pattern: &str| {
-            let pairs = pattern.bytes().zip(wanted.bytes());
+            let pairs = pattern.bytes().zip(requested.bytes());
             pairs.take_while(|(one, other)| one == other).count()
         };
         let lengths = grant.grant.tool_calls.iter().map(|rule| shared(&rule.tool));
         lengths.max().unwrap_or_default()
     }
 
-    /// The refusal of a call that no gateway was asked about.
+    /// The proxy's own refusal of a call that no grant allows, for when no gateway's refusal can be
+    /// shown.
     pub(crate) fn not_granted(&self, agent: &str, connection: &Connection) -> Refusal {
         let name = &connection.spec.name;
         if connection.is_removed {

@@ -18,7 +18,7 @@ const TOKEN_HEADER: HeaderName = HeaderName::from_static("chancery-token");
 /// The tag of a placeholder that stands for several connections.
 pub(crate) const ANY_CONNECTION: &str = "00000000";
 
-/// The end of a placeholder, which identifies its connection.
+/// The suffix of a placeholder key, which identifies its connection.
 pub(crate) fn tag(connection: &str) -> String {
     let mut tag = hex::encode(Sha256::digest(connection));
     tag.truncate(ANY_CONNECTION.len());
@@ -28,7 +28,7 @@ pub(crate) fn tag(connection: &str) -> String {
 /// Proves that a caller is the program, or one of its children.
 pub(crate) struct RunSecret(pub(crate) String);
 
-/// What a request carried.
+/// The placeholder key and the delegated token that were found in a request.
 #[derive(Default)]
 pub(crate) struct Presented {
     /// The tag of its placeholder.
@@ -66,28 +66,29 @@ impl RunSecret {
     }
 
     /// Removes placeholders and delegated tokens from a request, and returns them with the
-    /// remaining target. `places` are where the host takes its key.
+    /// remaining target. `placements` are the headers and query parameters in which the host
+    /// expects its API key.
     ///
     /// # Errors
-    /// The request has another credential in `Authorization` or in one of `places`.
+    /// The request has another credential in `Authorization` or in one of `placements`.
     pub(crate) fn take(
         &self,
         headers: &mut HeaderMap,
         target: Target<'_>,
-        places: &[&Credential],
+        placements: &[&Credential],
     ) -> Result<(Presented, String), Refusal> {
         let mut presented = Presented::default();
         let mut removed = Vec::new();
         for (name, value) in &*headers {
             let is_named =
                 |it: &&Credential| matches!(it, Credential::Header(it) if name == &*it.name);
-            let is_place = name == header::AUTHORIZATION
+            let is_placement = name == header::AUTHORIZATION
                 || name == TOKEN_HEADER
-                || places.iter().any(is_named);
+                || placements.iter().any(is_named);
             let text = decoded(value);
             if let Some(tag) = self.tag_in(&text) {
                 presented.tag = Some(tag);
-            } else if is_place {
+            } else if is_placement {
                 presented.delegate(&text, &format!("the header `{name}`"))?;
             } else {
                 continue;
@@ -108,7 +109,7 @@ impl RunSecret {
                 |it: &&Credential| matches!(it, Credential::QueryParameter(it) if *it == name);
             if let Some(tag) = self.tag_in(pair) {
                 presented.tag = Some(tag);
-            } else if places.iter().any(is_named) {
+            } else if placements.iter().any(is_named) {
                 // A link in a response has the secret overwritten with asterisks.
                 if percent_decode_str(value).any(|byte| byte != b'*') {
                     presented.delegate(value, &format!("the query parameter `{name}`"))?;
@@ -127,7 +128,7 @@ impl RunSecret {
 
 impl Presented {
     /// Accepts a credential that is empty, or is a token for a connection.
-    fn delegate(&mut self, text: &str, place: &str) -> Result<(), Refusal> {
+    fn delegate(&mut self, text: &str, placement: &str) -> Result<(), Refusal> {
         let mut words = text.split([' ', ':']).filter(|word| !word.is_empty());
         if words.clone().all(|it| it.eq_ignore_ascii_case("bearer")) {
             return Ok(());
@@ -137,7 +138,7 @@ impl Presented {
         };
         let Some(delegated) = words.find_map(DelegatedToken::parse).filter(is_only) else {
             let message = format!(
-                "{place} has a credential that is neither this run's placeholder key nor one \
+                "{placement} has a credential that is neither this run's placeholder key nor one \
                  Chancery token for a connection. Send the placeholder from the environment, or no \
                  credential: the gateway adds the real one"
             );
@@ -183,7 +184,7 @@ mod tests {
             name: "x-key".to_owned(),
             prefix: String::new(),
         });
-        let places = [&header, &Credential::QueryParameter("key".to_owned())];
+        let placements = [&header, &Credential::QueryParameter("key".to_owned())];
         let pair = |(name, value): &(&str, &str)| (name.parse().unwrap(), value.parse().unwrap());
         let mut headers: HeaderMap = headers
             .iter()
@@ -191,7 +192,7 @@ mod tests {
             .map(pair)
             .collect();
         let secret = RunSecret("s3cret".to_owned());
-        let taken = secret.take(&mut headers, Target::parse(target).unwrap(), &places)?;
+        let taken = secret.take(&mut headers, Target::parse(target).unwrap(), &placements)?;
         assert_eq!(headers.keys().collect::<Vec<_>>(), ["accept"]);
         Ok(taken)
     }

@@ -23,11 +23,11 @@ pub fn proxy_request(input: &[u8]) -> bool {
         return false;
     };
     let secret = RunSecret("s3cret".to_owned());
-    let place = Credential::QueryParameter("key".to_owned());
+    let placement = Credential::QueryParameter("key".to_owned());
     if aws::pass_scope(&secret, &mut headers, target).is_err() {
         return false;
     }
-    let Ok((_, remaining)) = secret.take(&mut headers, target, &[&place]) else {
+    let Ok((_, remaining)) = secret.take(&mut headers, target, &[&placement]) else {
         return false;
     };
     let remaining = Target::parse(&remaining);

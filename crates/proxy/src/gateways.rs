@@ -31,7 +31,8 @@ use crate::{
 /// The number of streams that every HTTP/2 server should accept (RFC 9113 §6.5.2). Further requests
 /// open another connection, where they would otherwise wait for a stream to end.
 const STREAMS_PER_CONNECTION: usize = 100;
-/// The most that is buffered of a body that its receiver does not read.
+/// The HTTP/2 stream window: how many bytes of a body are buffered while its receiver does not
+/// read.
 pub(crate) const STREAM_WINDOW: u32 = 512 << 10;
 /// Large enough that streams that are not read never block the others.
 pub(crate) const CONNECTION_WINDOW: u32 = 1 << 30;
@@ -40,7 +41,8 @@ pub(crate) const MAX_HEADER_BYTES: u32 = 256 << 10;
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long an address is tried last for an upstream server that failed there.
+/// After an upstream server has failed through a gateway address, that address is tried last for
+/// that server for this long.
 const AVOID_FOR: Duration = Duration::from_secs(60);
 /// How often a request is sent again through the only address, which may be a load balancer's, if the
 /// gateway cannot reach the upstream server.
@@ -78,7 +80,8 @@ struct Address {
     http1: Arc<ClientConfig>,
     http2: Arc<ClientConfig>,
     pool: Mutex<Vec<Pooled>>,
-    /// Locked while connecting. Holds the last failure, which is also that of those who waited.
+    /// Locked while connecting. Holds the last failure, so that requests that waited for the lock
+    /// share it instead of each trying again.
     connecting: tokio::sync::Mutex<Option<(Instant, String)>>,
     /// Set from a failure until a probe succeeds. The address is tried last meanwhile.
     is_down: AtomicBool,
@@ -111,7 +114,12 @@ impl Gateways {
         let mut addresses: Vec<_> = self.addresses.iter().collect();
         let first = self.next.fetch_add(1, Relaxed).checked_rem(addresses.len());
         addresses.rotate_left(first.unwrap_or_default());
-        addresses.sort_by_cached_key(|it| (it.is_down.load(Relaxed), it.avoids(request.upstream)));
+        addresses.sort_by_cached_key(|address| {
+            (
+                address.is_down.load(Relaxed),
+                address.avoids(request.upstream),
+            )
+        });
         let mut retries = if addresses.len() == 1 {
             SAME_ADDRESS_RETRIES
         } else {
@@ -148,7 +156,7 @@ fn relayed(response: Response<Incoming>, stream: Option<Arc<()>>) -> Response<Bo
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Handling {
     Forwarded,
-    /// The answer is final.
+    /// The gateway refused the request, and no other gateway is tried.
     Refused,
     /// Not sent, because this gateway cannot serve at the moment.
     NotReady,
@@ -286,7 +294,7 @@ impl Address {
         Ok(message)
     }
 
-    /// A connection with room for a stream.
+    /// A pooled connection with capacity for another stream, or else a new one.
     async fn connection(self: &Arc<Self>) -> Result<Pooled, Failure> {
         if let Some(pooled) = self.pooled() {
             return Ok(pooled);
@@ -311,8 +319,8 @@ impl Address {
     fn pooled(&self) -> Option<Pooled> {
         let mut pool = self.pool.lock();
         pool.retain(|it| !it.sender.is_closed());
-        let has_room = |it: &&Pooled| Arc::strong_count(&it.streams) <= STREAMS_PER_CONNECTION;
-        pool.iter().find(has_room).cloned()
+        let has_capacity = |it: &&Pooled| Arc::strong_count(&it.streams) <= STREAMS_PER_CONNECTION;
+        pool.iter().find(has_capacity).cloned()
     }
 
     async fn connect(self: &Arc<Self>) -> Result<Pooled, crate::BoxError> {
@@ -359,7 +367,8 @@ impl Address {
     }
 }
 
-/// Waits until the gateway is ready, so that no call pays for finding out.
+/// Polls a failed gateway in the background until it is ready, so that no request is delayed by
+/// testing it.
 async fn probe(address: Weak<Address>) {
     loop {
         tokio::time::sleep(PROBE_INTERVAL).await;

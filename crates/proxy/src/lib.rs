@@ -72,7 +72,8 @@ pub enum Error {
 
 /// What [`Proxy::start`] needs.
 pub struct Config<'a> {
-    /// Calls as the agent. Its identity also authenticates the proxy to gateways.
+    /// The client that is authenticated as the agent. Its identity also authenticates the proxy to
+    /// gateways.
     pub caller: Client,
     /// The cluster's answer to `WhoAmI`.
     pub who: &'a v1::WhoAmIResponse,
@@ -141,7 +142,7 @@ impl Proxy {
         Ok((proxy, environment))
     }
 
-    /// Continues as another instance, after the agent has enrolled again.
+    /// Switches to a new instance's client, after the agent has enrolled again.
     pub fn replace_caller(&self, caller: Client) {
         self.shared.catalog.replace_caller(caller);
     }

@@ -115,7 +115,7 @@ async fn connect(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respon
     }
 }
 
-/// Ends TLS for a connection's host, and forwards each request in it.
+/// Terminates TLS for a connection's host, and forwards each request in the tunnel.
 async fn intercept(
     shared: Arc<Shared>,
     upstream: Authority,
@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_own_user_and_root_are_admitted() {
+    fn only_the_proxys_own_user_and_root_may_connect() {
         let is_admitted = |user| check_user(user, 1000).is_ok();
         let users = [Some(1000), Some(0), Some(1001), None];
         assert_eq!(users.map(is_admitted), [true, true, false, false]);

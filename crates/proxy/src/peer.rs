@@ -11,9 +11,10 @@ use std::{
 
 use tokio::sync::Mutex;
 
-/// The second lists IPv6 sockets, which can connect to an IPv4 address too.
+/// The kernel's socket tables. IPv6 is included, because such a socket can connect to an IPv4
+/// address too.
 const TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
-/// A scan can miss a socket while other sockets close.
+/// How often the tables are scanned, because one scan can miss a socket while other sockets close.
 const SCANS: usize = 3;
 
 /// The users of the sockets that are connected to the listener.
@@ -121,7 +122,7 @@ mod tests {
 
     #[test]
     #[cfg(target_endian = "little")]
-    fn an_ipv6_socket_has_its_ipv4_address() {
+    fn an_ipv4_mapped_address_in_the_socket_table_is_read_as_ipv4() {
         let ip = "0000000000000000FFFF00000100007F";
         let line = format!("7: {ip}:A000 {ip}:0050 01 0:0 00:0 0  1001 0 4711 1");
         let expected = Socket {

@@ -14,7 +14,8 @@ use crate::{
     replay::Replay,
 };
 
-/// The program waits for its refusal meanwhile, because it may exit right after.
+/// How long recording may delay the refusal. It happens first, because the program may exit as soon
+/// as it is refused.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends a stand-in for a request with a foreign credential or an invalid path, which the gateway

@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 
 use crate::BoxError;
 
-/// The most that is kept of a body.
+/// How many bytes of a body are kept so that it can be sent again.
 pub(crate) const MAX_REPLAY_BYTES: usize = 1 << 20;
-/// What each kept chunk costs beside its bytes.
+/// The memory that each kept chunk takes in addition to its bytes.
 const CHUNK_OVERHEAD: usize = size_of::<Bytes>();
 
 /// The body of the program's request.
@@ -110,7 +110,7 @@ impl Recording {
                 }
                 self.is_complete = self.source.is_end_stream();
             }
-            // Too large, trailers or an error.
+            // The body is too large, has trailers or has failed, so it cannot be sent again.
             Some(_) => self.chunks = None,
         }
         Poll::Ready(frame)
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cut_body_is_never_sent_as_complete() {
+    async fn a_truncated_body_is_never_sent_as_complete() {
         let body = replay(&[Some(b"a"), None]);
         assert!(body.peek().await.is_none());
         assert!(body.attempt().is_none());

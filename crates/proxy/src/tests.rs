@@ -36,7 +36,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::*;
 use crate::tunnel::Stream;
 
-/// An instance whose cluster is unreachable.
+/// An agent's client whose cluster is unreachable.
 pub(crate) fn caller() -> Client {
     let identity = Identity::generate().unwrap();
     let client = Client::new(chancery_client::Config {
@@ -342,7 +342,7 @@ async fn each_request_in_a_tunnel_is_checked_and_sent_with_only_its_token() {
 }
 
 #[tokio::test]
-async fn nothing_is_served_without_the_secret_and_other_hosts_are_untouched() {
+async fn the_proxy_requires_the_run_secret_and_tunnels_other_hosts_unchanged() {
     let running = Running::start(&[Mock::Echo]).await;
     let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = other.local_addr().unwrap().to_string();
@@ -391,7 +391,7 @@ async fn a_request_fails_over_only_if_it_was_not_forwarded() {
 }
 
 #[tokio::test]
-async fn bodies_stream_both_ways_and_a_cut_response_has_no_end() {
+async fn bodies_stream_both_ways_and_a_truncated_response_gets_no_final_chunk() {
     let running = Running::start(&[Mock::Cutting]).await;
     let mut socket = running.socket().await;
     let head = format!(

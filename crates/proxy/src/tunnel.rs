@@ -39,7 +39,8 @@ impl Tunnels {
         let names = ["https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"];
         let outer = names.into_iter().find_map(|name| inherited.text(name));
         let direct = no_proxy::direct_hosts(inherited, nodes).join(",");
-        // The matcher's `*` covers only names.
+        // Handle `NO_PROXY=*` here, because the matcher applies `*` only to names and not to IP
+        // addresses.
         let is_unused = direct.split(',').any(|entry| entry == "*");
         let outer = outer.filter(|_| !is_unused).unwrap_or_default();
         let direct = direct.replace("*.", ".");

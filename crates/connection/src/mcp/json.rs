@@ -1,4 +1,4 @@
-//! Reads JSON that every parser reads the same way.
+//! A strict JSON parser, which refuses documents that other parsers could read differently.
 //!
 //! Parsers disagree about which of two equal keys counts, Go's matches keys without regard to case,
 //! and some C parsers end a key at a null character.
@@ -18,7 +18,7 @@ pub(super) fn parse(text: &[u8]) -> serde_json::Result<Value> {
     Ok(value)
 }
 
-/// Counts the values that have been read.
+/// A JSON visitor that refuses ambiguous keys, and counts the values that it has read.
 #[derive(Clone, Copy)]
 struct Strict<'a>(&'a Cell<usize>);
 
@@ -91,7 +91,8 @@ impl<'de> Visitor<'de> for Strict<'_> {
     }
 }
 
-/// Also maps the long s, the Kelvin sign and the Turkish i's to their ASCII letters.
+/// Case-folds a key. This also maps the long s, the Kelvin sign and the Turkish i's to their ASCII
+/// letters.
 fn folded(key: &str) -> String {
     if key.is_ascii() {
         return key.to_ascii_lowercase();

@@ -76,7 +76,7 @@ impl Message {
         }
     }
 
-    /// `None` for a response.
+    /// The JSON-RPC method, or `None` for a response.
     #[must_use]
     pub fn method(&self) -> Option<&str> {
         self.0.get("method")?.as_str()
@@ -94,7 +94,7 @@ impl Message {
         self.name().filter(|_| self.method() == Some(TOOLS_CALL))
     }
 
-    /// What `Mcp-Name` mirrors.
+    /// The name, resource URI or task id that the `Mcp-Name` header must repeat.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
         let parameter = match self.method()?.split('/').next()? {
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_with_two_readings_is_refused() {
+    fn an_ambiguous_message_is_refused() {
         for body in [
             r#"{"method":"ping","method":"tools/call"}"#,
             r#"{"method":"ping","m\u0065thod":"tools/call"}"#,
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_but_the_lifecycle_needs_a_matching_rule() {
+    fn only_lifecycle_messages_notifications_and_responses_need_no_matching_rule() {
         for (body, expected) in [
             (r#"{"id":1,"method":"initialize","params":{}}"#, None),
             (r#"{"method":"notifications/initialized"}"#, None),

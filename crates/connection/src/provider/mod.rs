@@ -35,7 +35,7 @@ pub struct Setting {
     pub name: &'static str,
     /// Whether it must be set.
     pub is_required: bool,
-    /// What it is.
+    /// A description of the setting, for help and error messages.
     pub help: &'static str,
 }
 
@@ -313,7 +313,7 @@ fn is_made_of(text: &str, is_allowed: impl Fn(u8) -> bool) -> bool {
     !text.is_empty() && text.bytes().all(is_allowed)
 }
 
-/// Returns the rule that a value breaks.
+/// Validates a setting's value. The error states the requirement that the value violates.
 fn check(name: &str, value: &str) -> Result<(), &'static str> {
     let is_label = || {
         is_made_of(value, |it| {

@@ -34,7 +34,7 @@ fn the_token_url_follows_from_the_settings() {
 }
 
 #[test]
-fn a_bad_setting_is_named() {
+fn the_error_names_the_invalid_setting() {
     for (kind, settings, expected) in [
         ("gcp", "", "choose one of aws"),
         ("aws", "region=us-east-1", "needs role-arn"),
@@ -70,7 +70,7 @@ fn a_bad_setting_is_named() {
 }
 
 #[test]
-fn a_file_that_is_no_rsa_key_is_refused_without_being_quoted() {
+fn a_secret_that_is_not_an_rsa_key_is_refused_without_being_quoted() {
     let error = check_secret(Kind::GitHubApp, b"ghp_secret")
         .unwrap_err()
         .to_string();

@@ -1,4 +1,4 @@
-//! Sends the sockets' questions to a node in batches. Equal questions are sent once.
+//! Sends the sockets' reauthorization requests to a node in batches. Duplicates are sent once.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -11,21 +11,22 @@ use tokio::{
 };
 use tonic::Code;
 
-/// A node accepts 64 KiB, and the last question of a batch may add a token of 8 KiB and its names.
+/// A batch is closed at this size. A node accepts 64 KiB, and the last request of a batch may add a
+/// token of 8 KiB with the names of its owners and grant sets.
 const BATCH_BYTES: usize = 40 << 10;
 const MAX_IN_FLIGHT: usize = 8;
-/// How long nothing is asked after a node of an earlier release has answered. Nodes penalize a caller
-/// for many refused requests.
+/// How long the gateway sends no reauthorization requests after a node turned out not to support
+/// them. Nodes penalize a caller for many refused requests.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(PartialEq, Eq, Hash)]
-pub(super) struct Question {
+pub(super) struct RenewalRequest {
     pub(super) bearer: Arc<str>,
     pub(super) valid_at: Revision,
     pub(super) previous: Option<Arc<Renewal>>,
 }
 
-/// A node's confirmation. See [`v1::StreamAuthorization`].
+/// A node's confirmation that a stream may stay open. See [`v1::StreamAuthorization`].
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct Renewal {
     pub(super) state: ConsistencyToken,
@@ -38,13 +39,13 @@ pub(super) struct Renewal {
 pub(super) enum Decision {
     Confirmed(Arc<Renewal>),
     Refused,
-    /// The node is of an earlier release.
+    /// The node runs an earlier release, which cannot reauthorize streams.
     Unsupported,
     Unavailable,
 }
 
-type Queued = (Question, oneshot::Sender<Decision>);
-type Batch = Vec<(Question, Vec<oneshot::Sender<Decision>>)>;
+type Queued = (RenewalRequest, oneshot::Sender<Decision>);
+type Batch = Vec<(RenewalRequest, Vec<oneshot::Sender<Decision>>)>;
 
 #[derive(Clone)]
 pub(crate) struct Authorizer(mpsc::UnboundedSender<Queued>);
@@ -57,10 +58,10 @@ impl Authorizer {
         Self(sender)
     }
 
-    pub(super) fn ask(&self, question: Question) -> oneshot::Receiver<Decision> {
+    pub(super) fn ask(&self, request: RenewalRequest) -> oneshot::Receiver<Decision> {
         let (sender, receiver) = oneshot::channel();
         // If the task has ended, the receiver reports it.
-        let _ = self.0.send((question, sender));
+        let _ = self.0.send((request, sender));
         receiver
     }
 }
@@ -92,11 +93,11 @@ async fn run(mut queue: mpsc::UnboundedReceiver<Queued>, client: Client, verifie
 fn fill(first: Queued, queue: &mut mpsc::UnboundedReceiver<Queued>) -> Batch {
     let (mut batch, mut bytes) = (HashMap::<_, Vec<_>>::new(), 0);
     let queued = std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()));
-    for (question, sender) in queued.filter(|(_, sender)| !sender.is_closed()) {
-        if !batch.contains_key(&question) {
-            bytes += prost::Message::encoded_len(&question.message());
+    for (request, sender) in queued.filter(|(_, sender)| !sender.is_closed()) {
+        if !batch.contains_key(&request) {
+            bytes += prost::Message::encoded_len(&request.message());
         }
-        batch.entry(question).or_default().push(sender);
+        batch.entry(request).or_default().push(sender);
         if bytes >= BATCH_BYTES {
             break;
         }
@@ -106,7 +107,7 @@ fn fill(first: Queued, queue: &mut mpsc::UnboundedReceiver<Queued>) -> Batch {
 
 /// Returns `false` if the node does not have the method.
 async fn send(client: Client, min_revision: String, batch: Batch) -> bool {
-    let streams = batch.iter().map(|(it, _)| it.message()).collect();
+    let streams = batch.iter().map(|(request, _)| request.message()).collect();
     let sent_at = Instant::now();
     match client
         .authorize_streams(v1::AuthorizeStreamsRequest {
@@ -142,10 +143,10 @@ fn answer(batch: Batch, decisions: impl Iterator<Item = Decision>) {
     }
 }
 
-impl Question {
+impl RenewalRequest {
     fn message(&self) -> v1::OpenStream {
-        let owners = self.previous.iter().flat_map(|it| &it.owners);
-        let sets = self.previous.iter().flat_map(|it| &it.sets);
+        let owners = self.previous.iter().flat_map(|renewal| &renewal.owners);
+        let sets = self.previous.iter().flat_map(|renewal| &renewal.sets);
         v1::OpenStream {
             token: self.bearer.to_string(),
             valid_at_revision: self.valid_at.0,

@@ -6,8 +6,8 @@
 //!                                └── otherwise ──► ended
 //! ```
 //!
-//! A paused socket is neither read nor written. It keeps its ended hold, so the gateway acknowledges
-//! the revocation only after the socket has resumed or has been reset.
+//! A paused socket is neither read nor written. It keeps its revoked [`Hold`], which delays the
+//! gateway's acknowledgement of the revocation until the socket has resumed or has been reset.
 
 mod batches;
 
@@ -27,16 +27,16 @@ use tokio::{
 };
 
 pub(crate) use self::batches::Authorizer;
-use self::batches::{Decision, Question, Renewal};
+use self::batches::{Decision, Renewal, RenewalRequest};
 use crate::dial::Permission;
 
 /// How long a paused socket waits for a node's confirmation.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// How long before its end an authorization is renewed. A short one is renewed halfway.
+/// How long before its expiry an authorization is renewed. A short one is renewed halfway.
 const RENEW_BEFORE: Duration = Duration::from_secs(30);
 const MIN_RETRY: Duration = Duration::from_millis(100);
 const MAX_RETRY: Duration = Duration::from_secs(5);
-/// How long a socket continues each time that a node is too old to authorize it.
+/// How long an authorization is extended each time a node turns out not to support reauthorization.
 const UNSUPPORTED_TERM: Duration = Duration::from_secs(60);
 
 pub(crate) struct Authorization {
@@ -95,7 +95,8 @@ impl Authorization {
         }
     }
 
-    /// Does what is due, and registers the waker for what comes next.
+    /// Pauses, renews or ends the authorization as needed, and registers the waker for the next
+    /// event.
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
         loop {
             let _ = self.hold.poll_ended(cx);
@@ -105,13 +106,14 @@ impl Authorization {
                 (Some(why), Some(until)) if now >= until => return Err(why.clone()),
                 (Some(_), None) => {
                     self.paused_until = Some(now + MAX_PAUSE);
-                    // An earlier question may be stuck at a node, or predate the revocation.
+                    // Ask again: an earlier request may be stuck at a node, or predate the
+                    // revocation.
                     (self.decision, self.ask_at) = (None, now);
                 }
                 _ => {}
             }
             if self.decision.is_none() && now >= self.ask_at {
-                self.decision = Some(self.authorizer.ask(self.question()));
+                self.decision = Some(self.authorizer.ask(self.request()));
             }
             let deadline = self.paused_until.unwrap_or(self.expires_at);
             let wake_at = match self.decision.as_mut().map(|it| it.poll_unpin(cx)) {
@@ -132,17 +134,18 @@ impl Authorization {
         }
     }
 
-    fn question(&self) -> Question {
-        let renewed_at = self.renewal.as_ref().map(|it| it.state.revision);
+    fn request(&self) -> RenewalRequest {
+        let renewed_at = self.renewal.as_ref().map(|renewal| renewal.state.revision);
         let authorized_at = renewed_at.unwrap_or(self.token.standing().revision);
-        Question {
+        RenewalRequest {
             bearer: self.bearer.clone(),
             valid_at: self.hold.valid_at().max(authorized_at),
             previous: self.renewal.clone(),
         }
     }
 
-    /// A refusal ends only a paused socket: an active one may use up its current term.
+    /// Applies a node's decision. A refusal closes only a paused socket: an active one continues
+    /// until its current authorization expires.
     fn apply(&mut self, decision: Decision, paused: Option<Ended>) -> Result<(), Ended> {
         let now = Instant::now();
         let left = self.expires_at.saturating_duration_since(now);
@@ -162,7 +165,7 @@ impl Authorization {
                         self.extend(renewal.until);
                         (self.hold, self.renewal) = (hold, Some(renewal));
                     }
-                    // A later change has overtaken the decision.
+                    // Another revocation arrived after the node decided, so ask again.
                     Err(ended) if may_concern_other_grants(&ended) => self.ask_at = now,
                     Err(ended) => return Err(ended),
                 }
@@ -205,7 +208,8 @@ fn renewal_time(expires_at: Instant) -> Instant {
         .max(MIN_RETRY)
 }
 
-/// Only agents and grant sets have grants. Their watermarks do not say what caused them.
+/// Whether the revocation may stem from a change to grants that the token does not use. That is
+/// possible for the watermark of an agent or a grant set, which does not record its cause.
 const fn may_concern_other_grants(ended: &Ended) -> bool {
     matches!(
         ended,

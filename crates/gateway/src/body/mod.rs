@@ -15,7 +15,8 @@ use crate::{
     scrub::Scrubber,
 };
 
-/// An admitted request. It counts against the agent's limit until both of its bodies have ended.
+/// An admitted request. It counts against the agent's limit of open streams until both the request
+/// body and the response body have ended.
 pub(crate) struct Stream {
     pub(crate) connection: Arc<Connection>,
     /// The version of the secret that the request carries.

@@ -36,7 +36,7 @@ pub(super) struct Budget {
     spent: Counter,
 }
 
-/// A call that waits for an amount.
+/// Counts a call as waiting for this amount of the budget, until it is dropped.
 struct Waiting<'a>(&'a Budget, u64);
 
 impl Drop for Waiting<'_> {
@@ -86,7 +86,7 @@ impl Budget {
         }
     }
 
-    /// Waits until the amount can be reserved. `demand` wakes the task that leases.
+    /// Waits until the amount can be reserved. `demand` wakes the task that leases slices.
     pub(super) async fn reserve(
         &self,
         amount: u64,
@@ -148,7 +148,7 @@ fn unit(key: &v1::BudgetKey) -> &'static str {
     }
 }
 
-/// `the budget of agent triage (100 calls/day at github)`.
+/// Describes the budget for a refusal: `the budget of agent triage (100 calls/day at github)`.
 impl fmt::Display for Budget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kind, name) = match &self.key.subject {

@@ -1,4 +1,4 @@
-//! What one call takes from the budgets that cover it.
+//! Reserves and settles one call's cost in the budgets that cover it.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{
 };
 
 /// The budgets that cover a call.
-pub(crate) struct Covering<'a> {
+pub(crate) struct CoveringBudgets<'a> {
     pub(super) budgets: Vec<Arc<Budget>>,
     pub(super) demand: &'a Notify,
 }
@@ -52,7 +52,7 @@ impl Drop for Held {
     }
 }
 
-impl Covering<'_> {
+impl CoveringBudgets<'_> {
     pub(crate) fn counts_tokens(&self) -> bool {
         self.budgets.iter().any(|it| it.counts_tokens())
     }
@@ -90,7 +90,8 @@ impl Covering<'_> {
 }
 
 impl Charge {
-    /// The request goes to the upstream server, so it counts whatever becomes of it.
+    /// Marks the request as sent, so that it is charged even if it fails. Call budgets are settled
+    /// now, and token budgets when the charge is dropped.
     pub(crate) fn sent(&mut self) {
         self.is_sent = true;
         self.held.retain_mut(|held| {
@@ -101,7 +102,8 @@ impl Charge {
         });
     }
 
-    /// Returns the charge if it depends on the response's body.
+    /// Prepares to read `usage` from the response's body. Returns `None` if no token budget needs
+    /// it.
     pub(crate) fn awaiting_usage(mut self, is_event_stream: bool) -> Option<Box<Self>> {
         (!self.held.is_empty()).then(|| {
             self.reader = Some(Box::new(UsageReader::new(is_event_stream)));

@@ -5,13 +5,13 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::{hygiene::plain_path, refusals::NOT_METERED};
+use crate::{hygiene::normalized_path, refusals::NOT_METERED};
 
 /// English text has about four bytes in a token, and code about three.
 const BYTES_PER_TOKEN: u64 = 3;
 /// Reserved for the output of a request that sets no maximum.
 const DEFAULT_OUTPUT: u64 = 4_096;
-/// These count a request's tokens without running a model.
+/// Endpoints that count a request's tokens without running a model, and so cost nothing.
 const FREE_PATHS: [&str; 2] = ["/v1/messages/count_tokens", "/v1/responses/input_tokens"];
 
 /// The fields of OpenAI's and Anthropic's requests that bound the output.
@@ -22,12 +22,13 @@ struct Bounds {
     max_output_tokens: Option<u64>,
     n: Option<u64>,
     best_of: Option<u64>,
-    /// A text in requests for images.
+    /// `true` asks for a background response. Image requests use the same field for a string.
     background: Option<Value>,
 }
 
-/// `json_bytes` is the length of the body unless that is an upload, and `body` the body if it is in
-/// memory. Refuses a request whose cost neither it nor its response would show.
+/// Estimates a request's input and output tokens. `json_bytes` is the body's length, or 0 for a
+/// file upload. `body` is empty unless it was buffered. Refuses a request whose cost could be read
+/// from neither the request nor its response.
 pub(crate) fn estimate(
     method: &Method,
     path: &str,
@@ -47,7 +48,7 @@ pub(crate) fn estimate(
             )
         })?,
     };
-    if bounds.background == Some(Value::Bool(true)) || plain_path(path).ends_with("/batches") {
+    if bounds.background == Some(Value::Bool(true)) || normalized_path(path).ends_with("/batches") {
         return Err(NOT_METERED.because(
             "a token budget cannot count what a batch or a background response uses: make an \
              ordinary call",
@@ -97,12 +98,12 @@ mod tests {
     }
 
     #[test]
-    fn an_embedding_has_no_output() {
+    fn an_embedding_request_does_not_reserve_the_default_output() {
         assert_eq!(post("/v1/embeddings", "{}"), Some(11));
     }
 
     #[test]
-    fn a_request_whose_cost_would_stay_hidden_is_refused() {
+    fn a_request_whose_token_usage_cannot_be_counted_is_refused() {
         for (path, body) in [
             ("/v1/responses", r#"{"background":true}"#),
             ("/v1/messages/%42atches/", "{}"),

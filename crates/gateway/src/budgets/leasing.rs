@@ -1,4 +1,5 @@
-//! Leases and returns slices, for all budgets together in at most one log entry a second.
+//! Leases budget slices from the cluster and returns them. One request covers all budgets, so a
+//! gateway causes at most one Raft log entry a second.
 
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
@@ -11,9 +12,9 @@ use super::{Budget, Budgets, now};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The limit of `LeaseBudgets`.
+/// The most reports that one `LeaseBudgets` request may have.
 const MAX_REPORTS: usize = 4_096;
-/// Optional reports fill a request up to this size.
+/// Optional reports are added to a request only until it has this many reports.
 const MAX_WITH_OPTIONAL_REPORTS: usize = 128;
 
 impl Budgets {
@@ -59,7 +60,8 @@ impl Budgets {
         }
     }
 
-    /// The most urgent reports, and among equals those that were answered longest ago.
+    /// Builds a request from the most urgent reports. At equal urgency, the oldest lease goes
+    /// first.
     fn next_request(&self, is_recalled: bool) -> (Vec<Arc<Budget>>, v1::LeaseBudgetsRequest) {
         let (table, now) = (self.table.read().clone(), now());
         let mut ranked = Vec::new();
@@ -72,8 +74,11 @@ impl Budgets {
         ranked.sort_unstable_by_key(|(urgency, leased_at, _)| (*urgency, *leased_at));
         let required = ranked.partition_point(|(urgency, ..)| urgency.0 > Urgency::Optional);
         ranked.truncate(required.clamp(MAX_WITH_OPTIONAL_REPORTS, MAX_REPORTS));
-        let budgets: Vec<_> = ranked.into_iter().map(|it| it.2.clone()).collect();
-        // Slices of different budgets may share an id.
+        let budgets: Vec<_> = ranked
+            .into_iter()
+            .map(|(.., budget)| budget.clone())
+            .collect();
+        // One random id serves all new slices, because ids need to be unique only within a budget.
         let mut random = [0; 8];
         if budgets.is_empty() || aws_lc_rs::rand::fill(&mut random).is_err() {
             return Default::default();

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::budget::Budget;
 pub(crate) use self::{
-    charge::{Charge, Covering},
+    charge::{Charge, CoveringBudgets},
     estimate::estimate,
 };
 use crate::telemetry::Telemetry;
@@ -40,8 +40,8 @@ struct Table {
 /// The budgets at one connection.
 #[derive(Default)]
 struct Subjects {
-    /// By SPIFFE ID, and by the name that stands for the agent in the tokens of agents that were
-    /// created from it.
+    /// Keyed by the agent's SPIFFE ID, and also by its template grant set's name, which appears in
+    /// the tokens of agents that were created from it.
     agents: HashMap<String, Vec<Arc<Budget>>>,
     owners: HashMap<String, Vec<Arc<Budget>>>,
 }
@@ -52,8 +52,8 @@ fn now() -> Duration {
 }
 
 impl Budgets {
-    /// Takes the cluster's budgets. Those that remain keep their slices, unless the cluster was
-    /// restored.
+    /// Replaces the budgets with those in a node's message. A budget that still exists keeps its
+    /// slice, unless the cluster was restored.
     pub(crate) fn update(&self, message: &v1::WatchConnectionsResponse, telemetry: &Telemetry) {
         let previous = self.table.read().clone();
         let mut next = Table {
@@ -94,8 +94,9 @@ impl Budgets {
         *self.table.write() = Arc::new(next);
     }
 
-    /// The budgets of everybody whom the token names. Delegating therefore evades none.
-    pub(crate) fn covering(&self, connection: &str, token: &Claims) -> Covering<'_> {
+    /// The budgets of every agent, template and owner in the token, so that delegation evades no
+    /// budget.
+    pub(crate) fn covering(&self, connection: &str, token: &Claims) -> CoveringBudgets<'_> {
         let mut budgets: Vec<Arc<Budget>> = Vec::new();
         if let Some(subjects) = self.table.read().by_connection.get(connection) {
             let agents = [&token.sub]
@@ -105,14 +106,14 @@ impl Budgets {
             let templates = token.set.iter().filter(|it| it.is_of_template());
             let agents = agents.chain(templates.map(|it| it.as_str()));
             let owners = token.own.iter().map(|it| subjects.owners.get(it.as_str()));
-            let found = agents.map(|it| subjects.agents.get(it)).chain(owners);
+            let found = agents.map(|name| subjects.agents.get(name)).chain(owners);
             for budget in found.flatten().flatten() {
-                if !budgets.iter().any(|it| Arc::ptr_eq(it, budget)) {
+                if !budgets.iter().any(|known| Arc::ptr_eq(known, budget)) {
                     budgets.push(budget.clone());
                 }
             }
         }
-        Covering {
+        CoveringBudgets {
             budgets,
             demand: &self.demand,
         }

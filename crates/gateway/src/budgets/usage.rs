@@ -6,7 +6,7 @@
 use serde::Deserialize;
 
 const MAX_USAGE_BYTES: usize = 8 << 10;
-/// One more than the longest key that matters.
+/// One byte more than `response`, the longest key that is compared, so that no longer key matches.
 const MAX_KEY_BYTES: usize = 9;
 
 /// The model tokens that a response has reported, from which its call is settled. Each count is the
@@ -55,7 +55,7 @@ struct UsageFields {
     total_tokens: Option<u64>,
 }
 
-/// Reads a JSON document, or server-sent events that each have one on a line.
+/// Extracts the usage from a JSON document, or from server-sent events with one document per line.
 #[derive(Default)]
 pub(crate) struct UsageReader {
     is_event_stream: bool,
@@ -131,7 +131,7 @@ impl UsageReader {
 }
 
 impl Position {
-    /// Returns the text of a `usage` object at its last byte.
+    /// Consumes one byte. If the byte closes a `usage` object, returns that object's text.
     fn advance(&mut self, byte: u8) -> Option<Vec<u8>> {
         match &mut self.usage {
             Some((_, text)) if text.len() < MAX_USAGE_BYTES => text.push(byte),
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_without_usage_of_its_own_costs_the_reservation() {
+    fn a_response_without_valid_top_level_usage_is_charged_the_reserved_amount() {
         for body in [
             "",
             "<html>}}]{",

@@ -1,4 +1,4 @@
-//! The cluster's connections, with their secrets opened and their budgets.
+//! The cluster's connections, with their decrypted secrets and their budgets.
 
 mod table;
 
@@ -25,13 +25,14 @@ use crate::{
 
 /// How long a request waits for a connection that is newer than the table.
 const CATCH_UP: Duration = Duration::from_secs(2);
-/// How long the verifier may wait for a change before the stream is replaced. A node delays a change
-/// by up to 250 ms.
+/// How long the verifier may wait for an announced change to arrive before the `WatchConnections`
+/// stream is reopened. A node delays a change by up to 250 ms.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// Anyone can ask for the status, which reads the keys.
+/// Limits how often the sealing keys are read from disk, which any unauthenticated status request
+/// triggers.
 const MIN_READ_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Connections {
@@ -99,7 +100,8 @@ impl Connections {
         self.table.borrow().session_keys.clone()
     }
 
-    /// `ready` says only whether a node has sent the connections.
+    /// The status of the connection table. Its `ready` says only whether a node has sent the
+    /// connections.
     pub(crate) fn status(&self) -> GatewayStatus {
         self.table.borrow().status()
     }
@@ -109,19 +111,20 @@ impl Connections {
         let all: Vec<_> = self.table.borrow().connections.values().cloned().collect();
         let providers = all
             .iter()
-            .filter_map(|it| it.secret.as_ref()?.provider.as_ref());
+            .filter_map(|connection| connection.secret.as_ref()?.provider.as_ref());
         providers.for_each(|provider| provider.sweep());
     }
 
-    pub(crate) fn opens_nothing(&self) -> bool {
-        self.table.borrow().opens_nothing()
+    pub(crate) fn has_no_usable_secret(&self) -> bool {
+        self.table.borrow().has_no_usable_secret()
     }
 
-    /// Follows the connections at one node after another. It never returns.
+    /// Watches the connections for changes, and reconnects whenever the stream fails. It never
+    /// returns.
     pub(crate) async fn follow(&self, client: &Client, gate: &PolicyGate) {
         let (mut pause, mut last_problem) = (MIN_PAUSE, String::new());
         loop {
-            // The first message is current, and may be large.
+            // The first message is a full, current snapshot and may be large, so it gets more time.
             let mut stalled_after = FIRST_MESSAGE_TIMEOUT;
             let problem = match client
                 .watch_connections(v1::WatchConnectionsRequest {})
@@ -170,7 +173,7 @@ impl Connections {
         }
         let (count, budgets) = (message.connections.len(), message.budgets.len());
         tracing::info!(count, budgets, "received the connections");
-        // First, so that no request finds a connection without its budgets.
+        // Update the budgets first, so that no request finds a connection without its budgets.
         self.budgets.update(&message, &self.telemetry);
         message.budgets = Vec::new();
         sources.latest = Some(message);
@@ -190,7 +193,7 @@ impl Connections {
         }
     }
 
-    /// Looks for the keys of secrets that could not be opened.
+    /// Reloads the sealing keys if any secret could not be decrypted.
     pub(crate) async fn retry_unusable(&self) {
         if !self.status().unusable_revisions.is_empty() {
             self.reload_keys().await;

@@ -1,4 +1,4 @@
-//! One version of all connections.
+//! An immutable snapshot of all connections, with their decrypted secrets.
 
 use std::{
     collections::HashMap,
@@ -11,7 +11,7 @@ use chancery_credential::ConsistencyToken;
 use http::{HeaderValue, uri};
 
 use crate::{
-    credential::{Credential, revealing_texts},
+    credential::{Credential, scrub_patterns},
     hygiene::CredentialNames,
     mcp::SessionKeys,
     providers::Provider,
@@ -37,7 +37,8 @@ pub(crate) struct Connection {
     changed_revision: u64,
     pub(crate) expected: Expectations,
     pub(crate) credential_names: CredentialNames,
-    /// The latest secret, or else the previous one if only the secret has changed.
+    /// The latest secret. If that cannot be decrypted, the previous one stays in use, provided that
+    /// the rest of the connection is unchanged.
     pub(crate) secret: Option<Arc<Secret>>,
     /// Why the latest secret cannot be used.
     problem: Option<String>,
@@ -52,14 +53,16 @@ impl Connection {
     }
 }
 
-/// An opened secret, or a provider with the secret that it needs.
+/// A decrypted secret, or a provider with the secret that it needs.
 pub(crate) struct Secret {
     sealed: Option<v1::SealedSecret>,
-    /// It has the cached credentials, which therefore end with this version of the connection.
+    /// The provider owns the credential cache, so a change to the connection discards cached
+    /// credentials.
     pub(crate) provider: Option<Arc<Provider>>,
     pub(crate) upstreams: Vec<Upstream>,
     pub(crate) scrubber: Scrubber,
-    /// What gives away this secret, and the one before it, which may not be revoked yet.
+    /// The byte strings to scrub for this secret and for the previous one, which may still be
+    /// valid.
     texts: [Vec<Text>; 2],
 }
 
@@ -92,7 +95,7 @@ impl Table {
         (self.state).is_none_or(|now| now.lineage != next.lineage || now.revision <= next.revision)
     }
 
-    /// The table for this message and these keys. A secret that is open stays open.
+    /// Builds the next table from a node's message. An unchanged secret is not decrypted again.
     pub(super) fn next(
         &self,
         message: Option<&v1::WatchConnectionsResponse>,
@@ -125,7 +128,7 @@ impl Table {
         let audience = chancery_connection::audience(&spec.name).parse().ok()?;
         let meters = telemetry.meters(&spec.name);
         let previous = self.connections.get(&spec.name);
-        let replaced = previous.and_then(|it| it.secret.as_deref());
+        let replaced = previous.and_then(|connection| connection.secret.as_deref());
         let previous = previous.filter(|it| it.spec == *spec);
         let mut secret = previous.and_then(|it| it.secret.clone());
         let mut problem = None;
@@ -160,20 +163,25 @@ impl Table {
         })
     }
 
-    /// Whether there are connections, and none of them has a secret. One bad connection must not
-    /// take every gateway out of service.
-    pub(super) fn opens_nothing(&self) -> bool {
+    /// Whether there are connections, but none has a usable secret. Only then does the readiness
+    /// check fail: one bad connection must not take every gateway out of service.
+    pub(super) fn has_no_usable_secret(&self) -> bool {
         !self.connections.is_empty() && self.connections.values().all(|it| it.secret.is_none())
     }
 
     pub(super) fn status(&self) -> GatewayStatus {
         let all = self.connections.values();
-        let unusable = all.clone().filter(|it| it.problem.is_some());
+        let unusable = all
+            .clone()
+            .filter(|connection| connection.problem.is_some());
         let mut unusable_revisions: Vec<u64> = unusable.map(|it| it.changed_revision).collect();
         unusable_revisions.sort_unstable();
         GatewayStatus {
             ready: self.state.is_some(),
-            revision: all.map(|it| it.changed_revision).max().unwrap_or(0),
+            revision: all
+                .map(|connection| connection.changed_revision)
+                .max()
+                .unwrap_or(0),
             state_revision: self.state.map_or(0, |it| it.revision.0),
             key_ids: self.key_ids.clone(),
             unusable_revisions,
@@ -209,7 +217,7 @@ fn open(
     let mut upstreams = Vec::new();
     let mut texts = provider
         .as_ref()
-        .map_or_else(Vec::new, |it| it.revealing_texts());
+        .map_or_else(Vec::new, |it| it.scrub_patterns());
     for upstream in &spec.upstreams {
         let authority = Authority::of(upstream).map_err(|error| error.to_string())?;
         let host = authority.to_string();
@@ -219,7 +227,7 @@ fn open(
             .ok_or("a host has no credential")?;
         let mut credential = None;
         if provider.is_none() {
-            texts.extend(revealing_texts(placement, &secret));
+            texts.extend(scrub_patterns(placement, &secret));
             credential = Some(Credential::new(placement, &secret).ok_or(
                 "the secret has a line break or another character that no header can carry",
             )?);

@@ -83,7 +83,7 @@ async fn the_previous_secret_is_used_until_the_new_key_arrives() {
         .await;
     assert_eq!(attached(&connections).unwrap(), "?key=one");
     assert_eq!(connections.status().unusable_revisions, [2]);
-    assert!(!connections.opens_nothing());
+    assert!(!connections.has_no_usable_secret());
 
     store(&directory, &next_key);
     connections.retry_unusable().await;
@@ -108,7 +108,7 @@ async fn the_previous_secret_is_not_used_for_a_changed_connection() {
         .clone();
     connections.update(moved).await;
     assert_eq!(attached(&connections), None);
-    assert!(connections.opens_nothing());
+    assert!(connections.has_no_usable_secret());
 }
 
 #[tokio::test]
@@ -123,7 +123,7 @@ async fn the_secret_before_a_rotation_is_scrubbed_too_even_after_a_reseal() {
 }
 
 #[tokio::test]
-async fn an_unknown_key_is_looked_for_at_once() {
+async fn a_secret_sealed_to_an_unknown_key_reloads_the_sealing_keys() {
     let (connections, _, directory) = start();
     let key = SealingKey::generate().unwrap();
     store(&directory, &key);
@@ -132,7 +132,7 @@ async fn an_unknown_key_is_looked_for_at_once() {
 }
 
 #[tokio::test]
-async fn a_request_waits_for_a_connection_that_is_on_its_way() {
+async fn a_request_waits_for_a_connection_that_the_gateway_has_not_received_yet() {
     let (connections, key, _directory) = start();
     let (found, ()) = tokio::join!(
         biased;

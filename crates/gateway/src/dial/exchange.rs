@@ -13,7 +13,8 @@ use hyper_util::rt::TokioIo;
 use super::{Dialer, unreachable};
 use crate::refusals::UPSTREAM_FAILED;
 
-/// GitHub describes each of a token's repositories in several kilobytes.
+/// The largest token response. GitHub's takes several kilobytes for each of the token's
+/// repositories.
 const MAX_BODY_BYTES: usize = 1 << 20;
 
 /// Sends the request once, follows no redirect, and reads the whole response. The caller limits

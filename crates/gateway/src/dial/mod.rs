@@ -54,7 +54,7 @@ pub(crate) struct Dialer {
     allowed: Arc<[IpNet]>,
     /// One task for each open socket.
     guards: TaskTracker,
-    /// With more open sockets than this, none is kept idle.
+    /// While more sockets than this are open, each is closed after use instead of being pooled.
     max_kept: usize,
 }
 

@@ -56,7 +56,7 @@ fn is_override_header(name: &str) -> bool {
     )
 }
 
-/// Names are as [`parameter_name`] returns them.
+/// Whether a query parameter may carry a credential. `name` is normalized by [`parameter_name`].
 fn is_credential_parameter(name: &str) -> bool {
     matches!(
         name,
@@ -77,7 +77,7 @@ fn is_credential_parameter(name: &str) -> bool {
     )
 }
 
-/// RFC 9110 §7.6.1, and the headers of the protocol between agents and gateways.
+/// Whether a header applies to one hop only: those of RFC 9110 §7.6.1, and Chancery's own.
 fn is_hop_by_hop(name: &str) -> bool {
     name.starts_with("chancery-")
         || matches!(
@@ -101,7 +101,7 @@ fn is_withheld_from_upstream(name: &str) -> bool {
             name,
             // The gateway sets these itself, or answers them.
             "authorization" | "host" | "content-length" | "expect" | "trailer"
-            // The upstream server would take these for the gateway's own statements.
+            // The upstream server would trust these as if the gateway had set them.
             | "forwarded" | "x-real-ip"
             // These would hide the secret from the scrubber, by encoding it or by splitting it
             // over several responses. A server may always ignore a range (RFC 9110 §14.2).
@@ -140,7 +140,8 @@ impl CredentialNames {
                 Some(Placement::BasicUser(_)) | None => {}
             }
         }
-        // Other APIs use these two names for ordinary parameters.
+        // `token` is a credential only at Slack, and `key` only at Google. Other APIs use these
+        // names for ordinary parameters.
         if spec.error_format == "slack" {
             names.parameters.push("token".to_owned());
         }
@@ -280,7 +281,8 @@ fn remove(headers: &mut HeaderMap, matches: fn(&str) -> bool) {
     }
 }
 
-/// CGI and its descendants give `x_api_key` and `x-api-key` the same name.
+/// Calls `f` with the header's name, with hyphens for `_` and `.`. CGI-style servers treat
+/// `x_api_key` and `x-api-key` as the same header.
 pub(crate) fn with_hyphens<T>(name: &HeaderName, f: impl FnOnce(&str) -> T) -> T {
     let (name, separators) = (name.as_str(), ['_', '.']);
     match name.bytes().any(|byte| matches!(byte, b'_' | b'.')) {
@@ -289,7 +291,8 @@ pub(crate) fn with_hyphens<T>(name: &HeaderName, f: impl FnOnce(&str) -> T) -> T
     }
 }
 
-/// The letters and digits of a parameter's name in lower case, which all of its spellings share.
+/// Normalizes a parameter's name to lower-case letters and digits, so that all spellings compare
+/// equal.
 pub(crate) fn parameter_name(sent: &str) -> String {
     let name = decoded(sent);
     let mut parts = name.split(['[', '=', '\0']);
@@ -301,7 +304,7 @@ pub(crate) fn parameter_name(sent: &str) -> String {
     letters.filter(|it| it.is_alphanumeric()).collect()
 }
 
-/// Decodes as often as a chain of servers might.
+/// Percent-decodes repeatedly, as a chain of servers might.
 pub(crate) fn decoded(sent: &str) -> String {
     // IIS decodes `%u0061`.
     let mut text = sent.to_owned();
@@ -317,9 +320,9 @@ pub(crate) fn decoded(sent: &str) -> String {
     text
 }
 
-/// What all spellings of a path share: it is decoded, in lower case, and without a query, path
-/// parameters or empty segments. The root is the empty text.
-pub(crate) fn plain_path(target: &str) -> String {
+/// Normalizes a path so that all of its spellings compare equal: decoded, in lower case, and
+/// without a query, path parameters or empty segments. The root path becomes the empty string.
+pub(crate) fn normalized_path(target: &str) -> String {
     let path = decoded(target).to_uppercase().to_lowercase();
     let segments = path
         .split(['?', '#'])

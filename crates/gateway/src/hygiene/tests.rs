@@ -57,7 +57,7 @@ fn other_credentials_are_refused_in_every_spelling() {
 }
 
 #[test]
-fn overrides_are_refused() {
+fn method_host_and_path_overrides_are_refused() {
     for (header, query) in [
         ("x-http-method-override: DELETE", ""),
         ("x_original_url: /admin", ""),

@@ -72,7 +72,8 @@ pub(super) struct Protocols {
 
 impl Protocols {
     pub(super) fn new(limits: &Limits) -> Self {
-        // Above the gateway's own limits, so that it can explain them in a refusal.
+        // hyper's limits are set above the gateway's own, so that a client gets the gateway's
+        // explanation instead of a protocol error.
         let head_bytes = 2 * (limits.header_bytes + MAX_TARGET_BYTES);
         let streams = (2 * limits.streams_per_agent).max(128);
         let mut http1 = http1::Builder::new();

@@ -19,8 +19,9 @@ use crate::peers::{Peer, Slot};
 /// How long a closing socket discards what the client still sends.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Resets the connection unless it was shut down in order. A client therefore cannot take a cut
-/// response for a complete one, even if only the end of the connection delimits it.
+/// A socket that resets the connection when dropped, unless it was shut down gracefully. A client
+/// therefore cannot mistake a truncated response for a complete one, even if only the end of the
+/// connection delimits it.
 pub(super) struct ClientSocket {
     tcp: TcpStream,
     slot: Slot,

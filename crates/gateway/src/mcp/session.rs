@@ -69,8 +69,8 @@ impl Session {
         Ok(session)
     }
 
-    /// Binds the response's session id. Every gateway that serves the connection has the sealing key
-    /// `key_id`.
+    /// Appends a MAC to the response's session id. It prefers the sealing key `key_id`, because
+    /// every gateway that serves the connection has that key.
     pub(crate) fn bind(self, key_id: &str, headers: &mut HeaderMap) {
         let Some(id) = headers.remove(SESSION_ID) else {
             return;
@@ -102,7 +102,8 @@ impl Session {
         id.parse().ok().filter(|_| is_valid)
     }
 
-    /// Neither a name nor a header value can contain a zero byte.
+    /// The MAC's input. The zero bytes between its parts are unambiguous, because neither a name
+    /// nor a header value can contain one.
     fn signed_text(&self, id: &[u8]) -> Vec<u8> {
         [&self.owner, id].concat()
     }
@@ -128,7 +129,7 @@ mod tests {
         let session = open(old, &["docs", "a"], &mut HeaderMap::new()).unwrap();
         session.bind(&old[0].public().id(), &mut bound);
 
-        // During a rotation of the sealing key, the agent's id stays the same.
+        // During a rotation of the sealing key, the session id that the agent sees stays the same.
         let mut exchanged = bound.clone();
         let session = open(&keys, &["docs", "a"], &mut exchanged).unwrap();
         assert_eq!(exchanged, plain);

@@ -1,4 +1,5 @@
-//! Each agent's credentials. An entry has at most one fetch, which runs on a task of its own.
+//! Caches each agent's short-lived credentials. An entry has at most one fetch in progress, which
+//! runs on a task of its own.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -16,19 +17,22 @@ const DISCARD_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_BACKOFF: Duration = Duration::from_secs(2);
 const MAX_BACKOFF: Duration = Duration::from_secs(16);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
-/// A credential is not used in this last part of its life, or in the last tenth if that is less.
+/// A credential is not used this close to its expiry, or in the last tenth of its lifetime if that
+/// is shorter.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(900);
-/// An agent chooses its tokens' rules, and so the number of narrowings.
+/// Bounds the cache: an agent chooses its tokens' rules, and each set of rules may need its own
+/// credential.
 const MAX_ENTRIES_PER_AGENT: usize = 64;
 /// How long an entry must be unused before another may replace it.
 const MIN_IDLE: Duration = Duration::from_secs(300);
 
 #[derive(Clone)]
 pub(super) enum Failure {
-    /// It would happen to any of the agent's requests. `retry_after` is the provider's.
+    /// A failure that would affect any of the agent's requests. `retry_after` comes from the
+    /// provider.
     Provider(Refusal),
-    /// It concerns only the token of the request that began the fetch.
+    /// A failure that concerns only the token of the request that began the fetch.
     Token(Refusal),
 }
 
@@ -47,7 +51,8 @@ struct Entries {
 struct Entry {
     current: Option<Arc<Issued>>,
     fetch: Option<Fetch>,
-    /// What requests get until `next_fetch_at`, if there is no credential.
+    /// The last fetch's refusal, which is repeated until `next_fetch_at` if no credential is
+    /// cached.
     failure: Option<Refusal>,
     backoff: Duration,
     next_fetch_at: Instant,
@@ -86,7 +91,7 @@ impl Cache {
     fn entry(&self, agent: &SpiffeId, narrowing: &str) -> Result<Arc<Mutex<Entry>>, Refusal> {
         let (mut agents, now) = (self.0.lock(), Instant::now());
         let entries = &mut agents.entry(agent.clone()).or_default().by_narrowing;
-        if let Some((_, entry)) = entries.iter().find(|(it, _)| it == narrowing) {
+        if let Some((_, entry)) = entries.iter().find(|(key, _)| key == narrowing) {
             return Ok(entry.clone());
         }
         if entries.len() >= MAX_ENTRIES_PER_AGENT {
@@ -124,7 +129,7 @@ impl Cache {
             if entry
                 .lock()
                 .current
-                .take_if(|it| matches(narrowing, it))
+                .take_if(|issued| matches(narrowing, issued))
                 .is_some()
             {
                 entries.discarded_at = Some(Instant::now());
@@ -140,7 +145,8 @@ impl Cache {
     }
 }
 
-/// Decides what a request gets, and starts a fetch if one is due.
+/// Returns the cached credential, the cached failure or a fetch to wait for. Starts a fetch if one
+/// is due.
 fn step(
     shared: &Arc<Mutex<Entry>>,
     start: &impl Fn() -> BoxFuture<'static, Outcome>,
@@ -153,8 +159,8 @@ fn step(
         now + EXPIRY_MARGIN.min(lifetime / 10) >= it.requested_at + lifetime
     });
     let current = entry.current.clone();
-    let is_due =
-        (current.as_ref()).is_none_or(|it| now >= it.requested_at + it.answer.lifetime * 2 / 3);
+    let is_due = (current.as_ref())
+        .is_none_or(|issued| now >= issued.requested_at + issued.answer.lifetime * 2 / 3);
     let failure = entry.failure.as_ref().filter(|_| now < entry.next_fetch_at);
     let failure = failure.map(|it| with_wait(it.clone(), entry.next_fetch_at - now));
     let is_own = is_due && failure.is_none() && entry.fetch.is_none();
@@ -217,13 +223,13 @@ mod tests {
     use futures::future::{join_all, pending, ready};
 
     use super::*;
-    use crate::{providers::Answer, scrub::Scrubber};
+    use crate::{providers::FetchedCredential, scrub::Scrubber};
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
     fn issued() -> Outcome {
         Ok(Arc::new(Issued {
-            answer: Answer::new("token".to_owned(), HOUR).unwrap(),
+            answer: FetchedCredential::new("token".to_owned(), HOUR).unwrap(),
             scrubber: Scrubber::of("token"),
             requested_at: Instant::now(),
         }))
@@ -238,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_fetch_serves_everyone_even_if_its_request_is_cancelled() {
+    async fn concurrent_requests_share_one_fetch_even_if_the_first_is_cancelled() {
         let (cache, agent) = (Cache::default(), agent());
         assert!(
             cache
@@ -253,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_credential_serves_during_its_renewal_but_not_at_its_expiry() {
+    async fn a_cached_credential_is_used_during_its_renewal_but_not_near_its_expiry() {
         let cache = Cache::default();
         cache
             .get(&agent(), "", || ready(issued()).boxed())
@@ -267,7 +273,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failure_is_repeated_for_as_long_as_the_provider_asks() {
+    async fn a_provider_failure_is_cached_until_its_retry_after_has_passed() {
         let (cache, minute) = (Cache::default(), HOUR / 60);
         let busy = || ready(Err(Failure::Provider(with_wait(interrupted(), minute)))).boxed();
         let refusal = cache.get(&agent(), "", busy).await.err().unwrap();
@@ -284,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_failure_of_one_token_is_not_given_to_another() {
+    async fn a_fetch_failure_caused_by_one_token_is_not_cached_for_other_tokens() {
         let cache = Cache::default();
         let revoked = || ready(Err(Failure::Token(interrupted()))).boxed();
         assert!(cache.get(&agent(), "", revoked).await.is_err());

@@ -1,11 +1,12 @@
-//! Workload identity federation at OpenAI and Anthropic: an assertion buys an access token.
+//! Workload identity federation at OpenAI and Anthropic: exchanges a JWT assertion for an access
+//! token.
 
 use bytes::Bytes;
 use chancery_connection::{Refusal, provider::Settings};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header, request::Builder};
 use serde_json::{Map, Value};
 
-use super::{Answer, Problem, Source, Wanted, json_text, oauth};
+use super::{CredentialRequest, FetchedCredential, ProviderError, Source, json_text, oauth};
 use crate::hygiene;
 
 const BETA: HeaderName = HeaderName::from_static("anthropic-beta");
@@ -20,23 +21,27 @@ pub(super) struct OpenAi(pub(super) Settings);
 pub(super) struct Anthropic(pub(super) Settings);
 
 impl Source for OpenAi {
-    fn request(&self, post: Builder, wanted: &Wanted<'_>) -> Result<(Builder, String), Refusal> {
+    fn request(
+        &self,
+        post: Builder,
+        requested: &CredentialRequest<'_>,
+    ) -> Result<(Builder, String), Refusal> {
         let grant = [
             (
                 "grant_type",
                 "urn:ietf:params:oauth:grant-type:token-exchange",
             ),
             ("subject_token_type", "urn:ietf:params:oauth:token-type:jwt"),
-            ("subject_token", wanted.assertion),
+            ("subject_token", requested.assertion),
         ];
         Ok(with_json(post, &grant, &self.0))
     }
 
-    fn answer(&self, body: &[u8]) -> Option<Answer> {
+    fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
         oauth::answer(body)
     }
 
-    fn problem(&self, response: &Response<Bytes>) -> Problem {
+    fn problem(&self, response: &Response<Bytes>) -> ProviderError {
         let hint = "check that the identity provider at OpenAI has this cluster's issuer, JWKS and \
                     audience, and maps this agent to the service account";
         problem(response, hint)
@@ -44,20 +49,24 @@ impl Source for OpenAi {
 }
 
 impl Source for Anthropic {
-    fn request(&self, post: Builder, wanted: &Wanted<'_>) -> Result<(Builder, String), Refusal> {
+    fn request(
+        &self,
+        post: Builder,
+        requested: &CredentialRequest<'_>,
+    ) -> Result<(Builder, String), Refusal> {
         let grant = [
             ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"),
-            ("assertion", wanted.assertion),
+            ("assertion", requested.assertion),
         ];
         let post = post.header(BETA, format!("{OAUTH_BETA},{FEDERATION_BETA}"));
         Ok(with_json(post, &grant, &self.0))
     }
 
-    fn answer(&self, body: &[u8]) -> Option<Answer> {
+    fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
         oauth::answer(body)
     }
 
-    fn problem(&self, response: &Response<Bytes>) -> Problem {
+    fn problem(&self, response: &Response<Bytes>) -> ProviderError {
         let hint = "check that the federation issuer at Anthropic has this cluster's current JWKS, \
                     and that the rule matches this agent and the audience";
         problem(response, hint)
@@ -72,7 +81,8 @@ impl Source for Anthropic {
     }
 }
 
-/// Each setting that ends in `-id` is the field of that name, with underscores.
+/// Builds the JSON body of a token request from `grant` and every setting that ends in `-id`.
+/// Hyphens in names become underscores.
 fn with_json(post: Builder, grant: &[(&str, &str)], settings: &Settings) -> (Builder, String) {
     let ids = settings
         .kind
@@ -90,9 +100,9 @@ fn with_json(post: Builder, grant: &[(&str, &str)], settings: &Settings) -> (Bui
     )
 }
 
-/// Both answer in the format of RFC 6749 §5.2, or in that of their APIs.
-fn problem(response: &Response<Bytes>, hint: &'static str) -> Problem {
-    Problem {
+/// Reads an error of OpenAI or Anthropic, in the format of RFC 6749 §5.2 or in that of their APIs.
+fn problem(response: &Response<Bytes>, hint: &'static str) -> ProviderError {
+    ProviderError {
         code: json_text(response.body(), &["/error", "/error/code", "/error/type"]),
         detail: json_text(response.body(), &["/error_description", "/error/message"]),
         hint,

@@ -12,23 +12,24 @@ use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
 use super::{
-    Answer, Issued, Problem, Provider, Wanted,
+    CredentialRequest, FetchedCredential, Issued, Provider, ProviderError,
     cache::{Failure, Outcome},
 };
 use crate::{
-    credential::revealing_texts,
+    credential::scrub_patterns,
     dial::{self, Dialer},
     refusals::{self, ADDRESS, PROVIDER_REFUSED, PROVIDER_UNAVAILABLE},
     scrub::{Scrubber, Text},
     telemetry::Meters,
 };
 
-/// For the assertion and the provider's answer together.
+/// The time limit for minting the assertion and getting the provider's response, together.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// Of a longer credential only this many last bytes are scrubbed, without which it is useless. A
+/// Only this many trailing bytes of a credential are scrubbed; the rest is useless without them. A
 /// scrubber for a whole JWT would take hundreds of kilobytes for each agent.
 const SCRUBBED_BYTES: usize = 48;
-/// A longer word in a provider's error may be a part of the assertion.
+/// Longer words are omitted when a provider's error is quoted, because they may be part of the
+/// assertion.
 const MAX_WORD_BYTES: usize = 40;
 const MAX_WORDS: usize = 40;
 
@@ -44,7 +45,8 @@ pub(crate) struct Caller<'a> {
     pub(crate) bearer: &'a str,
 }
 
-/// A fetch that does not borrow from the request. Its socket ends with the request's token.
+/// Creates a fetch that can outlive the request. Its socket is closed if the request's token is
+/// revoked.
 pub(super) fn start(
     provider: &Arc<Provider>,
     caller: &Caller<'_>,
@@ -108,14 +110,14 @@ async fn fetch(provider: &Provider, caller: &Caller<'_>, narrowing: &str) -> Out
         .header(header::HOST, server.to_string())
         .header(header::USER_AGENT, "chancery-gateway")
         .header(header::ACCEPT_ENCODING, "identity");
-    let wanted = Wanted {
+    let requested = CredentialRequest {
         agent: caller.token.acting_agent(),
         narrowing,
         assertion: &assertion,
     };
     let (post, body) = provider
         .source
-        .request(post, &wanted)
+        .request(post, &requested)
         .map_err(Failure::Provider)?;
     let request = post
         .header(header::CONTENT_LENGTH, body.len())
@@ -168,19 +170,20 @@ async fn mint_assertion(caller: &Caller<'_>) -> Result<Zeroizing<String>, Failur
 
 fn scrubber(
     provider: &Provider,
-    answer: &Answer,
+    answer: &FetchedCredential,
     caller: &Caller<'_>,
 ) -> Result<Scrubber, Failure> {
-    let mut texts = provider.revealing_texts();
+    let mut texts = provider.scrub_patterns();
     let placements = caller.spec.upstreams.iter().flat_map(|it| &it.credential);
-    texts.extend(placements.flat_map(|it| revealing_texts(it, answer.token.as_bytes())));
+    texts.extend(placements.flat_map(|it| scrub_patterns(it, answer.token.as_bytes())));
     scrubber_of(texts, answer, caller.meters.scrubbed.clone()).map_err(|it| refused(it.to_string()))
 }
 
-/// Finds the ends of `texts`, and of the secret parts of an AWS session.
+/// Builds a scrubber for the last [`SCRUBBED_BYTES`] of each of `texts`, and of an AWS session's
+/// secret key and token.
 pub(super) fn scrubber_of(
     mut texts: Vec<Text>,
-    answer: &Answer,
+    answer: &FetchedCredential,
     found: Counter,
 ) -> Result<Scrubber, aho_corasick::BuildError> {
     let token = answer.token.as_bytes();
@@ -216,7 +219,7 @@ impl Provider {
     }
 }
 
-impl Problem {
+impl ProviderError {
     pub(super) fn refusal(self, server: &Authority, response: &Response<Bytes>) -> Refusal {
         let Self {
             code,
@@ -256,7 +259,8 @@ impl Problem {
     }
 }
 
-/// RFC 9110 §10.2.3, or else the time at which GitHub's exhausted rate limit resets.
+/// How long to wait: `Retry-After` (RFC 9110 §10.2.3), or else until GitHub's exhausted rate limit
+/// resets.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = |name: &str| headers.get(name)?.to_str().ok();
     let time = match text("retry-after") {

@@ -28,7 +28,7 @@ use zeroize::Zeroizing;
 use self::cache::Cache;
 pub(crate) use self::fetch::Caller;
 use crate::{
-    hygiene::plain_path,
+    hygiene::normalized_path,
     refusals::{CREDENTIAL_CALL, UNSIGNABLE},
     scrub::{Scrubber, Text},
 };
@@ -43,53 +43,53 @@ trait Source: Send + Sync {
     fn request(
         &self,
         post: request::Builder,
-        wanted: &Wanted<'_>,
+        requested: &CredentialRequest<'_>,
     ) -> Result<(request::Builder, String), Refusal>;
 
-    /// Reads the body of a success.
-    fn answer(&self, body: &[u8]) -> Option<Answer>;
+    /// Extracts the credential from the body of a successful response.
+    fn answer(&self, body: &[u8]) -> Option<FetchedCredential>;
 
-    /// Reads a failure.
-    fn problem(&self, response: &Response<bytes::Bytes>) -> Problem;
+    /// Extracts the cause from an error response.
+    fn problem(&self, response: &Response<bytes::Bytes>) -> ProviderError;
 
-    /// What a credential is, for people.
+    /// Describes the credential for the output of `chancery connection test`.
     fn describe(&self, _agent: &SpiffeId, _narrowing: &str) -> String {
         "an access token".to_owned()
     }
 
-    /// How the credential for this token is limited. An agent's tokens with the same narrowing
-    /// share a credential.
+    /// The narrowing: a provider-specific description of the limits to request for this token's
+    /// credential. An agent's tokens with the same narrowing share a credential.
     fn narrowing(&self, _token: &Claims) -> Result<String, Refusal> {
         Ok(String::new())
     }
 
-    /// Whether a [`plain_path`] other than the token URL's issues or manages credentials.
+    /// Whether a [`normalized_path`] other than the token URL's issues or manages credentials.
     fn is_credential_path(&self, _path: &str) -> bool {
         false
     }
 
-    /// Adds what the API needs besides the credential.
+    /// Adds the headers that the API needs besides the credential.
     fn add_headers(&self, _headers: &mut HeaderMap) {}
 }
 
-/// For whom a credential is requested.
-struct Wanted<'a> {
+/// The agent for which a credential is requested, and the credential's limits.
+struct CredentialRequest<'a> {
     agent: &'a SpiffeId,
     narrowing: &'a str,
-    /// Empty if the provider takes a secret instead.
+    /// The JWT that proves the agent's identity. Empty if the provider takes a secret instead.
     assertion: &'a str,
 }
 
 /// A credential as the provider returned it.
 #[derive(Clone)]
-pub(crate) struct Answer {
+pub(crate) struct FetchedCredential {
     /// The bearer token, or AWS's session token.
     pub(crate) token: Zeroizing<String>,
     pub(crate) aws_keys: Option<aws_credential_types::Credentials>,
     pub(crate) lifetime: Duration,
 }
 
-impl Answer {
+impl FetchedCredential {
     /// `None` if the token has expired, or no header can carry it.
     fn new(token: String, lifetime: Duration) -> Option<Self> {
         let token = Zeroizing::new(token);
@@ -103,16 +103,16 @@ impl Answer {
         })
     }
 
-    /// The same, with an expiry in RFC 3339.
+    /// Like [`Self::new`], with an expiry time in RFC 3339 format.
     fn until(token: String, expiry: &str) -> Option<Self> {
         let left = jiff::Timestamp::now().duration_until(expiry.parse().ok()?);
         Self::new(token, left.try_into().ok()?)
     }
 }
 
-/// Why a provider did not issue a credential. `code` and `detail` are its own words.
+/// Why a provider did not issue a credential. `code` and `detail` are quoted from its response.
 #[derive(Default)]
-struct Problem {
+struct ProviderError {
     code: String,
     detail: String,
     hint: &'static str,
@@ -124,9 +124,9 @@ struct Problem {
 
 /// A credential that is ready for requests.
 pub(crate) struct Issued {
-    pub(crate) answer: Answer,
+    pub(crate) answer: FetchedCredential,
     pub(crate) scrubber: Scrubber,
-    /// Its lifetime counts from here.
+    /// When the fetch began. The credential's lifetime is measured from this time.
     pub(crate) requested_at: Instant,
 }
 
@@ -149,7 +149,7 @@ pub(crate) struct Provider {
     source: Box<dyn Source>,
     server: Arc<Authority>,
     target: String,
-    /// The token URL's [`plain_path`].
+    /// The token URL's [`normalized_path`].
     token_path: String,
     /// A secret that is sent to the provider.
     client_secret: Option<Text>,
@@ -181,7 +181,7 @@ impl Provider {
             source,
             server: Arc::new(server),
             target: target.to_owned(),
-            token_path: plain_path(target),
+            token_path: normalized_path(target),
             client_secret: (kind == Kind::OAuth).then(|| Text::new(secret.to_vec())),
             cache: Cache::default(),
         })
@@ -192,8 +192,8 @@ impl Provider {
         self.kind == Kind::Aws
     }
 
-    /// What the provider could echo of the connection's secret.
-    pub(crate) fn revealing_texts(&self) -> Vec<Text> {
+    /// The byte strings to scrub because the provider could echo them: the client secret, if any.
+    pub(crate) fn scrub_patterns(&self) -> Vec<Text> {
         self.client_secret.iter().cloned().collect()
     }
 
@@ -203,7 +203,7 @@ impl Provider {
         if self.signs() {
             return Ok(());
         }
-        let path = plain_path(path);
+        let path = normalized_path(path);
         let rest = path.strip_prefix(&self.token_path);
         let is_below = |rest: &str| !self.token_path.is_empty() && rest.starts_with(['/', '.']);
         match rest.is_some_and(|it| it.is_empty() || is_below(it))
@@ -245,7 +245,7 @@ impl Provider {
     pub(crate) fn discard(&self, token: &Claims) -> Result<(), Refusal> {
         let narrowing = self.source.narrowing(token)?;
         self.cache
-            .discard(token.acting_agent(), |it, _| it == narrowing);
+            .discard(token.acting_agent(), |key, _| key == narrowing);
         Ok(())
     }
 
@@ -280,7 +280,7 @@ fn with_form<'a>(
     )
 }
 
-/// The first text that a JSON body has at one of these pointers, or the empty text.
+/// The first string that a JSON body has at one of these pointers, or the empty string.
 fn json_text(body: &[u8], pointers: &[&str]) -> String {
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let text = pointers.iter().find_map(|it| json.pointer(it)?.as_str());
@@ -288,7 +288,7 @@ fn json_text(body: &[u8], pointers: &[&str]) -> String {
 }
 
 #[cfg(any(test, fuzzing))]
-pub(crate) fn read_as_every_kind(body: &[u8]) -> Vec<Answer> {
+pub(crate) fn read_as_every_kind(body: &[u8]) -> Vec<FetchedCredential> {
     [aws::answer, github::answer, oauth::answer]
         .iter()
         .filter_map(|read| read(body))

@@ -9,9 +9,9 @@ use http::{Response, header, request::Builder};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-use super::{Answer, Problem, Source, Wanted, json_text, with_form};
+use super::{CredentialRequest, FetchedCredential, ProviderError, Source, json_text, with_form};
 
-/// For an answer without `expires_in`, which is only recommended (§5.1).
+/// The lifetime assumed if a response omits `expires_in`, which RFC 6749 §5.1 only recommends.
 const DEFAULT_SECONDS: f64 = 300.0;
 
 pub(super) struct Client {
@@ -27,7 +27,11 @@ impl Client {
 }
 
 impl Source for Client {
-    fn request(&self, mut post: Builder, _: &Wanted<'_>) -> Result<(Builder, String), Refusal> {
+    fn request(
+        &self,
+        mut post: Builder,
+        _: &CredentialRequest<'_>,
+    ) -> Result<(Builder, String), Refusal> {
         let id = self.settings.get("client-id").unwrap_or_default();
         let mut form = vec![("grant_type", "client_credentials")];
         let options = ["scope", "audience", "resource"].into_iter();
@@ -35,7 +39,7 @@ impl Source for Client {
         if self.settings.get("client-auth") == Some("post") {
             form.extend([("client_id", id), ("client_secret", self.secret.as_str())]);
         } else {
-            // §2.3.1: each part is form-encoded first.
+            // RFC 6749 §2.3.1: the client ID and the secret are each form-encoded first.
             let encode =
                 |it: &str| form_urlencoded::byte_serialize(it.as_bytes()).collect::<String>();
             let pair = Zeroizing::new(format!("{}:{}", encode(id), encode(&self.secret)));
@@ -50,12 +54,13 @@ impl Source for Client {
         ))
     }
 
-    fn answer(&self, body: &[u8]) -> Option<Answer> {
+    fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
         answer(body)
     }
 
-    /// §5.2. The description is left out, because it could quote a part of the client secret.
-    fn problem(&self, response: &Response<Bytes>) -> Problem {
+    /// Reads an error response (RFC 6749 §5.2). Its description is left out, because it could quote
+    /// part of the client secret.
+    fn problem(&self, response: &Response<Bytes>) -> ProviderError {
         let code = json_text(response.body(), &["/error"]);
         let hint = match code.as_str() {
             "invalid_client" => "check the connection's client-id, client-auth and secret",
@@ -67,18 +72,18 @@ impl Source for Client {
             _ => "check the connection's settings against the client's registration",
         };
         let is_temporary = code == "temporarily_unavailable";
-        Problem {
+        ProviderError {
             code,
             hint,
             is_temporary,
             default_wait: None,
-            ..Problem::default()
+            ..ProviderError::default()
         }
     }
 }
 
-/// §5.1. Some servers send `expires_in` as a text.
-pub(super) fn answer(body: &[u8]) -> Option<Answer> {
+/// Reads a token response (RFC 6749 §5.1). Some servers send `expires_in` as a string.
+pub(super) fn answer(body: &[u8]) -> Option<FetchedCredential> {
     let json: Value = serde_json::from_slice(body).ok()?;
     let seconds = match json.get("expires_in") {
         None | Some(Value::Null) => DEFAULT_SECONDS,
@@ -87,6 +92,7 @@ pub(super) fn answer(body: &[u8]) -> Option<Answer> {
     };
     let kind = json.get("token_type").and_then(Value::as_str);
     let token = json.get("access_token")?.as_str()?;
-    let answer = Answer::new(token.to_owned(), Duration::try_from_secs_f64(seconds).ok()?);
+    let answer =
+        FetchedCredential::new(token.to_owned(), Duration::try_from_secs_f64(seconds).ok()?);
     answer.filter(|_| kind.is_none_or(|it| it.eq_ignore_ascii_case("bearer")))
 }

@@ -28,14 +28,14 @@ fn provider(kind: &str, settings: &str) -> Provider {
 
 fn request(provider: &Provider) -> (HeaderMap, String) {
     let agent = "spiffe://test/triage".parse().unwrap();
-    let wanted = Wanted {
+    let requested = CredentialRequest {
         agent: &agent,
         narrowing: "",
         assertion: "JWT",
     };
     let (post, body) = provider
         .source
-        .request(http::Request::post("/"), &wanted)
+        .request(http::Request::post("/"), &requested)
         .unwrap();
     (post.headers_ref().unwrap().clone(), body)
 }
@@ -44,7 +44,7 @@ fn request(provider: &Provider) -> (HeaderMap, String) {
 #[test]
 fn client_credentials_follow_the_rfc() {
     let (headers, body) = request(&provider("oauth", OAUTH));
-    // `a%3Ab:c+d`
+    // The base64 encoding of `a%3Ab:c+d`.
     assert_eq!(headers["authorization"], "Basic YSUzQWI6Yytk");
     assert_eq!(body, "grant_type=client_credentials&scope=read");
     let seconds = |body: Value| {
@@ -90,7 +90,7 @@ fn federation_sends_what_the_official_sdks_send() {
 }
 
 #[test]
-fn a_refusal_has_the_code_but_not_the_assertion() {
+fn a_refusal_quotes_the_providers_error_code_but_not_the_jwt_assertion() {
     let refusal = |status: u16| {
         let detail = format!("bad token {}", "eyJ.".repeat(50));
         let body = json!({ "error": "invalid_grant", "error_description": detail }).to_string();
@@ -121,11 +121,11 @@ fn the_token_url_is_refused_in_every_spelling() {
     assert!(oauth.check_path("/oauth/tokens").is_ok());
 }
 
-/// The elements are those of S3's `SignatureDoesNotMatch`.
+/// The response's XML elements are those of S3's `SignatureDoesNotMatch` error.
 #[test]
 fn an_aws_response_reveals_neither_the_signature_nor_the_session_token() {
     let (token, signature) = ("IQoJb3JpZ2luX2VjEXAMPLE/token+0=", "f0e8bdb8".repeat(8));
-    let mut answer = Answer::new(token.to_owned(), MAX_LIFETIME).unwrap();
+    let mut answer = FetchedCredential::new(token.to_owned(), MAX_LIFETIME).unwrap();
     answer.aws_keys = Some(aws_credential_types::Credentials::new(
         "id",
         "wJalrXUtnFEMI/K7MDENG/bPxRfiCY",

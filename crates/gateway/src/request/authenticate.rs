@@ -19,7 +19,7 @@ pub(super) fn connection_name(uri: &Uri) -> &str {
     uri.path().split('/').nth(1).unwrap_or_default()
 }
 
-/// Verifies the token and applies throttles. A refusal has been recorded.
+/// Verifies the token and applies throttles. It records a rejected token in the call log itself.
 pub(super) async fn token(
     verifier: &Verifier,
     connection: Option<&Connection>,
@@ -68,21 +68,22 @@ pub(super) fn check_minted_for(token: &Claims, connection: &Connection) -> Resul
     Ok(())
 }
 
-/// For a connection that the gateway does not know, or does not know yet.
+/// Derives the expected audience from the path, for a connection that the gateway does not know
+/// yet.
 fn expectations(request: &Parts) -> Result<Expectations, Refusal> {
     let name = connection_name(&request.uri);
     let is_name = Route::parse(&format!("/{name}/host/")).is_ok();
     match chancery_connection::audience(name).parse() {
         Ok(audience) if is_name => Ok(Expectations::of(audience)),
         _ => {
-            // `CONNECT` has no path.
+            // `CONNECT` has no path, so refuse it for its method and not for its target.
             hygiene::check_method(&request.method)?;
             Err(INVALID_TARGET.because(InvalidTarget::Route.to_string()))
         }
     }
 }
 
-/// RFC 6750 §2.1.
+/// Extracts the token from `Bearer TOKEN` (RFC 6750 §2.1).
 pub(super) fn bearer(header: &HeaderValue) -> Option<&str> {
     let (scheme, token) = header.to_str().ok()?.split_once(' ')?;
     scheme

@@ -43,7 +43,7 @@ pub(crate) async fn handle(
         Err(refusal) => refusal,
     };
     let connection = connection.as_deref();
-    // Only these can quote an upstream server.
+    // Only 5xx refusals can quote an upstream server, and so contain the secret.
     if refusal.status.is_server_error()
         && let Some(secret) = connection.and_then(|it| it.secret.as_ref())
     {
@@ -60,7 +60,8 @@ pub(crate) async fn handle(
     own_response(refusal.response(spec), &peer, is_head)
 }
 
-/// On HTTP/2, hyper would send a body even in answer to `HEAD`, which is a protocol error.
+/// Prepares a response that the gateway generated. It drops the body for `HEAD`: on HTTP/2, hyper
+/// would send it, which is a protocol error.
 fn own_response(response: Response<Bytes>, peer: &Peer, is_head: bool) -> Response<ResponseBody> {
     response.map(|text| {
         let body = peer.count_unread(text).filter(|_| !is_head);
@@ -68,7 +69,8 @@ fn own_response(response: Response<Bytes>, peer: &Peer, is_head: bool) -> Respon
     })
 }
 
-/// Sets `known` if the connection arrives while the request waits for it.
+/// Authenticates, serves and records a request. Sets `known` if the gateway learns of the
+/// connection while the request waits for it.
 async fn serve(
     shared: &Arc<Shared>,
     peer: &Arc<Peer>,

@@ -38,7 +38,8 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Records that the request goes to the upstream server, whatever becomes of it there.
+    /// Records the call as accepted. A later failure at the upstream server does not change the
+    /// record.
     pub(super) fn accept(&mut self) {
         self.write(None);
     }
@@ -60,7 +61,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// The agent has left before its request was sent.
+/// Records the call as incomplete if the agent disconnected before it was sent or refused.
 impl Drop for Record<'_> {
     fn drop(&mut self) {
         self.write(Some(INCOMPLETE.as_str()));

@@ -24,7 +24,7 @@ use crate::{
     refusals::{self, INVALID_TARGET, UNREACHABLE, UPSTREAM_FAILED},
 };
 
-/// The attempts that may use a pooled socket. One more uses a new socket.
+/// How many attempts may use a pooled socket. A final attempt uses a new socket.
 const POOLED_ATTEMPTS: usize = 3;
 
 /// Where a request goes, and for which token.

@@ -40,13 +40,14 @@ const MAX_HTTP2_STREAMS: usize = 100;
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 const BUFFER_BYTES: usize = 128 << 10;
 
-/// A connection is used only by the thread that drives it.
+/// The pool's key. It includes the thread, because a connection is used only by the thread that
+/// drives it.
 type Key = (ThreadId, TokenId, Arc<Authority>);
 
 pub(crate) struct Pool {
     links: Mutex<Vec<Arc<Link>>>,
     /// Lets one request connect while the others wait to share its HTTP/2 connection.
-    turns: Mutex<Vec<(Key, Weak<tokio::sync::Mutex<()>>)>>,
+    connect_locks: Mutex<Vec<(Key, Weak<tokio::sync::Mutex<()>>)>>,
     /// With this many connections, an idle one is closed for each new one.
     capacity: usize,
 }
@@ -61,7 +62,7 @@ struct Link {
 
 enum Sender {
     Http1(Mutex<http1::SendRequest<RequestBody>>),
-    /// With the number of concurrent streams that the server allows.
+    /// The sender, and the number of concurrent streams that the server allows.
     Http2(http2::SendRequest<RequestBody>, Arc<AtomicUsize>),
 }
 
@@ -78,7 +79,7 @@ impl Pool {
     pub(crate) fn new(capacity: usize) -> Self {
         Self {
             links: Mutex::default(),
-            turns: Mutex::default(),
+            connect_locks: Mutex::default(),
             capacity,
         }
     }
@@ -94,12 +95,12 @@ impl Pool {
         self.links
             .lock()
             .retain(|link| !link.is_closed() && !is_expired(link));
-        self.turns
+        self.connect_locks
             .lock()
-            .retain(|(_, turn)| turn.strong_count() > 0);
+            .retain(|(_, connect_lock)| connect_lock.strong_count() > 0);
     }
 
-    /// An open connection with room for a request.
+    /// Leases an open connection that has capacity for another request.
     pub(super) fn reuse(to: &Destination<'_>) -> Option<Lease> {
         let (key, links) = (key(to), to.pool.links.lock());
         let own = links.iter().filter(|link| link.key == key);
@@ -118,14 +119,14 @@ impl Pool {
     pub(super) async fn connect(to: &Destination<'_>) -> Result<Lease, Refusal> {
         let is_http1 = || to.upstream.is_http1.load(Ordering::Relaxed);
         let connecting = async {
-            let mut turn = None;
+            let mut connect_lock = None;
             if !is_http1() {
-                turn = Some(to.pool.turn(key(to)).lock_owned().await);
+                connect_lock = Some(to.pool.connect_lock(key(to)).lock_owned().await);
                 if let Some(lease) = Self::reuse(to) {
                     return Ok(lease);
                 }
             }
-            let _turn = turn.filter(|_| !is_http1());
+            let _connect_lock = connect_lock.filter(|_| !is_http1());
             let lease = Lease::new(to, Link::open(to, true).await?, false);
             to.upstream
                 .is_http1
@@ -133,19 +134,19 @@ impl Pool {
             to.pool.add(lease.link.clone());
             Ok(lease)
         };
-        in_time(to, connecting).await
+        with_connect_timeout(to, connecting).await
     }
 
-    fn turn(&self, key: Key) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.turns.lock();
-        turns.retain(|(_, turn)| turn.strong_count() > 0);
-        let existing = turns.iter().find(|(other, _)| *other == key);
+    fn connect_lock(&self, key: Key) -> Arc<tokio::sync::Mutex<()>> {
+        let mut connect_locks = self.connect_locks.lock();
+        connect_locks.retain(|(_, connect_lock)| connect_lock.strong_count() > 0);
+        let existing = connect_locks.iter().find(|(other, _)| *other == key);
         existing
-            .and_then(|(_, turn)| turn.upgrade())
+            .and_then(|(_, connect_lock)| connect_lock.upgrade())
             .unwrap_or_else(|| {
-                let turn = Arc::default();
-                turns.push((key, Arc::downgrade(&turn)));
-                turn
+                let connect_lock = Arc::default();
+                connect_locks.push((key, Arc::downgrade(&connect_lock)));
+                connect_lock
             })
     }
 
@@ -173,12 +174,13 @@ fn key(to: &Destination<'_>) -> Key {
     )
 }
 
-/// Call it under the pool's lock, where no lease can be added.
+/// The number of requests that use a connection. Call it under the pool's lock, where no lease can
+/// be added.
 fn leases(link: &Arc<Link>) -> usize {
     Arc::strong_count(link) - 1
 }
 
-async fn in_time(
+async fn with_connect_timeout(
     to: &Destination<'_>,
     connecting: impl Future<Output = Result<Lease, Refusal>>,
 ) -> Result<Lease, Refusal> {
@@ -266,7 +268,7 @@ impl Lease {
         to: &Destination<'_>,
         offers_http2: bool,
     ) -> Result<Self, Refusal> {
-        in_time(to, async {
+        with_connect_timeout(to, async {
             Ok(Self::new(to, Link::open(to, offers_http2).await?, false))
         })
         .await

@@ -83,7 +83,7 @@ pub(crate) async fn relay(agent: OnUpgrade, server: OnUpgrade, lease: Lease, str
             ));
             tokio::select! {
                 copied = &mut down => copied?,
-                // An agent that leaves, in whatever way, has not been cut off.
+                // If the agent disconnects, even with an error, the stream is not counted as cut.
                 _ = tokio::io::copy(&mut from_agent, &mut to_server) => {
                     let close = async { tokio::join!(to_server.shutdown(), down).1 };
                     if !matches!(timeout(CLOSE_TIMEOUT, close).await, Ok(Ok(()))) {

@@ -5,7 +5,7 @@ use chancery_connection::provider::Settings;
 use super::{Environment, Inputs};
 use crate::credentials::ANY_CONNECTION;
 
-/// Nothing checks the signature that the program makes with it.
+/// A fixed placeholder. Nothing verifies the program's signatures, because the gateway signs again.
 const SECRET_ACCESS_KEY: &str = "ChanceryPlaceholderChanceryPlaceholder00";
 /// The variables that hold real credentials, or that lead an SDK to some.
 const CREDENTIALS: [&str; 12] = [

@@ -9,7 +9,7 @@ use super::{Environment, Inputs};
 use crate::{catalog::Connection, credentials::ANY_CONNECTION};
 
 const KEY_SUFFIXES: [&str; 4] = ["_KEY", "_TOKEN", "_SECRET", "_PASSWORD"];
-/// How the keys of common providers begin.
+/// The prefixes of common providers' API keys.
 const KEY_PREFIXES: [&str; 14] = [
     "sk-",
     "sk_live_",

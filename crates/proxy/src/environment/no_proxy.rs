@@ -32,8 +32,8 @@ fn entries(inherited: &Variables) -> impl Iterator<Item = &str> {
     (lists.flat_map(|list| list.split([',', ' ']))).filter(|entry| !entry.is_empty())
 }
 
-/// Leaves out the entries that cover a connection's host. The proxy applies those to other hosts
-/// itself.
+/// Sets `NO_PROXY` without the entries that cover a connection's host. The proxy itself applies the
+/// removed entries to other hosts.
 pub(super) fn set(environment: &mut Environment, inputs: &Inputs<'_>) {
     let is_dropped = |entry: &str| {
         let mut upstreams = inputs.connections.iter().flat_map(|it| &it.upstreams);

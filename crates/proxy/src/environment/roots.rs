@@ -29,7 +29,7 @@ const REPLACING: [(&str, Option<&str>); 10] = [
 /// The variables that add to the trust store.
 const ADDING: [&str; 2] = ["NODE_EXTRA_CA_CERTS", "DENO_CERT"];
 
-/// What a bundle has before the run's CA.
+/// The root certificates that precede the run's CA in a bundle.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Roots<'a> {
     Nothing,

@@ -58,7 +58,8 @@ fn interpreter(program: &Path, inherited: &Variables) -> Option<PathBuf> {
 
 async fn node_version(node: &Path) -> Option<String> {
     let mut command = Command::new(node);
-    // It may be a shim of the agent's, which must not see the keys that the program does not get.
+    // This `node` may be a wrapper that the agent controls, so it must not inherit the real API
+    // keys.
     let kept = ["PATH", "HOME"].map(|name| Some((name, std::env::var_os(name)?)));
     command.env_clear().envs(kept.into_iter().flatten());
     command.arg("--version").stdin(Stdio::null());
@@ -79,14 +80,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_reads_the_proxy_from_22_21_and_from_24() {
+    fn nodejs_honours_https_proxy_from_versions_22_21_and_24() {
         let versions = ["20.20.2", "22.20.0", "22.21.0", "23.11.1", "24.0.0"];
         let expected = [false, false, true, false, true].map(Some);
         assert_eq!(versions.map(node_reads_proxy), expected);
     }
 
     #[tokio::test]
-    async fn a_script_is_judged_by_its_interpreter() {
+    async fn the_proxy_warning_for_a_script_depends_on_its_interpreter() {
         let directory = tempfile::tempdir().unwrap();
         let path: Variables = [("PATH", directory.path())].into_iter().collect();
         for (first_line, is_warned) in [

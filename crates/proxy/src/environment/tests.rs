@@ -67,7 +67,7 @@ fn real_keys_are_replaced_or_reported_and_never_printed() {
 }
 
 #[test]
-fn a_shared_variable_names_no_connection_and_a_keyless_url_has_the_secret() {
+fn a_shared_key_variable_gets_a_generic_placeholder_and_a_keyless_base_url_gets_the_run_secret() {
     let specs = [
         with_variables("a", &["API_KEY"], "API_URL"),
         with_variables("b", &["API_KEY"], "API_URL"),

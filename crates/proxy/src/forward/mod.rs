@@ -47,7 +47,8 @@ pub(crate) struct Destination<'a> {
     pub(crate) upstream: &'a Authority,
     /// The path and query.
     pub(crate) target: &'a str,
-    /// If not, the request needs a placeholder or a delegated token.
+    /// Whether the caller has already presented the run's secret. If not, the request needs a
+    /// placeholder key or a delegated token.
     pub(crate) is_authenticated: bool,
 }
 
@@ -59,7 +60,8 @@ pub(crate) async fn forward(
     let user_agent = request.headers().get(header::USER_AGENT);
     let is_git = user_agent.is_some_and(|it| it.as_bytes().starts_with(b"git/"));
     let method = request.method().clone();
-    let is_aws = (shared.catalog.table().serving(to.upstream)).any(|it| it.is_aws());
+    let is_aws =
+        (shared.catalog.table().serving(to.upstream)).any(|connection| connection.is_aws());
     let aws_protocol = is_aws.then(|| aws::Protocol::of(request.headers()));
     let mut response = match Prepared::new(shared, request, &to).await {
         Ok(prepared) => prepared.send(shared, to.upstream, is_git).await,
@@ -89,7 +91,13 @@ pub(crate) fn refuse_for_host(
     refusal: &Refusal,
 ) -> Response<Body> {
     let table = shared.catalog.table();
-    refuse(refusal, table.serving(upstream).next().map(|it| &it.spec))
+    refuse(
+        refusal,
+        table
+            .serving(upstream)
+            .next()
+            .map(|connection| &connection.spec),
+    )
 }
 
 pub(crate) fn invalid_target(why: impl ToString) -> Refusal {
@@ -123,12 +131,17 @@ impl Prepared {
         let table = shared.catalog.table();
         let upstreams = table.serving(to.upstream).flat_map(|it| &it.upstreams);
         let own = upstreams.filter(|(host, _)| host == to.upstream);
-        let places: Vec<_> = own.filter_map(|(_, place)| place.as_ref()).collect();
+        let placements: Vec<_> = own
+            .filter_map(|(_, placement)| placement.as_ref())
+            .collect();
         let is_websocket = remove_hop_by_hop(&mut head.headers) && head.method == Method::GET;
-        if table.serving(to.upstream).any(|it| it.is_aws()) {
+        if table
+            .serving(to.upstream)
+            .any(|connection| connection.is_aws())
+        {
             aws::pass_scope(&shared.secret, &mut head.headers, target)?;
         }
-        let (presented, remaining) = shared.secret.take(&mut head.headers, target, &places)?;
+        let (presented, remaining) = shared.secret.take(&mut head.headers, target, &placements)?;
         if !to.is_authenticated && presented.tag.is_none() && presented.delegated.is_none() {
             let message = "a request to a base URL needs the placeholder key that `chancery agent \
                            run` put into the program's environment";
@@ -145,7 +158,8 @@ impl Prepared {
         let is_mcp = (table.serving(to.upstream))
             .any(|connection| connection.has_mcp_endpoint(target.path()));
         let mut tool = None;
-        // Even with one grant: a tool that it does not allow may have been granted a moment ago.
+        // Parse the tool even if there is only one grant: if that grant does not allow it, a
+        // refresh may find a new grant that does.
         if is_mcp && head.method == Method::POST && presented.delegated.is_none() {
             let name = head.headers.get("mcp-name").and_then(|it| it.to_str().ok());
             tool = match body.peek().await {
@@ -178,15 +192,19 @@ impl Prepared {
             tool: self.tool.as_ref(),
             presented: &self.presented,
         };
-        let mut sent = self.send_by(&shared.catalog.table(), &call, false).await;
+        let mut sent = self
+            .choose_and_send(&shared.catalog.table(), &call, false)
+            .await;
         if sent.is_none() {
             shared.catalog.refresh().await;
             let table = shared.catalog.table();
-            sent = self.send_by(&table, &call, true).await;
+            sent = self.choose_and_send(&table, &call, true).await;
             // git hides the body of a refused POST.
             if is_git
                 && self.method == Method::POST
-                && let Some(choice) = call.choose(&table, now()).filter(|it| !it.is_allowed)
+                && let Some(choice) = call
+                    .choose(&table, now())
+                    .filter(|choice| !choice.is_allowed)
             {
                 (shared.notify)(&call.not_granted(&table.agent, choice.connection).message);
             }
@@ -199,8 +217,9 @@ impl Prepared {
         response
     }
 
-    /// Returns `None` for a failure that a newer table might avoid, unless `is_fresh`.
-    async fn send_by(
+    /// Chooses a grant from `table`, and sends the request. Unless the table `is_fresh`, returns
+    /// `None` for a failure that refreshing it might avoid.
+    async fn choose_and_send(
         &self,
         table: &Table,
         call: &ProgramCall<'_>,
@@ -216,13 +235,16 @@ impl Prepared {
                      `{upstream}`"
                 );
             }
-            let spec = table.serving(upstream).next().map(|it| &it.spec);
+            let spec = table
+                .serving(upstream)
+                .next()
+                .map(|connection| &connection.spec);
             return is_fresh.then(|| refuse(&refusal, spec));
         };
         if !choice.is_allowed && !is_fresh {
             return None;
         }
-        let refusal = match self.send_as(table, call, &choice).await {
+        let refusal = match self.send_with_grant(table, call, &choice).await {
             Ok(response) => return Some(response),
             Err(refusal) => refusal,
         };
@@ -236,14 +258,16 @@ impl Prepared {
     }
 
     /// Sends the request, and sends it again with a new token if the gateway asks for one.
-    async fn send_as(
+    async fn send_with_grant(
         &self,
         table: &Table,
         call: &ProgramCall<'_>,
         choice: &Choice<'_>,
     ) -> Result<Response<Body>, Refusal> {
         if let Some(delegated) = &self.presented.delegated {
-            return self.send_with(table, call, choice, &delegated.token).await;
+            return self
+                .send_with_token(table, call, choice, &delegated.token)
+                .await;
         }
         let Some(grant) = choice.grant else {
             return Err(call.not_granted(&table.agent, choice.connection));
@@ -251,13 +275,16 @@ impl Prepared {
         let mut token = grant.tokens.token().await.map_err(mint_refusal)?;
         let mut tokens = 1;
         loop {
-            let mut response = self.send_with(table, call, choice, &token.token).await?;
+            let mut response = self
+                .send_with_token(table, call, choice, &token.token)
+                .await?;
             let is_refusal = response.headers().contains_key(REASON_HEADER);
             if !is_refusal || response.status() != StatusCode::UNAUTHORIZED {
                 return Ok(response);
             }
             grant.tokens.refused(&token);
-            // Also if the request is not sent again: the mint tells a suspension from an expiry.
+            // Mint even if the request will not be retried: the result distinguishes a suspension
+            // from an expired token.
             token = grant.tokens.token().await.map_err(mint_refusal)?;
             if tokens == MAX_TOKENS || self.body.attempt().is_none() {
                 // At 401, git would ask for a password and SDKs would report a wrong key.
@@ -271,7 +298,7 @@ impl Prepared {
         }
     }
 
-    async fn send_with(
+    async fn send_with_token(
         &self,
         table: &Table,
         call: &ProgramCall<'_>,
@@ -323,7 +350,8 @@ fn unavailable(reason: &str, message: String) -> Refusal {
     }
 }
 
-/// SDKs retry 429 and 503, and do not retry 403.
+/// Converts a failed mint to a refusal: 429 or 503 if it is temporary, because SDKs retry those,
+/// and otherwise 403.
 fn mint_refusal(error: Error) -> Refusal {
     let refusal = match &error {
         Error::Refused(refusal) => Some(refusal),
@@ -346,7 +374,8 @@ fn mint_refusal(error: Error) -> Refusal {
     }
 }
 
-/// Returns whether the request asked for a WebSocket. Other upgrades are declined.
+/// Removes hop-by-hop headers, and returns whether the request asked for a WebSocket. Other
+/// upgrades are ignored.
 fn remove_hop_by_hop(headers: &mut HeaderMap) -> bool {
     let is = |name, value: &str| {
         (headers.get(name)).is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(value.as_bytes()))

@@ -1,4 +1,5 @@
-//! An upstream TCP socket that ends with its token. This is what makes a stop exact.
+//! An upstream TCP socket that is reset when its token stops being valid, so that no byte is sent
+//! after a revocation has been acknowledged.
 //!
 //! The socket sits below TLS and HTTP, so nothing that those layers have buffered gets past it. A
 //! task of its own keeps the token's [`Hold`] from before the connection attempt until after the
@@ -30,7 +31,7 @@ use crate::refusals;
 /// How long an unused socket may take to deliver its last bytes.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// What allows a socket to be used.
+/// The authorization that is checked before every read and write of a socket.
 pub(crate) trait Permission: Send + 'static {
     /// `Pending` while the socket is paused. Only [`Self::poll_ended`] ends a pause.
     fn check(&self) -> Poll<Result<(), Ended>>;
@@ -100,7 +101,7 @@ pub(super) async fn open(
             Ok(tcp) => tcp,
             Err(refusal) => return drop(sender.send(Err(refusal))),
         };
-        // Set now, so that it also applies if the process is killed.
+        // Set zero linger now, so that the socket is also reset if the process is killed.
         if let Err(error) = tcp.set_zero_linger().and_then(|()| tcp.set_nodelay(true)) {
             return drop(sender.send(Err(refusals::UNREACHABLE.because(error.to_string()))));
         }
@@ -120,7 +121,8 @@ pub(super) async fn open(
         drop(sender.send(Ok((Socket(shared.clone()), SocketHandle(shared.clone())))));
         let mut linger = None;
         poll_fn(|cx| shared.poll_finished(cx, &mut linger)).await;
-        // A response may still be buffered above the closed socket. It ends with the token too.
+        // TLS or HTTP may still buffer a response from the closed socket. Keep watching the token,
+        // so that a revocation aborts that response too.
         if let Some(mut hold) = shared.close()
             && shared.ended.get().is_none()
         {
@@ -155,7 +157,8 @@ impl Shared {
             open.wakers.iter().flatten().for_each(Waker::wake_by_ref);
         }
         open.register(Waiter::Guard, cx);
-        // A server that answers the close, or ignores it and sends on, needs no more time.
+        // Stop lingering once the server has closed its side, or has sent more data despite our
+        // close.
         let is_answered = !open.has_stream
             && open
                 .tcp
@@ -184,7 +187,8 @@ impl Shared {
         Some(hold)
     }
 
-    /// Runs one operation on the socket, if the token is valid and the view is fresh right now.
+    /// Runs one operation on the socket, if the token is valid and the revocation data is fresh
+    /// right now.
     fn guarded<T>(
         &self,
         waiter: Waiter,
@@ -232,7 +236,7 @@ impl Open {
 }
 
 impl SocketHandle {
-    /// Why the token's hold has ended, if it has.
+    /// Why the socket's token is no longer valid, or `None` while it is.
     pub(crate) fn ended(&self) -> Option<Ended> {
         self.0.ended.get().cloned()
     }

@@ -8,7 +8,7 @@ use tokio::{
 
 use super::*;
 
-/// The verifier's side of a hold.
+/// Lets a test pause or revoke a socket's authorization, as the verifier would.
 #[derive(Default)]
 struct Control {
     has_ended: AtomicBool,
@@ -83,7 +83,7 @@ async fn read_until_reset(mut server: TcpStream) -> usize {
 }
 
 #[tokio::test]
-async fn a_blocked_socket_is_reset_and_its_queue_discarded() {
+async fn a_revocation_resets_a_blocked_socket_and_discards_its_unsent_data() {
     let (mut socket, handle, control, server) = connected().await;
     let written = fill(&mut socket).await;
     let blocked = tokio::spawn(async move { socket.write_all(&vec![0; 32 << 20]).await });
@@ -95,7 +95,7 @@ async fn a_blocked_socket_is_reset_and_its_queue_discarded() {
 }
 
 #[tokio::test]
-async fn a_socket_that_was_closed_normally_is_held_while_it_has_unsent_data() {
+async fn a_revocation_discards_the_unsent_data_of_a_gracefully_closed_socket() {
     let (mut socket, handle, control, server) = connected().await;
     let written = fill(&mut socket).await;
     socket.shutdown().await.unwrap();
@@ -105,7 +105,7 @@ async fn a_socket_that_was_closed_normally_is_held_while_it_has_unsent_data() {
 }
 
 #[tokio::test]
-async fn a_write_checks_the_hold_before_any_task_has_been_woken() {
+async fn a_write_fails_after_a_revocation_even_before_any_task_is_woken() {
     let (mut socket, _handle, control, server) = connected().await;
     socket.write_all(b"first").await.unwrap();
     control.has_ended.store(true, Ordering::SeqCst);
@@ -114,7 +114,7 @@ async fn a_write_checks_the_hold_before_any_task_has_been_woken() {
 }
 
 #[tokio::test]
-async fn a_hold_is_released_while_its_connection_attempt_is_not_polled() {
+async fn a_connection_attempt_that_is_not_polled_does_not_delay_a_revocation() {
     let (control, tasks) = (Arc::new(Control::default()), TaskTracker::new());
     let hold = Box::new(TestHold(control.clone()));
     let mut opening = Box::pin(open(hold, Box::pin(std::future::pending()), &tasks));
@@ -124,7 +124,7 @@ async fn a_hold_is_released_while_its_connection_attempt_is_not_polled() {
 }
 
 #[tokio::test]
-async fn a_response_that_outlives_its_socket_learns_that_the_token_has_ended() {
+async fn a_socket_handle_reports_a_revocation_even_after_the_socket_has_closed() {
     let (socket, handle, control, server) = connected().await;
     drop((socket, server));
     handle.closed().await;

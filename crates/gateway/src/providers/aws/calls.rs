@@ -7,7 +7,7 @@ use chancery_connection::{Refusal, Target};
 use http::{HeaderMap, Method, header};
 
 use crate::{
-    hygiene::{self, parameter_name, plain_path},
+    hygiene::{self, normalized_path, parameter_name},
     providers::credential_call,
     refusals::UNSIGNABLE,
 };
@@ -23,12 +23,12 @@ const VERBS: [&str; 6] = ["get", "create", "reset", "request", "generate", "refr
 const NOUNS: &str = "credential credentials accesskey accesstoken authtoken authorizationtoken \
     sessiontoken federationtoken identitytoken bearertoken clienttoken openidtoken refreshtoken \
     sessionendpoint dataaccess computeaccess instanceaccess instanceaccessdetails loginprofile";
-/// How the names of other such operations begin.
+/// Name prefixes of further operations that return credentials.
 const OPERATIONS: &str = "assume getcredentialsfor getclustercredentials getopenidtoken \
     getspacecredentials createtoken createoauth2token createpresigned createbuild initiateauth \
     admininitiateauth respondtoauthchallenge adminrespondtoauthchallenge updateloginprofile";
-/// The REST paths of such operations, if no other API is likely to have them. `*` stands for one
-/// segment.
+/// REST paths that return credentials, and are distinctive enough to refuse at every service. `*`
+/// stands for one segment.
 const PATHS: &str = "/v20180820/accessgrantsinstance/dataaccess /role-aliases/*/credentials \
     /clusters/*/assume-role-for-pod-identity /virtualclusters/*/endpoints/*/credentials \
     /*/farms/*/*/*/read-roles /*/farms/*/*/*/user-roles /*/farms/*/fleets/*/workers/*/fleet-roles \
@@ -82,7 +82,7 @@ const BY_SERVICE: &[(&str, &str)] = &[
 
 /// What a request's head says about its operation.
 pub(crate) struct Call {
-    /// In lower case, with letters and digits only.
+    /// The names of the operations that the request may invoke, as lower-case letters and digits.
     operations: Vec<String>,
     /// The entries of [`BY_SERVICE`] that apply.
     of_service: Vec<&'static str>,
@@ -102,14 +102,15 @@ impl Call {
         headers: &HeaderMap,
     ) -> Self {
         let has_label = |names: &[&str]| host.split('.').any(|it| names.contains(&it));
-        // There, a path is the key of an object, and a label may be the name of a bucket.
+        // At S3, a path is the key of an object, and a label of the host may be the name of a
+        // bucket.
         let is_s3 = has_label(&["s3", "s3-fips", "s3-accelerate", "s3-accesspoint"]);
         let is = |name: &str| {
             service.eq_ignore_ascii_case(name)
                 || !is_s3 && has_label(&[name, &format!("{name}-fips")])
         };
         let (path, query) = (
-            plain_path(target.path()),
+            normalized_path(target.path()),
             target.query().unwrap_or_default(),
         );
 
@@ -232,10 +233,10 @@ fn is_match(pattern: &str, method: &Method, path: &str) -> bool {
         return false;
     }
     let mut segments = path.split('/').skip(1);
-    let matches = |wanted| {
+    let matches = |expected| {
         segments
             .next()
-            .is_some_and(|it| wanted == "*" || it == wanted)
+            .is_some_and(|it| expected == "*" || it == expected)
     };
     pattern.split('/').all(matches) && segments.next().is_none()
 }
@@ -310,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_calls_are_allowed_whatever_their_data_says() {
+    fn ordinary_calls_are_allowed_even_if_their_payload_names_a_forbidden_action() {
         for (request, body) in [
             ("sts sts /", "Action=GetCallerIdentity&Version=2011-06-15"),
             ("iam iam /", "Action=ListAccessKeys"),
@@ -364,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_names_are_allowed_where_they_return_no_credentials() {
+    fn a_path_or_operation_is_allowed_at_services_where_it_returns_no_credentials() {
         for request in [
             "bedrock-agent-runtime bedrock PUT/sessions/",
             "datazone datazone DELETE/v2/domains/a/connections/b",

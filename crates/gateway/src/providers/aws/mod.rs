@@ -15,11 +15,11 @@ pub(crate) use self::{
     calls::Call,
     sign::{Scope, payload_hash},
 };
-use super::{Answer, Problem, Source, Wanted, with_form};
+use super::{CredentialRequest, FetchedCredential, ProviderError, Source, with_form};
 
 pub(super) struct Sts {
     role: String,
-    /// How the IDs of this cluster's agents begin.
+    /// The prefix of the SPIFFE IDs in this cluster's trust domain.
     own_prefix: String,
 }
 
@@ -78,23 +78,27 @@ impl Sts {
 }
 
 impl Source for Sts {
-    fn request(&self, post: Builder, wanted: &Wanted<'_>) -> Result<(Builder, String), Refusal> {
-        let name = self.session_name(wanted.agent);
+    fn request(
+        &self,
+        post: Builder,
+        requested: &CredentialRequest<'_>,
+    ) -> Result<(Builder, String), Refusal> {
+        let name = self.session_name(requested.agent);
         let form = [
             ("Action", "AssumeRoleWithWebIdentity"),
             ("Version", "2011-06-15"),
             ("RoleArn", &self.role),
             ("RoleSessionName", &name),
-            ("WebIdentityToken", wanted.assertion),
+            ("WebIdentityToken", requested.assertion),
         ];
         Ok(with_form(post, form))
     }
 
-    fn answer(&self, body: &[u8]) -> Option<Answer> {
+    fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
         answer(body)
     }
 
-    fn problem(&self, response: &Response<Bytes>) -> Problem {
+    fn problem(&self, response: &Response<Bytes>) -> ProviderError {
         let read = quick_xml::de::from_reader::<_, ErrorResponse>(response.body().as_ref());
         let ErrorDetail { code, message } = read.unwrap_or_default().error;
         let hint = match code.as_str() {
@@ -113,7 +117,7 @@ impl Source for Sts {
             &*code,
             "IDPCommunicationError" | "Throttling" | "RequestLimitExceeded"
         );
-        Problem {
+        ProviderError {
             code,
             detail: message,
             hint,
@@ -127,10 +131,11 @@ impl Source for Sts {
     }
 }
 
-pub(super) fn answer(body: &[u8]) -> Option<Answer> {
+pub(super) fn answer(body: &[u8]) -> Option<FetchedCredential> {
     let success: Success = quick_xml::de::from_reader(body).ok()?;
     let keys = success.assume_role_with_web_identity_result.credentials;
-    let mut answer = Answer::until(keys.session_token.trim().to_owned(), keys.expiration.trim())?;
+    let mut answer =
+        FetchedCredential::until(keys.session_token.trim().to_owned(), keys.expiration.trim())?;
     let (id, secret) = (keys.access_key_id.trim(), keys.secret_access_key.trim());
     let token = Some(answer.token.to_string());
     answer.aws_keys = Some(Credentials::new(id, secret, token, None, "chancery"));

@@ -148,7 +148,7 @@ mod tests {
 
     /// <https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-header-based-auth.html>
     #[test]
-    fn the_documented_examples_get_their_signatures() {
+    fn signatures_match_the_examples_in_the_aws_documentation() {
         assert_eq!(
             signature(
                 Request::get("/").header("range", "bytes=0-9"),

@@ -19,17 +19,17 @@ use chancery_credential::{Claims, Scope, SpiffeId, ToolCalls};
 use http::{Response, header, request::Builder};
 use serde_json::json;
 
-use super::{Answer, Problem, Source, Wanted, json_text};
+use super::{CredentialRequest, FetchedCredential, ProviderError, Source, json_text};
 use crate::{
-    hygiene::plain_path,
+    hygiene::normalized_path,
     refusals::{NOTHING_GRANTED, PROVIDER_REFUSED},
 };
 
-/// Allows for a clock that is ahead of GitHub's.
+/// How far the JWT's `iat` is set back, in case the gateway's clock is ahead of GitHub's.
 const BACKDATE_SECONDS: i64 = 60;
-/// GitHub accepts at most ten minutes.
+/// The lifetime of the App's JWT. GitHub accepts at most ten minutes.
 const JWT_SECONDS: i64 = 300;
-/// What GitHub asks for after a secondary rate limit that names no time.
+/// The wait that GitHub recommends after a secondary rate limit without `Retry-After`.
 const RATE_LIMIT_WAIT: Duration = Duration::from_secs(60);
 
 pub(super) struct App {
@@ -38,9 +38,9 @@ pub(super) struct App {
     installation: Installation,
 }
 
-/// What the narrowing depends on.
+/// The settings that determine which repositories and permissions an installation token gets.
 struct Installation {
-    /// In lower case.
+    /// The organization or user on which the App is installed, in lower case.
     account: String,
     /// The API's host without a leading `api.`, which is also git's host.
     site: String,
@@ -52,7 +52,7 @@ struct Installation {
 /// Which of the account's repositories a rule reaches.
 enum Reach {
     None,
-    /// With the permissions that the rule can need, unless that is any.
+    /// One repository, and the permissions that the rule can need there. `None` means all of them.
     One(String, Option<&'static [&'static str]>),
     Many,
 }
@@ -60,7 +60,7 @@ enum Reach {
 impl App {
     pub(super) fn new(settings: &Settings, secret: &[u8]) -> Result<Self, String> {
         let get = |name| settings.get(name).unwrap_or_default();
-        let api_path = split_url(get("api-url")).map(|(_, path)| plain_path(path));
+        let api_path = split_url(get("api-url")).map(|(_, path)| normalized_path(path));
         let api = split_url(&settings.token_url()).map(|(server, _)| server);
         Ok(Self {
             id: get("app-id").to_owned(),
@@ -98,19 +98,23 @@ impl App {
 }
 
 impl Source for App {
-    fn request(&self, post: Builder, wanted: &Wanted<'_>) -> Result<(Builder, String), Refusal> {
+    fn request(
+        &self,
+        post: Builder,
+        requested: &CredentialRequest<'_>,
+    ) -> Result<(Builder, String), Refusal> {
         let post = post
             .header(header::AUTHORIZATION, format!("Bearer {}", self.jwt()?))
             .header(header::ACCEPT, "application/vnd.github+json")
             .header(header::CONTENT_TYPE, "application/json");
-        Ok((post, wanted.narrowing.to_owned()))
+        Ok((post, requested.narrowing.to_owned()))
     }
 
-    fn answer(&self, body: &[u8]) -> Option<Answer> {
+    fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
         answer(body)
     }
 
-    fn problem(&self, response: &Response<Bytes>) -> Problem {
+    fn problem(&self, response: &Response<Bytes>) -> ProviderError {
         problem(response)
     }
 
@@ -118,7 +122,7 @@ impl Source for App {
         format!("an installation token for {narrowing}")
     }
 
-    /// The body of the request for a token.
+    /// The JSON body of the token request, which lists the repositories and permissions.
     fn narrowing(&self, token: &Claims) -> Result<String, Refusal> {
         self.installation
             .narrowing(&token.restrictions().tool_calls)
@@ -129,14 +133,14 @@ impl Source for App {
     }
 }
 
-pub(super) fn answer(body: &[u8]) -> Option<Answer> {
-    Answer::until(
+pub(super) fn answer(body: &[u8]) -> Option<FetchedCredential> {
+    FetchedCredential::until(
         json_text(body, &["/token"]),
         &json_text(body, &["/expires_at"]),
     )
 }
 
-fn problem(response: &Response<Bytes>) -> Problem {
+fn problem(response: &Response<Bytes>) -> ProviderError {
     let (status, headers) = (response.status().as_u16(), response.headers());
     let hint = match status {
         401 => "check the connection's app-id and private key, and the gateway's clock",
@@ -152,7 +156,7 @@ fn problem(response: &Response<Bytes>) -> Problem {
         || headers
             .get("x-ratelimit-remaining")
             .is_some_and(|it| it == "0");
-    Problem {
+    ProviderError {
         code: String::new(),
         detail,
         hint,
@@ -166,7 +170,8 @@ fn site(server: &Authority) -> &str {
 }
 
 impl Installation {
-    /// GitHub reads an empty list as "everything", so an empty result is refused.
+    /// The repositories and permissions that the rules need, as JSON. GitHub reads an empty list as
+    /// "everything", so an empty result is refused.
     fn narrowing(&self, limits: &[ToolCalls]) -> Result<String, Refusal> {
         let most = github_permissions(&self.permissions).unwrap_or_default();
         let (mut permissions, mut repositories) = (BTreeMap::new(), BTreeSet::new());
@@ -183,17 +188,17 @@ impl Installation {
                     repositories.insert(name);
                     needed
                 }
-                // Such a rule, like `/graphql`, has what the other rules need.
+                // A rule that names no repository, like `/graphql`, adds nothing to the token.
                 Reach::Many | Reach::None => continue,
             };
             for (name, level) in most
                 .iter()
-                .filter(|it| needed.is_none_or(|all| all.contains(it.0)))
+                .filter(|permission| needed.is_none_or(|all| all.contains(permission.0)))
             {
                 if !is_read_only(&pattern, &limit.actions) {
                     permissions.insert(*name, *level);
                 } else if *name != "workflows" {
-                    // That permission has no level for reading.
+                    // The `workflows` permission has no read level.
                     permissions.entry(*name).or_insert("read");
                 }
             }
@@ -288,7 +293,8 @@ fn permissions_for(resource: &str) -> Option<&'static [&'static str]> {
     }
 }
 
-/// git fetches with a `POST` to `git-upload-pack`.
+/// Whether a rule allows only reads. That includes a `POST` to `git-upload-pack`, with which git
+/// fetches.
 fn is_read_only(pattern: &str, methods: &[Scope]) -> bool {
     pattern.ends_with("/git-upload-pack")
         || !methods.is_empty()

@@ -79,8 +79,8 @@ fn a_token_has_only_the_permissions_that_its_rules_need() {
 }
 
 #[test]
-fn the_endpoints_of_the_app_and_of_its_token_are_refused() {
-    let is_refused = |path| installation().is_credential_path(&plain_path(path));
+fn endpoints_that_manage_the_github_app_or_its_tokens_are_refused() {
+    let is_refused = |path| installation().is_credential_path(&normalized_path(path));
     assert!(
         ["/app", "/APP//installations/8", "/installation/%74oken/"]
             .into_iter()

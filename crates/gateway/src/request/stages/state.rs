@@ -13,7 +13,7 @@ use crate::{
     Limits,
     agents::{Agent, Agents, Reservation},
     body::{RequestBody, Stream, buffer},
-    budgets::Covering,
+    budgets::CoveringBudgets,
     connections::{Connection, Connections, Upstream},
     mcp::Session,
     peers::Peer,
@@ -43,7 +43,7 @@ pub(super) struct State<'a> {
     pub(super) route: Route<'a>,
     pub(super) upstream: &'a Upstream,
     pub(super) provider: Option<&'a Arc<Provider>>,
-    pub(super) budgets: Covering<'a>,
+    pub(super) budgets: CoveringBudgets<'a>,
     /// The method, and the headers that will be sent.
     pub(super) head: Parts,
     pub(super) body: RequestBody,

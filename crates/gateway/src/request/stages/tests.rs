@@ -31,7 +31,7 @@ use crate::{
     body::RequestBody,
     connections::{self, Connections},
     peers::Peers,
-    providers::{Answer, Issued, Provider},
+    providers::{FetchedCredential, Issued, Provider},
     refusals::PROVIDER_UNAVAILABLE,
     request::record::Summary,
     scrub::Scrubber,
@@ -186,7 +186,7 @@ impl FetchCredential for Fixture {
         self.has_fetched.store(true, Ordering::Relaxed);
         let keys = aws_credential_types::Credentials::new("id", "key", None, None, "test");
         let issued = Issued {
-            answer: Answer {
+            answer: FetchedCredential {
                 token: "issued".to_owned().into(),
                 aws_keys: provider.signs().then_some(keys),
                 lifetime: Duration::from_secs(60),
