@@ -63,7 +63,7 @@ impl Followed {
         self.accepts(black_box(&self.tokens[self.next]))
     }
 
-    /// How long it takes to verify a token whose signature was verified before, nanoseconds.
+    /// How long it takes to verify a token whose signature was verified before, in nanoseconds.
     ///
     /// # Panics
     /// When a token is not accepted.

@@ -1,10 +1,10 @@
-//! The shared parts of the benchmarks: one issuer, one view that knows it, and claims of the size
-//! that a mint writes. For `make bench`:
+//! The shared parts of the benchmarks: one signing key, one view that knows it, and claims of the
+//! size that a mint writes. For `make bench`:
 //!
 //! - the controls: `raw` (the cost of signatures), `memory_miss`, `nginx`;
 //! - the measurements: `load` (nodes under the load generator), `crowded` (a node with many
-//!   agents), `followed` (the SDK's verifier), `revoked` (judgements among many revocations), `routed`
-//!   (tokens that count once), `over_https` (tokens for OAuth clients);
+//!   agents), `followed` (the SDK's verifier), `revoked` (validation among many revocations),
+//!   `routed` (single-use tokens), `over_https` (tokens for OAuth clients);
 //! - `ratio`: a measurement divided by its control; `plot`.
 //!
 //! For `make bench-peers`: the servers `etcd`, `redis`, `spire` and `openbao`, their connections
@@ -55,13 +55,13 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// The fixed time of all benchmarks, seconds since the Unix epoch.
 pub const TIME: u64 = 1_800_000_000;
 
-/// The issuer's key.
+/// The signing key of all benchmark tokens.
 #[must_use]
 pub fn key() -> SigningKey {
     SigningKey::from_seed(&[7; 32])
 }
 
-/// A clock that is stopped just after the proof of freshness.
+/// A fixed time just after the view was confirmed fresh.
 #[must_use]
 pub fn now() -> Now {
     Now {
@@ -70,7 +70,7 @@ pub fn now() -> Now {
     }
 }
 
-/// A fresh view with the open issuer and the watermarks of `revoked` other agents.
+/// A fresh revocation view with the active signing key, and watermarks for `revoked` other agents.
 #[must_use]
 pub fn view(revoked: u32) -> View {
     let view = View::new(Lineage {

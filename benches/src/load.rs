@@ -48,7 +48,7 @@ pub fn outlived(home: &Path, load: &[&str]) -> Value {
     report
 }
 
-/// The nodes' processor time for each answer, microseconds.
+/// The nodes' CPU time for each response, in microseconds.
 ///
 /// # Panics
 /// When the nodes did not report it.
@@ -66,7 +66,7 @@ pub fn a_second(report: &Value) -> f64 {
     report["per_second"].as_f64().unwrap()
 }
 
-/// The median delay, microseconds.
+/// The median delay, in microseconds.
 ///
 /// # Panics
 /// When the report has no such field.
@@ -75,7 +75,7 @@ pub fn delay_us(report: &Value) -> f64 {
     report["delay_us"]["p50"].as_f64().unwrap()
 }
 
-/// The number of requests without an answer.
+/// The number of requests without a response.
 ///
 /// # Panics
 /// When the report has no such field.

@@ -1,4 +1,4 @@
-//! The control for every lookup: one read of memory that no cache has.
+//! The baseline for lookups: one memory read that misses every CPU cache.
 
 use std::{hint::black_box, time::Instant};
 
@@ -31,7 +31,7 @@ impl Walk {
         Self(lines)
     }
 
-    /// How long one read takes, nanoseconds.
+    /// How long one read takes, in nanoseconds.
     #[must_use]
     pub fn miss_ns(&self) -> f64 {
         let began = Instant::now();

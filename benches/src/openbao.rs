@@ -26,7 +26,7 @@ const PROGRAMS: [(&str, &str); 2] = [("bao", "OpenBao"), ("vault", "Vault")];
 const HOST: &str = "127.7.7.11";
 const API: &str = "127.7.7.11:8200";
 const CLUSTER: &str = "127.7.7.11:8201";
-/// Where a workload has a token signed.
+/// The API path that issues a workload's token.
 const TOKEN: &str = "identity/oidc/token/billing";
 
 /// A server with one workload. Stopped when this is dropped.
@@ -45,8 +45,8 @@ pub struct Session {
 }
 
 impl OpenBao {
-    /// Starts a server as its documentation has it for a single one, with integrated storage and
-    /// without an audit device. `None` when neither is installed.
+    /// Starts a single server with the documented set-up: integrated storage and no audit device.
+    /// Returns `None` if neither program is installed.
     #[must_use]
     pub fn start() -> Option<Self> {
         let home = tempfile::tempdir().unwrap();
@@ -89,7 +89,7 @@ disable_mlock = true
         })
     }
 
-    /// Which of the two it is.
+    /// The name of the product that is running.
     #[must_use]
     pub fn name(&self) -> &'static str {
         self.name
@@ -168,7 +168,7 @@ disable_mlock = true
 }
 
 impl Session {
-    /// The answer, `Null` when it is empty. `None` when the server refuses.
+    /// The response, `Null` when it is empty. `None` when the server refuses.
     async fn ask(&self, method: Method, path: &str, message: &Value) -> Option<Value> {
         let body = match message {
             Value::Null => Body::empty(),
@@ -192,7 +192,7 @@ impl Session {
     }
 }
 
-/// Has a token signed for the workload.
+/// Requests a signed token for the workload.
 ///
 /// # Panics
 /// When the server refuses.

@@ -15,7 +15,7 @@ use chancery_tests::{
 };
 use futures::future::join_all;
 
-/// Connections, each with one request after the other.
+/// The number of connections, each of which sends requests sequentially.
 const CONNECTIONS: usize = 8;
 const REQUESTS: usize = 400;
 
@@ -29,13 +29,13 @@ impl OverHttps {
     /// Starts the node.
     pub async fn begin() -> Self {
         let cluster = Cluster::of(1).await;
-        // Both ways have the same signature.
+        // Use the same signature algorithm for gRPC and HTTPS.
         let put = ["audience", "put", AUDIENCE, "--algorithm", "ES256"];
         let profile = ["--profile", "profile"];
         succeed(&cluster.path(), &[&put[..], &profile].concat());
         add_owner(&cluster.operator(), OWNER).await;
         let agent = Agent::unregistered("billing", OWNER);
-        // Who sends an assertion proves no key that a token could be bound to.
+        // A client assertion provides no key to bind a token to, so allow bearer tokens.
         let mut spec = agent.spec();
         spec.grants.iter_mut().for_each(|grant| grant.bearer = true);
         register(&cluster.operator(), spec).await.unwrap();
@@ -43,7 +43,7 @@ impl OverHttps {
         Self { cluster, agent }
     }
 
-    /// The node's processor time for a token by a call of gRPC, microseconds.
+    /// The node's CPU time for a token by a call of gRPC, in microseconds.
     ///
     /// # Panics
     /// When a token is refused.
@@ -61,7 +61,7 @@ impl OverHttps {
         self.cost_us(join_all(clients.iter().map(call))).await
     }
 
-    /// The same over HTTPS, with a client certificate.
+    /// The node's CPU time per token over HTTPS with a client certificate, in microseconds.
     ///
     /// # Panics
     /// When a token is refused.
@@ -71,7 +71,7 @@ impl OverHttps {
         self.forms_us(Some(&identity), forms).await
     }
 
-    /// The same with an assertion, which the node has to verify.
+    /// The node's CPU time per token over HTTPS with a client assertion, in microseconds.
     ///
     /// # Panics
     /// When a token is refused.
@@ -107,7 +107,7 @@ impl OverHttps {
             .await
     }
 
-    /// The node's processor time for each request of `work`.
+    /// The node's CPU time for each request of `work`.
     async fn cost_us(&self, work: impl Future) -> f64 {
         let before = self.cpu_time().await;
         work.await;

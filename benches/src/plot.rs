@@ -162,7 +162,7 @@ mod tests {
     use crate::ratio::Bound;
 
     #[test]
-    fn every_figure_is_named_where_it_is_drawn() {
+    fn plots_label_every_value() {
         let home = tempfile::tempdir().unwrap();
         let picture = home.path().join("bounds.svg");
         let ratios = [

@@ -25,9 +25,9 @@ pub struct Ratio {
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Bound {
-    /// For a cost.
+    /// An upper bound, for a cost.
     AtMost(f64),
-    /// For a throughput.
+    /// A lower bound, for a throughput.
     AtLeast(f64),
 }
 
@@ -60,10 +60,10 @@ impl Display for Bound {
 }
 
 impl Ratio {
-    /// From the values of all rounds.
+    /// Creates a ratio from the median of the rounds' values.
     ///
     /// # Panics
-    /// Without any round.
+    /// If there are no rounds.
     #[must_use]
     pub fn of(
         name: &'static str,
@@ -91,7 +91,7 @@ impl Ratio {
 /// The median; of an even number of values the lower middle one.
 ///
 /// # Panics
-/// Without any value.
+/// If `values` is empty.
 #[must_use]
 pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.into_iter().collect();
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_round_that_was_disturbed_says_nothing() {
+    fn the_median_ignores_one_outlier_round() {
         let ratio = Ratio::of("cost", "a / b", Bound::AtMost(1.5), [1.4, 9.0, 1.3]);
         assert!(ratio.is_met && (ratio.value - 1.4).abs() < 1e-9);
         assert!(!Ratio::of("cost", "a / b", Bound::AtMost(1.3), [1.4, 9.0, 1.3]).is_met);

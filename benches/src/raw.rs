@@ -27,8 +27,8 @@ const TIMES: u32 = 50;
 /// How often [`quickest_us`] calls what it measures.
 pub const OPERATIONS: u32 = BATCH * TIMES;
 
-/// Processor time of one Ed25519 signature by the fastest known library (AWS-LC), over a message as
-/// long as a token's signing input, microseconds, while all cores are busy.
+/// CPU time of one Ed25519 signature by the fastest known library (AWS-LC), over a message as long
+/// as a token's signing input, microseconds, while all cores are busy.
 #[must_use]
 pub fn signature_us() -> f64 {
     on_all_cores(|| {
@@ -40,14 +40,14 @@ pub fn signature_us() -> f64 {
     })
 }
 
-/// How long the library that verifies tokens takes to verify one signature, on one core,
+/// How long the library that verifies tokens takes to verify one signature, on one core, in
 /// microseconds.
 #[must_use]
 pub fn verification_us() -> f64 {
     quickest_us(verification())
 }
 
-/// The same while all cores are busy.
+/// Like [`verification_us`], while all cores are busy.
 #[must_use]
 pub fn busy_verification_us() -> f64 {
     on_all_cores(verification)
@@ -60,7 +60,7 @@ fn verification() -> impl FnMut() {
     move || assert!(public.verify(black_box(&message), &signature))
 }
 
-/// Processor time of an operation, microseconds, while all cores are busy with it, as in a node under
+/// CPU time of an operation, microseconds, while all cores are busy with it, as in a node under
 /// load: two cores that share arithmetic units take longer each.
 fn on_all_cores<O: FnMut()>(prepare: impl Fn() -> O + Copy + Send + 'static) -> f64 {
     let busy = move || {
@@ -79,10 +79,10 @@ fn on_all_cores<O: FnMut()>(prepare: impl Fn() -> O + Copy + Send + 'static) -> 
     median(busy.into_iter().map(|core| core.join().unwrap()))
 }
 
-/// One P-256 signature by the same library, microseconds.
+/// One P-256 signature by the same library, in microseconds.
 ///
 /// # Panics
-/// Never.
+/// Does not panic in practice.
 #[must_use]
 pub fn p256_signature_us() -> f64 {
     let (pair, message, random) = (p256_pair(), signing_input(), SystemRandom::new());
@@ -91,13 +91,13 @@ pub fn p256_signature_us() -> f64 {
     })
 }
 
-/// How long the library takes to verify one P-256 signature, on one core, microseconds.
+/// How long the library takes to verify one P-256 signature, on one core, in microseconds.
 #[must_use]
 pub fn p256_verification_us() -> f64 {
     quickest_us(p256_verification())
 }
 
-/// The same while all cores are busy.
+/// Like [`p256_verification_us`], while all cores are busy.
 #[must_use]
 pub fn busy_p256_verification_us() -> f64 {
     on_all_cores(p256_verification)
@@ -119,7 +119,7 @@ fn p256_pair() -> EcdsaKeyPair {
     EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).unwrap()
 }
 
-/// One Ed25519 signature by the same library, on one core, microseconds.
+/// One Ed25519 signature by the same library, on one core, in microseconds.
 #[must_use]
 pub fn ed25519_signature_us() -> f64 {
     let message = signing_input();
@@ -129,7 +129,7 @@ pub fn ed25519_signature_us() -> f64 {
     })
 }
 
-/// How long it takes to judge a token for the first time, in process, microseconds.
+/// How long it takes to validate a token for the first time, in process, in microseconds.
 ///
 /// # Panics
 /// When the token is not valid.
@@ -150,7 +150,7 @@ pub fn judgement_us() -> f64 {
 /// The part of a token that its signature covers.
 ///
 /// # Panics
-/// Never.
+/// Does not panic in practice.
 #[must_use]
 pub fn signing_input() -> Vec<u8> {
     let token = key().token(&claims()).unwrap();
@@ -158,7 +158,7 @@ pub fn signing_input() -> Vec<u8> {
     input.as_bytes().to_vec()
 }
 
-/// The quickest of many runs, microseconds.
+/// The quickest of many runs, in microseconds.
 pub fn quickest_us(mut measured: impl FnMut()) -> f64 {
     let mut quickest = f64::MAX;
     for _ in 0..TIMES {

@@ -153,7 +153,7 @@ async fn rounds(points: &[Point; 3], requests: &[String]) -> Vec<[f64; 3]> {
 }
 
 fn is_accepted(connection: &mut UnixStream) -> bool {
-    // An answer is written at once.
+    // The server writes a response in one piece, so one read is enough.
     let mut answer = [0; 2_048];
     let length = connection.read(&mut answer).unwrap();
     answer[..length].starts_with(b"HTTP/1.1 200")

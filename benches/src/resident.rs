@@ -21,7 +21,7 @@ pub fn resident_bytes(process: &str) -> f64 {
     status_bytes(process, "VmRSS:")
 }
 
-/// The most resident memory that a process has had, bytes.
+/// The most resident memory that a process has had, in bytes.
 ///
 /// # Panics
 /// When the process does not exist.
@@ -47,8 +47,8 @@ pub fn settle() {
     }
 }
 
-/// The processor time that all threads of a process have used, to 10 ms (proc(5): fields after the
-/// name in parentheses, in clock ticks, of which Linux has 100 per second).
+/// The CPU time that all threads of a process have used, to 10 ms (proc(5): fields after the name
+/// in parentheses, in clock ticks, of which Linux has 100 per second).
 ///
 /// # Panics
 /// When the process does not exist.

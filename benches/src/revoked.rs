@@ -1,4 +1,4 @@
-//! Judges tokens with a view in which many tokens are revoked.
+//! Validates tokens with a view in which many tokens are revoked.
 
 use std::{hint::black_box, time::Instant};
 
@@ -22,7 +22,7 @@ const BATCH: usize = 16;
 /// (`crates/server-replica/src/feed/recent.rs`).
 const KEPT_FOR_WATCHERS: f64 = 16.0 * 1024.0 * 1024.0;
 
-/// A view, and tokens to judge with it.
+/// A view, and tokens to validate with it.
 pub struct Revoked {
     view: View,
     bytes_each: f64,
@@ -80,7 +80,7 @@ impl Revoked {
         self.bytes_each
     }
 
-    /// Tokens that are in force, with this many ancestors each.
+    /// Tokens that are valid, with this many ancestors each.
     #[must_use]
     pub fn in_force(&self, ancestors: usize) -> TokenCycle<'_> {
         TokenCycle {
@@ -104,29 +104,29 @@ impl Revoked {
         })
     }
 
-    /// How long it takes to judge a single token that is in force, nanoseconds.
+    /// How long it takes to validate a single token that is valid, in nanoseconds.
     ///
     /// # Panics
-    /// When a token is not in force.
+    /// When a token is not valid.
     #[must_use]
     pub fn single_ns(&self) -> f64 {
         self.generations_ns(0)
     }
 
-    /// The same for a token with this many ancestors.
+    /// Like [`Self::single_ns`], for a token with this many ancestors.
     ///
     /// # Panics
-    /// When a token is not in force.
+    /// When a token is not valid.
     #[must_use]
     pub fn generations_ns(&self, ancestors: usize) -> f64 {
         self.in_force(ancestors).each_ns()
     }
 
-    /// The same for a token without ancestors that is older than the last suspension, so that the
-    /// subjects that it names have to be looked up.
+    /// Like [`Self::single_ns`], for a token older than the last suspension, whose subjects must be
+    /// looked up.
     ///
     /// # Panics
-    /// When a token is not in force.
+    /// When a token is not valid.
     #[must_use]
     pub fn older_ns(&self) -> f64 {
         let tokens = TokenCycle {
@@ -136,10 +136,10 @@ impl Revoked {
         tokens.each_ns()
     }
 
-    /// The same for each of 16 tokens that are judged together.
+    /// The time per token when 16 are validated in a batch, in nanoseconds.
     ///
     /// # Panics
-    /// When a token is not in force.
+    /// When a token is not valid.
     #[must_use]
     pub fn batch_ns(&self) -> f64 {
         let (mut tokens, began) = (self.in_force(0), Instant::now());
@@ -150,7 +150,7 @@ impl Revoked {
     }
 }
 
-/// Tokens that are judged in turn, again and again.
+/// Tokens that are validated in turn, again and again.
 pub struct TokenCycle<'a> {
     of: &'a Revoked,
     ids: &'a [TokenId],
@@ -176,7 +176,7 @@ impl<'a> TokenCycle<'a> {
         }
     }
 
-    /// Judges the next token.
+    /// Validates the next token.
     pub fn next_is_in_force(&mut self) -> bool {
         let (token, ancestors) = self.take(1 + self.ancestors).split_first().unwrap();
         let facts = black_box(self.facts(token, ancestors));
@@ -184,7 +184,7 @@ impl<'a> TokenCycle<'a> {
         matches!(verdict, Verdict::Valid(..))
     }
 
-    /// Judges the next 16 tokens together.
+    /// Validates the next 16 tokens together.
     pub fn next_are_in_force(&mut self) -> bool {
         let together = self.take(BATCH).iter();
         let facts: Vec<_> = together.map(|id| self.facts(id, &[])).collect();

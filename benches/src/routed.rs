@@ -1,4 +1,4 @@
-//! What it adds when a token that counts once is used at another node than the one that minted it.
+//! The extra latency of redeeming a single-use token at a node that did not mint it.
 
 use std::time::Instant;
 
@@ -15,7 +15,7 @@ use crate::ratio::median;
 /// How many uses are timed at each node.
 const USES: usize = 200;
 
-/// How long a use takes at another node than the one that minted the token, compared with one there.
+/// The latency of redeeming a token at another node, divided by that at the minting node.
 ///
 /// # Panics
 /// When a use is refused.

@@ -25,7 +25,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// The same round, if each call carried `operations`.
+    /// Rescales the sample for calls that each carry `operations` operations.
     #[must_use]
     pub fn batched(mut self, operations: u32) -> Self {
         self.per_second *= f64::from(operations);
@@ -56,7 +56,7 @@ impl Meter {
     /// Ends it, with the latency of every call.
     ///
     /// # Panics
-    /// Without any call.
+    /// If `latencies` is empty.
     #[must_use]
     pub fn finish(self, mut latencies: Vec<Duration>) -> Sample {
         let cpu: Duration = self.servers.iter().map(|it| cpu_time(it)).sum();
@@ -109,7 +109,7 @@ impl Comparison {
         }
     }
 
-    /// In the order of their first rounds.
+    /// All series, in the order in which they were first measured.
     #[must_use]
     pub fn series(&self) -> &[Series] {
         &self.0

@@ -50,8 +50,8 @@ pub struct Spire {
 }
 
 impl Spire {
-    /// Starts a server as its documentation has it for a single one: `SQLite`, and keys on the disk.
-    /// Only its limit of 500 signatures a second is off. `None` when it is not installed.
+    /// Starts a single server with the documented set-up (`SQLite`, keys on disk), but without its
+    /// limit of 500 signatures per second. Returns `None` if SPIRE is not installed.
     #[must_use]
     pub fn start() -> Option<Self> {
         let home = tempfile::tempdir().unwrap();
@@ -147,7 +147,7 @@ plugins {{
     }
 }
 
-/// Has a token signed for the workload.
+/// Requests a JWT-SVID for the workload.
 ///
 /// # Panics
 /// When the server refuses.
@@ -219,8 +219,8 @@ async fn connected(root: &str, agent: Option<&Svid>) -> Channel {
     connect(&address, Arc::new(config)).await.unwrap()
 }
 
-/// Takes any server that the trust domain has certified: its certificate names no address, and
-/// nobody else has one here.
+/// Accepts any server certificate from the trust domain's CA. SPIRE's certificate names no address,
+/// and it is the only server here.
 #[derive(Debug)]
 struct OfTrustDomain {
     roots: RootCertStore,

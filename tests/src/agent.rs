@@ -88,7 +88,7 @@ pub fn wanted() -> v1::MintRequest {
 /// Mints the token that [`wanted`] describes.
 ///
 /// # Errors
-/// Those of the SDK.
+/// Returns the SDK's error if the call fails.
 pub async fn mint(client: &Client) -> Result<Minted, Error> {
     client.mint(wanted()).await
 }
@@ -111,7 +111,7 @@ pub async fn add_owner(operator: &Client, name: &str) {
 /// Registers an agent, with one request id for all attempts.
 ///
 /// # Errors
-/// Those of the SDK.
+/// Returns the SDK's error if the call fails.
 pub async fn register(
     operator: &Client,
     agent: v1::AgentSpec,
@@ -126,7 +126,7 @@ pub async fn register(
 /// Registers a fleet, with one request id for all attempts.
 ///
 /// # Errors
-/// Those of the SDK.
+/// Returns the SDK's error if the call fails.
 pub async fn register_fleet(operator: &Client, agents: Vec<v1::AgentSpec>) -> Result<(), Error> {
     let request = v1::BatchRegisterRequest { meta: None, agents };
     operator

@@ -74,7 +74,7 @@ impl Build {
             .unwrap()
     }
 
-    /// Runs a command that has to succeed, and returns its output.
+    /// Runs a command that must succeed, and returns its output.
     ///
     /// # Panics
     /// When it fails, with its output.
@@ -106,7 +106,7 @@ pub fn run(directory: &Path, arguments: &[&str]) -> Output {
     Build::this().run(directory, arguments)
 }
 
-/// Runs a command of this build that has to succeed, and returns its JSON output.
+/// Runs a command of this build that must succeed, and returns its JSON output.
 ///
 /// # Panics
 /// When it fails, with its output.
@@ -117,7 +117,7 @@ pub fn json(directory: &Path, arguments: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or(Value::Null)
 }
 
-/// Runs a command of this build that has to succeed.
+/// Runs a command of this build that must succeed.
 ///
 /// # Panics
 /// When it fails, with its output.

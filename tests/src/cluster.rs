@@ -331,7 +331,7 @@ impl Cluster {
         Identity::from_pem(&key, Some(&certificate)).unwrap()
     }
 
-    /// The root certificate that clients trust, PEM.
+    /// The root certificate that clients trust, in PEM.
     #[must_use]
     pub fn root(&self) -> String {
         std::fs::read_to_string(self.path().join("profile/root.pem")).unwrap()
@@ -353,7 +353,7 @@ pub fn patient() -> RetryPolicy {
     }
 }
 
-/// A short deadline, for a single answer.
+/// A short deadline, for a single response.
 #[must_use]
 pub fn impatient() -> RetryPolicy {
     RetryPolicy {

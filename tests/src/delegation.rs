@@ -27,7 +27,7 @@ pub fn wanted_for(agent: &str) -> v1::MintRequest {
 /// Exchanges `token` for one with the audience and scopes of [`wanted`].
 ///
 /// # Errors
-/// Those of the SDK.
+/// Returns the SDK's error if the call fails.
 pub async fn exchange(client: &Client, token: &str) -> Result<Minted, Error> {
     client.exchange(token, wanted()).await
 }

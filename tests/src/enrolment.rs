@@ -27,7 +27,7 @@ pub async fn secret(cluster: &Cluster, agent: &str) -> Enrolment {
 /// Like [`secret`], as another caller than the operator.
 ///
 /// # Errors
-/// Those of the SDK.
+/// Returns the SDK's error if the call fails.
 pub async fn try_secret(
     cluster: &Cluster,
     caller: &Client,

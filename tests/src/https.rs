@@ -95,7 +95,8 @@ pub async fn begin_post(api: &str, root: &str, path: &str, bytes: usize) -> Answ
     exchange(api, root, None, &request).await
 }
 
-/// Posts many forms on one connection, without waiting for the answers in between. Returns their status codes.
+/// Posts many forms on one connection, without waiting for the responses in between. Returns their
+/// status codes.
 pub async fn post_all(
     api: &str,
     root: &str,

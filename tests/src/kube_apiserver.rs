@@ -22,11 +22,11 @@ pub struct KubeApiServer {
     pub url: String,
     /// The `iss` of its tokens. As in a real cluster, it is another name of the same server.
     pub issuer: String,
-    /// The certificate that the server is trusted by, PEM.
+    /// The certificate that the server is trusted by, in PEM.
     pub root: String,
     port: u16,
     etcd_url: String,
-    /// The public keys of all signing keys so far, PEM.
+    /// The public keys of all signing keys so far, in PEM.
     public_keys: String,
     /// etcd, then the API server.
     processes: Vec<Child>,

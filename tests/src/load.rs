@@ -23,26 +23,26 @@ use crate::{
 const MINTS_A_SECOND: u32 = 100;
 /// When set, the number of mints per second that are offered to each serving node.
 const RATE: &str = "CHANCERY_MEMBERSHIP_RATE";
-/// The most mints at one node that wait for an answer. On a machine that is too slow for the rate,
-/// further mints are not offered.
+/// The maximum number of mints at one node that wait for a response. On a machine that is too slow
+/// for the rate, further mints are not offered.
 const IN_FLIGHT: usize = 512;
-/// The most tokens that wait to be verified.
+/// The maximum number of tokens that wait to be verified.
 const NEWEST: usize = 64;
 /// How often the newest tokens are verified at every serving node.
 const VERIFY_EVERY: Duration = Duration::from_millis(200);
 /// How often an agent is registered.
 const REGISTER_EVERY: Duration = Duration::from_millis(100);
 
-/// The answers to the load.
+/// The responses to the load.
 #[derive(Debug, Default)]
 pub struct Tally {
     /// Mints that were asked for.
     pub offered: AtomicUsize,
-    /// Mints that were due and not sent, since too many were waiting for an answer.
+    /// Mints that were due and not sent, since too many were waiting for a response.
     pub not_offered: AtomicUsize,
     /// Mints that were answered with a token.
     pub minted: AtomicUsize,
-    /// First attempts without an answer, after which the SDK tried again.
+    /// First attempts without a response, after which the SDK tried again.
     pub failed_first_tries: AtomicU64,
     /// Tokens that a node accepted when it was asked to verify them.
     pub verified: AtomicUsize,
@@ -62,7 +62,7 @@ impl Tally {
 
 /// The load, and the nodes that serve it.
 pub struct Load {
-    /// The answers so far.
+    /// The responses so far.
     pub tally: Arc<Tally>,
     rate: u32,
     serving: watch::Sender<Vec<usize>>,
@@ -159,7 +159,7 @@ impl Load {
         }));
     }
 
-    /// Ends the load. Requests that still wait for an answer are awaited first, since they count
+    /// Ends the load. Requests that still wait for a response are awaited first, since they count
     /// too.
     ///
     /// # Panics
@@ -182,7 +182,7 @@ fn rate() -> u32 {
     std::env::var(RATE).map_or(MINTS_A_SECOND, |rate| rate.parse().unwrap())
 }
 
-/// Mints at one node until `is_over`, and waits for the last answers.
+/// Mints at one node until `is_over`, and waits for the last responses.
 async fn mint_on(
     client: Arc<Client>,
     rate: u32,

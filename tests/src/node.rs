@@ -95,7 +95,7 @@ impl Node {
         node
     }
 
-    /// Installs the admission file that the operator made.
+    /// Installs the join bundle that the operator made.
     pub fn join(&self, admission: &str) {
         let join = ["join", "--dir", &self.name, admission];
         self.build.succeed(&self.home, &join);
@@ -142,7 +142,7 @@ impl Node {
         &mut self.place
     }
 
-    /// Its directory: keys, admission, configuration, data.
+    /// Its directory: keys, join bundle, configuration, data.
     #[must_use]
     pub fn directory(&self) -> PathBuf {
         self.home.join(&self.name)
@@ -169,7 +169,7 @@ impl Node {
     /// Starts its process.
     ///
     /// # Panics
-    /// When it runs already.
+    /// If the process is already running.
     pub fn start(&mut self) {
         self.start_with(&["--log", "info,openraft=error"]);
     }
@@ -177,7 +177,7 @@ impl Node {
     /// Starts its process with options of its own.
     ///
     /// # Panics
-    /// When it runs already.
+    /// If the process is already running.
     pub fn start_with(&mut self, options: &[&str]) {
         assert!(self.running.is_none(), "{} runs already", self.name);
         let mut command = match self.place.enter.split_first() {
@@ -203,7 +203,7 @@ impl Node {
     /// standard input.
     ///
     /// # Panics
-    /// When it runs already.
+    /// If the process is already running.
     pub fn start_as(&mut self, program: &Path, arguments: &[&str], stdin: impl Into<Stdio>) {
         assert!(self.running.is_none(), "{} runs already", self.name);
         let mut command = Command::new(program);
@@ -214,7 +214,7 @@ impl Node {
         self.running = Some(Process::start_logged(&mut command, &self.log()).unwrap());
     }
 
-    /// Its process id; `None` when it does not run.
+    /// Its process id; `None` when it is not running.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.running.as_ref().map(|process| process.id())
@@ -249,7 +249,7 @@ impl Node {
     /// Sends SIGTERM, and returns the exit code once the node has drained.
     ///
     /// # Panics
-    /// When it does not run.
+    /// When it is not running.
     pub fn stop(&mut self) -> Option<i32> {
         self.signal(rustix::process::Signal::TERM);
         self.running.take()?.wait().unwrap().code()
@@ -265,7 +265,7 @@ impl Node {
     /// Sends a signal to its process.
     ///
     /// # Panics
-    /// When it does not run.
+    /// When it is not running.
     pub fn signal(&self, signal: rustix::process::Signal) {
         let Some(child) = &self.running else {
             panic!("{} does not run", self.name);

@@ -30,7 +30,7 @@ pub async fn ask(
     https::post(&api, &cluster.root(), who, path, form).await
 }
 
-/// Asks the first node for a token. Returns the status and the answer.
+/// Asks the first node for a token. Returns the status and the response.
 pub async fn token(cluster: &Cluster, who: Option<&Identity>, form: &str) -> (u16, Value) {
     let answer = ask(cluster, 0, who, "/oauth/token", form).await;
     (answer.status, body(&answer))

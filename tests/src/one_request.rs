@@ -59,7 +59,7 @@ pub fn redemption(
 /// Redeems a token. Returns the reason for its rejection, or `None` if it is accepted.
 ///
 /// # Errors
-/// Those of the SDK.
+/// Returns the SDK's error if the call fails.
 pub async fn redeem(service: &Client, request: v1::RedeemRequest) -> Result<Option<String>, Error> {
     let answer = service.redeem(request).await?;
     let is_valid = answer.verdict() == v1::verify_response::Verdict::Valid;

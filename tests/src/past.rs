@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::{cluster::TRUST_DOMAIN, node::Node};
 
-/// A day, seconds.
+/// A day, in seconds.
 pub const DAY_S: u64 = 86_400;
 
 /// Seconds since the Unix epoch.

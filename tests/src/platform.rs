@@ -16,11 +16,11 @@ use crate::https_server::HttpsServer;
 /// The id of its key.
 pub const KEY_ID: &str = "platform-key-1";
 
-/// The platform. Its server runs until it is dropped.
+/// The identity provider. Its server runs until it is dropped.
 pub struct Platform {
     /// `https://127.0.0.1:port`.
     pub url: String,
-    /// The certificate that the server is trusted by, PEM.
+    /// The certificate that the server is trusted by, in PEM.
     pub root: String,
     key: EncodingKey,
     jwks: String,
@@ -52,13 +52,13 @@ impl Platform {
         }
     }
 
-    /// The key set.
+    /// The JWKS.
     #[must_use]
     pub fn jwks(&self) -> String {
         self.jwks.clone()
     }
 
-    /// Signs claims as the platform.
+    /// Signs claims as the identity provider.
     #[must_use]
     pub fn sign(&self, claims: &Value) -> String {
         let header = Header {
@@ -88,7 +88,7 @@ pub fn now_s() -> u64 {
     now.unwrap().as_secs()
 }
 
-/// An RSA key, which most providers use, and its key set.
+/// An RSA key, which most providers use, and its JWKS.
 fn signing_key() -> (EncodingKey, String) {
     let pair = KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048).unwrap();
     let pkcs8 = pair.serialize_der();

@@ -18,12 +18,12 @@ use tower::Service;
 
 use crate::{call::Try, seen::NewestState, trace::Traceparent};
 
-/// The number of earlier tries of the same call (gRPC proposal A6). It tells a node that an earlier
-/// copy of a command may still be on its way.
+/// The number of earlier attempts of the same call (gRPC proposal A6). It tells a node that an
+/// earlier copy of a command may still be on its way.
 const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static(headers::PREVIOUS_ATTEMPTS);
 
-/// How long the client waits for the answer, in the form of gRPC: a node answers a command that
-/// waits for enforcement before that time is over.
+/// The gRPC timeout header. A node that is waiting for enforcement responds before this timeout
+/// expires.
 const TIMEOUT: HeaderName = HeaderName::from_static(headers::TIMEOUT);
 
 const TRACEPARENT: HeaderName = HeaderName::from_static(headers::TRACEPARENT);
@@ -43,7 +43,7 @@ pub struct Attempt<C = Channel> {
 }
 
 impl<C> Attempt<C> {
-    /// The connection for `this` try, which ends after `limit`.
+    /// Wraps `channel` for the attempt `this`, which times out after `limit`.
     pub(crate) const fn new(
         this: Try,
         channel: C,
@@ -59,7 +59,7 @@ impl<C> Attempt<C> {
         }
     }
 
-    /// The same try, as a part of a trace.
+    /// Attaches a trace context to the attempt.
     pub(crate) fn within(self, trace: Traceparent) -> Self {
         Self { trace, ..self }
     }
@@ -104,7 +104,7 @@ where
     }
 }
 
-/// At most 8 digits (gRPC over HTTP2, `Timeout`): 27 hours.
+/// Formats a `grpc-timeout` value. The protocol allows 8 digits, which is 27 hours in milliseconds.
 fn timeout(limit: Duration) -> Result<HeaderValue, InvalidHeaderValue> {
     HeaderValue::from_str(&format!("{}m", limit.as_millis().min(99_999_999)))
 }
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_try_says_how_many_went_before() {
+    async fn an_attempt_sends_the_number_of_previous_attempts() {
         for (previous, expected) in [(0, None), (1, Some("1")), (12, Some("12"))] {
             let request = Request::new(Body::empty());
             let answer = echoed(previous, &Arc::default(), request).await;
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_try_says_how_long_it_is_waited_for_unless_its_caller_said_so() {
+    async fn an_attempt_sends_its_timeout_unless_the_caller_set_one() {
         let answer = echoed(0, &Arc::default(), Request::new(Body::empty())).await;
         assert_eq!(answer.headers().get(TIMEOUT).unwrap(), "1500m");
         let mut request = Request::new(Body::empty());
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_an_answer_was_given_from_is_said_in_the_next_try() {
+    async fn a_responses_consistency_token_is_sent_with_the_next_attempt() {
         const STATE: &str = "AAAAAAAAAAEAAAAAAAAAAgAAAAAAAAAD";
         let seen = Arc::new(NewestState::default());
         let mut request = Request::new(Body::empty());

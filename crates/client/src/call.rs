@@ -33,16 +33,16 @@ pub enum Idempotence {
     Once,
 }
 
-/// One try of a call.
+/// One attempt of a call.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Try {
-    /// The number of earlier tries.
+    /// The number of earlier attempts.
     pub(crate) previous: u32,
     pub(crate) delivery: Delivery,
 }
 
-/// Tries `call` on the preferred node, then on the others, until an answer is final or the deadline
-/// has passed. Returns the answer with the node that gave it.
+/// Tries `call` on the preferred node, then on the others, until a response is final or the
+/// deadline has passed. Returns the response with the node that gave it.
 pub(crate) async fn call<T, F, Fut>(
     endpoints: &Arc<Endpoints>,
     policy: RetryPolicy,
@@ -76,7 +76,7 @@ where
     answer
 }
 
-/// The results of the tries so far.
+/// The results of the attempts so far.
 #[derive(Default)]
 struct Tries {
     last: parking_lot::Mutex<Option<String>>,
@@ -144,8 +144,8 @@ impl Tries {
                         return Err(Error::Refused(refusal));
                     };
                     tokio::time::sleep(wait).await;
-                    // This node did not fail, and every node has such a limit, so the client does
-                    // not turn to another.
+                    // Stay with this node: it is healthy, and every node applies the same rate
+                    // limit.
                     continue 'rounds;
                 }
                 endpoints.avoid(&node, SystemClock::boot());
@@ -179,7 +179,7 @@ impl Tries {
         }
     }
 
-    /// Ends the try that is under way at the deadline, if there is one.
+    /// Ends the attempt that is under way at the deadline, if there is one.
     fn interrupt(&self, endpoints: &Endpoints) {
         let Some(delivery) = self.in_flight.lock().take() else {
             return;
@@ -241,7 +241,7 @@ async fn within<T>(
     }
 }
 
-/// Without random bytes the pause is only not spread.
+/// A random byte for backoff jitter. If the RNG fails, the backoff simply has no jitter.
 pub(crate) fn jitter() -> u8 {
     let mut byte = [128];
     let _ = getrandom::fill(&mut byte);

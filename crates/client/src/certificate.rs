@@ -15,7 +15,7 @@ pub struct CertifiedKey {
     pub key: Zeroizing<String>,
     /// The agent's certificate, followed by the issuing CA's certificate, in PEM.
     pub chain: String,
-    /// The certificate of the workload root, PEM.
+    /// The certificate of the workload root, in PEM.
     pub root: String,
     /// How long to wait before renewing the certificate: half of its lifetime.
     pub renew_after: Duration,

@@ -25,7 +25,7 @@ pub struct Config {
     /// The nodes to call first, as `host:port`. With several endpoints, the client
     /// [follows the membership](Client::following_membership). With one, it calls only that node.
     pub endpoints: Vec<String>,
-    /// The cluster's root certificate, PEM.
+    /// The cluster's root certificate, in PEM.
     pub root: String,
     /// The caller's key and certificate. Without them, the client can only read the nodes' health
     /// and the published keys.
@@ -98,7 +98,7 @@ impl Client {
         })
     }
 
-    /// Over connections that a test made.
+    /// Creates a client over existing connections, for tests.
     #[cfg(test)]
     pub(crate) fn over(endpoints: Endpoints, retry: RetryPolicy) -> Self {
         Self {
@@ -234,8 +234,8 @@ impl Client {
                 };
                 let names_state = endpoints.seen.is_known();
                 match attempt(begin()).await {
-                    // The SDK named the state, not the caller, who must not be refused because of
-                    // it.
+                    // The SDK, not the caller, added a consistency token from another cluster.
+                    // Retry without it.
                     Err(status) if names_state && endpoints.forget_other_lineage(&status) => {
                         attempt(begin()).await
                     }

@@ -16,7 +16,7 @@ use crate::{endpoints::InvalidEndpoint, identity::SharedIdentity};
 
 /// How long a TCP connection and its handshake may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The part of it for the TCP connection, over all addresses of the node's name.
+/// The share of the connect timeout for TCP, across all addresses of the node's name.
 const TCP_TIMEOUT: Duration = Duration::from_millis(1_500);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use tonic::{Status, body::Body, codegen::Body as _};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum State {
-    /// No request is watched, so nothing is known: one may have gone another way.
+    /// No request is being tracked, so one may have been sent by another path.
     #[default]
     Unwatched,
     Waiting,
@@ -20,15 +20,15 @@ enum State {
     Withdrawn,
 }
 
-/// The progress of one try's requests, shared by the try and the connection.
+/// The progress of one attempt's requests, shared by the attempt and the connection.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Delivery(Arc<Mutex<State>>);
 
 impl Delivery {
-    /// The same body, which counts as sent once a connection takes a part of it.
+    /// Wraps a request body so that it is marked as sent once a connection reads from it.
     pub(crate) fn watch(&self, body: Body) -> Body {
         self.advance(State::Unwatched, State::Waiting);
-        // Nothing holds back a request that consists of headers.
+        // A request without a body cannot be withdrawn, so treat it as sent.
         if body.is_end_stream() {
             self.advance(State::Waiting, State::Sent);
             return body;
@@ -44,7 +44,8 @@ impl Delivery {
         Body::new(StreamBody::new(frames))
     }
 
-    /// Returns true if no request of the try has been sent. Then none will be.
+    /// Cancels the attempt's requests if none has been sent yet, and returns whether that
+    /// succeeded.
     pub(crate) fn withdraw(&self) -> bool {
         self.advance(State::Waiting, State::Withdrawn)
     }
@@ -70,7 +71,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_that_comes_late_does_not_get_a_withdrawn_request() {
+    async fn a_withdrawn_request_is_not_sent_when_the_connection_opens_later() {
         let delivery = Delivery::default();
         let waiting = delivery.watch(request());
         assert!(delivery.withdraw());
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_try_that_has_sent_one_request_cannot_be_withdrawn() {
+    async fn an_attempt_cannot_be_withdrawn_after_a_request_was_sent() {
         let delivery = Delivery::default();
         let sent = delivery.watch(request()).collect().await.unwrap();
         assert_eq!(sent.to_bytes(), "suspend");
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_is_not_watched_may_have_been_sent() {
+    fn an_untracked_request_is_assumed_to_have_been_sent() {
         assert!(!Delivery::default().withdraw());
     }
 }

@@ -79,7 +79,8 @@ impl DpopKey {
         nonce: Option<&str>,
     ) -> String {
         let mut random = [0; 16];
-        // Without random bytes, a proof could be taken for a former one of the same second.
+        // If the RNG fails, the only risk is that this proof looks like a replay of another from
+        // the same second.
         let _ = getrandom::fill(&mut random);
         let now_s = SystemClock.now().wall;
         self.0
@@ -93,10 +94,10 @@ impl fmt::Debug for DpopKey {
     }
 }
 
-/// The refusal of a proof whose nonce does not count, or not any more.
+/// The reason code for a DPoP proof whose nonce is invalid or expired.
 const USE_DPOP_NONCE: &str = "USE_DPOP_NONCE";
 
-/// What proofs that are sent to the cluster contain, until it expires.
+/// The cached nonce and URL for DPoP proofs that are sent to the cluster.
 pub(crate) struct ClusterNonce {
     nonce: v1::NonceResponse,
     ends: BootTime,
@@ -114,7 +115,7 @@ impl Client {
     ) -> Result<Minted, Error> {
         request.dpop_proof = self.cluster_proof(key, None).await?;
         match self.mint(request.clone()).await {
-            // The issuer that signed the nonce was revoked.
+            // The signing key that signed the nonce was revoked.
             Err(error) if error.reason() == Some(USE_DPOP_NONCE) => {
                 self.endpoints().nonce.lock().take();
                 request.dpop_proof = self.cluster_proof(key, None).await?;

@@ -82,7 +82,7 @@ impl Nodes {
 }
 
 /// All nodes of a client. After a failure every later call goes to another node, so that a lost
-/// node costs the client one failed try, and not one for each call.
+/// node costs the client one failed attempt, and not one for each call.
 pub(crate) struct Endpoints {
     nodes: RwLock<Nodes>,
     /// `None` in tests and simulations, which make their own connections.
@@ -122,7 +122,7 @@ impl Endpoints {
         })
     }
 
-    /// Over connections that a test made, or a simulation.
+    /// Uses existing channels, for tests and simulations.
     #[cfg(any(test, simulation))]
     pub(crate) fn over(channels: Vec<Channel>) -> Self {
         let node = |(position, channel)| Node::new(&format!("endpoint {position}"), channel);
@@ -143,7 +143,7 @@ impl Endpoints {
         }
     }
 
-    /// How many there are; at least one.
+    /// The number of nodes, which is at least one.
     pub(crate) fn len(&self) -> usize {
         self.nodes.read().list.len()
     }
@@ -236,8 +236,7 @@ impl Endpoints {
         }
     }
 
-    /// One try of a mint at `node`. It is answered from no older state than the newest one that was
-    /// seen.
+    /// Makes one mint attempt at `node`, with the client's newest consistency token.
     pub(crate) async fn mint_at(
         &self,
         node: &Node,
@@ -256,14 +255,15 @@ impl Endpoints {
         };
         let (with_state, is_added) = self.seen.add_to_mint(request.clone());
         match mint(with_state).await {
-            // The SDK named the state, not the caller, who must not be refused because of it.
+            // The SDK, not the caller, added a consistency token from another cluster. Retry
+            // without it.
             Err(status) if is_added && self.forget_other_lineage(&status) => mint(request).await,
             answer => answer,
         }
     }
 
-    /// Records the state of a mint's answer, and prefers another node if this one says that its
-    /// issuer is settling.
+    /// Records a mint response's consistency token, and prefers another node if this node's signing
+    /// key is too new for cached JWKS.
     pub(crate) fn minted(&self, node: &Node, response: &v1::MintResponse) {
         self.seen.record(&response.consistency_token);
         if response.settling {
@@ -271,8 +271,8 @@ impl Endpoints {
         }
     }
 
-    /// Checks a refusal that came over a stream. If it says that the cluster is of another lineage
-    /// than the state that was seen, that state is forgotten and no longer named.
+    /// Discards the stored consistency token if a stream's refusal says that it belongs to another
+    /// cluster.
     pub(crate) fn check_refusal(&self, refusal: Refusal) -> Refusal {
         if is_other_lineage(&refusal.reason) {
             self.seen.forget();
@@ -280,9 +280,8 @@ impl Endpoints {
         refusal
     }
 
-    /// Forgets the state that was seen if the cluster refuses a call because of it: the cluster was
-    /// restored, or is another one. Returns whether that was so, and nothing else was wrong with
-    /// the call.
+    /// Discards the stored consistency token if a call was refused because the token is from
+    /// another cluster, as after a restore. Returns true if the call can be retried without it.
     pub(crate) fn forget_other_lineage(&self, status: &Status) -> bool {
         let other = reason_of(status).is_some_and(|reason| is_other_lineage(&reason));
         other && self.seen.forget()
@@ -325,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_known_by_its_address_or_by_its_url() {
+    fn an_endpoint_may_be_a_host_and_port_or_a_url() {
         for same in [
             "n1.example:7411",
             "https://n1.example:7411",

@@ -20,8 +20,8 @@ use crate::{
     retry::RetryPolicy,
 };
 
-/// How long an enrolment is repeated that may have been carried out. The cluster remembers its request
-/// id for a minute.
+/// How long to retry an enrolment with an unknown outcome. The cluster remembers request ids for a
+/// minute.
 const UNKNOWN_FOR: Duration = Duration::from_secs(50);
 
 /// The contents of an enrolment file: the cluster's addresses and a single-use secret. An operator
@@ -47,7 +47,7 @@ pub struct Enrolment {
     pub endpoints: Vec<String>,
     /// The secret. Whoever has it first enrols with it.
     secret: String,
-    /// The cluster's root certificate, PEM.
+    /// The cluster's root certificate, in PEM.
     pub root: String,
 }
 
@@ -148,7 +148,8 @@ impl Client {
     /// [`Error::Refused`] if the secret has expired or was used with another key, or if the agent
     /// is suspended.
     pub async fn enrol(&self, enrolment: &Enrolment, description: &str) -> Result<Instance, Error> {
-        // A node that has not applied the enrolment yet knows a repetition by its request id only.
+        // Reuse one request id: a node that has not yet applied the enrolment can recognize a retry
+        // only by that id.
         let request = v1::EnrolRequest {
             meta: meta("")?,
             secret: enrolment.secret.clone(),
@@ -233,14 +234,15 @@ mod tests {
     use super::*;
     use crate::fake_node::FakeNode;
 
-    /// A node whose answers are lost, up to the last.
+    /// A mock instance service that fails the first `LOST` enrolments, as if the responses were
+    /// lost.
     #[derive(Clone, Default)]
     struct LossyInstances {
-        /// The request ids of all tries.
+        /// The request ids of all attempts.
         tries: Arc<Mutex<Vec<Vec<u8>>>>,
     }
 
-    /// More tries than fit into the client's deadline.
+    /// More attempts than fit into the client's deadline.
     const LOST: usize = 10;
 
     #[tonic::async_trait]
@@ -295,7 +297,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_enrolment_that_may_be_carried_out_is_repeated_under_one_request_id() {
+    async fn an_enrolment_with_an_unknown_outcome_is_retried_with_the_same_request_id() {
         let node = LossyInstances::default();
         let retry = RetryPolicy {
             deadline: Duration::from_millis(30),
@@ -315,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_travels_in_its_file_and_in_no_message() {
+    fn the_secret_is_in_the_enrolment_file_but_not_in_debug_or_error_output() {
         let enrolment = drawn();
         let text = enrolment.text().unwrap();
         assert_eq!(Enrolment::parse(&text).unwrap(), enrolment);

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_of_a_stream_is_told_as_one_of_a_call() {
+    fn a_stream_refusal_converts_to_the_status_of_a_unary_call() {
         let refusal_of_stream = v1::Refusal {
             code: Code::PermissionDenied.into(),
             reason: "SCOPE_NOT_GRANTED".to_owned(),

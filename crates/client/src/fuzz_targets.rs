@@ -1,5 +1,5 @@
-//! Fuzz targets for what the SDK reads from others (`chancery-fuzzing` says what one is). Other
-//! messages of the API are typed in protobuf, and the SDK does not interpret them.
+//! Fuzz targets for the SDK's parsers (see `chancery-fuzzing`). Other API messages are typed
+//! protobuf, which the SDK does not parse further.
 
 use chancery_credential::{Lineage, Revision};
 use chancery_revocation::{Change, View};
@@ -24,7 +24,7 @@ pub fn refusal(input: &[u8]) -> bool {
     !refusal.reason.is_empty()
 }
 
-/// A private key, PEM.
+/// A private key, in PEM.
 pub fn identity(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -93,7 +93,7 @@ pub fn enrolment(input: &[u8]) -> bool {
     true
 }
 
-/// The file with which a process on a platform finds the cluster.
+/// The file with which a process on an identity provider finds the cluster.
 pub fn platform_access(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
@@ -121,7 +121,7 @@ mod corpus {
     use super::*;
 
     #[test]
-    fn what_this_sdk_has_to_read_is_in_the_corpus() {
+    fn the_fuzz_corpus_has_samples_of_the_sdks_input_formats() {
         let mut details = ErrorDetails::new();
         details
             .set_error_info("NO_GRANT", "chancery", HashMap::new())

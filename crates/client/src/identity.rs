@@ -56,7 +56,7 @@ pub struct Identity {
     certificate: CertificateDer<'static>,
     is_lasting: bool,
     spki: Vec<u8>,
-    /// The secret of the run of the program, if only that may use the key.
+    /// The secret of the exclusive run, if the key is restricted to one run of a program.
     run: Option<Zeroizing<String>>,
 }
 
@@ -140,7 +140,7 @@ impl Identity {
         }
     }
 
-    /// What is sent as `user-agent`, if this is for a run.
+    /// The `user-agent` value that carries the exclusive run's secret, if there is one.
     pub(crate) fn user_agent(&self) -> Option<Zeroizing<String>> {
         let given = || std::env::var(RUN_VARIABLE).ok().map(Zeroizing::new);
         let secret = self.run.clone().or_else(given)?;

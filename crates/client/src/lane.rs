@@ -21,11 +21,12 @@ use crate::{
     trace::Traceparent,
 };
 
-/// The most streams to one node. A node signs the requests of one stream one after the other.
+/// The maximum number of streams to one node. A node signs the requests of one stream one after the
+/// other.
 pub(crate) const STREAMS: usize = 4;
 
-/// Sends mints to one node. Each has the same outcome as if it had been sent alone: when a stream
-/// fails for a reason that is not about the mint, the mint is sent alone.
+/// Sends mints to one node. Sharing a stream never changes a mint's outcome: if the stream fails
+/// for an unrelated reason, the mint is resent as a unary call.
 pub(crate) struct Lane {
     channel: Channel,
     in_flight: AtomicUsize,
@@ -73,7 +74,7 @@ impl Lane {
     }
 
     /// Mints once without a stream: for a request that may have to wait at the node, and would
-    /// delay the answers to those behind it.
+    /// delay the responses to those behind it.
     pub(crate) async fn mint_alone(
         &self,
         request: MintRequest,
@@ -92,7 +93,7 @@ impl Lane {
         Ok(answer.into_inner())
     }
 
-    /// The stream to use; `None` for a mint that is better sent alone.
+    /// The stream to use, or `None` if the mint should be a unary call.
     fn stream(&self, alone: bool, now: BootTime) -> Option<Arc<SharedStream>> {
         let mut streams = self.streams.lock();
         streams.open.retain(|stream| !stream.has_ended());
@@ -115,7 +116,7 @@ impl Lane {
 }
 
 /// Whether the node itself is lost or shutting down. Any other status is about the caller or about
-/// streams, and the mint is sent alone to get its own answer.
+/// streams, and the mint is sent alone to get its own response.
 fn is_loss(status: &Status) -> bool {
     matches!(
         status.code(),

@@ -17,7 +17,7 @@ use crate::{
     retry::RetryPolicy,
 };
 
-/// The longest file with a token, bytes. A token of a cloud's platform has a few thousand.
+/// The longest file with a token, in bytes. A token of a cloud's platform has a few thousand.
 const MAX_TOKEN_FILE: usize = 64 << 10;
 
 /// The settings that a process needs to enrol with a token from a trusted identity provider
@@ -42,7 +42,7 @@ pub struct PlatformAccess {
     /// The file that contains the identity provider's token. The provider may replace it at any
     /// time.
     pub token_file: PathBuf,
-    /// The cluster's root certificate, PEM.
+    /// The cluster's root certificate, in PEM.
     pub root: String,
 }
 
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_reads_back() {
+    fn platform_access_round_trips_through_toml() {
         let access = PlatformAccess {
             endpoints: vec!["n1:7411".to_owned()],
             token_file: "/var/run/secrets/chancery/token".into(),

@@ -7,12 +7,12 @@ use chancery_revocation::BootTime;
 /// How long a node's problem is remembered.
 pub(crate) const PROBLEM_LIFETIME: Duration = Duration::from_secs(30);
 
-/// What is wrong with a node; the later is the worse.
+/// A reason to avoid a node, in increasing order of severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Problem {
-    /// Verifiers with a cached JWKS may not know its issuer yet.
+    /// Verifiers with a cached JWKS may not know its signing key yet.
     Settling,
-    /// It gave no usable answer.
+    /// It gave no usable response.
     Failed,
 }
 
@@ -26,7 +26,7 @@ pub(crate) struct Preference {
 }
 
 impl Preference {
-    /// Over `count` nodes, the first preferred.
+    /// Creates the preference for `count` nodes, starting with the first.
     pub(crate) fn over(count: usize) -> Self {
         Self {
             preferred: 0,
@@ -60,9 +60,9 @@ impl Preference {
         (ago < PROBLEM_LIFETIME).then_some(problem)
     }
 
-    /// Prefers another node than the one at `position`, unless another call already did. A node
-    /// that settles is left only for one without a problem, so that calls neither alternate between
-    /// nodes that settle nor try a lost node again and again.
+    /// Moves away from the node at `position`, unless another call already did. A node with a new
+    /// signing key is left only for a healthy one, so that calls neither alternate between such
+    /// nodes nor keep retrying a failed node.
     pub(crate) fn avoid(&mut self, position: usize, problem: Problem, now: BootTime) {
         if let Some(newest) = self.problems.get_mut(position) {
             *newest = Some((problem, now));
@@ -71,8 +71,8 @@ impl Preference {
             return;
         }
         let count = self.problems.len();
-        // Among equals the first is taken: a node that settles comes first and so is kept, a node
-        // that failed comes last.
+        // Ties go to the first candidate. Start at this node if it only has a new signing key, so
+        // it stays preferred, and after it if it failed.
         let first = match problem {
             Problem::Settling => 0,
             Problem::Failed => 1,
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use Problem::{Failed, Settling};
 
-    /// Which node is preferred after each of these answers, one a second.
+    /// The preferred node after each of these problems, which occur one second apart.
     fn walk(count: usize, answers: &[Problem]) -> Vec<usize> {
         let mut preference = Preference::over(count);
         let start = BootTime(7);
@@ -104,26 +104,26 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_settles_is_left_for_one_that_does_not() {
+    fn a_node_with_a_new_signing_key_is_left_for_a_healthy_node() {
         assert_eq!(walk(3, &[Settling]), [1]);
         assert_eq!(walk(3, &[Settling, Settling]), [1, 2]);
     }
 
     #[test]
-    fn where_all_settle_the_last_one_stays() {
+    fn the_last_node_stays_preferred_when_all_have_new_signing_keys() {
         assert_eq!(walk(1, &[Settling, Settling]), [0, 0]);
         assert_eq!(walk(3, &[Settling; 6]), [1, 2, 2, 2, 2, 2]);
     }
 
     #[test]
-    fn failures_go_round_all_nodes() {
+    fn failures_rotate_through_all_nodes() {
         assert_eq!(walk(3, &[Failed; 6]), [1, 2, 0, 1, 2, 0]);
         assert_eq!(walk(1, &[Failed]), [0]);
     }
 
     #[test]
-    fn a_dead_node_is_not_tried_for_the_sake_of_one_that_settles() {
-        // Of two nodes, the first settles and the second has failed.
+    fn a_node_with_a_new_signing_key_is_not_left_for_a_failed_node() {
+        // The first node has a new signing key, and the second has failed.
         assert_eq!(
             walk(2, &[Settling, Failed, Settling, Settling]),
             [1, 0, 0, 0]
@@ -131,15 +131,15 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_settles_is_better_than_a_dead_one_and_worse_than_any_other() {
-        // The first settles, the second fails, then the third.
+    fn a_node_with_a_new_signing_key_ranks_between_healthy_and_failed_nodes() {
+        // The first node has a new signing key; the second and third fail.
         assert_eq!(walk(3, &[Settling, Failed, Failed]), [1, 2, 0]);
-        // The first fails, the second settles, the third fails.
+        // The first and third nodes fail; the second has a new signing key.
         assert_eq!(walk(3, &[Failed, Settling, Failed]), [1, 2, 1]);
     }
 
     #[test]
-    fn what_speaks_against_a_node_is_forgotten() {
+    fn a_nodes_recorded_problem_expires() {
         let mut preference = Preference::over(2);
         let start = BootTime(7);
         preference.avoid(0, Settling, start);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn many_answers_of_one_node_turn_once() {
+    fn repeated_problems_at_one_node_switch_the_preference_only_once() {
         let mut preference = Preference::over(3);
         for _ in 0..3 {
             preference.avoid(0, Settling, BootTime(7));

@@ -31,8 +31,8 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// The pause before the round after `rounds` rounds over all nodes, with
-    /// `jitter` in 0..=255 spreading it over the upper half.
+    /// The backoff after `rounds` passes over all nodes. `jitter` selects a value between half of
+    /// the backoff and all of it.
     pub(crate) fn pause_after(&self, rounds: u32, jitter: u8) -> Duration {
         let full = self
             .pause
@@ -41,10 +41,8 @@ impl RetryPolicy {
         full / 2 + (full / 2) * u32::from(jitter) / 255
     }
 
-    /// How long to wait when the node asks for a pause of `retry_after`, with `jitter` in 0..=255:
-    /// never less, and up to half as long again, so that callers with the same answer do not come
-    /// back together. `None` when the wait would not end before the deadline, which comes in
-    /// `left`.
+    /// The delay for a node's `retry_after`, plus up to 50% by `jitter` so that callers do not
+    /// retry together. Returns `None` if it exceeds `left`, the time until the deadline.
     pub(crate) fn retry_wait(
         retry_after: Duration,
         left: Duration,
@@ -56,22 +54,22 @@ impl RetryPolicy {
     }
 }
 
-/// What a failed try means for the next.
+/// Whether and how a failed attempt may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// The answer is final: another node would say the same.
+    /// The response is final: another node would say the same.
     Final,
     /// Nothing was done: any call may be sent again, elsewhere.
     NotDone,
-    /// Nothing was done, because the caller asks too often, or all callers together do: the call may
-    /// be sent again after the time that the answer names.
+    /// The call was rate-limited and not executed. It may be retried after the delay in the
+    /// response.
     RateLimited,
-    /// The call may have been carried out: only what is safe to repeat is sent again.
+    /// The call may have been executed: only what is safe to repeat is sent again.
     Unknown,
 }
 
-/// What a status means for the next try. A node answers `UNAVAILABLE` with a reason when it refused
-/// before it did anything; without a reason the transport failed on the way.
+/// What a status means for the next attempt. A node answers `UNAVAILABLE` with a reason when it
+/// refused before it did anything; without a reason the transport failed on the way.
 pub(crate) fn classify(status: &Status, reason: Option<&str>) -> Failure {
     match (status.code(), reason) {
         (Code::Unavailable, Some(reasons::OUTCOME_UNKNOWN)) => Failure::Unknown,
@@ -88,9 +86,8 @@ pub(crate) fn classify(status: &Status, reason: Option<&str>) -> Failure {
                 Failure::Final
             }
         }
-        // A status without a reason does not come from a node. When a connection is closed by
-        // force, the transport may say that the caller asked too much, or that it has no
-        // permission.
+        // A status without a reason code comes from the transport, which can report a reset
+        // connection as resource exhaustion or as denied permission.
         (
             Code::Unavailable
             | Code::Unknown
@@ -111,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_final_and_a_lost_node_is_not() {
+    fn refusals_are_final_and_transport_failures_are_retryable() {
         let stale = Status::unavailable("stale");
         assert_eq!(classify(&stale, Some("STALE")), Failure::NotDone);
         assert_eq!(classify(&stale, Some("OUTCOME_UNKNOWN")), Failure::Unknown);
@@ -146,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_too_often_waits_as_told_and_not_beyond_its_deadline() {
+    fn retry_after_is_honoured_only_within_the_deadline() {
         let retry_after = Duration::from_millis(200);
         let left = Duration::from_secs(1);
         assert_eq!(
@@ -159,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_and_stay_bounded() {
+    fn backoff_grows_up_to_its_maximum() {
         let policy = RetryPolicy::default();
         assert_eq!(policy.pause_after(0, 255), Duration::from_millis(20));
         assert_eq!(policy.pause_after(0, 0), Duration::from_millis(10));

@@ -19,18 +19,18 @@ use crate::{
 const CONSISTENCY_TOKEN: HeaderName = HeaderName::from_static(headers::CONSISTENCY_TOKEN);
 const MIN_REVISION: HeaderName = HeaderName::from_static(headers::MIN_REVISION);
 
-/// The newest state that any answer came from, whichever node gave it: a single node does not go
-/// back, but several nodes may have one address.
+/// The newest consistency token from any node. One node never goes back in time, but several nodes
+/// may share an address.
 #[derive(Debug, Default)]
 pub(crate) struct NewestState {
     state: Mutex<Option<ConsistencyToken>>,
-    /// Whether the state stays one of the same cluster.
+    /// Whether the client is pinned to one cluster ID.
     is_pinned: AtomicBool,
 }
 
 impl NewestState {
-    /// Names a state of this cluster in every call. Nodes of all releases refuse a call that names
-    /// a state of another cluster, before they carry it out.
+    /// Sends a consistency token of `cluster` with every call. Nodes of all releases refuse a token
+    /// of another cluster before executing the call.
     pub(crate) fn pin(&self, cluster: ClusterId) {
         let mut seen = self.state.lock();
         self.is_pinned.store(true, Ordering::Release);
@@ -51,8 +51,8 @@ impl NewestState {
         self.is_pinned.load(Ordering::Acquire)
     }
 
-    /// Replaces the headers of an answer by a refusal if it comes from another cluster than the
-    /// pinned one. That includes `Status`, which a node answers whatever state the call names.
+    /// Turns a response into a refusal if it is not from the pinned cluster. This covers `Status`,
+    /// which nodes serve regardless of the consistency token.
     pub(crate) fn check_cluster(&self, headers: &mut HeaderMap) {
         let Some(pinned) = self.state.lock().filter(|_| self.is_pinned()) else {
             return;
@@ -85,7 +85,7 @@ impl NewestState {
         let _ = refusal.add_header(headers);
     }
 
-    /// Records the state that an answer came from. One that cannot be read is ignored.
+    /// Records a response's consistency token. A malformed token is ignored.
     pub(crate) fn record(&self, consistency_token: &str) {
         let Ok(state) = consistency_token.parse::<ConsistencyToken>() else {
             return;
@@ -100,22 +100,22 @@ impl NewestState {
         }
     }
 
-    /// Records the state that the headers of an answer name.
+    /// Records the consistency token in a response's headers.
     pub(crate) fn record_from(&self, headers: &HeaderMap) {
         if let Some(Ok(state)) = headers.get(CONSISTENCY_TOKEN).map(HeaderValue::to_str) {
             self.record(state);
         }
     }
 
-    /// Asks in a call's headers for an answer from no older state than this.
+    /// Adds the newest consistency token to a request's headers.
     pub(crate) fn add_to_headers(&self, headers: &mut HeaderMap) {
         if let Some(Ok(state)) = self.text().map(HeaderValue::try_from) {
             headers.insert(MIN_REVISION, headers::unindexed(state));
         }
     }
 
-    /// Asks in `request` for an answer from no older state than this, unless the request names a
-    /// state itself. Also returns whether that was added.
+    /// Adds the newest consistency token to `request`, unless it has one. Also returns whether it
+    /// was added.
     pub(crate) fn add_to_mint(&self, request: MintRequest) -> (MintRequest, bool) {
         let mut request = with_limits(request);
         if !request.min_revision.is_empty() {
@@ -128,13 +128,13 @@ impl NewestState {
         (request, true)
     }
 
-    /// Forgets the state, because the cluster that answers now is of another lineage. Returns
-    /// whether there was one. A pinned state is never forgotten.
+    /// Discards the consistency token after the cluster ID has changed, unless the client is
+    /// pinned. Returns whether a token was discarded.
     pub(crate) fn forget(&self) -> bool {
         !self.is_pinned() && self.state.lock().take().is_some()
     }
 
-    /// Whether any state was seen.
+    /// Whether a consistency token is stored.
     pub(crate) fn is_known(&self) -> bool {
         self.state.lock().is_some()
     }
@@ -144,7 +144,8 @@ impl NewestState {
     }
 }
 
-/// A node of an older release would not see the limits of a request, so it must not see its audience.
+/// Hides the audience of a restricted request from older nodes, so that they refuse it instead of
+/// ignoring its restrictions.
 fn with_limits(mut request: MintRequest) -> MintRequest {
     let is_limited = !request.may_act.is_empty()
         || !request.tool_calls.is_empty()
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_seen_is_asked_of_every_call_that_asks_for_nothing_else() {
+    fn the_newest_consistency_token_is_added_unless_the_request_has_one() {
         let seen = NewestState::default();
         let sent_with = |own: &str| {
             let request = MintRequest {
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_head_of_an_answer_is_carried_in_that_of_the_next_call() {
+    fn a_consistency_token_in_response_headers_is_sent_in_the_next_request() {
         let seen = NewestState::default();
         let mut headers = HeaderMap::new();
         seen.record_from(&headers);
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_answer_does_not_take_back_what_was_seen() {
+    fn a_late_response_does_not_lower_the_consistency_token() {
         let seen = NewestState::default();
         seen.record(&state(1, 7));
         seen.record(&state(1, 5));

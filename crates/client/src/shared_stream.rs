@@ -1,4 +1,4 @@
-//! One stream of mints that many tasks share. Each task waits only for the answer to its own
+//! One stream of mints that many tasks share. Each task waits only for the response to its own
 //! request.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
@@ -15,7 +15,7 @@ use tonic::{Status, transport::Channel};
 
 use crate::{clock::SystemClock, error::status_of, trace::Traceparent};
 
-/// The most unanswered requests on one stream.
+/// The maximum number of unanswered requests on one stream.
 pub(crate) const WINDOW: usize = 256;
 
 /// A stream ends when nothing was answered for this long, unless its oldest unanswered request was
@@ -27,7 +27,7 @@ const IDLE: Duration = Duration::from_secs(15);
 pub(crate) enum Answer {
     /// The node answered it, with a token or a refusal.
     Received(Result<MintResponse, Status>),
-    /// The stream ended before its answer came.
+    /// The stream ended before its response came.
     Lost(Status),
     /// The stream had ended before it was sent.
     NotSent,
@@ -41,7 +41,7 @@ pub(crate) struct SharedStream {
     unanswered: Arc<Mutex<Unanswered>>,
 }
 
-/// The unanswered requests, in the order in which they were sent, which is that of the answers.
+/// The unanswered requests, in the order in which they were sent, which is that of the responses.
 #[derive(Default)]
 struct Unanswered {
     next: u64,
@@ -84,8 +84,8 @@ impl SharedStream {
         self.slots.is_closed()
     }
 
-    /// Sends a request as soon as there is a free slot, and waits for its answer. If the future is
-    /// dropped meanwhile, only this answer is lost.
+    /// Sends a request as soon as there is a free slot, and waits for its response. If the future
+    /// is dropped meanwhile, only this response is lost.
     pub(crate) async fn mint(&self, request: MintRequest, trace: Traceparent) -> Answer {
         let Ok(slot) = self.slots.clone().acquire_owned().await else {
             return Answer::NotSent;
@@ -134,7 +134,7 @@ impl SharedStream {
     }
 }
 
-/// Delivers the answers to the waiting requests, until the stream ends for whatever reason.
+/// Delivers the responses to the waiting requests, until the stream ends for whatever reason.
 struct Reader {
     slots: Arc<Semaphore>,
     unanswered: Arc<Mutex<Unanswered>>,
@@ -186,8 +186,8 @@ impl Reader {
     }
 
     /// How much longer the oldest request may wait, counted from when it was sent, and not from the
-    /// last answer. `None` when no request waits or the oldest has waited too long: the stream then
-    /// takes no more requests.
+    /// last response. `None` when no request waits or the oldest has waited too long: the stream
+    /// then takes no more requests.
     fn remaining_wait(&self) -> Option<Duration> {
         let mut unanswered = self.unanswered.lock();
         let left = unanswered
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_when_nobody_had_for_a_while_has_its_own_time() {
+    fn a_request_on_an_idle_stream_gets_a_full_timeout() {
         let (remaining_wait, goes_on) = idle(Some(Duration::from_secs(1)));
         assert!(goes_on && remaining_wait.unwrap() > Duration::from_secs(5));
         assert_eq!(

@@ -17,8 +17,8 @@ pub struct Statistics {
     pub unanswered: u64,
 }
 
-/// Each counter is read by itself, so a reading during a call may count it in some and not yet in
-/// others.
+/// The counters behind [`Statistics`]. They are read separately, so a snapshot may include a
+/// running call in only some of them.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     calls: AtomicU64,
@@ -32,7 +32,7 @@ impl Counters {
         self.calls.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// `number` counts the tries of one call from 0.
+    /// `number` counts the attempts of one call from 0.
     pub(crate) fn try_began(&self, number: u32) {
         if number > 0 {
             self.retries.fetch_add(1, Ordering::Relaxed);

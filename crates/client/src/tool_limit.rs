@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_that_say_nothing_are_refused() {
+    fn empty_or_malformed_tool_limits_are_refused() {
         for (typed, why) in [
             ("(amount<=1)", "tool name must come first"),
             ("send(amount<=1", "end with `)`"),

@@ -16,13 +16,13 @@ impl TraceSource {
         Self(Some(Arc::new(current)))
     }
 
-    /// What the program says of itself, if it can.
+    /// The default source. Without the `opentelemetry` feature, it provides no trace context.
     #[cfg(not(feature = "opentelemetry"))]
     pub(crate) fn of_program() -> Self {
         Self::default()
     }
 
-    /// The program's present span.
+    /// The default source, which reads the current OpenTelemetry span.
     #[cfg(feature = "opentelemetry")]
     pub(crate) fn of_program() -> Self {
         use opentelemetry::{Context, trace::TraceContextExt as _};
@@ -38,7 +38,7 @@ impl TraceSource {
         })
     }
 
-    /// That of a call that begins now.
+    /// The `traceparent` for a call that starts now.
     pub(crate) fn current(&self) -> Traceparent {
         self.0.as_ref()?().map(Arc::from)
     }

@@ -13,8 +13,7 @@ use crate::{
     retry::RetryPolicy,
 };
 
-/// The pause after the cluster refused a request because it has too many, where the refusal does
-/// not name one.
+/// The default retry delay after an overload refusal that specifies none.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
 impl Client {
@@ -30,7 +29,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Refused`] is final. Any other error was passed to `waits`, which ended the call. It
-    /// is [`Error::Unknown`] if any try may have been carried out.
+    /// is [`Error::Unknown`] if any attempt may have been executed.
     pub async fn call_until_answered<T, F, Fut>(
         &self,
         idempotence: Idempotence,
@@ -46,7 +45,8 @@ impl Client {
         repeat(idempotence, round, waits).await
     }
 
-    /// The same client, with a deadline that leaves time for one slow try or several quick ones.
+    /// The same client, with a deadline that leaves time for one slow attempt or several quick
+    /// ones.
     pub(crate) fn with_short_deadline(&self) -> Self {
         let retry = self.retry();
         self.with_retry(RetryPolicy {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_refusal_that_time_does_not_change_ends_it() {
+    fn only_a_permanent_refusal_ends_the_retries() {
         let full = refused(Code::ResourceExhausted, "REQUESTS_FULL", None);
         assert_eq!(pause_after(&full), Some(FULL_PAUSE));
         let wait = Some(Duration::from_millis(70));

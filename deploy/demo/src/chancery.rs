@@ -58,7 +58,7 @@ impl Chancery {
         &self.binary
     }
 
-    /// Prints a command and runs it. It has to succeed.
+    /// Prints a command and runs it. It must succeed.
     pub async fn run(&self, words: &[&str]) -> Outcome<Value> {
         say::command(words);
         match self.try_run(words).await? {

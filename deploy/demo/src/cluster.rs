@@ -219,14 +219,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until the node's state is proved fresh and the node has an issuer.
+    /// Waits until the node holds a read lease and has a signing key.
     async fn wait_until_minting(&mut self, number: u64) -> Outcome<()> {
         self.wait_until(number, |status| status.fresh && status.issuer.is_some())
             .await
     }
 
-    /// Waits until the issuers of all nodes are older than the rotation lead. Until then the SDK
-    /// prefers the other nodes.
+    /// Waits until the signing keys of all nodes are older than the rotation lead. Until then the
+    /// SDK prefers the other nodes.
     pub async fn wait_until_settled(&mut self) -> Outcome<()> {
         let numbers: Vec<u64> = self.running().map(|node| node.number).collect();
         for number in numbers {

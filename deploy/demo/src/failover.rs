@@ -95,7 +95,7 @@ async fn status_after_election(cluster: &Cluster, killed: u64) -> Outcome<v1::St
     }
 }
 
-/// The node of each issuer.
+/// Maps each signing key's number to its node.
 async fn nodes_of_issuers(chancery: &Chancery) -> Outcome<BTreeMap<u32, u64>> {
     let issuers = chancery.run(&["epoch", "show"]).await?;
     let issuers = issuers.as_array().cloned().unwrap_or_default();
@@ -255,8 +255,8 @@ fn check(report: &Report, cluster: &Cluster, killed_node: u64) -> Outcome<()> {
     Ok(())
 }
 
-/// Verifies the last token of the killed node: it stays valid although its issuer's process has
-/// ended.
+/// Verifies the last token of the killed node: it stays valid although its signing key's process
+/// has ended.
 async fn verify_last_of_killed(
     chancery: &Chancery,
     cluster: &Cluster,

@@ -39,7 +39,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// The number of the issuer that signed the token, from the token's id.
+    /// The number of the signing key that signed the token, from the token's id.
     pub fn issuer(&self) -> Option<u32> {
         let minted = self.outcome.as_ref().ok()?;
         minted
@@ -97,7 +97,7 @@ impl Load {
         Ok(load)
     }
 
-    /// Stops the load, and waits for the answers that are still pending.
+    /// Stops the load, and waits for the responses that are still pending.
     pub async fn end(self) -> Outcome<Report> {
         self.stop.store(true, Ordering::Relaxed);
         let lasted = self.began.elapsed();

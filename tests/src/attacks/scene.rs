@@ -12,7 +12,7 @@ use crate::{
     until::until,
 };
 
-/// Three nodes that trust a platform and certify agents.
+/// Three nodes that trust an identity provider and certify agents.
 pub(super) struct Scene {
     pub(super) cluster: Cluster,
     pub(super) platform: Platform,

@@ -28,7 +28,7 @@ async fn verdict(scene: &Scene, token: &str, audience: &str, presenter: &Agent) 
     (!is_valid).then_some(answer.reason)
 }
 
-/// The token with other claims, and its former signature.
+/// The token with other claims, and its previous signature.
 fn with_claims(token: &str, change: impl FnOnce(&mut Value)) -> String {
     let parts: Vec<_> = token.split('.').collect();
     let payload = BASE64_URL_SAFE_NO_PAD.decode(parts[1]).unwrap();

@@ -110,7 +110,7 @@ impl Deployment {
         self.command(arguments).output().unwrap()
     }
 
-    /// Runs a command that has to succeed, and returns its standard output.
+    /// Runs a command that must succeed, and returns its standard output.
     #[track_caller]
     pub fn succeed(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
@@ -120,7 +120,7 @@ impl Deployment {
         stdout
     }
 
-    /// Runs a command that has to succeed, and returns its JSON output.
+    /// Runs a command that must succeed, and returns its JSON output.
     #[track_caller]
     pub fn json(&self, arguments: &[&str]) -> Value {
         serde_json::from_str(&self.succeed(&[arguments, &["--output=json"]].concat())).unwrap()

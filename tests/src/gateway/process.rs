@@ -194,7 +194,7 @@ impl Gateway {
         fs::read_to_string(self.log_file()).unwrap_or_default()
     }
 
-    /// Its process id; `None` when it does not run.
+    /// Its process id; `None` when it is not running.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.running.as_ref().map(|process| process.id())

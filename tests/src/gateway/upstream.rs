@@ -109,11 +109,11 @@ pub(super) struct State {
 pub struct Upstream {
     /// Where it listens.
     pub address: SocketAddr,
-    /// The certificate of its CA, PEM.
+    /// The certificate of its CA, in PEM.
     pub root: String,
-    /// Its own certificate, PEM.
+    /// Its own certificate, in PEM.
     pub certificate: String,
-    /// Its private key, PEM.
+    /// Its private key, in PEM.
     pub key: String,
     state: Arc<State>,
     task: JoinHandle<()>,

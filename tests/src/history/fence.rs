@@ -1,9 +1,9 @@
 //! Checks that enforcement takes no longer than promised: `W` after the latest of the commit, the
-//! beginning of the present leader's term, and the attempt that was answered. For verifiers, which
-//! may rely on an earlier answer of a node, `V·κ` if that is longer.
+//! beginning of the current leader's term, and the attempt that was answered. For verifiers, which
+//! may rely on an earlier response of a node, `V·κ` if that is longer.
 //!
 //! When one revision is enforced, so are all before it. A revision was therefore enforced when the
-//! first answer said so of it or of a later one. A node that answers late because it was cut off
+//! first response said so of it or of a later one. A node that answers late because it was cut off
 //! from the leader does not count as late enforcement.
 
 use super::{Complaint, Deed, History, Moment, Operation, Outcome, Promises, Verdict};

@@ -15,7 +15,7 @@ pub(super) fn judge(history: &History, promises: &Promises, verdict: &mut Verdic
     sessions(history, verdict);
 }
 
-/// An answer to a request that began at `t` reports revision `r` and age `a`. Then everything that
+/// A response to a request that began at `t` reports revision `r` and age `a`. Then everything that
 /// was acknowledged before `t - a·κ` is at or below `r`.
 fn ages(history: &History, promises: &Promises, verdict: &mut Verdict) {
     let acknowledged = history

@@ -1,15 +1,16 @@
-//! The requests to a cluster under faults and its answers, and the rules that they have to satisfy.
+//! The requests to a cluster under faults and its responses, and the rules that they have to
+//! satisfy.
 //!
 //! All moments are of one clock, the harness's CLOCK_BOOTTIME, and nothing here reads it: a history
-//! is data, and judging it is O(n log n). The outcome of an operation that failed or was never
+//! is data, and validating it is O(n log n). The outcome of an operation that failed or was never
 //! answered is *unknown*: it may have taken effect, or may still do so later.
 //!
 //! ```text
 //! load, observers ──► History ──► laws ──► Vec<Violation>
 //! ```
 //!
-//! - `enforcement`: no token is accepted or minted after an answer said that this is enforced
-//! - `honesty`: a state is as recent as the answer said; sessions never go back
+//! - `enforcement`: no token is accepted or minted after a response said that this is enforced
+//! - `honesty`: a state is as recent as the response said; sessions never go back
 //! - `durability`: what was acknowledged is there; no revision was given twice
 //! - `fence`: enforcement takes no longer than promised
 //! - `stops`: no suspension is refused, and nothing is issued for its subject when it takes too
@@ -116,9 +117,9 @@ pub enum Outcome {
     Enforced(u64),
     /// It is enforced on every node and in every subscribed verifier.
     EnforcedInVerifiers(u64),
-    /// It was not carried out, and will not be.
+    /// It was not executed, and will not be.
     Refused,
-    /// It is unknown whether it was carried out.
+    /// It is unknown whether it was executed.
     Unknown,
 }
 
@@ -182,7 +183,7 @@ pub enum Deed {
         /// Its `rev`.
         rev: u64,
     },
-    /// A token was accepted as being in force.
+    /// A token was accepted as valid.
     Accepted {
         /// Its `jti`.
         token: String,
@@ -226,7 +227,7 @@ pub struct Registration {
 pub struct Seen {
     /// The revision.
     pub revision: u64,
-    /// The greatest possible age of the state that the answer reported.
+    /// The greatest possible age of the state that the response reported.
     pub age: Option<Duration>,
 }
 
@@ -242,16 +243,16 @@ pub struct Operation {
     pub begun: Moment,
     /// When the answered attempt was sent.
     pub asked: Moment,
-    /// When the answer arrived; `None`: there was none.
+    /// When the response arrived; `None`: there was none.
     pub ended: Option<Moment>,
-    /// The state that the answer is based on, when it names one.
+    /// The state that the response is based on, when it names one.
     pub seen: Option<Seen>,
     /// What was done.
     pub deed: Deed,
 }
 
 impl Operation {
-    /// The revision and the time of the answer, if this is an acknowledged command.
+    /// The revision and the time of the response, if this is an acknowledged command.
     fn acknowledged(&self) -> Option<(u64, Moment)> {
         Some((self.deed.outcome()?.revision()?, self.ended?))
     }
@@ -264,7 +265,7 @@ pub struct Report {
     pub node: u64,
     /// When the status was requested.
     pub asked: Moment,
-    /// When the answer arrived.
+    /// When the response arrived.
     pub seen: Moment,
     /// Its term.
     pub term: u64,
@@ -334,11 +335,11 @@ pub enum Complaint {
     MintedAfterEnforced,
     /// A token was minted more than `F·κ` after its agent's suspension or removal was acknowledged.
     MintedBeyondF,
-    /// An answer was based on a state older than it said.
+    /// A response was based on a state older than it said.
     OlderThanSaid,
-    /// An answer was based on a state that it said was older than `F`.
+    /// A response was based on a state that it said was older than `F`.
     ServedStale,
-    /// An answer to a session was based on an earlier state than one that the session had seen.
+    /// A response to a session was based on an earlier state than one that the session had seen.
     SessionWentBack,
     /// Something acknowledged is missing from a state that has to have it.
     LostWrite,

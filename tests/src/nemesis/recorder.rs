@@ -101,7 +101,7 @@ pub struct TimedCall<T> {
     pub asked: Moment,
     /// When the call ended.
     pub ended: Moment,
-    /// The answer or the error.
+    /// The response or the error.
     pub answer: Result<T, Error>,
 }
 

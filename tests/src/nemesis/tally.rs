@@ -13,7 +13,7 @@ pub struct Tally {
     pub failed: u64,
     /// Faults.
     pub faults: u64,
-    /// Operations that were answered, or may have been carried out.
+    /// Operations that were answered, or may have been executed.
     pub operations: u64,
     /// Tokens that nodes accepted.
     pub accepted: u64,

@@ -18,7 +18,7 @@ pub const HARNESS: u8 = 200;
 /// The switch's number, which is its address on every link.
 const SWITCH: u8 = 254;
 
-/// The largest packet that a narrow link carries, bytes.
+/// The largest packet that a narrow link carries, in bytes.
 const NARROW_MTU: u32 = 1_300;
 
 /// The lease namespace for subnet numbers.

@@ -313,8 +313,8 @@ impl Rig {
         }
     }
 
-    /// Checks that every token minted by a node is in its records, or that a gap names its issuer.
-    /// Returns the number of tokens, and how many of them are in gaps.
+    /// Checks that every token minted by a node is in its records, or that a gap names its signing
+    /// key. Returns the number of tokens, and how many of them are in gaps.
     fn records(&self, position: usize, violations: &mut Vec<Violation>) -> (u64, u64) {
         use crate::history::Complaint::LostWrite;
         let node = &self.cluster.nodes[position];

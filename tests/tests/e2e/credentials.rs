@@ -17,7 +17,7 @@ async fn assert_valid_everywhere(cluster: &Cluster, agent: &Agent, token: &str) 
     }
 }
 
-/// The epoch of the issuer that signed a token, from the list of keys.
+/// The epoch of the signing key that signed a token, from the list of keys.
 async fn epoch_of(cluster: &Cluster, token: &str) -> Option<u64> {
     let keys = cluster
         .operator()
@@ -29,7 +29,7 @@ async fn epoch_of(cluster: &Cluster, token: &str) -> Option<u64> {
     Some(signer.epoch)
 }
 
-/// Mints at a node until it signs with an issuer of this epoch.
+/// Mints at a node until it signs with a signing key of this epoch.
 async fn mint_in_epoch(cluster: &Cluster, agent: &Agent, position: usize, epoch: u64) -> Minted {
     until("a token of the new epoch was minted", || async {
         let minted = mint(&agent.at(cluster, &[position])).await.ok()?;
@@ -93,7 +93,7 @@ async fn tokens_verify_everywhere_before_during_and_after_a_rotation_and_a_resta
     }
 
     // An emergency rotation does not wait, and reports for how long verifiers with cached keys may
-    // refuse tokens. All nodes stay ready, because no node has an older issuer.
+    // refuse tokens. All nodes stay ready, because no node has an older signing key.
     until("every issuer had settled", || async {
         (readiness(&cluster) == [200; 3]).then_some(())
     })
@@ -158,7 +158,7 @@ async fn a_new_signing_key_delays_readiness_only_while_peers_have_older_keys() {
     assert!(status.settling, "it waited until its issuer had settled");
 }
 
-/// Waits until verifiers know the issuers of these nodes.
+/// Waits until verifiers know the signing keys of these nodes.
 async fn settled(cluster: &Cluster, positions: &[usize]) {
     for position in positions {
         until("the node's issuer had settled", || async {

@@ -59,7 +59,7 @@ async fn await_enforced(client: &Client, committed: &v1::Committed) -> v1::Enfor
     enforcement
 }
 
-/// The answer of one node, which does not wait for a revision.
+/// The response of one node, which does not wait for a revision.
 async fn verify_at(
     cluster: &Cluster,
     position: usize,

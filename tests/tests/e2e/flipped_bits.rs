@@ -1,5 +1,5 @@
 //! One bit is flipped in each kind of a node's files: the process then refuses to start or serves
-//! exactly its former state, never another one.
+//! exactly its previous state, never another one.
 
 use std::{
     collections::BTreeMap,

@@ -41,7 +41,7 @@ impl World {
         world
     }
 
-    /// Runs a `grant-set` command as the operator. It has to succeed.
+    /// Runs a `grant-set` command as the operator. It must succeed.
     fn command(&self, arguments: &[&str]) -> Value {
         let all = [&["grant-set"], arguments, &["--profile", "profile"]].concat();
         json(&self.cluster.path(), &all)

@@ -1,4 +1,4 @@
-//! Settings are changed by commands, and the history shows who changed what, and why.
+//! Settings are changed by commands, and the audit log shows who changed what, and why.
 
 use chancery_client::v1;
 use chancery_tests::{
@@ -67,7 +67,7 @@ async fn settings_are_described_validated_with_a_calculation_and_changed() {
         "a token that lives longer than the cap is refused"
     );
 
-    // The history shows who changed the settings, why, and the outcome.
+    // The audit log shows who changed the settings, why, and the outcome.
     let entries = history(&cluster, &["--command", "set_settings"]);
     let entries: Vec<_> = entries
         .iter()
@@ -123,7 +123,7 @@ async fn the_history_is_filtered_by_subject_actor_node_and_time() {
     assert_eq!(history(&cluster, &["--via", "2"]), Vec::<Value>::new());
     assert_eq!(history(&cluster, &["--until", "1h"]), Vec::<Value>::new());
 
-    // The history survives a restart.
+    // The audit log survives a restart.
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
     cluster.serving(0).await;

@@ -42,7 +42,7 @@ async fn begin(
     Ok((instance, token, began.elapsed()))
 }
 
-/// Whether a node says that a token is in force.
+/// Whether a node says that a token is valid.
 async fn is_in_force(cluster: &Cluster, position: usize, token: &str) -> bool {
     let request = v1::CheckRequest {
         credential: Some(Credential::Token(token.to_owned())),

@@ -73,12 +73,12 @@ async fn mint_over_stream(client: &Client, count: u64) -> (Vec<String>, Option<S
     (minted, None)
 }
 
-/// The number of the issuer that signed a token.
+/// The number of the signing key that signed a token.
 fn issuer(token_id: &str) -> u32 {
     token_id.parse::<TokenId>().unwrap().issuer().0
 }
 
-/// Whether a gap names the issuer.
+/// Whether a gap names the signing key.
 fn names(gap: &Value, issuer: u32) -> bool {
     let issuers = gap["issuers"].as_array().unwrap();
     issuers.iter().any(|named| *named == issuer)
@@ -233,7 +233,7 @@ async fn after_a_kill_a_gap_covers_the_missing_records_and_names_their_signing_k
     }
     let records = gaps.iter().map(|gap| gap["records"].as_u64().unwrap());
     assert!(missing.len() as u64 <= records.sum());
-    // A gap names the issuer even if no record was lost.
+    // A gap names the signing key even if no record was lost.
     for (gap, (_, id)) in gaps
         .iter()
         .zip([&minted_ids[0], &minted_ids[minted_ids.len() - 1]])

@@ -20,7 +20,7 @@ use v1::{
     revocation_service_client::RevocationServiceClient, view_change::Change, watch_response::Event,
 };
 
-/// What a poller knows from the answers so far.
+/// What a poller knows from the responses so far.
 #[derive(Default)]
 struct Known {
     revoked: BTreeSet<Vec<u8>>,
@@ -372,7 +372,7 @@ async fn a_watch_resumes_at_another_node() {
     assert!(matches!(first, Some(Event::Snapshot(_))), "{first:?}");
 }
 
-/// Checks several batches of credentials over one stream, and returns the answers.
+/// Checks several batches of credentials over one stream, and returns the responses.
 async fn batches(client: &Client, batches: Vec<Vec<Credential>>) -> Vec<v1::CheckStreamResponse> {
     let requests = (7..).zip(batches).map(|(sequence, credentials)| {
         let credentials = credentials.into_iter().map(|credential| v1::Credential {

@@ -27,9 +27,9 @@ use v1::revoke_request::Credential;
 
 /// How often the keys rotate.
 const EPOCH: Duration = Duration::from_secs(10);
-/// The shortest test in which issuers also expire.
+/// The shortest test in which signing keys also expire.
 const LONG: Duration = Duration::from_secs(240);
-/// The most epochs that scheduled rotations keep alive.
+/// The maximum number of epochs that scheduled rotations keep alive.
 const KEPT_EPOCHS: u64 = 14;
 /// How long a verifier caches the published keys.
 const MAX_AGE: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ const ONE_IN: usize = 10;
 const VERIFY_EVERY: Duration = Duration::from_secs(1);
 /// How many seconds before and after its expiry a token is verified again.
 const NEAR: u64 = 2;
-/// The lifetimes of the tokens, seconds.
+/// The lifetimes of the tokens, in seconds.
 const LIFETIMES: [u32; 3] = [8, 20, 60];
 const MINT_EVERY: Duration = Duration::from_millis(150);
 
@@ -51,7 +51,7 @@ fn length() -> Duration {
     Duration::from_secs(seconds.map_or(60, |seconds| seconds.parse().unwrap()))
 }
 
-/// In a long test, processes have to run long enough to let issuers expire.
+/// In a long test, processes have to run long enough to let signing keys expire.
 fn rotations_between_faults() -> u64 {
     if length() > Duration::from_secs(120) {
         3
@@ -106,7 +106,7 @@ impl JwksOnly {
     async fn fetch(&self, counts: &Counts) -> JwkSet {
         loop {
             for api in &self.apis {
-                // The node is stopped, or cannot prove that its state is fresh.
+                // The node is stopped, or cannot renew its read lease.
                 let Some((line, body)) = jwks::try_fetch(api, &self.root).await else {
                     continue;
                 };
@@ -164,7 +164,7 @@ struct Verifiers {
 }
 
 impl Verifiers {
-    /// The answers of all nodes: the reason to refuse the token, or `None` if it is valid. Nodes
+    /// The responses of all nodes: the reason to refuse the token, or `None` if it is valid. Nodes
     /// that are stopped or not fresh do not answer.
     async fn verdicts(&self, token: &str, min_revision: &str) -> Vec<Option<String>> {
         let mut verdicts = Vec::new();
@@ -277,7 +277,7 @@ async fn mint_until(
     followed
 }
 
-/// The epochs with an issuer that has not expired.
+/// The epochs with a signing key that has not expired.
 fn epochs(cluster: &Cluster) -> BTreeSet<u64> {
     let issuers = json(&cluster.path(), &["epoch", "show", "--profile", "profile"]);
     let issuers = issuers.as_array().unwrap().iter();
@@ -291,8 +291,8 @@ fn newest_epoch(cluster: &Cluster) -> u64 {
     epochs(cluster).into_iter().next_back().unwrap()
 }
 
-/// Sets the shortest durations, and then epochs of ten seconds, which are refused until the former
-/// durations no longer apply.
+/// Sets the shortest durations, and then epochs of ten seconds, which are refused until the
+/// previous durations no longer apply.
 async fn rotate_quickly(cluster: &Cluster) {
     let home = cluster.path();
     let set = ["settings", "set", "--profile", "profile"];
@@ -338,8 +338,9 @@ async fn tokens_verify_until_they_expire_while_keys_rotate_and_leaders_are_kille
     let until = Instant::now() + length();
     let minting = tokio::spawn(mint_until(clients.to_vec(), verifiers.clone(), until));
 
-    // In turn, the leader is killed, and the node that was killed last is restarted in order. This
-    // is not faster than the rotation, or no process would run long enough to let an issuer expire.
+    // In turn, the leader is killed, and the node that was killed last is restarted gracefully.
+    // This is not faster than the rotation, or no process would run long enough to let a signing
+    // key expire.
     let mut restarts = 0;
     let mut killed = None;
     while Instant::now() + EPOCH < until {
@@ -394,22 +395,23 @@ async fn tokens_verify_until_they_expire_while_keys_rotate_and_leaders_are_kille
         revoked > minted / ONE_IN as u64,
         "{revoked} verifications of revoked tokens"
     );
-    // After a planned rotation every cache has the new keys in time. Only the first issuer of a
-    // process signs before its key is in every cache.
+    // After a planned rotation every cache has the new keys in time. Only the first signing key of
+    // a process signs before its key is in every cache.
     let refetched = counts.refetched.lock().unwrap().len() as u64;
     assert!(
         refetched <= restarts,
         "{refetched} keys were not known in time, {restarts} processes began"
     );
-    // An issuer for each node in each epoch that is kept, and one for each restart, with two keys each.
+    // A signing key for each node in each epoch that is kept, and one for each restart, with two
+    // keys each.
     let bound = 2 * (3 * KEPT_EPOCHS + restarts);
     let most = Counts::get(&counts.most_keys);
     assert!(
         most <= bound,
         "{most} keys are published, {bound} expected at most"
     );
-    // After this time the issuers of the second epoch have expired, whichever node leads. Those of
-    // the first epoch were opened when tokens could be valid for longer.
+    // After this time the signing keys of the second epoch have expired, whichever node leads.
+    // Those of the first epoch were opened when tokens could be valid for longer.
     if length() >= LONG {
         let early = first_epoch + 1;
         assert!(

@@ -1,4 +1,4 @@
-//! Stops (commands that suspend or revoke) are carried out: through another node, although the
+//! Stops (commands that suspend or revoke) are executed: through another node, although the
 //! operator has no free connection, with a reason that is too long, and after a quorum was lost.
 //! They are not undone by accident, and the last operator who can suspend is not removed by
 //! accident.
@@ -37,7 +37,7 @@ fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Runs a command that has to be refused, and returns the JSON error.
+/// Runs a command that must be refused, and returns the JSON error.
 fn refusal(home: &Path, arguments: &[&str]) -> Value {
     let output = run(home, &[arguments, &["--output", "json"]].concat());
     assert_eq!(output.status.code(), Some(REFUSED), "{}", stderr(&output));
@@ -49,8 +49,8 @@ fn issuer_of(token: &str) -> u32 {
     token.claims().jti.issuer().0
 }
 
-/// An isolated node does not know the newest issuer and the newest agent. It does not claim that
-/// they do not exist.
+/// An isolated node does not know the newest signing key and the newest agent. It does not claim
+/// that they do not exist.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_is_revoked_although_the_first_node_does_not_know_its_signing_key() {
     let cluster = Cluster::on_three_hosts(|_| ()).await;
@@ -138,7 +138,7 @@ async fn revoking_a_token_id_reports_what_is_known_about_the_id() {
     assert!(words.contains("keeps no list of token IDs"), "{words}");
     assert!(words.contains("chancery records find"), "{words}");
 
-    // A token id of an unknown issuer is refused.
+    // A token id of an unknown signing key is refused.
     bytes[0] ^= 0x40;
     let unknown = TokenId::from_bytes(bytes).to_string();
     let error = refusal(&home, &revoke_by_id(&unknown));

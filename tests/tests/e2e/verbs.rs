@@ -16,7 +16,7 @@ const SUBJECT: usize = 0;
 const SIBLING: usize = 1;
 /// An agent with another owner.
 const BYSTANDER: usize = 2;
-/// The node whose issuer is revoked.
+/// The node whose signing key is revoked.
 const STOLEN: usize = 1;
 
 /// A cluster with three agents.
@@ -329,7 +329,7 @@ async fn signing_keys_are_revoked_by_number_by_epoch_and_by_node() {
             "its key is published or not: {result:?}"
         );
     }
-    // The node opens another issuer at once.
+    // The node creates another signing key at once.
     let tokens = world.mint_all(&ALL, &seen).await;
 
     let epoch = world.cluster.status(0).await.unwrap().epoch;
@@ -339,7 +339,7 @@ async fn signing_keys_are_revoked_by_number_by_epoch_and_by_node() {
     world
         .expect("Revoke(epoch)", &tokens, &seen, "ISSUER_REVOKED", |_| true)
         .await;
-    // Revoking an epoch opens the next one, for which every node opens an issuer.
+    // Revoking an epoch opens the next one, for which every node creates a signing key.
     let tokens = world.mint_all(&ALL, &seen).await;
     assert!(world.cluster.status(0).await.unwrap().epoch > epoch);
 

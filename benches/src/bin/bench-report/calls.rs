@@ -18,7 +18,7 @@ use crate::{ROUNDS, SHORT};
 /// The number of fleet rounds, which is low because opening the connections is slow.
 const FLEETS: usize = 3;
 
-/// The node's processor time for each answer, microseconds.
+/// The node's CPU time for each response, in microseconds.
 struct Round {
     signature: f64,
     nothing: f64,

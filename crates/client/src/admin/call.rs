@@ -26,7 +26,7 @@ pub(crate) type Decode<T> = fn(Bytes) -> Result<T, DecodeError>;
 pub struct Call<T> {
     client: Client,
     path: &'static str,
-    /// The error is that of a command for which no request id could be drawn.
+    /// The encoded request, or the error from generating a command's request id.
     request: Result<Bytes, Error>,
     decode: Decode<T>,
     idempotence: Idempotence,

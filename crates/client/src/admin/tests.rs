@@ -44,7 +44,7 @@ const CALLED_ELSEWHERE: [(&str, &str); 15] = [
 ];
 
 #[test]
-fn every_public_rpc_has_a_typed_call_of_its_messages() {
+fn every_public_rpc_has_a_typed_method_with_matching_message_types() {
     let files = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).unwrap().file;
     let short = |name: &str| name.rsplit('.').next().unwrap().to_owned();
     let commands: BTreeSet<_> = (files.iter().flat_map(|file| &file.message_type))
@@ -89,7 +89,7 @@ fn every_public_rpc_has_a_typed_call_of_its_messages() {
     assert!(differing.is_empty(), "missing or wrong: {differing:?}");
 }
 
-/// A node that loses its first answers.
+/// A mock audience service that fails its first `lost` requests, as if the responses were lost.
 #[derive(Clone)]
 struct LossyAudiences {
     lost: usize,
@@ -165,7 +165,7 @@ async fn a_read_is_retried_and_returns_the_response() {
 }
 
 #[tokio::test]
-async fn each_command_draws_one_request_id_for_all_its_retries() {
+async fn each_command_uses_one_request_id_for_all_its_retries() {
     let (node, client) = LossyAudiences::losing(1);
     for _ in 0..2 {
         client.put_audience(Default::default()).await.unwrap();
@@ -210,7 +210,7 @@ async fn the_metadata_of_the_caller_is_kept_and_options_override_it() {
 }
 
 #[tokio::test]
-async fn a_repeated_command_says_so_in_its_first_try() {
+async fn a_resent_command_is_marked_as_a_retry_on_its_first_attempt() {
     let (node, client) = LossyAudiences::losing(0);
     let id = draw_request_id().unwrap();
     let command = client.put_audience(Default::default());

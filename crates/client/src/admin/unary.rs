@@ -16,7 +16,7 @@ use tonic::{
 use crate::{call::Idempotence, client::Client, error::Error};
 
 /// Calls the RPC at `path` with failover and retries, and passes the response to `accept`. A
-/// response that cannot be decoded counts as a failed try.
+/// response that cannot be decoded counts as a failed attempt.
 pub(super) fn send<'a>(
     client: &'a Client,
     idempotence: Idempotence,

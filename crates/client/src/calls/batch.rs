@@ -10,7 +10,7 @@ use super::buffer::Taken;
 
 /// A node reads messages of up to 64 KiB. The rest is for the batch's own fields.
 const BATCH_BYTES: usize = 63 * 1024;
-/// The most bytes that a field's tag and length add to it.
+/// The maximum number of bytes that a field's tag and length add to it.
 const FIELD_BYTES: usize = 4;
 /// The number of `ReportCallsRequest.tokens`.
 const TOKENS_FIELD: u32 = 4;

@@ -1,5 +1,5 @@
-//! Collects calls until the reporter takes them. As it fills, it first counts calls that should
-//! have a record each, and then drops calls and counts those.
+//! Buffers calls until the reporter sends them. As the buffer fills, it first aggregates calls that
+//! would get individual records, and then drops calls and counts the drops.
 
 use std::{
     borrow::Cow, collections::hash_map::Entry as Slot, fmt::Write as _, iter::successors,
@@ -12,14 +12,14 @@ use prost::Message as _;
 
 use super::Entry;
 
-/// The most records that wait. With a token for each, they take about 15 MB.
+/// The maximum number of records that wait. With a token for each, they take about 15 MB.
 const MAX_RECORDS: usize = 50_000;
 /// The number of records at which the reporter does not wait for its interval.
 const SEND_AT: usize = 4_000;
-/// The most kinds of calls that one token has. Further calls lose their method and tool, so an
-/// agent that invents names cannot fill the buffer.
+/// The maximum number of kinds of calls that one token has. Further calls lose their method and
+/// tool, so an agent that invents names cannot fill the buffer.
 const MAX_KINDS: usize = 128;
-/// The most records of calls without a token. Anybody can make such calls.
+/// The maximum number of records of calls without a token. Anybody can make such calls.
 const MAX_ANONYMOUS: usize = 1_000;
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -65,7 +65,7 @@ pub(super) struct Record {
     pub(super) count: u32,
     /// The other fields of a `CallCount`.
     pub(super) attributes: Range<usize>,
-    /// The token's record before this one.
+    /// The index of the same token's previous record.
     previous: Option<usize>,
 }
 
@@ -149,12 +149,12 @@ impl Buffer {
         self.taken.dropped = self.taken.dropped.saturating_add(count);
     }
 
-    /// The round that contains the last call recorded.
+    /// The number of the reporting round that includes the most recent call.
     pub(super) fn last_round_with_calls(&self) -> u64 {
         self.taken.round + u64::from(!self.taken.records.is_empty() || self.taken.dropped > 0)
     }
 
-    /// Leaves room for as many calls as it takes.
+    /// Takes the buffered calls, and leaves an empty buffer with capacity for as many.
     pub(super) fn take(&mut self) -> Taken {
         self.taken.round += 1;
         self.anonymous = 0;
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_invents_tools_loses_their_names_and_no_call() {
+    fn too_many_distinct_tool_names_are_dropped_but_their_calls_are_counted() {
         let token = claims();
         for (each, most) in [(false, MAX_KINDS + 1), (true, MAX_RECORDS / 2 + 1)] {
             let mut buffer = Buffer::default();
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_short_and_visible() {
+    fn labels_are_truncated_and_limited_to_visible_ascii() {
         assert_eq!(label("a b\u{1b}\u{e9}", 64), "a?b??");
         assert_eq!(label("abcdef", 3), "abc");
     }

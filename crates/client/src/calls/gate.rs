@@ -5,8 +5,9 @@ use std::time::Duration;
 use chancery_credential::{ConsistencyToken, Lineage, Revision};
 use tokio::sync::watch;
 
-/// How far one policy has arrived. The verifier applies no message until the policy is as new as the
-/// message requires. A verifier that lacks a change therefore does not acknowledge it, and goes stale.
+/// Tracks the applied revision of one policy, such as the throttles. The verifier applies no feed
+/// message until the policy is as new as that message requires. A verifier that lacks a policy
+/// change therefore goes stale instead of acknowledging it.
 #[derive(Debug, Default)]
 pub struct PolicyGate(watch::Sender<Progress>);
 
@@ -67,7 +68,7 @@ impl PolicyGate {
         }
     }
 
-    /// The revision of the policy in effect, or 0 if it is of another lineage.
+    /// The revision of the policy in effect, or 0 if it is from another cluster.
     pub(crate) fn applied(&self, lineage: Lineage) -> Revision {
         let applied = self.0.borrow().applied.filter(|it| it.lineage == lineage);
         applied.map_or(Revision(0), |it| it.revision)

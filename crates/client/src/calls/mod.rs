@@ -95,7 +95,8 @@ pub(crate) struct Calls {
     phase: watch::Sender<Phase>,
 }
 
-/// A verifier that admits no calls neither follows the policy nor reports.
+/// The lifecycle of call reporting. A verifier follows the call policy and reports only once it is
+/// used to admit calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     #[default]

@@ -8,12 +8,12 @@ use tonic::{Code, Status, transport::Channel};
 use super::{Calls, Phase};
 
 const PAUSE: Duration = Duration::from_millis(500);
-/// The pause at a node that does not serve the policy, as a node of an earlier release does not.
+/// The retry delay when a node does not serve the call policy, as in older releases.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(60);
 
 impl Calls {
-    /// Follows the policy at one node. The verifier drops this future when it turns to another node.
-    /// Until then, the last policy stays in force.
+    /// Follows the policy at one node. The verifier drops this future when it turns to another
+    /// node. Until then, the last policy stays in effect.
     pub(crate) async fn follow_policy(&self, channel: &Channel) -> Infallible {
         self.reached(Phase::Enforcing).await;
         loop {

@@ -14,7 +14,7 @@ use super::{Calls, Phase, batch::Batch, now_ms};
 use crate::{admin::Call, client::Client, error::Error};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a node has refused reports as such, as a node of an earlier release does.
+/// The retry delay when a node does not accept call reports at all, as in older releases.
 const REFUSED_PAUSE: Duration = Duration::from_secs(30);
 /// How long the reporter keeps trying after its verifier was dropped.
 const GRACE: Duration = Duration::from_secs(5);

@@ -22,7 +22,8 @@ pub(crate) struct Throttles {
     /// Whether `agents` has an entry. Most of the time it has none, and no call takes the lock.
     any: AtomicBool,
     agents: Mutex<HashMap<SpiffeId, Throttle>>,
-    /// Each throttled agent by the name that it has in the tokens of agents created from it.
+    /// Maps a throttled template's grant set name, which its agents' tokens carry, to the
+    /// template's SPIFFE ID.
     templates: Mutex<HashMap<GrantSetName, SpiffeId>>,
     /// Notified after an agent has become throttled.
     pub(crate) added: watch::Sender<()>,
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_applies_until_it_ends() {
+    fn the_strictest_throttle_applies_until_it_expires() {
         let throttles = Throttles::default();
         throttles.replace(&[throttle("a", 3_000, 1_000), throttle("a", 1, 120)]);
         let waits = [100, 100, 1_000, 1_000].map(|at| call(&throttles, &["a"], at));

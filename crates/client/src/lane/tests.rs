@@ -1,4 +1,5 @@
-//! Many tasks that mint at one node, which does what each request tells it.
+//! Tests concurrent mints against a mock node, whose behaviour each request selects by its
+//! audience.
 
 use std::{
     pin::Pin,
@@ -20,7 +21,7 @@ use tonic::{Code, Request, Response, Status, Streaming, service::Routes};
 
 use crate::{error::reason_of, fake_node::FakeNode, lane::Lane};
 
-/// What an audience may ask the node to do instead of minting.
+/// Special audiences that make the mock refuse, end the stream, or respond out of order.
 const REFUSE: &str = "refuse";
 const END: &str = "end";
 const SWAP: &str = "swap";
@@ -29,7 +30,7 @@ const SWAP: &str = "swap";
 struct MockTokens {
     alone: Arc<AtomicUsize>,
     streams: Arc<AtomicUsize>,
-    /// Answers that may be given over streams.
+    /// Permits for responses on streams, with which a test can hold responses back.
     answers: Arc<Semaphore>,
     takes_streams: bool,
 }
@@ -143,13 +144,13 @@ fn request_for(audience: &str) -> MintRequest {
     }
 }
 
-/// What came of a mint: the audience that the token is for, or the refusal.
+/// Mints a token. Returns the audience that the mock echoed, or the error status.
 async fn mint(lane: &Lane, audience: &str) -> Result<String, Status> {
     let answer = lane.mint(request_for(audience), None, false).await;
     answer.map(|response| response.token_id)
 }
 
-/// Begins a mint, until it waits for its answer.
+/// Spawns a mint, and returns once it is waiting for its response.
 async fn begin(
     lane: &Arc<Lane>,
     audience: &'static str,
@@ -161,7 +162,7 @@ async fn begin(
 }
 
 #[tokio::test]
-async fn a_mint_that_is_alone_opens_no_stream() {
+async fn a_single_mint_opens_no_stream() {
     let (node, lane) = MockTokens::ready(true);
     for _ in 0..3 {
         assert_eq!(mint(&lane, "a").await.unwrap(), "a");
@@ -191,7 +192,7 @@ async fn the_mints_of_many_tasks_share_a_few_streams_and_each_gets_its_own_answe
 }
 
 #[tokio::test]
-async fn a_refusal_answers_its_request_and_ends_nothing() {
+async fn a_refusal_fails_only_its_own_request_and_keeps_the_stream_open() {
     let (node, lane) = MockTokens::ready(true);
     let audiences = ["a", "b", REFUSE, "c", REFUSE, "d"];
     for _ in 0..3 {
@@ -210,7 +211,7 @@ async fn a_refusal_answers_its_request_and_ends_nothing() {
 }
 
 #[tokio::test]
-async fn who_gives_up_disturbs_nobody() {
+async fn a_cancelled_mint_does_not_affect_others_on_the_stream() {
     let (node, lane) = MockTokens::answering(0, true);
     // A first request in flight, so that all others share a stream.
     let mut waiting = vec![("first", begin(&lane, "first").await)];
@@ -236,7 +237,7 @@ async fn who_gives_up_disturbs_nobody() {
 }
 
 #[tokio::test]
-async fn a_stream_that_is_lost_loses_what_waits_and_the_next_is_opened() {
+async fn a_broken_stream_fails_its_pending_mints_and_is_reopened() {
     let (node, lane) = MockTokens::ready(true);
     let audiences = ["a", "b", END, "c"];
     let answers = join_all(audiences.map(|audience| mint(&lane, audience))).await;
@@ -253,7 +254,7 @@ async fn a_stream_that_is_lost_loses_what_waits_and_the_next_is_opened() {
 }
 
 #[tokio::test]
-async fn a_node_that_answers_out_of_order_is_not_believed() {
+async fn out_of_order_stream_responses_are_rejected() {
     let (_, lane) = MockTokens::ready(true);
     let audiences = ["a", SWAP, "b"];
     let answers = join_all(audiences.map(|audience| mint(&lane, audience))).await;
@@ -265,7 +266,7 @@ async fn a_node_that_answers_out_of_order_is_not_believed() {
 }
 
 #[tokio::test]
-async fn where_no_stream_is_to_be_had_each_mint_goes_alone() {
+async fn mints_fall_back_to_unary_calls_when_streams_are_refused() {
     let (node, lane) = MockTokens::ready(false);
     for _ in 0..2 {
         let answers = join_all((0..50).map(|_| mint(&lane, "a"))).await;

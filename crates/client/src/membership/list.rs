@@ -68,7 +68,7 @@ impl MemberList {
         addresses.filter(|address| !self.seeds.contains(address))
     }
 
-    /// Whether the list says anything that `previous`, or else the seeds, do not.
+    /// Whether this list differs from `previous`, or from the seeds if there is no previous list.
     pub(super) fn differs_from(&self, previous: Option<&Self>) -> bool {
         match previous {
             Some(it) => {

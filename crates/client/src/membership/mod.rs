@@ -28,7 +28,7 @@ const START_TIMEOUT: Duration = Duration::from_millis(300);
 /// Long enough to give up on the first seed, and to reach another node.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How far a new tracker has come.
+/// The startup progress of the membership tracker.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Progress {
     Started,
@@ -41,7 +41,7 @@ enum Progress {
 #[derive(Clone)]
 enum Mode {
     Fixed,
-    /// With the directory in which the members are saved.
+    /// Follow the membership, and save it in this directory if one is given.
     Following(Option<PathBuf>),
 }
 

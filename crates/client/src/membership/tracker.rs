@@ -43,7 +43,7 @@ const LATENCY_WINDOW: Duration = Duration::from_millis(15);
 
 /// The outcome of `ListMembers` at one node.
 enum Reply {
-    /// With the round-trip time.
+    /// The member list, and the round-trip time of the request.
     Members(v1::ListMembersResponse, Duration),
     OlderRelease,
     /// The node is busy or its link is down, which only a call or a new connection can tell apart.
@@ -122,7 +122,8 @@ impl Tracker {
         let reported = self.report();
         let current = self.poll(endpoints).await;
         self.probe_members(endpoints, current.is_none()).await;
-        // The node that the client may leave, and then its successor, get the new report.
+        // Send the updated report to the current node, and then to the node that the client moves
+        // to.
         if current.is_some() && self.report() != reported {
             self.poll(endpoints).await;
         }

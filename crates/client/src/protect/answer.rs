@@ -20,8 +20,8 @@ pub(super) enum Denied {
 }
 
 impl Denied {
-    /// As HTTP (RFC 6750 §3), or as gRPC when the request is. `hint`: further parameters for a client that
-    /// needs another token.
+    /// Builds the HTTP (RFC 6750 §3) or gRPC rejection. `hint` has extra `WWW-Authenticate`
+    /// parameters for a client that needs another token.
     pub(super) fn answer<B: Default>(&self, is_grpc: bool, hint: Option<&str>) -> Response<B> {
         let mut answer = if is_grpc {
             let (code, message) = self.grpc();

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_bearer_token_is_found_and_nothing_else() {
+    fn only_a_well_formed_authorization_header_yields_a_token() {
         for (value, expected) in [
             ("Bearer a.b-_~+/=.c", Bearer::Token("a.b-_~+/=.c")),
             ("bEARER  abc", Bearer::Token("abc")),
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_tokens_none_counts() {
+    fn two_authorization_headers_are_invalid() {
         let mut headers = HeaderMap::new();
         assert_eq!(Bearer::of(&headers), Bearer::Absent);
         headers.append(AUTHORIZATION, http::HeaderValue::from_static("Bearer a"));

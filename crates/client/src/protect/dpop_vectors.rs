@@ -60,7 +60,7 @@ async fn status(vector: &Value, default_proof: &Value) -> u16 {
             None => request.header("dpop", sign(&merged(default_proof, proof), &token)),
         };
     }
-    // An HTTP server answers 400 to a target that is no URI.
+    // An HTTP server would respond with 400 to a target that is not a valid URI.
     let Ok(request) = request.body(()) else {
         return 400;
     };
@@ -75,7 +75,7 @@ async fn status(vector: &Value, default_proof: &Value) -> u16 {
 }
 
 #[tokio::test]
-async fn every_vector_gets_its_status() {
+async fn every_dpop_test_vector_gets_its_expected_status() {
     let file: Value = serde_json::from_str(VECTORS).unwrap();
     for vector in file["vectors"].as_array().unwrap() {
         let status = status(&merged(&file["request"], vector), &file["proof"]).await;

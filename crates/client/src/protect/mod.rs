@@ -82,7 +82,7 @@ struct Guard {
     certificate: fn(&Extensions) -> Option<CertificateThumbprint>,
     /// Scheme and host of the service's URLs, if they are known.
     origin: Option<String>,
-    /// What a refused client is told about tokens.
+    /// Extra `WWW-Authenticate` parameters that tell a refused client how to get a token.
     hint: Option<String>,
 }
 
@@ -265,9 +265,9 @@ impl Guard {
         }
     }
 
-    /// The URL as a client has to name it. The host that the request names proves nothing: whoever was
-    /// sent the proof could name itself there. `None` if the request's target has no path, and so would
-    /// continue the host.
+    /// The URL that a DPoP proof must name. It uses the configured origin, because a server that
+    /// received the proof could replay it with its own `Host`. Returns `None` if the target is not
+    /// a path, since appending it would alter the host.
     fn url_of<A>(&self, request: &Request<A>) -> Option<String> {
         let origin = self.origin.as_deref().unwrap_or_default();
         let path = request.uri().path();
@@ -275,7 +275,7 @@ impl Guard {
     }
 }
 
-/// `https://ledger.example` of `https://ledger.example/v1`.
+/// The origin of a URL: `https://ledger.example` for `https://ledger.example/v1`.
 fn origin_of(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let host = rest.split(['/', '?', '#']).next()?;
@@ -283,7 +283,7 @@ fn origin_of(url: &str) -> Option<String> {
     (scheme == "https" || scheme == "http").then(|| format!("{scheme}://{host}"))
 }
 
-/// The value of a header that comes once.
+/// The value of a header, if it occurs exactly once.
 fn only<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let mut values = headers.get_all(name).iter();
     let value = values.next()?;

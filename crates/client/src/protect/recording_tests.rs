@@ -131,7 +131,7 @@ async fn a_slow_request_is_recorded_while_it_runs() {
 }
 
 #[tokio::test]
-async fn a_throttled_agent_is_told_when_to_return_even_if_nothing_is_reported() {
+async fn a_throttled_agent_gets_retry_after_even_with_reporting_off() {
     let (fixture, good) = (Fixture::strict(), token(&claims()));
     (fixture.verifier.calls()).set_policy(&v1::WatchCallPolicyResponse {
         consistency_token: String::new(),

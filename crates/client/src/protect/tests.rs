@@ -12,7 +12,7 @@ use crate::verifier::{
     fixture::{AUDIENCE, BOUND, Fixture, bound_to, claims, id, token},
 };
 
-/// The answer to a request with these headers: status, challenge and all headers.
+/// The response to a request with these headers: status, challenge and all headers.
 async fn answered(
     fixture: &Fixture,
     scopes: &str,
@@ -56,7 +56,7 @@ fn bearer(token: &str) -> String {
 }
 
 #[tokio::test]
-async fn over_http_each_is_told_what_to_do_and_no_more() {
+async fn http_rejections_give_a_challenge_without_revealing_the_reason() {
     let fixture = Fixture::new(WhenStale::Refuse, std::time::Duration::ZERO);
     let good = bearer(&token(&claims()));
     let revoked = Claims {
@@ -118,7 +118,7 @@ async fn over_http_each_is_told_what_to_do_and_no_more() {
 }
 
 #[tokio::test]
-async fn over_grpc_the_same_is_a_status() {
+async fn grpc_rejections_use_grpc_status_codes() {
     let fixture = Fixture::new(WhenStale::Refuse, std::time::Duration::ZERO);
     let good = bearer(&token(&claims()));
     let grpc = ("content-type", "application/grpc+proto");

@@ -29,7 +29,7 @@ fn limit(details: &Value) -> ToolCalls {
 }
 
 #[test]
-fn every_vector_gets_its_decision() {
+fn every_tool_call_test_vector_gets_its_expected_decision() {
     let file = include_str!("../../../../tests/vectors/tool-calls.json");
     let file: Value = serde_json::from_str(file).unwrap();
     let vectors = file["vectors"].as_array().unwrap();

@@ -118,7 +118,7 @@ impl TokenSource {
             .ok()
             .map(|attempts| attempts.count);
         let mut attempts = self.0.minting.lock().await;
-        // The task that had the lock meanwhile minted for this one too, or failed.
+        // Another task may have minted, or failed to, while this one waited for the lock.
         let another = before.is_none_or(|count| count != attempts.count);
         if !matches!(self.0.next(), Next::Mint) {
             return Ok(());
@@ -163,7 +163,7 @@ impl Inner {
         let mut schedule = self.schedule.lock();
         match outcome {
             Ok(token) => {
-                // Its life counts from the request, which is no later than the mint.
+                // Count the lifetime from the request's start, which is never later than the mint.
                 schedule.minted(Arc::new(token), began, entropy());
                 Ok(())
             }
@@ -190,7 +190,7 @@ impl std::fmt::Debug for TokenSource {
     }
 }
 
-/// Without random bytes nothing is spread, and everything still works.
+/// Randomness for jitter. If the RNG fails, renewals still work, without jitter.
 fn entropy() -> u64 {
     let mut bytes = [0x80; 8];
     let _ = getrandom::fill(&mut bytes);

@@ -47,7 +47,7 @@ impl TokenPolicy {
     }
 }
 
-/// A part of `whole`, evenly drawn by `entropy`.
+/// A uniformly distributed fraction of `whole`, selected by `entropy`.
 fn random_part(whole: Duration, entropy: u64) -> Duration {
     let nanos = (whole.as_nanos() * u128::from(entropy)) >> 64;
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
@@ -58,13 +58,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refresh_comes_between_its_bounds() {
+    fn the_refresh_time_is_within_the_policys_bounds() {
         let policy = TokenPolicy::default();
         let lifetime = Duration::from_secs(300);
         assert_eq!(policy.refresh_after(lifetime, 0), Duration::from_secs(150));
         let latest = policy.refresh_after(lifetime, u64::MAX);
         assert!(latest < Duration::from_secs(240) && latest > Duration::from_secs(239));
-        // Bounds that make no sense make no panic, and no refresh after the end.
+        // Invalid bounds cause neither a panic nor a refresh after expiry.
         let odd = TokenPolicy {
             refresh_from: 255,
             refresh_to: 3,
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_up_to_their_bound() {
+    fn backoff_doubles_up_to_its_maximum() {
         let policy = TokenPolicy::default();
         let longest = |failures| policy.pause_after(failures, u64::MAX).as_secs_f64().ceil();
         assert_eq!([1, 2, 3, 4, 5].map(longest), [5.0, 10.0, 20.0, 40.0, 60.0]);

@@ -12,7 +12,7 @@ use crate::{client::Minted, error::Refusal};
 pub(super) type Elapsed = Duration;
 
 const MIN_LIFETIME: Duration = Duration::from_secs(1);
-/// Tokens state the second in which they were minted, and end as much earlier as that had passed.
+/// Token timestamps are rounded down to seconds, so a token can expire up to this much early.
 const ROUNDED: Duration = Duration::from_secs(1);
 
 /// What to do for a task that needs a token now.
@@ -103,7 +103,7 @@ impl Schedule {
         // is minted.
         let lifetime = token.lasts.saturating_sub(ROUNDED).max(MIN_LIFETIME);
         if self.current.is_some() {
-            // No verifier refused the token before it.
+            // The previous token was never refused, so reset the backoff.
             self.failures = 0;
         }
         self.pause = None;
@@ -115,7 +115,7 @@ impl Schedule {
         });
     }
 
-    /// A verifier refused the token with this id. If the present token has another id, it was
+    /// A verifier refused the token with this id. If the current token has another id, it was
     /// replaced already and nothing changes.
     pub(super) fn token_refused(&mut self, token_id: &str, now: Elapsed, entropy: u64) {
         let Some(current) = self
@@ -132,7 +132,7 @@ impl Schedule {
         self.pause(PauseReason::TokenRefused, now, entropy);
     }
 
-    /// The cluster refused a mint. If it did because of a suspension, the present token is revoked
+    /// The cluster refused a mint. If it did because of a suspension, the current token is revoked
     /// for good.
     pub(super) fn mint_refused(&mut self, refusal: &Refusal, now: Elapsed, entropy: u64) {
         if is_suspension(&refusal.reason) {
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_used_refreshed_and_not_given_after_its_end() {
+    fn a_token_is_cached_then_refreshed_and_never_returned_after_expiry() {
         let mut schedule = Schedule::new(TokenPolicy::default());
         assert_eq!(at(&schedule, 0), "mint");
         schedule.minted(token("a"), seconds(0), 0);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_is_away_is_not_asked_all_the_time_while_a_token_lasts() {
+    fn failed_refreshes_back_off_while_the_token_is_valid() {
         let mut schedule = Schedule::new(TokenPolicy::default());
         schedule.minted(token("a"), seconds(0), 0);
         schedule.mint_failed(seconds(150), u64::MAX);
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_a_verifier_refused_is_given_no_more() {
+    fn a_token_refused_by_a_verifier_is_not_returned_again() {
         let mut schedule = Schedule::new(TokenPolicy::default());
         schedule.minted(token("a"), seconds(0), 0);
         schedule.token_refused("another", seconds(1), u64::MAX);
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suspension_is_told_at_once_and_asked_about_seldom() {
+    fn a_suspension_refusal_is_cached_and_rechecked_with_backoff() {
         let mut schedule = Schedule::new(TokenPolicy::default());
         schedule.minted(token("a"), seconds(0), 0);
         schedule.mint_refused(&suspended(), seconds(150), u64::MAX);
@@ -289,9 +289,9 @@ mod tests {
         z ^ (z >> 31)
     }
 
-    /// 10,000 agents were suspended together at 0 and resumed at `resumed`. Returns when they asked
-    /// the cluster: all times at which they were refused, and the first time after that for each.
-    /// All want a token always.
+    /// Simulates 10,000 agents that always need a token, suspended at time 0 and resumed at
+    /// `resumed`. Returns the times of all refused mints, and of each agent's first mint after the
+    /// resume.
     fn times_asked(resumed: Elapsed) -> (Vec<Elapsed>, Vec<Elapsed>) {
         let (mut in_vain, mut back) = (Vec::new(), Vec::new());
         let mut entropy = 7;
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_mass_suspension_agents_do_not_come_back_in_the_same_second() {
+    fn mints_after_a_mass_suspension_are_spread_over_time() {
         let longest = TokenPolicy::default().longest_pause + STEP;
         for resumed in [1, 7, 45].map(seconds) {
             let (in_vain, back) = times_asked(resumed);

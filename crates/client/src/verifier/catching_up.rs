@@ -4,7 +4,7 @@ use chancery_revocation::{Behind, View};
 
 use super::{Inner, Rejected, following::CurrentView};
 
-/// The result of judging once by one view.
+/// The result of checking a credential against one view.
 pub(super) enum Judgement<T> {
     Done(Result<T, Rejected>),
     Behind(Behind),
@@ -21,10 +21,11 @@ impl Inner {
         }
     }
 
-    /// Judges by the present view and, while that is behind, by each later one.
+    /// Checks a credential against the current view, and again after each update while the view is
+    /// behind the credential.
     ///
-    /// The node that is followed may itself lag, and answers pings meanwhile. So only a view that has
-    /// everything that was committed before this call refuses what it does not know.
+    /// The followed node may lag while still answering pings. An unknown key or revision is
+    /// therefore refused only once the view has everything that was committed before this call.
     pub(super) async fn settle<T>(
         &self,
         judge: impl Fn(&CurrentView) -> Judgement<T>,
@@ -53,7 +54,7 @@ impl Inner {
                         alarm(unknown);
                         return Err(Rejected::Refused(unknown.refused()));
                     }
-                    // Its issuer's key is known, and the revision that it names is not yet.
+                    // The view now has the token's signing key, but has not reached its revision.
                     Judgement::Behind(still) => behind = still,
                 }
             }

@@ -97,7 +97,7 @@ impl Inner {
     }
 }
 
-/// What a peer presented, whose chain leads to the workload root.
+/// A peer's certificate whose chain to the workload root has been verified.
 struct Presented {
     statement: CertificateStatement,
     key: KeyThumbprint,
@@ -119,7 +119,7 @@ impl Presented {
         roots: &WorkloadRoots,
         now_s: u64,
     ) -> Result<Self, String> {
-        // Exactly one CA between: the one that names the node.
+        // The chain must have exactly one intermediate: the node's issuing CA.
         let [leaf, ca] = chain else {
             return Err(format!(
                 "the certificate chain has {} certificates instead of 2",
@@ -152,7 +152,7 @@ impl Presented {
     }
 }
 
-/// The statement, if the certificate says the same in its own fields.
+/// The claims embedded in the certificate, if they agree with its X.509 fields.
 fn statement_of(leaf: &X509Certificate<'_>) -> Option<CertificateStatement> {
     let is_statement = |extension: &&x509_parser::extensions::X509Extension<'_>| {
         extension

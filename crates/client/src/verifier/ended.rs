@@ -91,14 +91,15 @@ impl Verifier {
     }
 }
 
-/// Keeps a token among the followed ones until it is dropped.
+/// Keeps a token monitored for revocation until this is dropped.
 pub(super) struct Registration {
     shared: Arc<Shared>,
     number: u64,
 }
 
 impl Registration {
-    /// Follows a token, unless it has ended already. `listen` creates a listener and its other end.
+    /// Starts to monitor a token, unless it is already invalid. `listen` creates the listener and
+    /// its receiver.
     pub(super) fn new<T>(
         shared: &Arc<Shared>,
         accepted: &Accepted,
@@ -122,9 +123,11 @@ impl Registration {
                 number: shared.followed.add(basis.clone(), &view, listener),
                 shared: shared.clone(),
             };
-            // The end of a view is told to those who were added before it.
+            // Replacing a view notifies only tokens that are already registered, so retry if it was
+            // replaced meanwhile.
             if (shared.view()).is_some_and(|present| Arc::ptr_eq(&present, &view)) {
-                // What was revoked since the token was accepted was told to nobody.
+                // Check for revocations between the token's acceptance and this registration, which
+                // notified no listener.
                 check(&view)?;
                 return Ok((registration, receiver));
             }
@@ -142,10 +145,11 @@ impl Drop for Registration {
     }
 }
 
-/// Judges an accepted token by the present view, which may have taken the place of the one that it was
-/// accepted by.
+/// Checks an accepted token against the current view, which may have replaced the view that
+/// accepted it.
 fn is_still_in_force(claims: &Claims, accepted_at: Revision, view: &View) -> Result<(), Ended> {
-    // With an issuer its revoked ids are dropped, which may have been revoked after the token was accepted.
+    // Dropping a signing key also drops its revoked token IDs, which could hide a revocation since
+    // the token was accepted.
     let mut ids = std::iter::once(&claims.jti).chain(&claims.anc);
     let are_issuers_known = ids.all(|id| view.issuer(id.issuer()).is_some());
     if view.revision() < accepted_at || !are_issuers_known {
@@ -154,13 +158,13 @@ fn is_still_in_force(claims: &Claims, accepted_at: Revision, view: &View) -> Res
     is_in_force(claims, view, accepted_at)
 }
 
-/// Ends the following of all tokens when the view cannot be proved fresh any more. Until the future is dropped.
+/// Notifies all monitored tokens whenever the view becomes stale. Runs until the future is dropped.
 pub(super) async fn end_when_stale(shared: &Shared, when_stale: WhenStale, clock: SharedClock) {
     let beyond = match when_stale {
         WhenStale::Refuse => Duration::ZERO,
         WhenStale::AcceptOutsideThePromise { at_most } => at_most,
     };
-    // A view that starts again has no proof yet. Until then the last one counts.
+    // A reset view has no freshness proof yet, so keep using the previous view's proof.
     let mut last = None;
     loop {
         if shared.followed.is_empty() {

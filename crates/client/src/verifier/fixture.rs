@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::*;
 
 pub(crate) const WALL: u64 = 1_000_000;
-/// The view is proved as of here, for [`BOUND`].
+/// The time of the fixture's freshness proof, which is valid for [`BOUND`].
 pub(crate) const PROVED: BootTime = BootTime(100_000_000_000);
 pub(crate) const BOUND: Duration = Duration::from_secs(5);
 pub(crate) const AUDIENCE: &str = "https://ledger.example/v1";
@@ -54,7 +54,7 @@ pub(crate) fn opening(number: u32) -> Change {
     }
 }
 
-/// The same change, as a node sends it.
+/// The protobuf change that adds signing key `number`.
 pub(crate) fn opened(number: u32) -> v1::ViewChange {
     v1::ViewChange {
         change: Some(v1::view_change::Change::IssuerOpened(v1::IssuerOpened {
@@ -72,7 +72,7 @@ pub(crate) fn id(issuer: u32, random: u8) -> TokenId {
     TokenId::new(IssuerNumber(issuer), [random; 12])
 }
 
-/// A bearer's token of issuer 1, minted at revision 10.
+/// The claims of a bearer token from signing key 1, minted at revision 10.
 pub(crate) fn claims() -> Claims {
     Claims {
         iss: ISSUER.to_owned(),
@@ -112,7 +112,7 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
-    /// Within a runtime.
+    /// Must be called within a Tokio runtime.
     pub(crate) fn new(when_stale: WhenStale, catch_up: Duration) -> Self {
         let clock = TestClock::new();
         let inner = Inner {
@@ -144,7 +144,7 @@ impl Fixture {
         Self::new(WhenStale::Refuse, Duration::from_secs(60))
     }
 
-    /// Tokens are judged by another view from now on.
+    /// Tokens are validated against another view from now on.
     pub(crate) fn follow(&mut self, view: Arc<View>) {
         self.view = view.clone();
         self.verifier
@@ -166,14 +166,14 @@ impl Fixture {
         self.view.publish_revision(Revision(revision));
     }
 
-    /// A ping that is sent now is answered from a state as recent.
+    /// Simulates a pong from an up-to-date node, which makes the view fresh as of now.
     pub(crate) fn answer(&self) {
         self.clock.pass(Duration::from_millis(1));
         self.view.prove_fresh(self.clock.now().boot, BOUND);
         self.answer_from_before();
     }
 
-    /// The same by a node that has proved nothing since its last answer, as it may for a while.
+    /// Simulates a pong from a node that has not renewed its read lease since its previous pong.
     pub(crate) fn answer_from_before(&self) {
         self.clock.pass(Duration::from_millis(1));
         let now = self.clock.now().boot;

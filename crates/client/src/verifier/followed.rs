@@ -21,7 +21,7 @@ pub(super) enum Cause {
     Issuer(IssuerNumber),
 }
 
-/// What a message of a node may have ended.
+/// The monitored tokens that a feed message may have revoked.
 #[derive(Debug)]
 pub(super) enum Touched {
     Causes(Vec<Cause>),
@@ -36,13 +36,14 @@ impl Default for Touched {
     }
 }
 
-/// The followed tokens. Only the task that follows the cluster examines them, after each message.
+/// The tokens that are monitored for revocation. Only the subscription task checks them, after each
+/// feed message.
 #[derive(Default)]
 pub(super) struct Followed {
     tokens: Mutex<Tokens>,
-    /// The first token of several was added.
+    /// Notified when the first token is added.
     pub(super) began: Notify,
-    /// [`Self::acknowledge`] may allow more than before.
+    /// Notified when [`Self::acknowledge`] may return a higher revision.
     pub(super) released: Notify,
 }
 
@@ -51,9 +52,9 @@ struct Tokens {
     next: u64,
     waiting: HashMap<u64, Waiting>,
     by_cause: BTreeSet<(Cause, u64)>,
-    /// Every change up to here was examined.
+    /// The monitored tokens have been checked against all changes up to this revision.
     examined: Revision,
-    /// The log that this revision belongs to.
+    /// The ID of the cluster that `examined` refers to.
     lineage: Option<Lineage>,
     /// The view's revision when it was last examined. Unlike `examined`, it decreases when a view
     /// starts again.
@@ -65,7 +66,7 @@ struct Tokens {
     is_closed: bool,
 }
 
-/// What decides whether a followed token has ended.
+/// The claims against which a monitored token's revocation is checked.
 #[derive(Clone)]
 pub(super) enum Basis {
     Token(Arc<SignedToken>),
@@ -84,12 +85,12 @@ impl Basis {
 
 struct Waiting {
     token: Basis,
-    /// That of the view by which it was in force.
+    /// The cluster ID of the view in which the token was valid.
     lineage: Lineage,
     listener: Listener,
 }
 
-/// Who is told that a token has ended.
+/// The future or hold to notify when a token becomes invalid.
 pub(super) enum Listener {
     Future(oneshot::Sender<Ended>),
     Hold(Arc<Signal>),
@@ -107,9 +108,9 @@ impl Touched {
                 Change::Watermark { subject, .. } => causes.push(Cause::Subject(subject.clone())),
                 Change::TokenRevoked(id) => causes.push(Cause::Token(*id)),
                 Change::IssuerRevoked(number) => causes.push(Cause::Issuer(*number)),
-                // It ends no work, and is no cause any more.
+                // A signing key's expiry ends no work, but the key must be removed from the index.
                 Change::IssuerExpired(number) => causes.push(Cause::Issuer(*number)),
-                // The floor follows expiry.
+                // These revoke nothing: the garbage-collection horizon passes only expired tokens.
                 Change::IssuerOpened { .. }
                 | Change::IssuerRetired { .. }
                 | Change::Floor(_)
@@ -158,7 +159,7 @@ impl Followed {
         *tokens.unreleased.get(&number).unwrap_or(&tokens.revision)
     }
 
-    /// How much the next ping may acknowledge.
+    /// The highest revision that the next ping may acknowledge.
     pub(super) fn acknowledge(&self) -> Acknowledge {
         let tokens = self.tokens.lock();
         match tokens.unreleased.values().min() {
@@ -180,13 +181,13 @@ impl Followed {
         self.tokens.lock().waiting.is_empty()
     }
 
-    /// Tells of the tokens that are not in force any more, after `view` took a message.
+    /// Notifies the listeners of tokens that the latest change to `view` has invalidated.
     pub(super) fn examine(&self, view: &View, touched: &Touched) {
         let mut tokens = self.tokens.lock();
         let begins = tokens.lineage.replace(view.lineage()) != Some(view.lineage());
         if begins {
             tokens.examined = Revision(0);
-            // Revisions of another lineage say nothing about this one.
+            // Revisions of another cluster say nothing about this one.
             tokens.revision = Revision(0);
             (tokens.unreleased.values_mut()).for_each(|revision| *revision = Revision(0));
         }
@@ -201,14 +202,15 @@ impl Followed {
         for number in numbers {
             tokens.examine(number, view, is_gap);
         }
-        // A view that starts again is behind for a moment.
+        // A view that was reset is briefly behind, so never lower `examined`.
         tokens.examined = tokens.examined.max(view.revision());
         tokens.revision = view.revision();
     }
 
-    /// Tells all that it is not known any more whether their tokens are in force, if that is so.
+    /// Ends all monitored tokens as stale if `is_stale` returns true.
     pub(super) fn end_all_if(&self, is_stale: impl FnOnce() -> bool) {
-        // A token that was accepted by a newer proof is added after this, or `is_stale` knows the proof.
+        // Lock first: a token accepted under a newer freshness proof is either added afterwards, or
+        // `is_stale` sees that proof.
         let mut tokens = self.tokens.lock();
         if is_stale() {
             tokens.end_all();
@@ -259,7 +261,8 @@ impl Tokens {
         let issuers = ids_of(claims).map(TokenId::issuer);
         let expired = issuers.filter(|issuer| view.issuer(*issuer).is_none());
         let expired: Vec<_> = expired.map(|it| (Cause::Issuer(it), number)).collect();
-        // With an issuer its revoked ids are dropped, and one of them may have been revoked in the gap, too.
+        // An expired signing key takes its revoked token IDs with it, which may hide a revocation
+        // during the gap in the feed.
         let hides = is_gap && expired.iter().any(|cause| self.by_cause.contains(cause));
         let judged = if waiting.lineage == view.lineage() {
             let judged = is_in_force(claims, view, self.examined);
@@ -298,8 +301,8 @@ fn causes_of(claims: &Claims) -> impl Iterator<Item = Cause> {
     subjects_of(claims).map(Cause::Subject).chain(ids)
 }
 
-/// Whether nothing has ended a token but its expiry. All changes of the view up to `examined` have left it in
-/// force.
+/// Checks that a token is not revoked, ignoring expiry. It is known to have been valid up to
+/// revision `examined`.
 pub(super) fn is_in_force(claims: &Claims, view: &View, examined: Revision) -> Result<(), Ended> {
     for subject in subjects_of(claims).chain([Subject::Everything]) {
         let watermark = view.watermark(&subject);
@@ -307,7 +310,8 @@ pub(super) fn is_in_force(claims: &Claims, view: &View, examined: Revision) -> R
             return Err(Ended::Revoked(Reason::Watermark { subject, watermark }));
         }
     }
-    // Watermarks up to the floor are dropped, so one that was not examined could be missing.
+    // Watermarks up to the garbage-collection horizon are dropped, so one that was not examined
+    // could be missing.
     if view.floor() > claims.rev.max(examined) {
         return Err(Ended::Stale);
     }
@@ -317,12 +321,14 @@ pub(super) fn is_in_force(claims: &Claims, view: &View, examined: Revision) -> R
     Ok(())
 }
 
-/// An issuer that has expired ended nothing but what had expired.
+/// Checks that neither a token ID nor its signing key is revoked. The key's mere expiry is not a
+/// revocation.
 fn is_id_in_force(claims: &Claims, view: &View, id: TokenId) -> Result<(), Ended> {
     let number = id.issuer();
     let is_own = id == claims.jti;
     let is_revoked = view.is_token_revoked(&id);
-    // Read afterwards: the ids of an expired issuer count as revoked.
+    // Read the signing key afterwards, because the view reports all IDs of an expired key as
+    // revoked.
     let reason = match view.issuer(number) {
         Some(issuer) if !issuer.verifies() && is_own => Reason::IssuerRevoked(number),
         Some(issuer) if !issuer.verifies() => Reason::AncestorIssuerRevoked(number),

@@ -1,5 +1,5 @@
-//! What a verifier does with the messages of a node, and when it sends pings. Pure: the messages
-//! and the time are arguments, and what is to be sent is returned.
+//! The verifier's side of the revocation feed protocol, without I/O: messages and the time are
+//! arguments, and pings are returned.
 //!
 //! ```text
 //!  begin ─► Terms ─► snapshot, in parts ─┬► deltas, each continuing the one before
@@ -7,7 +7,7 @@
 //!                                            so the view is of `sent` - κ·age
 //! ```
 //!
-//! Only the answer to a ping that was sent on the same stream makes the view fresher, as of when
+//! Only the response to a ping that was sent on the same stream makes the view fresher, as of when
 //! the ping was *sent*. A new stream, a snapshot, a delta or new terms do not.
 
 use std::{sync::Arc, time::Duration};
@@ -27,9 +27,9 @@ use super::{
 const MIN_PING_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest time between two pings.
 const MAX_PING_INTERVAL: Duration = Duration::from_secs(60);
-/// The shortest time to wait for the answer to a ping, before another node is followed.
+/// The shortest time to wait for the response to a ping, before another node is followed.
 const MIN_PING_TIMEOUT: Duration = Duration::from_millis(500);
-/// The most changes in a snapshot: twice as many as a cluster is made for.
+/// The maximum number of changes in a snapshot: twice as many as a cluster is made for.
 const MAX_CHANGES: usize = 20_000_000;
 
 /// Why a stream is not followed any further. The view stays as it was, except where a variant says
@@ -51,7 +51,7 @@ pub(super) enum Broken {
     TooLarge,
     #[error("the verifier cannot load the node's revocation snapshot: {0}")]
     Snapshot(#[from] chancery_revocation::InstallError),
-    /// Changes that the node vouched for may be missing, so the view is emptied.
+    /// Changes that the node claimed to have sent may be missing, so the view is cleared.
     #[error(
         "the node skipped some changes in the revocation stream, so the verifier reloads its \
          revocation data"
@@ -69,7 +69,7 @@ pub(super) enum Broken {
     WentBack,
 }
 
-/// The result of the answer to a ping.
+/// The result of the response to a ping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Answered {
     /// When the ping was sent.
@@ -82,11 +82,11 @@ pub(super) const GOODBYE: u64 = u64::MAX;
 /// Which revision a ping reports as applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Acknowledge {
-    /// That of the view.
+    /// The view's current revision.
     View,
     /// At most this one, because work that a later change may have ended is still running.
     UpTo(Revision),
-    /// [`GOODBYE`].
+    /// Reports [`GOODBYE`], so that no change waits for this verifier.
     Everything,
 }
 
@@ -112,7 +112,7 @@ pub(super) struct Follower {
     touched: Touched,
 }
 
-/// The stage of the present stream.
+/// The stage of the current stream.
 enum Stage {
     Closed,
     /// Nothing was received yet.
@@ -147,12 +147,12 @@ impl Follower {
         }
     }
 
-    /// The view, and the terms that it is judged by; `None` before the first terms were received.
+    /// The view and the subscription's terms, or `None` until the first terms arrive.
     pub(super) fn view_and_terms(&self) -> Option<(&Arc<View>, &Terms)> {
         self.view.as_ref().zip(self.terms.as_ref())
     }
 
-    /// What the message that was taken last may have ended.
+    /// Returns which tokens the last message may have revoked.
     pub(super) fn take_touched(&mut self) -> Touched {
         std::mem::take(&mut self.touched)
     }
@@ -191,7 +191,7 @@ impl Follower {
         self.unanswered = None;
     }
 
-    /// Takes a message of the present stream.
+    /// Processes a message from the current stream.
     ///
     /// # Errors
     /// [`Broken`]: the stream has ended, and another node is to be followed.
@@ -210,7 +210,7 @@ impl Follower {
         })
     }
 
-    /// Empties the view: it may lack changes that it vouched for, so it proves nothing any more.
+    /// Clears the view, because it may be missing changes and can no longer be trusted.
     fn empty_view(&mut self) {
         if let Some(view) = &self.view {
             self.view = Some(Arc::new(View::new(view.lineage())));
@@ -242,8 +242,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Whether the terms are of the view's own lineage. For a later lineage, after a restore, the
-    /// view is emptied; one that is not later is not followed.
+    /// Returns whether `terms` has the view's cluster ID. A newer ID, after a restore, clears the
+    /// view; any other is an error.
     fn follow_lineage(&mut self, terms: &Terms) -> Result<bool, Broken> {
         let known = self.view.as_ref().map(|view| view.lineage());
         if known == Some(terms.lineage) {
@@ -256,7 +256,7 @@ impl Follower {
         Ok(false)
     }
 
-    /// Applies a shorter verifier max age at once, also to the present proof.
+    /// Applies a shorter verifier max age at once, also to the current proof.
     fn shorten_max_age(&self, max_age: Duration) {
         if let Some(view) = &self.view
             && let Some(fresh) = view.freshness()
@@ -305,8 +305,8 @@ impl Follower {
         };
         let view = self.view.as_ref().ok_or(Broken::OutOfOrder)?;
         if previous != at {
-            // At the beginning of a stream a node says in this way that the view has to start
-            // again.
+            // An empty delta at the start of a stream is how a node can tell the verifier to reset
+            // its view.
             let begins = matches!(self.stage, Stage::AwaitingView { .. });
             let is_empty = delta.changes.is_empty() && previous == revision;
             return Err(if begins && is_empty && previous > at {
@@ -319,7 +319,8 @@ impl Follower {
             return Err(Broken::WentBack);
         }
         let changes = decode_changes(delta.changes)?;
-        // A pong has stated already that everything up to there had been sent.
+        // An earlier pong claimed that all changes up to this revision had been sent, so this is a
+        // gap.
         if !changes.is_empty() && revision <= view.revision() {
             return Err(Broken::Gap);
         }
@@ -355,8 +356,8 @@ impl Follower {
         Ok(Answered { sent })
     }
 
-    /// The ping to send now, if one is due: because of the time, because something changed, or
-    /// because a call has been waiting since `wanted` for a proof that begins later.
+    /// The ping to send now, if the interval has passed, a change needs acknowledging, or a call
+    /// needs a freshness proof later than `wanted`.
     pub(super) fn ping(&mut self, now: BootTime, wanted: Option<BootTime>) -> Option<v1::Ping> {
         if self.ping_in(now, wanted)? > Duration::ZERO {
             return None;
@@ -392,7 +393,8 @@ impl Follower {
         let Some(last_ping) = self.last_ping else {
             return Some(Duration::ZERO);
         };
-        // The node's state can be older than the ping, so one answer may prove too little.
+        // The node's state can be older than the ping, so one pong may not make the view fresh
+        // enough.
         let is_unproved = |wanted| self.proved().is_none_or(|as_of| as_of <= wanted);
         // A ping that cannot report the change yet would only delay the one that can.
         let has_news = (self.has_unreported_change || self.reported < self.to_report)
@@ -411,7 +413,7 @@ impl Follower {
         self.answer_due_in(now) == Some(Duration::ZERO)
     }
 
-    /// How much longer to wait for the answer to the last ping; `None` if it was answered.
+    /// How much longer to wait for the response to the last ping; `None` if it was answered.
     fn answer_due_in(&self, now: BootTime) -> Option<Duration> {
         let until = self
             .unanswered?
@@ -419,7 +421,7 @@ impl Follower {
         Some(until.since(now).unwrap_or(Duration::ZERO))
     }
 
-    /// Whether everything was received that was in force when the stream began.
+    /// Whether the stream's initial snapshot or delta has been received completely.
     pub(super) const fn is_live(&self) -> bool {
         matches!(self.stage, Stage::Live { .. })
     }

@@ -42,7 +42,7 @@ const POLICY_TIMEOUT: Duration = Duration::from_secs(2);
 /// runtime does not.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
-/// The view that tokens are judged by now, with the cluster's issuer and limits.
+/// The view that tokens are validated against now, with the cluster's issuer and limits.
 pub(super) struct CurrentView {
     pub(super) view: Arc<View>,
     pub(super) issuer: String,
@@ -54,17 +54,17 @@ pub(super) struct Shared {
     pub(super) current: ArcSwapOption<CurrentView>,
     /// When the last ping that was answered had been sent.
     pub(super) answered: watch::Sender<Option<BootTime>>,
-    /// The latest time since which a call has been waiting for a proof of freshness.
+    /// The start time of the latest call that is waiting for the view to be confirmed fresh.
     proof_wanted: Mutex<Option<BootTime>>,
     proof_requested: Notify,
     /// Why the last stream ended.
     pub(super) last_error: Mutex<String>,
     /// How many streams ended because of something that no correct node sends.
     pub(super) broken_feeds: AtomicU64,
-    /// The accepted tokens whose end somebody waits for.
+    /// The accepted tokens that are monitored for revocation.
     pub(super) followed: Followed,
     pub(super) calls: Arc<Calls>,
-    /// Enforced only by a gateway.
+    /// Holds the view back until connection changes have arrived. Only gateways enable it.
     pub(super) connections_gate: PolicyGate,
     is_closed: AtomicBool,
     /// Whether a node has answered the ping that says that this verifier is closed.
@@ -88,7 +88,7 @@ impl Shared {
         }
     }
 
-    /// Makes this view and every later one stale for good, and then ends all followed tokens.
+    /// Makes this view and every later one stale for good, and then ends all monitored tokens.
     pub(super) fn close(&self) {
         // Either this sees a view that is being published, or `publish` sees the flag.
         self.is_closed.store(true, Ordering::SeqCst);
@@ -284,7 +284,7 @@ async fn open(
     node: &Node,
     retry: RetryPolicy,
 ) -> Result<OpenFeed, String> {
-    // The first message, and one ping at a time.
+    // Capacity for the opening request and one outstanding ping.
     let (sender, requests) = mpsc::channel(2);
     sender
         .try_send(first)

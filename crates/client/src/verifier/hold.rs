@@ -17,7 +17,7 @@ use super::{
     followed::{Basis, Listener, is_in_force},
 };
 
-/// How long [`Verifier::close`] waits for the holds to be dropped and for a node's answer.
+/// How long [`Verifier::close`] waits for the holds to be dropped and for a node's response.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Work in progress that a token authorized, such as an open socket. Dropping the hold says that the
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_check_notices_a_pause_by_itself_and_keeps_failing() {
+    async fn a_hold_check_detects_a_process_pause_and_fails_permanently() {
         let fixture = fixture(WhenStale::AcceptOutsideThePromise { at_most: BOUND * 9 });
         let hold = hold(&fixture, 1);
         fixture.clock.pass(BOUND);
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_hold_that_ended_as_stale_holds_back_later_changes_also_after_a_restore() {
+    async fn a_stale_hold_blocks_acknowledgements_until_dropped_even_after_a_restore() {
         let mut fixture = fixture(WhenStale::Refuse);
         let hold = hold(&fixture, 1);
         fixture.verifier.0.shared.followed.end_all_if(|| true);
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_closed_verifier_accepts_nothing_and_says_goodbye_after_its_holds() {
+    async fn a_closed_verifier_accepts_nothing_and_signs_off_after_its_holds_are_dropped() {
         let fixture = fixture(WhenStale::AcceptOutsideThePromise { at_most: BOUND });
         let (accepted, hold) = (fixture.accepted(&claims()), hold(&fixture, 1));
         fixture.verifier.close().await;

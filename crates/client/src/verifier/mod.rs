@@ -47,7 +47,8 @@ pub use presented::{KeyProof, Presented};
 
 use crate::{client::Client, clock::SystemClock, endpoints::Endpoints, retry::RetryPolicy};
 
-/// The most calls that wait at once for the view to catch up; any more get [`Rejected::Unsure`].
+/// The maximum number of calls that wait at once for the view to catch up; any more get
+/// [`Rejected::Unsure`].
 const MAX_WAITING: usize = 4_096;
 
 /// What a verifier does with tokens while its view is not fresh.
@@ -369,8 +370,8 @@ impl Inner {
         }))
     }
 
-    /// Judges by a view that is no longer fresh, if [`WhenStale`] allows that: everything but the
-    /// age of the view is judged as always.
+    /// Validates a token against a stale view, if [`WhenStale`] allows that. Only the freshness
+    /// check is skipped.
     fn judge_by_stale_view(
         &self,
         token: &str,

@@ -73,7 +73,8 @@ impl Verifier {
         let (mut possession, proof) = self.0.check_proof(token, presented)?;
         possession.redeems = redeems;
         let accepted = self.verify_possession(token, expected, possession).await?;
-        // Only proofs of those who have a token are remembered: others could fill the memory.
+        // Store a proof for replay detection only after its token was accepted, so that
+        // unauthenticated clients cannot exhaust memory.
         if let Some(proof) = proof {
             let now_s = self.0.clock.now().boot.0 / 1_000_000_000;
             match self.0.seen_proofs.lock().take(&proof, now_s) {

@@ -53,7 +53,7 @@ mod tests {
     };
 
     #[tokio::test]
-    async fn reuse_ends_with_the_views_freshness_and_before_the_token_expires() {
+    async fn a_cached_decision_expires_with_the_view_and_before_the_token() {
         let fixture = Fixture::new(WhenStale::Refuse, Duration::ZERO);
         let (verifier, accepted) = (&fixture.verifier, fixture.accepted(&claims()));
         fixture.clock.pass(BOUND / 2);
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_throttle_of_any_agent_in_the_chain_ends_reuse() {
+    async fn a_decision_is_not_cacheable_if_any_agent_in_the_chain_is_throttled() {
         let fixture = Fixture::new(WhenStale::Refuse, Duration::ZERO);
         let actor: SpiffeId = format!("{}-helper", claims().sub).parse().unwrap();
         let delegated = fixture.accepted(&Claims {

@@ -6,7 +6,7 @@ use chancery_credential::{ConsistencyToken, Lineage};
 use chancery_revocation::{BootTime, Limits};
 use chancery_wire::v1;
 
-/// The terms that a node grants.
+/// The subscription parameters that a node sends, such as the maximum age of the view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Terms {
     /// The granted verifier max age (V).
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn an_age_counts_for_more_by_a_clock_that_may_be_fast() {
+    fn a_reported_age_is_scaled_up_for_clock_drift() {
         let terms = Terms::of(&wire()).unwrap();
         let sent = BootTime(10_000_000_000);
         assert_eq!(terms.as_of(sent, 0), Some(sent));
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_that_make_no_sense_are_not_gone_by() {
+    fn invalid_subscription_terms_are_rejected() {
         let without = |change: fn(&mut v1::Terms)| {
             let mut terms = wire();
             change(&mut terms);

@@ -1,4 +1,4 @@
-//! The verdicts of a verifier, by views of every age.
+//! Tests a verifier's decisions with fresh, lagging and stale views.
 
 use chancery_credential::{Claims, IssuerNumber, Lineage, Revision};
 use chancery_revocation::{Change, Reason, View};
@@ -32,7 +32,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn a_token_in_force_is_accepted_without_waiting() {
+async fn a_valid_token_is_accepted_without_waiting() {
     let fixture = Fixture::strict();
     let token = token(&claims());
     for _ in 0..2 {
@@ -67,7 +67,7 @@ async fn a_full_cache_keeps_new_tokens_until_their_calls_are_reported() {
 
 /// A checked signature proves nothing else about a token.
 #[tokio::test]
-async fn what_was_accepted_before_is_judged_anew_each_time() {
+async fn a_token_with_a_cached_signature_is_revalidated_on_every_use() {
     type Change = chancery_revocation::Change;
     let refusal_after = |changes: &[Change]| {
         let fixture = Fixture::strict();
@@ -113,7 +113,7 @@ async fn what_was_accepted_before_is_judged_anew_each_time() {
 }
 
 #[tokio::test]
-async fn one_octet_more_or_less_is_another_token() {
+async fn a_token_that_differs_by_one_byte_is_not_accepted_from_the_cache() {
     let fixture = Fixture::strict();
     let genuine = token(&claims());
     fixture.now(&genuine).unwrap();
@@ -155,7 +155,7 @@ async fn a_signature_that_verified_does_not_vouch_for_other_claims() {
 }
 
 #[tokio::test]
-async fn a_token_is_its_bearers_only_with_the_certificate_that_it_is_bound_to() {
+async fn a_bound_token_is_accepted_only_with_its_certificate() {
     let fixture = Fixture::strict();
     let token = token(&bound_to(b"mine"));
     let with = |certificate: Option<&[u8]>| {
@@ -174,7 +174,7 @@ async fn a_token_is_its_bearers_only_with_the_certificate_that_it_is_bound_to() 
 }
 
 #[tokio::test]
-async fn scopes_that_are_asked_for_have_to_be_there() {
+async fn a_token_must_have_all_required_scopes() {
     let fixture = Fixture::strict();
     let token = token(&claims());
     let verified_with = |scopes: &str| {
@@ -191,7 +191,7 @@ async fn scopes_that_are_asked_for_have_to_be_there() {
 }
 
 #[tokio::test]
-async fn a_view_that_is_too_old_accepts_nothing_and_still_refuses() {
+async fn a_stale_view_accepts_nothing_but_still_refuses_invalid_tokens() {
     let fixture = Fixture::strict();
     let (good, revoked) = (
         token(&claims()),
@@ -210,7 +210,7 @@ async fn a_view_that_is_too_old_accepts_nothing_and_still_refuses() {
 }
 
 #[tokio::test]
-async fn whoever_accepts_by_an_old_view_is_told_so_and_not_for_ever() {
+async fn acceptance_with_a_stale_view_is_flagged_and_time_limited() {
     let at_most = Duration::from_secs(10);
     let stale = WhenStale::AcceptOutsideThePromise { at_most };
     let fixture = Fixture::new(stale, Duration::ZERO);
@@ -233,13 +233,13 @@ async fn whoever_accepts_by_an_old_view_is_told_so_and_not_for_ever() {
 }
 
 #[tokio::test]
-async fn before_it_was_fresh_once_a_verifier_accepts_nothing_whatever_the_policy() {
+async fn a_verifier_that_was_never_fresh_accepts_nothing_under_any_policy() {
     let at_most = Duration::from_secs(1_000);
     let stale = WhenStale::AcceptOutsideThePromise { at_most };
     let mut fixture = Fixture::new(stale, Duration::ZERO);
     let good = token(&claims());
     fixture.now(&good).unwrap();
-    // A restored cluster has another lineage, so nothing that was known before counts.
+    // A restored cluster has another cluster ID, so nothing that was known before counts.
     let restored = Lineage {
         generation: 2,
         random: 9,
@@ -255,7 +255,7 @@ async fn before_it_was_fresh_once_a_verifier_accepts_nothing_whatever_the_policy
 }
 
 #[tokio::test]
-async fn all_that_are_ahead_of_the_view_wait_for_one_answer() {
+async fn tokens_newer_than_the_view_share_one_ping() {
     let fixture = Fixture::strict();
     let young = Claims {
         rev: Revision(25),
@@ -305,7 +305,7 @@ async fn a_good_token_is_not_refused_because_the_followed_node_lags() {
 }
 
 #[tokio::test]
-async fn what_no_answer_reaches_is_refused_and_what_none_comes_for_is_not_known() {
+async fn a_future_revision_is_refused_after_a_pong_and_unsure_without_one() {
     let beyond = Claims {
         rev: Revision(1_000),
         ..claims()
@@ -326,7 +326,7 @@ async fn what_no_answer_reaches_is_refused_and_what_none_comes_for_is_not_known(
 }
 
 #[tokio::test]
-async fn a_verifier_that_reaches_nobody_says_why_it_is_not_ready() {
+async fn a_verifier_that_reaches_no_node_reports_why_it_is_not_ready() {
     let fixture = Fixture::strict();
     let not_ready = fixture.verifier.ready(Duration::ZERO).await.unwrap_err();
     assert_eq!(not_ready.last, "no node was asked yet");

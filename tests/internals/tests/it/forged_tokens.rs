@@ -1,6 +1,6 @@
-//! Forged tokens: a thief who has read a node's memory signs with the keys of its issuers. Such
-//! tokens are accepted until the issuer is revoked (SECURITY.md) and refused afterwards, whatever
-//! their `rev` is and however often they were exchanged.
+//! Forged tokens: a thief who has read a node's memory signs with the node's signing keys. Such
+//! tokens are accepted until the signing key is revoked (SECURITY.md) and refused afterwards,
+//! whatever their `rev` is and however often they were exchanged.
 
 use chancery_client::{Minted, meta, v1};
 use chancery_credential::{Claims, IssuerNumber, Revision, SigningKey, TokenId, UnverifiedToken};
@@ -29,7 +29,7 @@ async fn cluster() -> (Cluster, Seeds) {
     (cluster, seeds)
 }
 
-/// The current issuer of the stolen node, and its private key.
+/// The current signing key of the stolen node, and its private key.
 async fn stolen_issuer(cluster: &Cluster, seeds: &Seeds) -> (IssuerNumber, SigningKey) {
     let number = cluster.status(STOLEN).await.unwrap().issuer.unwrap();
     let request = v1::ListKeysRequest::default();
@@ -51,7 +51,7 @@ fn claims(minted: &Minted) -> Claims {
         .clone()
 }
 
-/// The claims of an honest token, with a token id of another issuer.
+/// The claims of an honest token, with a token id of another signing key.
 fn forged(honest: &Claims, issuer: IssuerNumber, tag: u8) -> Claims {
     Claims {
         jti: TokenId::new(issuer, [tag; 12]),
@@ -79,7 +79,7 @@ async fn no_token_of_a_revoked_signing_key_is_accepted_whatever_its_claims() {
     let agent = Agent::register(&cluster, "impersonated").await;
     let (number, key) = stolen_issuer(&cluster, &seeds).await;
 
-    // Until the issuer is revoked, forged tokens are accepted.
+    // Until the signing key is revoked, forged tokens are accepted.
     let minted = agent.at(&cluster, &[0]).mint(wanted()).await.unwrap();
     let before = forged(&claims(&minted), number, 1);
     let forgery = key.token(&before).unwrap();
@@ -128,8 +128,8 @@ async fn no_token_of_a_revoked_signing_key_is_accepted_whatever_its_claims() {
         .await;
     }
 
-    // The node opens another issuer. The thief also has that key, and forges an exchange of the
-    // revoked token.
+    // The node creates another signing key. The thief also has that key, and forges an exchange of
+    // the revoked token.
     let (next, next_key) = until("the node signed with another issuer", || async {
         let now = cluster.status(STOLEN).await.ok()?.issuer?;
         if now == number.0 {
@@ -158,8 +158,8 @@ async fn no_token_of_a_revoked_signing_key_is_accepted_whatever_its_claims() {
     .await;
 }
 
-/// A token with a revision that was never committed is refused. Since only a thief of an issuer's
-/// key can sign it, the node logs an alarm; claims without a signature cause none.
+/// A token with a revision that was never committed is refused. Since only a thief of a signing key
+/// can sign it, the node logs an alarm; claims without a signature cause none.
 async fn reject_future_revision(
     cluster: &Cluster,
     agent: &Agent,

@@ -78,7 +78,7 @@ impl Node {
             .collect();
     }
 
-    /// The number of the current issuer, and the position of the seed of its published key.
+    /// The number of the current signing key, and the position of the seed of its published key.
     async fn signing(&self) -> (u32, usize) {
         let issuer = self.cluster.status(0).await.unwrap().issuer.unwrap();
         let shown = json(
@@ -102,7 +102,7 @@ impl Node {
         (issuer, self.seeds.position(&published))
     }
 
-    /// Waits until another issuer than `former` signs.
+    /// Waits until another signing key than `former` signs.
     async fn await_next_issuer(&self, former: u32) -> (u32, usize) {
         until("another issuer signed", || async {
             let issuer = self.cluster.status(0).await.ok()?.issuer?;

@@ -1,5 +1,5 @@
-//! Keys and tokens are only in the files of their holders, and never in a database, a log, an
-//! answer, an environment or a command line.
+//! Keys and tokens are only in the files of their holders, and never in a database, a log, a
+//! response, an environment or a command line.
 
 use std::{
     collections::BTreeSet,

@@ -16,7 +16,7 @@ use crate::{
     nemesis::recorder::{Session, TimedCall, outcome},
 };
 
-/// How long an answer waits for enforcement. After that every node is asked.
+/// How long a response waits for enforcement. After that every node is asked.
 const WAIT_AT_MOST: prost_types::Duration = prost_types::Duration {
     seconds: 1,
     nanos: 0,
@@ -128,7 +128,7 @@ impl Load {
         self.note_end(session, tried, deed, v1::Wait::Nodes).await;
     }
 
-    /// Records a revocation. If the answer says only that it is committed, all nodes are asked
+    /// Records a revocation. If the response says only that it is committed, all nodes are asked
     /// until one says that it is enforced, as a client does that has to be sure.
     async fn note_end<T: HasCommitted>(
         &self,
@@ -166,7 +166,7 @@ impl Load {
         self.recorder.note(operation);
     }
 
-    /// The first answer, of any node, that says that a change is enforced; `None` when the load
+    /// The first response, of any node, that says that a change is enforced; `None` when the load
     /// ends before.
     async fn await_enforced(
         &self,
@@ -279,7 +279,7 @@ fn reaches(enforcement: &v1::Enforcement, wait: v1::Wait) -> bool {
         && (enforcement.verifiers || wait != v1::Wait::Verifiers)
 }
 
-/// An answer to a command.
+/// A response to a command.
 trait HasCommitted {
     fn committed(self) -> Option<v1::Committed>;
 }

@@ -1,6 +1,6 @@
 //! The load: mints, checks, registrations, revocations, suspensions and resumptions at every node.
-//! Each operation is recorded with its answer, for the checks of the history. That is why each
-//! session waits for its answer before it goes on, unlike `chancery_load`, which keeps a rate.
+//! Each operation is recorded with its response, for the checks of the history. That is why each
+//! session waits for its response before it goes on, unlike `chancery_load`, which keeps a rate.
 
 mod commands;
 mod mints;

@@ -122,7 +122,7 @@ impl Load {
     }
 
     /// Whether a node says, after everything is healed, that the newest change is enforced.
-    /// Otherwise its answer.
+    /// Otherwise its response.
     pub async fn newest_is_enforced(&self, position: usize) -> Result<(), String> {
         let client = self.client(&[position], self.operator(), PATIENT);
         let newest = self.newest.lock().unwrap().clone();
@@ -136,7 +136,7 @@ impl Load {
     }
 
     /// After the load: reads every acknowledged registration and checks every revoked token at a
-    /// node, and records the answers.
+    /// node, and records the responses.
     pub async fn read_back(&self, position: usize, agents: &[String]) {
         let session = self.operator_at(position);
         for agent in agents {
@@ -148,7 +148,7 @@ impl Load {
         }
     }
 
-    /// Returns whether there was an answer.
+    /// Returns whether there was a response.
     async fn read(&self, session: &Session, agent: &str) -> bool {
         let request = v1::GetRequest {
             id: agent.to_owned(),

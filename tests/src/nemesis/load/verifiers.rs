@@ -1,4 +1,4 @@
-//! Verifiers of the SDK, in the harness's own process, which follow the cluster and judge tokens
+//! Verifiers of the SDK, in the harness's own process, which follow the cluster and validate tokens
 //! themselves.
 
 use std::{sync::Arc, time::Duration};

@@ -21,7 +21,7 @@ use super::{
     shell::{free_addresses, stderr},
 };
 
-/// Runs `chancery dev`, which has to fail with `code`, and returns its error output.
+/// Runs `chancery dev`, which must fail with `code`, and returns its error output.
 fn fails(home: &Path, code: i32, arguments: &[&str]) -> String {
     let arguments = [&["dev"], arguments].concat();
     let output = chancery_tests::chancery::run(home, &arguments);

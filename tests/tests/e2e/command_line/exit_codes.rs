@@ -21,7 +21,7 @@ const REFUSED: i32 = 3;
 const OUTAGE: i32 = 4;
 const UNKNOWN: i32 = 5;
 
-/// Runs a command that has to fail, with human-readable output and with JSON. Returns the error of
+/// Runs a command that must fail, with human-readable output and with JSON. Returns the error of
 /// the JSON output.
 fn fails(directory: &Path, code: i32, kind: &str, arguments: &[&str]) -> Value {
     let output = run(directory, arguments);

@@ -22,7 +22,7 @@ async fn a_log_line_in_json_names_its_request_and_trace() {
     let path = node.log();
     cluster.serving(0).await;
 
-    // Agents are not permitted to read the history.
+    // Agents are not permitted to read the audit log.
     let channel = agent.at(&cluster, &[0]).channel().unwrap();
     let mut request = tonic::Request::new(v1::ListHistoryRequest::default());
     let traceparent = format!("00-{TRACE_ID}-b7ad6b7169203331-01");

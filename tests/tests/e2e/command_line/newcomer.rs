@@ -1,5 +1,5 @@
 //! Mistakes of new users: each error says what was wrong and what to type next, and no command is
-//! carried out partly.
+//! executed partly.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ fn with_profile<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     [arguments, &["--profile", "profile"]].concat()
 }
 
-/// Runs a command that has to fail with `code`, and returns its error output, which has to contain
+/// Runs a command that must fail with `code`, and returns its error output, which has to contain
 /// each of `words`.
 fn fails(home: &Path, code: i32, arguments: &[&str], words: &[&str]) -> String {
     let output = run(home, arguments);

@@ -71,7 +71,7 @@ impl Registered {
         self.cluster.path()
     }
 
-    /// Runs a command as the operator. It has to succeed.
+    /// Runs a command as the operator. It must succeed.
     fn command(&self, arguments: &[&str]) {
         succeed(&self.home(), &as_operator(arguments));
     }
@@ -106,7 +106,7 @@ impl Registered {
         minted["token_id"].as_str().unwrap().to_owned()
     }
 
-    /// Why a token in a file is refused; `None` when it is in force.
+    /// Why a token in a file is refused; `None` when it is valid.
     fn refused(&self, file: &str) -> Option<String> {
         let verify = verify(file);
         let output = run(&self.home(), &[&verify[..], &["--output", "json"]].concat());

@@ -1,7 +1,7 @@
 //! This build opens all data of the released builds, and answers the same commands as they did.
 //!
 //! `tests/released/<commit>` has the files that `chancery dev ./cluster` of this commit left, with
-//! one object of each kind, and in `expected` its answer to each command.
+//! one object of each kind, and in `expected` its response to each command.
 
 use std::{
     fs,

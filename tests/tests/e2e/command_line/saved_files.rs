@@ -42,7 +42,7 @@ fn utf_16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
     units.flat_map(bytes).collect()
 }
 
-/// The key set of a platform (RFC 7515, appendix A.3).
+/// The JWKS of an identity provider (RFC 7515, appendix A.3).
 const KEYS: &str = r#"{"keys": [{
     "kty": "EC", "crv": "P-256", "kid": "1",
     "x": "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU",

@@ -11,7 +11,7 @@ use chancery_testing::free_port;
 use chancery_tests::chancery::{json, run};
 use serde_json::Value;
 
-/// The human-readable output of a command, which has to succeed.
+/// The human-readable output of a command, which must succeed.
 pub fn table(directory: &Path, arguments: &[&str]) -> String {
     let output = run(directory, arguments);
     assert!(

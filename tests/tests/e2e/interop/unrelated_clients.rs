@@ -80,7 +80,7 @@ fn grpcurl(cluster: &Cluster, profile: Option<&str>, rest: &[&str], data: &Value
     command.output().unwrap()
 }
 
-/// The JSON output of a command, which has to succeed.
+/// The JSON output of a command, which must succeed.
 fn json_output(output: &Output) -> Value {
     assert!(
         output.status.success(),

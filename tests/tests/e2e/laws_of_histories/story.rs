@@ -37,7 +37,7 @@ impl Story {
         self
     }
 
-    /// The answer of the last operation is based on this revision, and reports this age.
+    /// The response of the last operation is based on this revision, and reports this age.
     pub fn seeing(mut self, revision: u64, age: Option<u64>) -> Self {
         let age = age.map(Duration::from_millis);
         self.0.operations.last_mut().unwrap().seen = Some(Seen { revision, age });

@@ -27,13 +27,13 @@ fn add(cluster: &Cluster, position: usize, request: &str, admission: &str) -> Ve
         .collect()
 }
 
-/// Runs a command that has to succeed, and returns its JSON output.
+/// Runs a command that must succeed, and returns its JSON output.
 fn succeed(cluster: &Cluster, arguments: &[String]) -> serde_json::Value {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     json(&cluster.path(), &arguments)
 }
 
-/// Runs a command that has to fail, and returns its error output.
+/// Runs a command that must fail, and returns its error output.
 fn fail(cluster: &Cluster, arguments: &[String]) -> String {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let output = run(&cluster.path(), &arguments);
@@ -56,7 +56,7 @@ async fn a_node_that_is_added_again_keeps_its_number() {
     let again = succeed(&cluster, &command);
     assert_eq!(again["node"], 2, "the same command again");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), written);
-    // The admission file is lost, and written again.
+    // The join bundle is lost, and written again.
     std::fs::remove_file(&file).unwrap();
     assert_eq!(succeed(&cluster, &command)["node"], 2);
     let anew: serde_json::Value =

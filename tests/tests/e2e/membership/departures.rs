@@ -16,7 +16,7 @@ use rustls::{AlertDescription, Error as TlsError};
 
 use super::narrator::with_profile;
 
-/// Runs a command that has to be refused, and returns its error output.
+/// Runs a command that must be refused, and returns its error output.
 fn refused(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = run(&cluster.path(), &with_profile(arguments));
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -24,7 +24,7 @@ fn refused(cluster: &Cluster, arguments: &[&str]) -> String {
     stderr
 }
 
-/// Runs a command that has to succeed, and returns its JSON output.
+/// Runs a command that must succeed, and returns its JSON output.
 fn succeed(cluster: &Cluster, arguments: &[&str]) -> serde_json::Value {
     json(&cluster.path(), &with_profile(arguments))
 }

@@ -28,13 +28,13 @@ impl Narrator {
         writeln!(self.text, "\n# {title}").unwrap();
     }
 
-    /// Runs a command that has to succeed, and adds it.
+    /// Runs a command that must succeed, and adds it.
     pub fn succeed(&mut self, cluster: &Cluster, arguments: &[&str]) -> Value {
         self.say(&format!("> chancery {}", arguments.join(" ")));
         json(&cluster.path(), &with_profile(arguments))
     }
 
-    /// Runs a command that has to be refused, and adds it with its error output.
+    /// Runs a command that must be refused, and adds it with its error output.
     pub fn refused(&mut self, cluster: &Cluster, arguments: &[&str]) {
         self.say(&format!("> chancery {}", arguments.join(" ")));
         let output = run(&cluster.path(), &with_profile(arguments));

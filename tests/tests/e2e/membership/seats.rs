@@ -13,7 +13,7 @@ use v1::token_service_client::TokenServiceClient;
 
 use super::narrator::with_profile;
 
-/// Runs a command that has to succeed, and returns its JSON output.
+/// Runs a command that must succeed, and returns its JSON output.
 fn succeed(cluster: &Cluster, arguments: &[&str]) -> serde_json::Value {
     json(&cluster.path(), &with_profile(arguments))
 }
@@ -45,7 +45,7 @@ async fn leadership_is_transferred_and_nodes_are_demoted_and_promoted() {
     assert_eq!(nodes[next]["standing"], "voter");
 }
 
-/// Sends one request to mint, which has to be refused, without retries.
+/// Sends one request to mint, which must be refused, without retries.
 async fn refusal(agent: &Client) -> tonic::Status {
     let mut tokens = TokenServiceClient::new(agent.channel().unwrap());
     tokens.mint(wanted()).await.unwrap_err()

@@ -1,9 +1,9 @@
 //! Measures the cost of verifiers for a node: `cargo run --release --bin verifiers -- [verifiers]
 //! [seconds]`.
 //!
-//! There is one node, and each verifier has a connection of its own. Prints how much processor time
-//! and memory the node uses for each verifier, idle and with ten revocations per second, and how
-//! long a revocation takes to reach all of them.
+//! There is one node, and each verifier has a connection of its own. Prints how much CPU time and
+//! memory the node uses for each verifier, idle and with ten revocations per second, and how long a
+//! revocation takes to reach all of them.
 
 #![allow(clippy::print_stdout)]
 
@@ -46,7 +46,7 @@ fn usage(pid: u32) -> Usage {
     }
 }
 
-/// The processor time used since `before`, as a part of one processor.
+/// The CPU time used since `before`, as a part of one processor.
 fn load(before: &Usage, pid: u32) -> f64 {
     let now = usage(pid);
     (now.cpu - before.cpu) / (now.at - before.at).as_secs_f64()

@@ -1,4 +1,4 @@
-//! Work by accepted tokens, and what ends it.
+//! Tests when `Verifier::ended` tells a service to stop the work that a token authorized.
 
 use std::task::Poll;
 
@@ -22,7 +22,7 @@ impl Fixture {
         accepted.unwrap()
     }
 
-    /// The view takes a message with these changes.
+    /// Applies these changes to the view, as if a node had sent them.
     pub(in crate::verifier) fn take(&self, revision: u64, changes: &[Change]) {
         self.publish(revision, changes);
         self.examine(&Touched::by(changes));
@@ -40,7 +40,7 @@ fn watermark(subject: &str, revision: u64) -> Change {
     }
 }
 
-/// Delegated by a token of issuer 2.
+/// Delegated by a token of signing key 2.
 fn delegated() -> Claims {
     Claims {
         client_id: "spiffe://example.org/searcher".parse().unwrap(),
@@ -52,7 +52,7 @@ fn delegated() -> Claims {
 }
 
 #[tokio::test]
-async fn work_ends_with_what_its_token_comes_from_and_with_nothing_else() {
+async fn only_revocations_that_cover_a_token_or_its_ancestors_end_its_work() {
     for (change, code) in [
         (
             watermark("agent:spiffe://example.org/planner", 21),
@@ -97,12 +97,12 @@ async fn work_ends_with_what_its_token_comes_from_and_with_nothing_else() {
 }
 
 #[tokio::test]
-async fn expiry_ends_no_work_and_a_stop_after_it_does() {
+async fn token_expiry_does_not_end_work_but_a_later_revocation_does() {
     let fixture = Fixture::strict();
     let accepted = fixture.accepted(&claims());
     let mut ended = Box::pin(fixture.verifier.ended(&accepted));
     assert!(poll!(&mut ended).is_pending());
-    // The token and its issuer expire, and the floor rises above both.
+    // The token and its signing key expire, and the garbage-collection horizon rises above both.
     let expired = [
         Change::Time(claims().exp + 60),
         Change::IssuerRetired {
@@ -115,7 +115,7 @@ async fn expiry_ends_no_work_and_a_stop_after_it_does() {
     fixture.take(41, &[Change::Floor(Revision(35))]);
     fixture.examine(&Touched::AllUnseen);
     assert!(poll!(&mut ended).is_pending());
-    // Whoever begins to wait so late may have missed a stop.
+    // A caller that starts waiting this late may have missed a revocation.
     let mut late = Box::pin(fixture.verifier.ended(&accepted));
     assert_eq!(poll!(&mut late), Poll::Ready(Ended::Stale));
     fixture.take(42, &[watermark("owner:payments", 42)]);
@@ -123,7 +123,7 @@ async fn expiry_ends_no_work_and_a_stop_after_it_does() {
 }
 
 #[tokio::test]
-async fn what_was_revoked_before_somebody_waited_is_told_at_once() {
+async fn ended_returns_immediately_for_an_already_revoked_token() {
     let fixture = Fixture::strict();
     let accepted = fixture.accepted(&claims());
     fixture.take(21, &[Change::TokenRevoked(id(1, 1))]);
@@ -132,7 +132,7 @@ async fn what_was_revoked_before_somebody_waited_is_told_at_once() {
 }
 
 #[tokio::test]
-async fn what_was_revoked_under_an_issuer_that_is_gone_is_not_taken_to_be_in_force() {
+async fn a_revoked_token_does_not_become_valid_when_its_signing_key_expires() {
     let fixture = Fixture::strict();
     let retired = Change::IssuerRetired {
         number: IssuerNumber(1),
@@ -141,14 +141,14 @@ async fn what_was_revoked_under_an_issuer_that_is_gone_is_not_taken_to_be_in_for
     fixture.take(21, &[retired]);
     let accepted = fixture.accepted(&claims());
     fixture.take(22, &[Change::TokenRevoked(id(1, 1))]);
-    // With the issuer its revoked ids are dropped.
+    // Dropping the signing key also drops its revoked token IDs.
     fixture.take(23, &[Change::IssuerExpired(IssuerNumber(1))]);
     let ended = fixture.verifier.ended(&accepted).now_or_never();
     assert_eq!(ended, Some(Ended::Stale));
 }
 
 #[tokio::test]
-async fn whoever_is_gone_leaves_nothing_behind() {
+async fn dropping_the_ended_future_unregisters_its_token() {
     let fixture = Fixture::strict();
     let accepted = fixture.accepted(&claims());
     let mut waiting: Vec<_> = (0..100)
@@ -178,13 +178,13 @@ async fn a_restore_of_the_cluster_ends_all_work() {
     fixture.follow(Arc::new(View::new(restored)));
     fixture.examine(&Touched::Causes(Vec::new()));
     assert_eq!(poll!(&mut ended), Poll::Ready(Ended::Restored));
-    // A token of before, whose work begins only now.
+    // Start waiting only now, for a token that was accepted before the restore.
     assert_eq!(verifier.ended(&accepted).now_or_never(), Some(Ended::Stale));
 }
 
-/// A snapshot has no revocations from below its floor.
+/// A snapshot has no revocations from below its garbage-collection horizon.
 #[tokio::test]
-async fn a_view_that_missed_much_does_not_pretend_to_know() {
+async fn work_ends_as_stale_when_a_snapshot_may_omit_revocations() {
     let fixture = Fixture::strict();
     fixture.take(21, &[]);
     let accepted = fixture.accepted(&claims());
@@ -202,7 +202,7 @@ async fn a_view_that_missed_much_does_not_pretend_to_know() {
 }
 
 #[tokio::test]
-async fn an_issuer_that_expired_in_a_gap_may_hide_a_revocation() {
+async fn work_ends_when_its_signing_key_expired_during_a_feed_gap() {
     let fixture = Fixture::strict();
     let retired = Change::IssuerRetired {
         number: IssuerNumber(1),
@@ -222,7 +222,7 @@ async fn an_issuer_that_expired_in_a_gap_may_hide_a_revocation() {
 }
 
 #[tokio::test]
-async fn work_ends_when_nothing_can_be_known_any_more() {
+async fn work_ends_when_the_view_becomes_stale() {
     for (when_stale, grace) in [
         (WhenStale::Refuse, Duration::ZERO),
         (

@@ -47,7 +47,8 @@ fn subject(number: u64) -> Subject {
     Subject::Agent(format!("spiffe://example.org/{number}").parse().unwrap())
 }
 
-/// The tokens of the subject of that name from before revision `number` are revoked.
+/// A change that revokes the tokens minted before revision `number`, for a subject named after that
+/// number.
 fn change(number: u64) -> v1::ViewChange {
     let subject = v1::Subject {
         subject: Some(v1::subject::Subject::Agent(format!(
@@ -120,7 +121,7 @@ fn live() -> Follower {
     follower
 }
 
-/// The same, which sent a ping a second after the boot.
+/// A live follower that sent a ping one second after boot.
 fn pinging() -> Follower {
     let mut follower = live();
     let ping = follower.ping(at(1_000), None).unwrap();
@@ -129,7 +130,7 @@ fn pinging() -> Follower {
 }
 
 #[test]
-fn nothing_but_the_answer_to_a_ping_makes_a_view_fresh() {
+fn only_a_pong_makes_the_view_fresh() {
     let mut follower = pinging();
     follower.receive(delta(100, 101)).unwrap();
     follower.receive(terms()).unwrap();
@@ -145,7 +146,7 @@ fn nothing_but_the_answer_to_a_ping_makes_a_view_fresh() {
 }
 
 #[test]
-fn an_answer_that_was_not_asked_for_is_believed_by_nobody() {
+fn an_unsolicited_pong_is_rejected() {
     let mut never_pinged = live();
     let broken = never_pinged.receive(pong(at(1_000), 100, 0)).unwrap_err();
     assert!(matches!(broken, Broken::UnexpectedPong), "{broken}");
@@ -157,7 +158,7 @@ fn an_answer_that_was_not_asked_for_is_believed_by_nobody() {
     let mut twice = pinging();
     twice.receive(pong(at(1_000), 100, 0)).unwrap();
     assert!(twice.receive(pong(at(1_000), 100, 0)).is_err());
-    // The answer to a ping of the stream before.
+    // The response to a ping of the stream before.
     let mut again = pinging();
     again.begin();
     again.receive(terms()).unwrap();
@@ -167,7 +168,7 @@ fn an_answer_that_was_not_asked_for_is_believed_by_nobody() {
 }
 
 #[test]
-fn a_view_that_may_lack_what_was_vouched_for_begins_from_nothing() {
+fn a_gap_in_the_feed_clears_the_view() {
     for missing in [delta(102, 103), delta(99, 103), delta(100, 105)] {
         let mut follower = pinging();
         follower.receive(pong(at(1_000), 110, 0)).unwrap();
@@ -178,9 +179,9 @@ fn a_view_that_may_lack_what_was_vouched_for_begins_from_nothing() {
     }
 }
 
-/// What a node sends first when the view's time was wrong.
+/// The node signals the clock correction at the start of the stream.
 #[test]
-fn a_view_of_a_time_that_was_wrong_begins_anew_and_is_no_fault() {
+fn a_cluster_clock_correction_resets_the_view_without_a_protocol_error() {
     let mut follower = pinging();
     follower.receive(pong(at(1_000), 110, 0)).unwrap();
     follower.begin();
@@ -197,7 +198,7 @@ fn a_view_of_a_time_that_was_wrong_begins_anew_and_is_no_fault() {
 }
 
 #[test]
-fn whoever_comes_back_goes_on_where_it_was_and_is_no_fresher_for_it() {
+fn reconnecting_resumes_from_the_last_revision_without_refreshing_the_view() {
     let mut follower = pinging();
     follower.receive(pong(at(1_000), 110, 0)).unwrap();
     follower.end();
@@ -225,7 +226,7 @@ fn whoever_comes_back_goes_on_where_it_was_and_is_no_fresher_for_it() {
 }
 
 #[test]
-fn a_snapshot_is_nothing_before_it_is_whole() {
+fn a_snapshot_is_applied_only_when_complete() {
     let mut follower = Follower::new(0);
     follower.begin();
     assert!(follower.view_and_terms().is_none());
@@ -239,7 +240,7 @@ fn a_snapshot_is_nothing_before_it_is_whole() {
 }
 
 #[test]
-fn a_restored_cluster_is_begun_anew_and_what_is_older_is_not_followed() {
+fn a_restored_cluster_resets_the_view_and_an_older_cluster_is_rejected() {
     let mut follower = pinging();
     follower.receive(pong(at(1_000), 110, 0)).unwrap();
     for former in [1, 2] {
@@ -264,7 +265,7 @@ fn a_restored_cluster_is_begun_anew_and_what_is_older_is_not_followed() {
 }
 
 #[test]
-fn a_shorter_v_counts_at_once_and_a_longer_one_with_the_next_answer() {
+fn a_shorter_max_age_applies_at_once_and_a_longer_one_at_the_next_pong() {
     let bound = |follower: &Follower| {
         let (view, _) = follower.view_and_terms().unwrap();
         view.freshness().unwrap().bound.as_millis()
@@ -285,7 +286,7 @@ fn a_shorter_v_counts_at_once_and_a_longer_one_with_the_next_answer() {
 }
 
 #[test]
-fn a_change_that_is_held_back_is_reported_as_soon_as_it_is_released() {
+fn a_withheld_acknowledgement_is_sent_as_soon_as_it_is_released() {
     let mut follower = pinging();
     let reported = |follower: &mut Follower, now| {
         let ping = follower.ping(at(now), None)?;
@@ -305,7 +306,7 @@ fn a_change_that_is_held_back_is_reported_as_soon_as_it_is_released() {
 }
 
 #[test]
-fn pings_are_sent_in_time_one_after_the_other() {
+fn pings_are_sent_on_schedule_and_one_at_a_time() {
     let mut follower = pinging();
     let due = |follower: &mut Follower, now, wanted| follower.ping(at(now), wanted).is_some();
     assert!(
@@ -340,7 +341,7 @@ fn pings_are_sent_in_time_one_after_the_other() {
 
 /// A node may answer from a state that is older than the ping.
 #[test]
-fn whoever_waits_for_a_proof_has_pings_sent_until_one_proves_enough() {
+fn pings_repeat_until_the_view_is_fresh_enough_for_a_waiting_call() {
     let mut follower = pinging();
     follower.receive(pong(at(1_000), 100, 90_000)).unwrap();
     let is_due = |follower: &mut Follower, now| follower.ping(at(now), Some(at(950))).is_some();
@@ -352,7 +353,7 @@ fn whoever_waits_for_a_proof_has_pings_sent_until_one_proves_enough() {
 }
 
 #[test]
-fn a_longer_v_lets_no_view_run_out_before_the_next_ping() {
+fn raising_the_max_age_does_not_delay_the_next_ping_past_staleness() {
     let mut follower = pinging();
     follower.receive(pong(at(1_000), 100, 0)).unwrap();
     follower.receive(terms_of(LINEAGE, 60_000)).unwrap();

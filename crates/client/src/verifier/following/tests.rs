@@ -28,11 +28,11 @@ use chancery_wire::v1::{
 /// How long a condition may take on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A node of a cluster whose issuer 1 was opened at revision 5.
+/// A mock node's revocation feed, in which signing key 1 was added at revision 5.
 #[derive(Default)]
 struct MockFeed {
     revision: AtomicU64,
-    /// When the connections last changed.
+    /// The revision at which the gateway connections last changed.
     connections: AtomicU64,
     is_silent: AtomicBool,
     /// It answers from the state that it had a second ago.
@@ -40,7 +40,7 @@ struct MockFeed {
     answered: AtomicUsize,
     /// The revision of the last ping.
     reported: AtomicU64,
-    /// What the last watcher began with.
+    /// The `since` cursor of the most recent subscription.
     since: Mutex<String>,
 }
 
@@ -227,7 +227,7 @@ fn minted_at(revision: u64) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_follows_a_node_that_answers_judges_by_itself() {
+async fn a_subscribed_verifier_validates_tokens_locally() {
     let node = MockFeed::at(20);
     let verifier = verifier(std::slice::from_ref(&node));
     verifier.ready(PATIENCE).await.unwrap();
@@ -237,7 +237,7 @@ async fn who_follows_a_node_that_answers_judges_by_itself() {
         .await;
     assert_eq!(accepted.unwrap().standing().revision, Revision(20));
 
-    // The token is newer than the view: the verifier pings, and the answer comes from the node's
+    // The token is newer than the view: the verifier pings, and the response comes from the node's
     // newest state.
     node.revision.store(30, Ordering::SeqCst);
     let accepted = verifier
@@ -275,7 +275,7 @@ async fn a_token_from_another_node_waits_for_a_node_that_lags() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_node_hears_goodbye_only_after_the_last_hold_is_dropped() {
+async fn a_closing_verifier_signs_off_only_after_its_last_hold_is_dropped() {
     let node = MockFeed::at(20);
     let verifier = verifier(std::slice::from_ref(&node));
     verifier.ready(PATIENCE).await.unwrap();
@@ -296,7 +296,7 @@ async fn the_node_hears_goodbye_only_after_the_last_hold_is_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_goes_back_is_left_and_counted() {
+async fn a_node_whose_revision_regresses_is_abandoned_and_counted_as_broken() {
     let nodes = [MockFeed::at(20), MockFeed::at(20)];
     let verifier = verifier(&nodes);
     verifier.ready(PATIENCE).await.unwrap();
@@ -312,7 +312,7 @@ async fn a_node_that_goes_back_is_left_and_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_falls_silent_is_left_for_one_that_answers() {
+async fn a_verifier_fails_over_from_a_silent_node() {
     let nodes = [MockFeed::at(20), MockFeed::at(20)];
     let verifier = verifier(&nodes);
     verifier.ready(PATIENCE).await.unwrap();

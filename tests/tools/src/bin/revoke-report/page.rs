@@ -25,7 +25,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// F·κ: the promised limit for a node after the commit, milliseconds.
+    /// F·κ: the promised limit for a node after the commit, in milliseconds.
     pub fn bound_ms(&self) -> f64 {
         PROMISES.w().as_secs_f64() * 1_000.0
     }

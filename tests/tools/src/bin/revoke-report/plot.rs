@@ -7,7 +7,7 @@ use plotters::prelude::*;
 use crate::page::Report;
 
 const SIZE: (u32, u32) = (860, 420);
-/// The left end of the axis, milliseconds. It is not 0, since the axis is logarithmic.
+/// The left end of the axis, in milliseconds. It is not 0, since the axis is logarithmic.
 const LEAST: f64 = 0.5;
 const MOST: f64 = 5_000.0;
 

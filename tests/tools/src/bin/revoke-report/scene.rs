@@ -230,7 +230,7 @@ async fn verify(observations: Arc<Observations>, verifier: Verifier, place: Plac
     }
 }
 
-/// Revokes a token, and returns the answer.
+/// Revokes a token, and returns the response.
 pub async fn revoke(
     operator: &Session,
     target: &Target,

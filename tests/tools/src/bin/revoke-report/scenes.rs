@@ -39,10 +39,10 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Shorter than a proof of freshness lasts, so that the node still accepts tokens afterwards: this
-/// is the worst case.
+/// Shorter than a read lease, so that the node still accepts tokens afterwards: this is the worst
+/// case.
 const PAUSE: Duration = Duration::from_millis(1_000);
-/// How long to watch for further acceptances after the answer.
+/// How long to watch for further acceptances after the response.
 const WATCH_AFTER: Duration = Duration::from_millis(300);
 
 /// The measurements of all revocations under one fault.
@@ -52,11 +52,11 @@ pub struct Measurements {
     pub last_acceptance: Spans,
     /// The same for acceptances in verifiers.
     pub in_verifiers: Spans,
-    /// From the sending to the answer.
+    /// From the sending to the response.
     pub answer: Spans,
     /// How many were answered as enforced.
     pub enforced: usize,
-    /// Acceptances that began after such an answer.
+    /// Acceptances that began after such a response.
     pub after_enforced: usize,
 }
 

@@ -34,7 +34,7 @@ const FACTOR: f64 = 2.0;
 const NOISE: f64 = 5.0;
 /// How often a phase is tried on a machine whose speed varies.
 const TRIES: usize = 3;
-/// How much more memory a node may use under any abuse, MiB.
+/// How much more memory a node may use under any abuse, in MiB.
 const MAX_GROWTH_MIB: u64 = 512;
 /// Counters of rejected requests and connections.
 const REJECTION_COUNTERS: [&str; 4] = [

@@ -33,7 +33,7 @@ pub struct Process {
     pub threads: u64,
     /// Open files; 0 without the permission to count them, which root has.
     pub files: usize,
-    /// The processor time that it has used, milliseconds.
+    /// The CPU time that it has used, in milliseconds.
     pub cpu_ms: u64,
 }
 

@@ -18,7 +18,8 @@ use crate::rig::{Rig, beginning_with};
 const KEPT_EVERY: Duration = Duration::from_millis(20);
 const NEW_EVERY: Duration = Duration::from_millis(250);
 const CALLERS: usize = 30;
-/// The most mints that wait for an answer; further ones are not sent, and count as failed.
+/// The maximum number of mints that wait for a response; further ones are not sent, and count as
+/// failed.
 const UNDER_WAY: usize = 2_000;
 
 /// The connection that a mint uses.

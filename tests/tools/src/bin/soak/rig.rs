@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use crate::Run;
 
 /// Limits that are small here and large in production, so that an hour shows what a month would: a
-/// snapshot every few minutes, segments of records that end and are deleted, and parts of the
-/// history that are deleted.
+/// snapshot every few minutes, segments of records that end and are deleted, and parts of the audit
+/// log that are deleted.
 const CONFIGURATION: &str = "snapshot_every = 5000\nhistory_mib = 8\n\n[records]\n\
                              segment_bytes = 4194304\nkeep_bytes = 16777216\n";
 /// The number of agents that are suspended, resumed and restricted all the time.
@@ -122,7 +122,7 @@ pub fn operator_at(cluster: &Cluster, position: usize) -> Client {
 /// Replaces the scopes of the grant set.
 ///
 /// # Errors
-/// Those of the SDK.
+/// Returns the SDK's error if the call fails.
 pub async fn put_grant_set(
     operator: &Client,
     scopes: &[&str],
@@ -203,7 +203,7 @@ pub fn caller(cluster: &Cluster, agent: Agent, number: usize) -> Caller {
 /// Waits until a node's state is at least as new as `min_revision`, and reads the agent `id` there.
 ///
 /// # Errors
-/// Those of the SDK.
+/// Returns the SDK's error if the call fails.
 pub async fn is_known(
     operator: &Client,
     id: &str,

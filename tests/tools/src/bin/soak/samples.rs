@@ -63,12 +63,12 @@ impl Sampler {
         }
     }
 
-    /// The present metrics of each node.
+    /// The current metrics of each node.
     pub fn metrics(&self) -> Vec<Metrics> {
         self.nodes.iter().map(ObservedNode::metrics).collect()
     }
 
-    /// The most memory that each node used in a time, KiB.
+    /// The most memory that each node used in a time, in KiB.
     pub fn most_between(&self, from: Instant, to: Instant) -> Vec<u64> {
         let samples = self.samples.lock().unwrap();
         let within = || samples.iter().filter(|it| (from..to).contains(&it.at));

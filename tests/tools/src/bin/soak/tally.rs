@@ -44,7 +44,7 @@ impl Tally {
     }
 
     /// Counts calls that were not made because too many were waiting, or that a node refused
-    /// because it could not prove that its state is fresh, where the SDK does not retry.
+    /// because it could not renew its read lease, where the SDK does not retry.
     pub fn skip(&self, kind: &'static str, calls: usize) {
         self.0.lock().unwrap().entry(kind).or_default().skipped += calls as u64;
     }

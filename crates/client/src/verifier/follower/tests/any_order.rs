@@ -1,5 +1,5 @@
-//! Whatever a node sends, in whatever order, and whatever the stream does to the messages of a
-//! correct node: no view is fresher than what was proved.
+//! Property tests: no sequence of messages or network faults makes a view claim more freshness than
+//! its pongs prove.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,7 @@ enum Action {
     Part(u64),
     Whole(u64),
     Delta(u64, u64),
-    /// For the ping that is not answered yet, or for another, with any content.
+    /// Sends a pong with arbitrary content, for the outstanding ping or another one.
     Pong {
         owed: bool,
         sent: u64,
@@ -46,17 +46,18 @@ fn action() -> impl Strategy<Value = Action> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Whatever the follower receives, in whatever order: the view is as of no later than the
-    /// latest `sent - κ·age` of a ping that was sent on the stream on which it was answered, and
-    /// whose revision the view has reached.
+    /// For any message sequence, the view's freshness time is at most the latest `sent - κ·age`
+    /// among pings that were answered on their own stream, at a revision that the view has reached.
+    /// κ bounds the clock drift.
     #[test]
-    fn no_node_makes_a_view_fresher_than_its_answers(
+    fn a_faulty_node_cannot_make_a_view_fresher_than_its_pongs_prove(
         actions in proptest::collection::vec(action(), 1..120)
     ) {
         let mut follower = Follower::new(0);
         let mut now = 5_000_u64;
         let mut owed: Option<BootTime> = None;
-        // The lineage that was followed last, and the latest time that its view may be of.
+        // The most recently followed cluster ID, and the latest freshness time that its view may
+        // claim.
         let mut latest: Option<(Lineage, BootTime)> = None;
         for action in actions {
             let event = match action {
@@ -197,7 +198,7 @@ impl World {
     fn take(&mut self, step: Step) {
         match step {
             Step::Commit => {
-                // A change that is committed in the moment of an answer may be in it or not.
+                // A change that is committed in the moment of a response may be in it or not.
                 self.now += 1;
                 self.commits.push(self.now);
             }
@@ -235,10 +236,9 @@ impl World {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Whatever the clocks and the network do: the view has everything that was committed before
-    /// the time that it is as of.
+    /// This must hold under any clock drift within the bound, and any network delay.
     #[test]
-    fn a_view_holds_everything_that_was_committed_before_what_it_is_of(
+    fn a_view_has_every_change_committed_before_its_freshness_time(
         verifier_rate in 90_u64..=110,
         node_rate in 90_u64..=110,
         steps in proptest::collection::vec(step(), 1..200),

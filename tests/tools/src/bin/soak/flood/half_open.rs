@@ -36,7 +36,7 @@ pub fn greet(plan: &Arc<Plan>, counts: &Counts) {
                 }
                 counts.one("greeted");
                 if tcp.write_all(&hello).await.is_ok() {
-                    // Reads the node's answer until the node closes the connection.
+                    // Reads the node's response until the node closes the connection.
                     let mut answer = [0; 4096];
                     while tcp.read(&mut answer).await.is_ok_and(|read| read > 0) {}
                 }

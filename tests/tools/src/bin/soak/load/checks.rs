@@ -45,7 +45,7 @@ pub fn verification(token: MintedToken) -> v1::VerifyRequest {
     }
 }
 
-/// Checks whether tokens are in force.
+/// Checks whether tokens are valid.
 pub async fn check(load: &Load<'_>) {
     let mut pace = each(CHECK_EVERY);
     for turn in 0.. {

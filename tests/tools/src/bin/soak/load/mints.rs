@@ -7,7 +7,8 @@ use chancery_tests::agent::wanted;
 
 use super::{Load, MintedToken};
 
-/// The most mints that wait for an answer; further ones are not sent on a machine that is too slow.
+/// The maximum number of mints that wait for a response; further ones are not sent on a machine
+/// that is too slow.
 const IN_FLIGHT: usize = 256;
 
 pub async fn mint(load: &Load<'_>) {

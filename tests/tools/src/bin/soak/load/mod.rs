@@ -124,7 +124,7 @@ impl<'a> Load<'a> {
         tokens.get(position).cloned()
     }
 
-    /// Waits for an answer that has to be a success, and counts it.
+    /// Waits for a response that has to be a success, and counts it.
     pub async fn ask<T, E: Display>(
         &self,
         kind: &'static str,

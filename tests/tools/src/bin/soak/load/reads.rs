@@ -12,7 +12,7 @@ const POLL_EVERY: Duration = Duration::from_millis(300);
 const AGENTS_EVERY: Duration = Duration::from_secs(2);
 const KEYS_EVERY: Duration = Duration::from_millis(500);
 const PAGE: u32 = 100;
-/// The number of pages of the history that are read at a time.
+/// The number of pages of the audit log that are read at a time.
 const PAGES: usize = 3;
 
 pub async fn history(load: &Load<'_>) {
@@ -113,7 +113,7 @@ pub async fn key_sets(load: &Load<'_>) {
         let api = load.cluster.nodes[turn % 3].api();
         let answer = jwks::try_fetch(&api, &root).await;
         let line = answer.map_or_else(|| "nobody answered".to_owned(), |(line, _)| line);
-        // The node cannot prove that its state is fresh.
+        // The node cannot renew its read lease.
         if line.contains("503") {
             load.skip("key set");
         } else {

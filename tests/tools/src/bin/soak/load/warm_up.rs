@@ -17,7 +17,7 @@ const FULL_LAST: &str = "chancery_memory_bytes{part=\"recent_changes\"}";
 /// measurements.
 const LANES: usize = 32;
 const TURNS: usize = 64;
-/// The most measurements. The list of 64 Ki changes is full after sixteen.
+/// The maximum number of measurements. The list of 64 Ki changes is full after sixteen.
 const MAX_MEASUREMENTS: usize = 40;
 
 /// Whether all nodes stopped growing.

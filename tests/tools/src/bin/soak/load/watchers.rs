@@ -11,9 +11,9 @@ use v1::{revocation_service_client::RevocationServiceClient, watch_response::Eve
 use super::Load;
 
 const WATCHERS: u64 = 24;
-/// The shortest and the longest time that a subscriber stays, seconds.
+/// The shortest and the longest time that a subscriber stays, in seconds.
 const STAY: (u64, u64) = (3, 20);
-/// The pause after a node could not prove that its state is fresh.
+/// The pause after a node could not renew its read lease.
 const BUSY: Duration = Duration::from_millis(500);
 
 pub async fn watch(load: &Load<'_>) {
@@ -43,7 +43,7 @@ async fn come_and_go(load: &Load<'_>, number: u64) {
     }
 }
 
-/// Whether the node has as many streams as it accepts, or cannot prove that its state is fresh.
+/// Whether the node has as many streams as it accepts, or cannot renew its read lease.
 fn is_busy(code: Code) -> bool {
     matches!(code, Code::ResourceExhausted | Code::Unavailable)
 }
